@@ -66,7 +66,7 @@ pub(super) struct Loop {
     /// How many streams of a process have ended.
     ended: HashMap<Incarnation, u8>,
     last_acknowledged: Option<Instant>,
-    /// Since when there is no leader, and the epoch of the last one.
+    /// Since when a majority is up without a leader, and the epoch of the last one.
     leaderless: Option<(Instant, i32)>,
     figures: Figures,
     start: Instant,
@@ -128,6 +128,7 @@ impl Loop {
         let kind = self.kind(round);
         let victims = self.victims(kind, round.is_multiple_of(3))?;
         let (kills, leader_kills) = (self.figures.kills, self.figures.leader_kills);
+        let elections = self.figures.leaderless_ms.len();
         match kind {
             Kind::One => {
                 self.kill(&victims)?;
@@ -186,12 +187,13 @@ impl Loop {
         self.figures.rounds = round;
         println!(
             "kill-loop: round {round}/{of}: {kind:?}, {} killed, the leader {} times, acknowledged {}, epoch {}, \
-             progress after {} ms, {:.1} s",
+             progress after {} ms, without a leader for {:?} ms, {:.1} s",
             self.figures.kills - kills,
             self.figures.leader_kills - leader_kills,
             self.history.acknowledged().len() - acknowledged,
             self.history.latest_leader().map_or(0, |(epoch, _)| epoch),
             waited.as_millis(),
+            self.figures.leaderless_ms.get(elections..).unwrap_or_default(),
             start.elapsed().as_secs_f64(),
         );
         Ok(())
@@ -323,6 +325,12 @@ impl Loop {
         let keys = if self.has_snapshots { format!(",keys={KEYS}") } else { String::new() };
         let workload = appends.then(|| format!("{WORKLOAD}{keys}"));
         self.cluster.start(node, workload.as_deref(), seed, &self.said.0)?;
+        // Without a majority there can be no leader: that time is ours, not the quorum's.
+        if let Some((since, _)) = &mut self.leaderless
+            && self.cluster.all_running().count() == NODES / 2 + 1
+        {
+            *since = Instant::now();
+        }
         Ok(())
     }
 
