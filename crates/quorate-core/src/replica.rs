@@ -499,8 +499,9 @@ impl Replica {
     ///
     /// Differs from Kafka, where the last two voters stop for good when one removes itself and dies before that is committed.
     pub(crate) fn may_stand(&self) -> bool {
-        self.is_voter()
-            || self.removed_at.is_none() && self.voters.may_need(&self.config.key(), self.committed)
+        // A start forgets what was committed, but for the removal that the directory remembers.
+        let removal_end = self.removed_at.map_or(Offset::ZERO, |at| Offset(at.0.saturating_add(1)));
+        self.is_voter() || self.voters.may_need(&self.config.key(), self.committed.max(removal_end))
     }
 
     pub(crate) fn is_only_voter(&self) -> bool {
