@@ -18,6 +18,7 @@ mod never_sent;
 mod nodes;
 #[path = "hazards/other_answers.rs"]
 mod other_answers;
+mod ports;
 #[path = "hazards/requests.rs"]
 mod requests;
 #[path = "hazards/tables.rs"]

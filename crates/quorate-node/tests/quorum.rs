@@ -1,7 +1,7 @@
 //! Three nodes in one process, on real sockets and real directories.
 
-use std::net::TcpListener;
-use std::sync::atomic::{AtomicU16, Ordering};
+mod ports;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -41,15 +41,6 @@ struct Cluster {
     nodes: Vec<Option<(Node, Applied)>>,
 }
 
-/// Ports on which nothing listens, below those that the kernel gives to outgoing connections: a node that comes back finds
-/// its own free.
-fn free_ports(count: usize) -> Vec<u16> {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let base = 12_000 + u16::try_from(std::process::id() % 1000).unwrap() * 20;
-    let candidates = std::iter::repeat_with(|| base + NEXT.fetch_add(1, Ordering::Relaxed));
-    candidates.filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).take(count).collect()
-}
-
 impl Cluster {
     fn start(count: usize) -> Cluster {
         let mut cluster = Cluster::format(count, count);
@@ -72,7 +63,8 @@ impl Cluster {
             meta_properties::write(&RealFs, &dir, &meta, 0).unwrap();
         }
         let nodes = (0..count).map(|_| None).collect();
-        Cluster { dir, ports: free_ports(count), voters, tail_bytes: 16 << 20, nodes }
+        let ports = (0..count).map(|_| ports::free_port()).collect();
+        Cluster { dir, ports, voters, tail_bytes: 16 << 20, nodes }
     }
 
     fn path(&self, id: usize) -> std::path::PathBuf {

@@ -1,5 +1,7 @@
 //! Tools that want a snapshot, on a node that runs: they hear how far it is, there is one at a time, and what is kept is bounded.
 
+mod ports;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
@@ -86,9 +88,7 @@ impl Alone {
         let options =
             Options { dir: dir.path().to_owned(), node: id, limits: RollLimits::default() };
         let directory = Directory::open(RealFs, options).unwrap();
-        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = free.local_addr().unwrap().port();
-        drop(free);
+        let port = ports::free_port();
         let mut config = NodeConfig::new(directory.id(), 1, "CONTROLLER", "127.0.0.1", port);
         let endpoint = Endpoint::new("127.0.0.1", port);
         let endpoints = Endpoints::from([(ListenerName::new("CONTROLLER"), endpoint.clone())]);

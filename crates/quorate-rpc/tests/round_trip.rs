@@ -312,7 +312,9 @@ proptest! {
                 ErrorCode::NONE => Changed::DONE,
                 error => Changed { error, message: why.clone() },
             };
-            let update = UpdateVoterResponse { error, current: current.clone() };
+            // This answer says "no endpoint" with an empty host.
+            let endpoint = current.endpoint.clone().filter(|endpoint| !endpoint.host.is_empty());
+            let update = UpdateVoterResponse { error, current: CurrentLeader { endpoint, ..current.clone() } };
             let is_top_level = current.epoch.0 < 0 && error != ErrorCode::NONE;
             let (out, back) = match &request {
                 Request::AddVoter(_) => (Response::AddVoter(changed.clone()), Ok(Response::AddVoter(changed))),

@@ -1,8 +1,10 @@
 //! `quorate run` on a disk that fails while it runs: it says so, promises nothing more, and exits with its own code.
 
+#[path = "../../quorate-node/tests/ports/mod.rs"]
+mod ports;
+
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::net::{Ipv4Addr, TcpListener};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -22,10 +24,7 @@ impl Drop for Running {
 #[test]
 fn a_disk_that_fails_while_it_runs_ends_the_process_with_code_3() {
     let place = tempfile::tempdir().expect("a directory");
-    let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
-        .and_then(|listener| listener.local_addr())
-        .expect("a free port")
-        .port();
+    let port = ports::free_port();
     let (config, log) = (place.path().join("controller.properties"), place.path().join("log"));
     let properties = format!(
         "process.roles=controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\

@@ -1,6 +1,5 @@
 //! Nodes beside fake peers, all voters static, on 127.0.0.1.
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +14,7 @@ use quorate_storage::meta_properties::{self, MetaProperties};
 use quorate_storage::{Options, RealFs, RollLimits};
 
 use crate::fake::CLUSTER;
+pub(crate) use crate::ports::free_port;
 
 /// Keeps nothing.
 struct Ignorant;
@@ -38,10 +38,6 @@ pub(crate) fn listener() -> ListenerName {
 
 pub(crate) fn endpoints(port: u16) -> Endpoints {
     Endpoints::from([(listener(), Endpoint::new("127.0.0.1", port))])
-}
-
-pub(crate) fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
 /// Starts a node among these voters, `(id, port)`, with its own port among them.
