@@ -38,9 +38,11 @@ fn build(check: &str, source: Option<&Path>, target: &Path, features: &[&str]) -
         let mut command = cargo();
         command.args(["build", "--release", "--locked", "--package", "quorate"]).args(features);
         command.arg("--target-dir").arg(target);
-        if let Some(source) = source {
-            command.current_dir(source);
-        }
+        match source {
+            Some(source) => command.current_dir(source),
+            // What the features do not touch is compiled once, wherever the binary goes.
+            None => command.env("CARGO_BUILD_BUILD_DIR", crate::step::target()),
+        };
         succeed(&mut command)?;
         Ok(path.display().to_string())
     })?;
