@@ -39,8 +39,8 @@ pub struct Replica {
     /// The largest high watermark that this replica ever knew, and no less than the end of its latest snapshot: nothing below
     /// it may be truncated.
     pub(crate) committed: Offset,
-    /// As whom the latest committed set has this replica, a static one by its id alone, and where it was removed if it was.
-    pub(crate) was_voter: Option<ReplicaKey>,
+    /// Whether the latest committed set of the log has this replica, and where it was removed if it was.
+    pub(crate) was_voter: bool,
     pub(crate) removed_at: Option<Offset>,
     /// The snapshot that storage was told to finish, and has not reported on.
     pub(crate) finishing: Option<OffsetAndEpoch>,
@@ -224,7 +224,10 @@ impl Replica {
                 recovered.epochs,
                 recovered.snapshots,
             ),
-            was_voter: voters.voters_at(committed).known_as(&config.key()),
+            was_voter: voters
+                .recorded_in(BOOTSTRAP_OFFSET, committed)
+                .last()
+                .is_some_and(|(_, set)| set.contains(&config.key())),
             voters,
             high_watermark: None,
             committed,
@@ -313,6 +316,11 @@ impl Replica {
     /// The voter set that counts now.
     pub fn voters(&self) -> &VoterSet {
         self.voters.voters()
+    }
+
+    /// The offset of its record: -1 for the 0-0 checkpoint, none for static voters.
+    pub fn voters_offset(&self) -> Option<Offset> {
+        self.voters.voters_offset()
     }
 
     /// The level of kraft.version that counts now.

@@ -77,11 +77,6 @@ impl VoterSet {
         self.0.get(&id).map(|voter| ReplicaKey::new(id, voter.directory))
     }
 
-    /// Which voter this replica is.
-    pub(crate) fn known_as(&self, replica: &ReplicaKey) -> Option<ReplicaKey> {
-        self.key(replica.id).filter(|_| self.contains(replica))
-    }
-
     /// Whether this replica is the only voter.
     pub fn is_only(&self, replica: &ReplicaKey) -> bool {
         self.0.len() == 1 && self.contains(replica)
@@ -267,6 +262,18 @@ mod tests {
 
     fn voter(version: KRaftVersion) -> Voter {
         Voter { directory: None, endpoints: Endpoints::new(), kraft_versions: (version, version) }
+    }
+
+    #[test]
+    fn an_entry_is_right_with_its_levels_and_until_it_is_cut_off() {
+        let me = voter(KRaftVersion(1));
+        let mut history = VoterHistory::new(set(9), NodeId(1), me);
+        history.add_voters(Offset(3), set(1).with_updated(NodeId(1), voter(KRaftVersion(0))));
+        assert!(!history.has_me_right());
+        history.add_voters(Offset(7), set(1));
+        assert!(history.has_me_right());
+        history.truncate(Offset(7));
+        assert!(!history.has_me_right());
     }
 
     #[test]

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 /// How a replica begins anew that can no longer stand by what it has acknowledged. The name of a voter is its directory, and
 /// only a majority without it can say that it counts no longer.
-pub(crate) const LEAVE: &str = "while a controller of Kafka leads, take this replica out of the quorum with \
-    `kafka-metadata-quorum remove-controller`, which Quorate does not do yet, and let it join under a new directory.id";
+pub(crate) const LEAVE: &str = "take this replica out of the quorum with `quorate quorum remove ID`, and let it join \
+    with an empty directory, formatted anew";
 
 /// Why a directory cannot be opened or written. Names the file, the value and, where there is one, the
 /// next step. Cheap to clone, since a failed store answers everything with its first error.

@@ -7,9 +7,10 @@ use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::fs::FlockOperation;
 
@@ -39,6 +40,29 @@ static HELD: Mutex<Option<HashSet<(u64, u64)>>> = Mutex::new(None);
 /// to close that would let go of the lock.
 const LARGE: u64 = 1 << 20;
 
+/// Whether the disk can do without the blocks of this file for a moment.
+fn has_room(file: &fs::File) -> bool {
+    const ROOM: u64 = 256 << 20;
+    rustix::fs::fstatvfs(file).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= ROOM)
+}
+
+/// Whoever closes a removed file last waits for its blocks. After a while that is one thread, and nobody on the way of a commit.
+fn close_later(file: fs::File) {
+    const WHILE: Duration = Duration::from_millis(100);
+    const MOST_FILES: usize = 128;
+    static CLOSER: LazyLock<SyncSender<(Instant, fs::File)>> = LazyLock::new(|| {
+        let (sender, files) = sync_channel::<(Instant, fs::File)>(MOST_FILES);
+        let _ = thread::Builder::new().name("quorate-close".to_owned()).spawn(move || {
+            for (removed, _file) in files {
+                thread::sleep(WHILE.saturating_sub(removed.elapsed()));
+            }
+        });
+        sender
+    });
+    // Without the thread, or behind too many, it is closed here.
+    let _ = CLOSER.try_send((Instant::now(), file));
+}
+
 impl FileSystem for RealFs {
     type File = RealFile;
     type Lock = RealLock;
@@ -63,13 +87,8 @@ impl FileSystem for RealFs {
         let is_large = fs::symlink_metadata(path).is_ok_and(|it| it.is_file() && it.len() >= LARGE);
         let file = if is_large { fs::File::open(path).ok() } else { None };
         fs::remove_file(path)?;
-        if let Some(file) = file {
-            // Whoever closes it last waits for its blocks. After this time that is nobody on the way of a commit.
-            let closer = thread::Builder::new().name("quorate-close".to_owned());
-            let _ = closer.spawn(move || {
-                thread::sleep(Duration::from_millis(100));
-                drop(file);
-            });
+        if let Some(file) = file.filter(has_room) {
+            close_later(file);
         }
         Ok(())
     }
@@ -313,5 +332,24 @@ mod tests {
         let mut back = [0; 4];
         assert_eq!(file.read_at(&mut back, 0).unwrap(), 4);
         assert_eq!(&back, b"kept");
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn large_files_that_go_are_all_closed_and_by_one_thread() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("f");
+        for _ in 0..200 {
+            fs::File::create(&path).unwrap().set_len(LARGE).unwrap();
+            RealFs.remove(&path).unwrap();
+        }
+        let list = |dir| fs::read_dir(dir).unwrap().flatten().map(|entry| entry.path());
+        let names = list("/proc/self/task").flat_map(|task| fs::read_to_string(task.join("comm")));
+        assert!(names.filter(|name| name.trim() == "quorate-close").count() <= 1);
+        let start = Instant::now();
+        while list("/proc/self/fd").flat_map(fs::read_link).any(|to| to.starts_with(dir.path())) {
+            assert!(start.elapsed() < Duration::from_secs(60), "they stay open");
+            thread::sleep(Duration::from_millis(20));
+        }
     }
 }

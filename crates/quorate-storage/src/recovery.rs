@@ -13,7 +13,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use quorate_core::{Epoch, Offset, OffsetAndEpoch};
+use quorate_core::io::ElectionState;
+use quorate_core::{Epoch, Offset, OffsetAndEpoch, ReplicaKey};
 use quorate_wire::batch::HEADER_LEN;
 use quorate_wire::control::ControlRecord;
 
@@ -23,10 +24,12 @@ use crate::error::StorageError;
 use crate::fs::{File, FileSystem, OpenHow};
 use crate::log::{Log, RollLimits, add_epoch, remove_segment, replace_segments, write_index};
 use crate::log_files::MAX_RETRIES;
+use crate::removed;
 use crate::scan::{LogBatch, Scan, zeros_from};
 use crate::segment::{self, BatchPlace, Segment};
 use crate::small_file;
 use crate::snapshot::{Snapshot, Snapshots, remove_if_there};
+use crate::store::check_epochs;
 
 mod snapshots;
 
@@ -104,15 +107,20 @@ pub(crate) struct Recovered<F: FileSystem> {
     pub(crate) snapshot_control: Vec<ControlRecord>,
     /// The 0-0 checkpoint, unless there is a snapshot.
     pub(crate) bootstrap: Option<Checkpoint>,
+    pub(crate) removed_at: Option<Offset>,
     pub(crate) notes: Vec<Note>,
 }
 
-/// Recovers the log in this directory, which nobody else may have open.
+/// Recovers the log in this directory, which nobody else may have open. Whatever is refused is refused before a record
+/// or a snapshot goes.
 pub(crate) fn recover<F: FileSystem>(
     fs: &F,
     dir: &Path,
     limits: RollLimits,
+    me: ReplicaKey,
+    election: Option<&ElectionState>,
 ) -> Result<Recovered<F>, StorageError> {
+    let mut removed_at = removed::read(fs, dir)?;
     let mut names = fs.list(dir).map_err(StorageError::io("list", dir))?;
     names.sort_unstable();
     let mut notes = Vec::new();
@@ -140,6 +148,16 @@ pub(crate) fn recover<F: FileSystem>(
         }
     }
     let replacement = standing.judge(dir, &found)?;
+    if let Some(election) = election {
+        let epochs = if replacement.is_some() { &[] } else { found.epochs.as_slice() };
+        check_epochs(dir, election.epoch, epochs, standing.latest())?;
+    }
+    if let (Some((id, _)), None) = (&replacement, removed_at)
+        && standing.removes(me, election, &files, &found)?
+    {
+        removed_at = Some(Offset(id.offset.0 - 1));
+        removed::write(fs, dir, removed_at)?;
+    }
     for (id, error) in &standing.damaged {
         let (path, aside) = (files.path(*id), dir.join(damaged_name(*id)));
         fs.rename(&path, &aside).map_err(StorageError::io("rename", &path))?;
@@ -181,6 +199,7 @@ pub(crate) fn recover<F: FileSystem>(
         snapshots: standing.kept,
         snapshot_control: standing.control,
         bootstrap,
+        removed_at,
         notes,
     })
 }
@@ -239,7 +258,7 @@ fn remove_leftovers<F: FileSystem>(
         crate::quorum_state::FILE_NAME,
         epoch_checkpoint::FILE_NAME,
         crate::partition_metadata::FILE_NAME,
-        crate::removed::FILE_NAME,
+        removed::FILE_NAME,
     ];
     for name in names {
         let is_orphan = match segment::parse_name(name) {

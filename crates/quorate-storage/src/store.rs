@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use quorate_core::io::ElectionState;
-use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
+use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use quorate_wire::control::ControlRecord;
 
 use crate::checkpoint::{BOOTSTRAP_FILE, Checkpoint};
@@ -16,7 +16,6 @@ use crate::partition_metadata;
 use crate::quorum_state;
 use crate::reader::LogReader;
 use crate::recovery::{self, Note};
-use crate::removed;
 use crate::snapshot::{Snapshot, Snapshots};
 
 /// The directory of the metadata log in a metadata log directory.
@@ -91,23 +90,19 @@ impl<F: FileSystem> Store<F> {
         fs.sync_dir(&dir).map_err(StorageError::io("sync", &dir))?;
         fs.sync_dir(&log_dir).map_err(StorageError::io("sync", &log_dir))?;
         let election = quorum_state::read(&fs, &log_dir)?;
-        let removed_at = removed::read(&fs, &log_dir)?;
         partition_metadata::check(&fs, &log_dir)?;
-        let recovered = recovery::recover(&fs, &log_dir, limits)?;
+        let me = ReplicaKey::new(meta.node, meta.directory);
+        let recovered = recovery::recover(&fs, &log_dir, limits, me, election.as_ref())?;
         let mut notes = recovered.notes;
         let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
-        match (&election, last_epoch(&recovered.epochs, latest)) {
-            (Some(election), _) => {
-                check_epochs(&log_dir, election.epoch, &recovered.epochs, latest)?;
-            }
-            (None, Some(last)) => notes.push(Note::no_election(&log_dir, last)),
-            (None, None) => {}
+        if let (None, Some(last)) = (&election, last_epoch(&recovered.epochs, latest)) {
+            notes.push(Note::no_election(&log_dir, last));
         }
         partition_metadata::write_if_missing(&fs, &log_dir)?;
         Ok(Opened {
             meta,
             election,
-            removed_at,
+            removed_at: recovered.removed_at,
             log_start: recovered.log_start,
             log_end: recovered.log.end(),
             epochs: recovered.epochs,
@@ -175,7 +170,9 @@ pub(crate) fn check_epochs(
         (Some((last, start)), _) if *last > election => {
             format!("epoch {last}, which the log has from offset {start} on")
         }
-        (_, Some(latest)) if latest.epoch > election => format!("that of the snapshot {latest}"),
+        (_, Some(latest)) if latest.epoch > election => {
+            format!("that of the snapshot {latest} (move it away if it was copied here)")
+        }
         _ => return Ok(()),
     };
     let reason = format!(

@@ -28,9 +28,10 @@ pub(crate) struct Download {
 /// A snapshot that came and could not be stored, or was damaged: it is not asked for again at once, all of it each time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Spoiled {
-    pub(crate) id: OffsetAndEpoch,
+    /// Which, as long as it was always the same: then that one may be damaged, and another is worth a try at once.
+    only: Option<OffsetAndEpoch>,
     times: u32,
-    pub(crate) until: Instant,
+    until: Instant,
 }
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -41,7 +42,13 @@ impl Spoiled {
     pub(crate) fn again(before: Option<Spoiled>, id: OffsetAndEpoch, now: Instant) -> Spoiled {
         let times = before.map_or(0, |before| before.times);
         let pause = FIRST_PAUSE * 2u32.saturating_pow(times.min(16));
-        Spoiled { id, times: times.saturating_add(1), until: now + pause.min(LONGEST_PAUSE) }
+        let only = before.is_none_or(|before| before.only == Some(id)).then_some(id);
+        Spoiled { only, times: times.saturating_add(1), until: now + pause.min(LONGEST_PAUSE) }
+    }
+
+    /// Whether it is too early to ask for this one.
+    pub(crate) fn holds_back(&self, id: OffsetAndEpoch, now: Instant) -> bool {
+        now < self.until && self.only.is_none_or(|only| only == id)
     }
 }
 

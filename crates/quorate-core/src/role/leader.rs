@@ -73,6 +73,8 @@ pub(crate) enum Stage {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Reassignment {
     pub(crate) target: BTreeSet<NodeId>,
+    /// When it was asked for, or its last step began: who has not fetched since may have just died.
+    pub(crate) since: Instant,
     /// When the next step is tried, and what it waited for last time.
     pub(crate) next_at: Instant,
     pub(crate) waits_for: Option<String>,
@@ -177,6 +179,16 @@ impl Leader {
         }
         let before = progress.end.replace(offset);
         before.filter(|before| is_voter && *before > offset)
+    }
+
+    /// Notes a Fetch that acknowledges nothing. A static voter may come with a new disk, which has nothing of the old one.
+    pub(crate) fn on_misfit(&mut self, replica: ReplicaKey, voters: &VoterSet) {
+        if let Some(progress) = self.voters.get_mut(&replica.id)
+            && voters.contains(&replica)
+            && progress.directory != replica.directory
+        {
+            *progress = Progress { directory: replica.directory, ..Progress::default() };
+        }
     }
 
     /// Notes that a voter is alive; a majority of them restarts the check-quorum timer (KIP-595).
@@ -284,12 +296,23 @@ impl Leader {
         observers.map(|(key, progress)| (*key, &progress.endpoints))
     }
 
-    /// How many of these voters live: they have fetched of late, or are the leader.
+    /// Whether a voter lives: it has fetched of late, or is the leader.
+    pub(crate) fn is_live(&self, voter: NodeId, late: &Late) -> bool {
+        voter == self.me.id
+            || self.voters.get(&voter).is_some_and(|progress| late.includes(progress.last_fetch))
+    }
+
+    /// How many of these voters live.
     pub(crate) fn live_voters(&self, voters: &VoterSet, late: &Late) -> usize {
-        let has_fetched = |id: &NodeId| {
-            self.voters.get(id).is_some_and(|progress| late.includes(progress.last_fetch))
-        };
-        voters.ids().filter(|id| *id == self.me.id || has_fetched(id)).count()
+        voters.ids().filter(|id| self.is_live(*id, late)).count()
+    }
+
+    /// Whether a voter lives, and an observer with its id does too.
+    pub(crate) fn has_twin(&self, voter: NodeId, late: &Late) -> bool {
+        let mut observers = self.observers.iter();
+        self.is_live(voter, late)
+            && observers
+                .any(|(key, progress)| key.id == voter && late.includes(progress.last_fetch))
     }
 
     pub(crate) fn on_appended(&mut self, end: Offset, bytes: usize) {

@@ -15,7 +15,7 @@ use crate::message::{AddVoterRequest, Changed, ErrorCode, Response};
 use crate::outbox::Turn;
 use crate::reassignment::{Step, plan};
 use crate::replica::Replica;
-use crate::role::{Reassignment, Role};
+use crate::role::{Reassignment, Role, Stage};
 
 /// How long a step waits that cannot be done yet.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -33,8 +33,20 @@ impl Replica {
     ) {
         let outcome = self.check_leads().and_then(|()| self.check_target(target.as_ref()));
         if let (Ok(()), Role::Leader(leader)) = (&outcome, &mut self.role) {
-            leader.reassignment =
-                target.map(|target| Reassignment { target, next_at: turn.now, waits_for: None });
+            let same = leader.reassignment.take().filter(|it| Some(&it.target) == target.as_ref());
+            let since = same.map_or(turn.now, |same| same.since);
+            // Who is only being asked yet, and wanted no more, is not added.
+            let is_wanted = |id| target.as_ref().is_some_and(|target| target.contains(&id));
+            leader.change.take_if(|change| {
+                change.asker.is_none()
+                    && matches!(&change.stage, Stage::Probe(add) if !is_wanted(add.voter.id))
+            });
+            leader.reassignment = target.map(|target| Reassignment {
+                target,
+                since,
+                next_at: turn.now,
+                waits_for: None,
+            });
         }
         let outcome = outcome.err().unwrap_or(Changed::DONE);
         self.outbox.answer_tool(turn, id, Response::AlterQuorum(outcome));
@@ -91,8 +103,11 @@ impl Replica {
         if let Role::Leader(leader) = &mut self.role
             && let Some(reassignment) = &mut leader.reassignment
         {
-            if outcome == Changed::DONE && leader.change.is_none() {
-                reassignment.next_at = now;
+            if outcome == Changed::DONE {
+                match leader.change {
+                    Some(_) => reassignment.since = now,
+                    None => reassignment.next_at = now,
+                }
             }
             reassignment.waits_for = outcome.message;
         }
@@ -146,13 +161,16 @@ impl Replica {
 
     /// Removes a voter if a majority of the others lives.
     fn remove_by_id(&mut self, turn: &mut Turn<'_>, id: NodeId) -> Result<(), Changed> {
-        let late = self.late(turn.now);
+        let mut late = self.late(turn.now);
         let Role::Leader(leader) = &self.role else { return Ok(()) };
+        if let Some(reassignment) = &leader.reassignment {
+            late.time = late.time.min(turn.now.since(reassignment.since));
+        }
         let left = self.voters.voters().without(id);
         let live = leader.live_voters(&left, &late);
         if live < left.majority() {
             let message =
-                format!("without node {id} only {live} of {} voters would live", left.len());
+                format!("without node {id} only {live} of {} voters are known to live", left.len());
             return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
         }
         let voter = self.voters.voters().key(id).unwrap_or(ReplicaKey::new(id, None));

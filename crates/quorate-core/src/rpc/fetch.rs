@@ -50,6 +50,8 @@ impl Replica {
         let outcome = self.position(&fetch.request);
         if let FetchOutcome::Records(_) = outcome {
             self.acknowledge(turn, &fetch.request);
+        } else if let Role::Leader(leader) = &mut self.role {
+            leader.on_misfit(fetch.request.replica, self.voters.voters());
         }
         if self.lacks_high_watermark(&fetch) {
             fetch.until = fetch.until.min(turn.now + self.config.high_watermark_linger);

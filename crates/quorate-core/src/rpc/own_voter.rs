@@ -56,7 +56,7 @@ impl Replica {
             return self.config.auto_join
                 && is_recorded
                 && !role.is_behind
-                && self.was_voter.is_none()
+                && !self.was_voter
                 && self.removed_at.is_none();
         }
         // Static voters introduce themselves to each new leader, which needs that to raise kraft.version.

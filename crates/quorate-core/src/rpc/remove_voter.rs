@@ -8,7 +8,7 @@ use crate::io::RequestId;
 use crate::message::{Changed, ErrorCode};
 use crate::outbox::Turn;
 use crate::replica::Replica;
-use crate::role::ChangeKind;
+use crate::role::{ChangeKind, Role};
 
 impl Replica {
     /// Takes up the request of a tool, or of a node that lost the disk of this voter.
@@ -45,6 +45,18 @@ impl Replica {
             return Err(Changed::refused(ErrorCode::VOTER_NOT_FOUND, message));
         }
         let voters = voters.without(voter.id);
+        // Differs from Kafka, where a second node with a voter's id and auto-join stops a quorum that needs that voter.
+        let late = self.late(turn.now);
+        if let Role::Leader(leader) = &self.role
+            && leader.has_twin(voter.id, &late)
+            && leader.live_voters(&voters, &late) < voters.majority()
+        {
+            let message = format!(
+                "{voter} lives and the quorum needs it, while another directory fetches with its id: stop that one, or start the \
+                 voters that are down"
+            );
+            return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
+        }
         self.append_voters(turn, asker, voters);
         Ok(())
     }

@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use crate::ids::Instant;
 use crate::io::RequestId;
 use crate::message::{Changed, ControlRecord, ErrorCode, KRaftVersion, UpdateKRaftVersionRequest};
 use crate::outbox::Turn;
@@ -20,7 +21,8 @@ impl Replica {
         request: UpdateKRaftVersionRequest,
     ) {
         let asker = Some((id, ChangeKind::KRaftVersion));
-        let outcome = self.check_leads().and_then(|()| self.first_voters(request.version));
+        let outcome =
+            self.check_leads().and_then(|()| self.first_voters(turn.now, request.version));
         let records = match outcome {
             Err(refused) => return self.answer_change(turn, asker, refused),
             Ok(Some(voters)) if !request.validate_only => {
@@ -34,7 +36,11 @@ impl Replica {
 
     /// The first voter set of the log, from what the static voters have said of themselves; none if the cluster is at that
     /// level (protocol reference 6.9).
-    fn first_voters(&self, wanted: KRaftVersion) -> Result<Option<VoterSet>, Changed> {
+    fn first_voters(
+        &self,
+        now: Instant,
+        wanted: KRaftVersion,
+    ) -> Result<Option<VoterSet>, Changed> {
         let invalid =
             |message: String| Changed::refused(ErrorCode::INVALID_UPDATE_VERSION, message);
         let (present, (least, most)) = (self.voters.kraft_version(), KRaftVersion::SUPPORTED);
@@ -73,6 +79,10 @@ impl Replica {
                 }
                 (Some(_), (least, most)) if wanted < least || most < wanted => {
                     Some(format!("voter {id} supports kraft.version {} to {}", least.0, most.0))
+                }
+                // It may have lost that directory.
+                _ if !leader.is_live(id, &self.late(now)) => {
+                    Some(format!("voter {id} has not fetched records of late: see that it runs"))
                 }
                 _ => None,
             })

@@ -185,11 +185,9 @@ impl Replica {
         let (mut was_voter, mut removed_at) = (self.was_voter, self.removed_at);
         for (offset, voters) in self.voters.recorded_in(from, self.committed) {
             if voters.contains(&me) {
-                (was_voter, removed_at) = (Some(me), None);
-            } else if let Some(known) = was_voter.take() {
-                // A static voter that is recorded with another directory has lost that disk: nobody removed it.
-                let is_removed = known.directory.is_some() || voters.find(me.id).is_none();
-                removed_at = is_removed.then_some(offset);
+                (was_voter, removed_at) = (true, None);
+            } else if was_voter {
+                (was_voter, removed_at) = (false, Some(offset));
             }
         }
         self.was_voter = was_voter;

@@ -49,6 +49,18 @@ impl Checker for EpochIndex {
                 if asked.offset == start && end.offset == start {
                     return Ok(());
                 }
+                // Below the start a log of a later epoch is told where the latest snapshot ends, though its epoch may go on: the cut
+                // is the same, for the fetcher's log ends before either (membership, seed 1805).
+                if asked.offset < start
+                    && start <= end.offset
+                    && end.epoch < asked.last_fetched_epoch
+                    && node
+                        .view
+                        .end_of_epoch(end.epoch)
+                        .is_some_and(|(epoch, offset)| epoch == end.epoch && end.offset <= offset)
+                {
+                    return Ok(());
+                }
                 // Its own epoch may have grown since.
                 let holds = end.epoch == epoch
                     && (end.offset == offset || epoch == node.role_epoch && end.offset < offset);

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use quorate_core::ids::ReplicaKey;
 use quorate_core::io::Message;
 use quorate_core::message::Request;
-use quorate_storage::StoreWrite;
 
 use super::{Checker, ensure};
 use crate::facts::{Facts, Seen};
@@ -15,8 +14,6 @@ use crate::facts::{Facts, Seen};
 pub(crate) struct StaysOut {
     /// Those that had a voter set with them. Who was added and removed while it was down cannot know.
     were: BTreeSet<ReplicaKey>,
-    /// Those whose disk does not have yet that they were removed. Who starts again without that cannot know either.
-    unwritten: BTreeSet<ReplicaKey>,
 }
 
 impl Checker for StaysOut {
@@ -26,21 +23,6 @@ impl Checker for StaysOut {
 
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
-            Seen::Submitted { node, write: StoreWrite::Removed(Some(_)), .. } => {
-                self.unwritten.insert(facts.nodes[*node].key);
-                Ok(())
-            }
-            Seen::Persisted { node, write: StoreWrite::Removed(_) } => {
-                self.unwritten.remove(&facts.nodes[*node].key);
-                Ok(())
-            }
-            Seen::Started { node, .. } => {
-                let key = facts.nodes[*node].key;
-                if self.unwritten.remove(&key) {
-                    self.were.remove(&key);
-                }
-                Ok(())
-            }
             Seen::Woke { node, .. } => {
                 let node = &facts.nodes[*node];
                 if node.voters().contains(&node.key) {
@@ -48,15 +30,17 @@ impl Checker for StaysOut {
                 }
                 Ok(())
             }
+            // With another directory of its id among the voters it would begin by removing that.
             Seen::Sent {
                 node,
-                message: Message::Request { request: Request::AddVoter(add), .. },
+                message:
+                    Message::Request { request: Request::AddVoter(_) | Request::RemoveVoter(_), .. },
                 ..
             } => {
                 let node = &facts.nodes[*node];
-                let was_voter = node.first_voters.contains(&add.voter)
-                    || self.were.contains(&add.voter)
-                        && node.view.voters_from(0).any(|set| set.contains(&add.voter));
+                let was_voter = node.first_voters.contains(&node.key)
+                    || self.were.contains(&node.key)
+                        && node.view.voters_from(0).any(|set| set.contains(&node.key));
                 ensure(!was_voter, || {
                     format!(
                         "n{} was removed from the voters, and wants to join {}",

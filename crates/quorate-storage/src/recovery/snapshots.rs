@@ -13,7 +13,8 @@
 
 use std::path::Path;
 
-use quorate_core::{Offset, OffsetAndEpoch};
+use quorate_core::io::ElectionState;
+use quorate_core::{DirectoryId, Offset, OffsetAndEpoch, ReplicaKey};
 use quorate_wire::control::ControlRecord;
 
 use super::Found;
@@ -21,7 +22,7 @@ use crate::checkpoint;
 use crate::error::{LEAVE, StorageError};
 use crate::fs::FileSystem;
 use crate::segment;
-use crate::snapshot::{Snapshot, SnapshotSummary};
+use crate::snapshot::{Snapshot, SnapshotSummary, Snapshots};
 
 /// The snapshots that end at or above the start of the first segment.
 #[derive(Debug, Default)]
@@ -120,20 +121,56 @@ impl Standing {
             }
         }
         let Some(latest) = self.latest() else { return Ok(None) };
-        let why = found.lacks(latest);
-        // No install leaves this behind, and what the log has beyond may have been acknowledged.
-        if let Some(why) = &why
-            && latest.offset < found.end()
-            && found.epochs.last().is_some_and(|(last, _)| latest.epoch <= *last)
-        {
+        let foreign = |id, why: &str| {
             let reason = format!(
                 "{why}, and the log goes on to offset {}: this snapshot is of another log; move it away",
                 found.end()
             );
-            let path = dir.join(checkpoint::file_name(latest));
-            return Err(StorageError::unreadable(&path, "name", reason));
+            Err(StorageError::unreadable(&dir.join(checkpoint::file_name(id)), "name", reason))
+        };
+        let Some(why) = found.lacks(latest) else {
+            // A log that has all of the latest has all of the older ones.
+            let older = self.kept.iter().find_map(|kept| Some((kept.id, found.lacks(kept.id)?)));
+            return older.map_or(Ok(None), |(id, why)| foreign(id, &why));
+        };
+        // No install leaves this behind, and what the log has beyond may have been acknowledged.
+        if latest.offset < found.end()
+            && found.epochs.last().is_some_and(|(last, _)| latest.epoch <= *last)
+        {
+            return foreign(latest, &why);
         }
-        Ok(why.map(|why| (latest, format!("{why}: this snapshot takes the place of the log"))))
+        Ok(Some((latest, format!("{why}: this snapshot takes the place of the log"))))
+    }
+
+    /// Whether the voters of the latest snapshot lack this replica, and those that it is about to replace had it. The core
+    /// notes that before an install; a start that does the install in its place is the last that can tell.
+    pub(crate) fn removes<F: FileSystem>(
+        &self,
+        me: ReplicaKey,
+        election: Option<&ElectionState>,
+        files: &Snapshots<F>,
+        found: &Found<F>,
+    ) -> Result<bool, StorageError> {
+        let has_me = |record: &ControlRecord| match record {
+            ControlRecord::Voters(set) => Some(set.voters.iter().any(|voter| {
+                voter.voter_id == me.id.0
+                    && DirectoryId::from_bytes(voter.voter_directory_id.0) == me.directory
+            })),
+            _ => None,
+        };
+        if self.control.iter().find_map(has_me) != Some(false) {
+            return Ok(false);
+        }
+        let before = self.kept.iter().nth_back(1).map_or(checkpoint::BOOTSTRAP, |kept| kept.id);
+        let base = match files.open(before)?.map(|file| file.check(&mut |_| ())) {
+            Some(Ok(summary)) => summary.control,
+            None | Some(Err(StorageError::Corrupt { .. })) => Vec::new(),
+            Some(Err(error)) => return Err(error),
+        };
+        let records = base.iter().chain(found.control.iter().map(|(_, record)| record));
+        let was_static = found.end() > Offset::ZERO
+            && election.is_some_and(|election| election.voters.contains(&me.id));
+        Ok(records.filter_map(has_me).reduce(|a, b| a || b).unwrap_or(was_static))
     }
 }
 
@@ -163,8 +200,8 @@ impl<F: FileSystem> Found<F> {
 fn needed(error: StorageError, why: &str) -> StorageError {
     let StorageError::Corrupt { path, position, reason } = error else { return error };
     let reason = format!(
-        "{reason}; {why}, so this snapshot is needed: copy the file of this name, or a later snapshot, from another \
-         controller of this cluster; or {LEAVE}"
+        "{reason}; {why}, so this snapshot is needed: copy the file of this name, or a later snapshot of the same epoch, \
+         from another controller of this cluster; or {LEAVE}"
     );
     StorageError::Corrupt { path, position, reason }
 }

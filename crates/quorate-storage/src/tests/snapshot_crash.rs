@@ -102,6 +102,13 @@ impl Scene<'_> {
                 file.check(&mut |_| ()).unwrap_or_else(|error| panic!("{what}: {error}"));
             }
         }
+        // Kafka believes this file: once a segment of a log that is replaced is gone, it has none of that log's epochs.
+        let old = self.log.iter().map(|batch| &batch.bytes);
+        let found = crate::read_log(fs, &log_dir()).into_iter().flatten().map_while(Result::ok);
+        if self.installs && found.map(|found| found.batch.bytes().clone()).ne(old.cloned()) {
+            let epochs = crate::epoch_checkpoint::read(fs, &log_dir()).unwrap().unwrap();
+            assert!(epochs.iter().all(|(_, at)| *at >= self.snapshot.offset), "{what}: {epochs:?}");
+        }
         let opened = open_mem(fs).unwrap_or_else(|error| panic!("{what}: {error}"));
         let (start, end) = (opened.log_start, opened.log_end);
         let has = opened.snapshots.iter().any(|kept| kept.id == self.snapshot);

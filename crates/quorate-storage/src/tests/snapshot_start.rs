@@ -5,6 +5,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
+use quorate_wire::batch::encode_control;
+use quorate_wire::control::{ControlRecord, VotersRecord, VotersRecordVoter};
 
 use super::{
     DIR, appends, batches, content, data, election, formatted, freeze, id, in_tens, level, log_dir,
@@ -420,4 +422,59 @@ fn files_may_vanish_while_they_are_listed() {
     assert_eq!(opened.notes, []);
     assert_eq!(opened.snapshots.iter().map(|kept| kept.id).collect::<Vec<_>>(), [id(40, 1)]);
     assert_eq!((opened.log_start, opened.log_end), (Offset(10), Offset(60)));
+}
+
+#[test]
+fn a_snapshot_of_an_epoch_that_was_never_known_is_refused_before_it_replaces_the_log() {
+    let fs = with_snapshots(with_log(&in_tens(&[(1, 0)], 60)), &[id(20, 1), id(40, 12)]);
+    let error = start(&fs).unwrap_err().to_string();
+    assert!(error.contains("9 is below that of the snapshot 40@12"), "{error}");
+}
+
+#[test]
+fn an_older_snapshot_of_another_log_is_refused() {
+    let fs = with_snapshots(with_log(&in_tens(&[(1, 0), (3, 20)], 60)), &[id(50, 3), id(30, 2)]);
+    let error = start(&fs).unwrap_err();
+    assert!(error.to_string().contains(&checkpoint::file_name(id(30, 2))), "{error}");
+}
+
+// B036, with a crash after the leader's snapshot has its name, and another anywhere in the start after it.
+#[test]
+fn a_start_that_installs_a_snapshot_remembers_the_removal_in_it() {
+    let voters = |has_me: bool| {
+        let directory = if has_me { "QuorateDirOfNode001AAA" } else { "QuorateDirOfNode002AAA" };
+        let voter_directory_id = directory.parse().unwrap();
+        let voter = VotersRecordVoter { voter_id: 1, voter_directory_id, ..Default::default() };
+        ControlRecord::Voters(VotersRecord { voters: vec![voter], ..Default::default() })
+    };
+    let freeze = |fs: &MemFs, id, has_me| {
+        let control = vec![level(1), voters(has_me)];
+        let content = crate::SnapshotContent { id, last_contained_log_timestamp: 0, control };
+        let mut writer = super::snapshots(fs).create(id).unwrap();
+        for batch in content.batches(std::iter::empty::<Bytes>(), || 0) {
+            writer.append(&batch.unwrap()).unwrap();
+        }
+        writer.freeze().unwrap();
+    };
+    let removed = Some(Offset(89));
+    for (in_older, in_log, in_latest, expected) in [
+        (true, false, false, removed),
+        (false, true, false, removed),
+        (true, true, true, None),
+        (false, false, false, None),
+    ] {
+        for n in 0.. {
+            let record = encode_control(1, 1, 1001, &[voters(in_log)]).unwrap();
+            let fs = with_log(&[opening(0, 1), super::encoded(1, 1, 1, record)]);
+            freeze(&fs, id(1, 1), in_older);
+            freeze(&fs, id(90, 2), in_latest);
+            fs.fail_at(n, crate::mem_fs::Fault::Forever(io::ErrorKind::Other));
+            let first = open_mem(&fs).map(|opened| opened.removed_at);
+            assert_eq!(open_mem(&fs.crash(n as u64)).unwrap().removed_at, expected, "cut at {n}");
+            if let Ok(removed_at) = first {
+                assert_eq!(removed_at, expected);
+                break;
+            }
+        }
+    }
 }

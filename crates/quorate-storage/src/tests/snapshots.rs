@@ -301,7 +301,13 @@ fn batches_that_make_no_snapshot_are_refused() {
         encode_control(base, 1, 0, std::slice::from_ref(record)).unwrap()
     };
     let data = |base| encode_data(base, 1, 0, &[Bytes::from_static(b"one")]);
-    let cases: [(&[Bytes], &str); 8] = [
+    // A record that Kafka's reader stops at, with the right CRC: its third byte is its timestamp delta.
+    let mut late = data(1).to_vec();
+    late[quorate_wire::batch::HEADER_LEN + 2] = 2;
+    let crc = quorate_wire::crc::crc32c(&late[21..]);
+    late[17..21].copy_from_slice(&crc.to_be_bytes());
+    let cases: [(&[Bytes], &str); 9] = [
+        (&[control(0, &header), late.into(), control(2, &footer)], "a timestamp delta"),
         (&[], "without a snapshot footer"),
         (&[data(0), control(1, &footer)], "no snapshot header"),
         (&[control(0, &level(1)), control(1, &footer)], "no snapshot header"),

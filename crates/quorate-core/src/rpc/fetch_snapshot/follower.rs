@@ -49,7 +49,7 @@ impl Replica {
             return Handled::Done;
         }
         let now = turn.now;
-        if self.spoiled.is_some_and(|spoiled| spoiled.id == id && now < spoiled.until) {
+        if self.spoiled.is_some_and(|spoiled| spoiled.holds_back(id, now)) {
             return Handled::Done;
         }
         // One that is under way goes on, also where the leader has a later one by now: if it no longer has the earlier one, it says
@@ -283,16 +283,21 @@ impl Replica {
         // What the log said beyond the known high watermark may have been committed: rather wait for somebody than join again
         // after a removal that is seen by this snapshot alone.
         let me = self.config.key();
-        if self.voters.recorded_in(self.committed, self.log.end()).any(|(_, set)| set.contains(&me))
-        {
-            self.was_voter = Some(me);
-        }
+        self.was_voter |= self
+            .voters
+            .recorded_in(self.committed, self.log.end())
+            .any(|(_, set)| set.contains(&me));
+        // Static voters have no directories: one with a log is taken for the one that was recorded, one without has a new disk.
+        let was_static = self.voters.voters_offset().is_none()
+            && self.is_voter()
+            && self.log.end() > Offset::ZERO;
         self.voters.clear();
         let last = Offset(id.offset.0.saturating_sub(1));
         for record in received.control {
             self.read_control(turn.now, last, record);
         }
         self.voters.prune(id.offset);
+        self.was_voter |= was_static && self.voters.voters_offset().is_some();
         let before = core::mem::replace(&mut self.committed, id.offset);
         self.high_watermark = Some(id.offset);
         self.spoiled = None;
