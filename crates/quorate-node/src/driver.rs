@@ -14,7 +14,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_core::io::{
-    Event, Input, Message, Output, RequestId, StorageTrouble, Timeout, WriteId,
+    Event, Input, Message, Output, RequestId, StorageTrouble, Timeout, Write, WriteId,
 };
 use quorate_core::message::{
     ErrorCode, FetchOutcome, LogRange, Received, Request, Response, Unreachable, VoterAnswer,
@@ -83,6 +83,8 @@ pub(crate) struct State {
     pace: Pace,
     stopping: Option<Stopping>,
     snapshots: SnapshotState,
+    /// Of the voters that were logged last.
+    voters_offset: Option<Offset>,
 }
 
 impl State {
@@ -99,6 +101,7 @@ impl State {
             pace: Pace::default(),
             stopping: None,
             snapshots: SnapshotState::new(now),
+            voters_offset: None,
         }
     }
 }
@@ -363,11 +366,24 @@ impl Driver {
         let mut writes = Vec::with_capacity(self.output.writes.len());
         for (id, write) in self.output.writes.drain(..) {
             self.state.submitted = id;
+            if let Write::Removed(Some(offset)) = write {
+                tracing::info!(%offset, "this node was removed from the voters, and stays out until it is added");
+            }
             writes.push((id, self.log.submit(id, write, now_ms)));
         }
         self.submitter.submit(writes);
         self.state.pace.on_append(Instant::now());
         self.update_context();
+        self.log_voters();
+    }
+
+    /// Other voters come with an append, a truncation or a snapshot.
+    fn log_voters(&mut self) {
+        let offset = self.replica.voters_offset();
+        if std::mem::replace(&mut self.state.voters_offset, offset) != offset {
+            let offset = offset.map(|offset| offset.0);
+            tracing::info!(voters = %self.replica.voters(), offset, "the voters from now on");
+        }
     }
 
     /// ApiVersions reports kraft.version, which may have come with an append or gone with a truncation.

@@ -59,7 +59,7 @@ impl SnapshotState {
 
     /// This slice of a snapshot is about to be sent.
     pub(super) fn on_served(&mut self, slice: &SnapshotRange, now: Instant) {
-        self.served.on_slice(slice, now);
+        self.served.on_slice(slice.id, now);
     }
 
     /// Nobody gets one any more.
