@@ -205,18 +205,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs a command that may come too early for a node that was just started.
-    fn command(quorum: &Quorum, args: &[&str]) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            match quorum.quorum_does(args) {
-                Ok(_) => return Ok(()),
-                Err(error) if Instant::now() > deadline => return Err(error),
-                Err(_) => std::thread::sleep(Duration::from_millis(100)),
-            }
-        }
-    }
-
     /// Kills all, and looks for each acknowledged record in the log of one of the last voters.
     fn finish(mut self, voter: i32) -> Result<Figures> {
         self.quorum.compare()?;
@@ -242,7 +230,7 @@ fn grow(round: &Round) -> Result<Figures> {
                 quorum.start(id)?;
                 match joins {
                     true => Ok(()),
-                    false => Cluster::command(quorum, &["add", &id.to_string()]),
+                    false => quorum.quorum_does(&["add", &id.to_string()]).map(drop),
                 }
             })?;
         }
@@ -262,14 +250,18 @@ fn grow(round: &Round) -> Result<Figures> {
             _ => *left.iter().find(|id| **id != before.0).context("two are left")?,
         };
         left.retain(|id| *id != goes);
-        cluster.change(&left, |quorum| Cluster::command(quorum, &["remove", &goes.to_string()]))?;
+        cluster
+            .change(&left, |quorum| quorum.quorum_does(&["remove", &goes.to_string()]).map(drop))?;
         let now = cluster.leader()?;
         ensure!(
             (now == before) != (turn == 1),
             "leader and epoch were {before:?}, and are {now:?} after voter {goes} was removed"
         );
     }
-    // Whoever was removed fetches on, and does not come back.
+    // Whoever was removed fetches on, and does not come back: it would ask twice a second.
+    std::thread::sleep(Duration::from_secs(1));
+    let now = cluster.leaders.voters().context("voters")?;
+    ensure!(now == left, "the voters were {left:?} after the last removal, and are {now:?}");
     let last = *left.first().context("one is left")?;
     cluster.finish(last)
 }
@@ -278,8 +270,8 @@ fn join(round: &Round) -> Result<Figures> {
     let mut cluster = Cluster::start(round, 2, 1, "controller.quorum.auto.join.enable=true\n")?;
     let first = cluster.leader()?;
     cluster.change(&[1, 2], |quorum| quorum.start(2))?;
-    // A leader that waits for somebody in vain would resign within this time.
-    std::thread::sleep(Duration::from_millis(500));
+    // A leader that waits for somebody in vain would resign after one and a half fetch timeouts, 3 s.
+    std::thread::sleep(Duration::from_millis(3200));
     let now = cluster.leader()?;
     ensure!(now == first, "leader and epoch were {first:?}, and are {now:?}");
     cluster.finish(2)
@@ -287,16 +279,15 @@ fn join(round: &Round) -> Result<Figures> {
 
 fn replace(round: &Round) -> Result<Figures> {
     let mut cluster = Cluster::start(round, 6, 3, "")?;
-    (4..=6).try_for_each(|id| cluster.quorum.start(id))?;
+    (4..=5).try_for_each(|id| cluster.quorum.start(id))?;
 
-    // The command goes on by itself when the leader that it spoke to is gone.
+    // The command goes on by itself when the leader that it spoke to is gone. That one cannot have come to the end without 6.
     let (leader, _) = cluster.leader()?;
     let mut command =
         Running::start(&mut cluster.quorum.quorum_command(&["reassign", "--target", "4,5,6"]))?;
-    wait_for("a step", PATIENCE, || {
-        Ok(cluster.leaders.voters().filter(|voters| voters.contains(&5)))
-    })?;
+    cluster.wait_for_voters(&[1, 2, 3, 4, 5])?;
     cluster.quorum.end(leader, End::Kill)?;
+    cluster.quorum.start(6)?;
     command.wait(BOUND)?;
     cluster.wait_for_voters(&[4, 5, 6])?;
     cluster.quorum.start(leader)?;
@@ -308,7 +299,7 @@ fn replace(round: &Round) -> Result<Figures> {
         Running::start(&mut cluster.quorum.quorum_command(&["reassign", "--target", "1,2,3"]))?;
     let half = [1, 2, 3, 4, 5, 6].into_iter().filter(|id| *id != away).collect::<Vec<i32>>();
     cluster.wait_for_voters(&half)?;
-    cluster.quorum.quorum_does(&["reassign", "--cancel"])?;
+    cluster.quorum.quorum_does(&["reassign", "--target", "1,2,3", "--cancel"])?;
     command.end();
     cluster.quorum.start(away)?;
     std::thread::sleep(Duration::from_secs(1));

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_core::ids::ListenerName;
-use quorate_core::message::{LogRange, Request, Response, Via};
+use quorate_core::message::{AddVoterRequest, LogRange, Request, Response, Via};
 use quorate_rpc::create_snapshot::{SnapshotAnswer, SnapshotWish};
 use quorate_rpc::server::{
-    Decoded, ServerContext, decode_request, encode_response, encode_snapshot_answer,
+    Decoded, ServerContext, decode_request, encode_response, encode_snapshot_answer, is_forced,
 };
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -337,7 +337,7 @@ impl Server {
                 Ok(Err(_)) => return Ok("the peer closed it"),
                 Err(_) => return Ok("it was idle"),
             }
-            let Some(decoded) = self.request(&mut reader, &mut stream).await? else {
+            let Some(decoded) = self.request(&mut reader, &mut stream, peer).await? else {
                 return Ok("the peer closed it");
             };
             let slices = match decoded {
@@ -374,6 +374,7 @@ impl Server {
         &self,
         reader: &mut FrameReader,
         stream: &mut Stream,
+        peer: SocketAddr,
     ) -> Result<Option<Decoded>, String> {
         let budget = &self.limits.0.requests;
         let limit = self.config.request_max_bytes.min(budget.total()).min(SERVED_MAX_BYTES);
@@ -385,7 +386,17 @@ impl Server {
             Err(_) => return Err(format!("a frame was not complete after {patience:?}")),
         };
         let context = self.context.borrow();
-        decode_request(frame.bytes.clone(), &context).map(Some).map_err(|error| error.to_string())
+        let decoded =
+            decode_request(frame.bytes.clone(), &context).map_err(|error| error.to_string())?;
+        if let Decoded::Request(
+            Request::AddVoter(AddVoterRequest { voter, .. }) | Request::RemoveVoter(voter),
+            format,
+        ) = &decoded
+            && is_forced(frame.bytes.clone())
+        {
+            warn!(%peer, %voter, "{} with --force", format.api.name());
+        }
+        Ok(Some(decoded))
     }
 
     /// Whether the peer took all of it.

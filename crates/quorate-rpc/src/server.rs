@@ -84,6 +84,16 @@ pub enum AnswerError {
     OtherApi(ApiKey),
 }
 
+/// The client id of a tool whose user has overruled its checks. Kafka's requests have no field for that, and its request log has
+/// the client id.
+pub const FORCED_CLIENT_ID: &str = "quorate-quorum-forced";
+
+/// Whether a request frame, without its length, bears [`FORCED_CLIENT_ID`].
+pub fn is_forced(mut bytes: Bytes) -> bool {
+    wire::RequestHeader::read(&mut bytes)
+        .is_ok_and(|header| header.client_id.as_deref() == Some(FORCED_CLIENT_ID))
+}
+
 /// Decodes a request frame, without its length.
 ///
 /// # Errors

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 
 use super::process::{End, wait_for};
-use super::quorum::{BOUND, Make, Plan, Quorum, quiet_output};
+use super::quorum::{Make, Plan, Quorum, quiet_output};
 use super::say_errors;
 use crate::bench::failover::ask::Asker;
 use crate::kafka::Release;
@@ -221,20 +221,7 @@ impl Voters {
             Side::Java => vec!["add", &id],
             Side::Quorate => vec!["add", &id, "--endpoint", &endpoint],
         };
-        // An observer that was just started, or was a voter a moment ago, has to fetch first.
-        let mut last = None;
-        let added =
-            wait_for("quorate quorum add", BOUND, || match self.quorum.quorum_does(&args) {
-                Ok(_) => Ok(Some(())),
-                Err(error) => {
-                    last = Some(error);
-                    Ok(None)
-                }
-            });
-        match (added, last) {
-            (Err(_), Some(error)) => Err(error),
-            (added, _) => added,
-        }
+        self.quorum.quorum_does(&args).map(drop)
     }
 
     fn we_remove(&mut self) -> Result<()> {

@@ -354,3 +354,16 @@ fn at_offset(batch: &Bytes, offset: i64) -> Bytes {
     bytes[..8].copy_from_slice(&offset.to_be_bytes());
     bytes.into()
 }
+
+#[test]
+fn whole_snapshots_that_a_start_refuses_do_not_pass() {
+    let copy = Copy::new();
+    let other = LATEST.replace("-00", "-07");
+    std::fs::copy(copy.file(LATEST), copy.file(&other)).expect("copied");
+    let output = quorate(["snapshot", "verify", &copy.dir()]);
+    let said = text(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{said}");
+    assert!(said.contains("contradicts it") && said.contains("a start REFUSES"), "{said}");
+    let found = object(&quorate(["snapshot", "verify", "--json", &copy.dir()]));
+    assert_eq!(found["refusals"][0]["file"], copy.file(&other));
+}

@@ -139,7 +139,8 @@ fn a_download_shows_while_it_goes_on() {
 
     // A byte at a time, and a leader that stands still in the middle.
     let more = format!(
-        "node.id=2\ncontroller.quorum.bootstrap.servers={}\ncontroller.quorum.fetch.snapshot.max.bytes=1",
+        "node.id=2\ncontroller.quorum.bootstrap.servers={}\ncontroller.quorum.fetch.snapshot.max.bytes=1\n\
+         controller.quorum.fetch.timeout.ms=20000\ncontroller.quorum.request.timeout.ms=20000",
         leader.endpoint()
     );
     let follower = Home::new(&more);
@@ -150,7 +151,13 @@ fn a_download_shows_while_it_goes_on() {
     let view = catch_in_the_middle(&follower);
     signal(&process, Signal::STOP);
     let seen = view.download.expect("it was there");
-    let described = describe(&follower);
+    // Both at once: each waits for the leader, and meanwhile the pace falls to nothing.
+    let (described, shown) = std::thread::scope(|scope| {
+        let described = scope.spawn(|| describe(&follower));
+        let args = ["quorum", "describe", "--timeout", "0", "--bootstrap-controller"];
+        let shown = text(&quorate(args.into_iter().chain([follower.endpoint().as_str()])).stdout);
+        (described.join().expect("it is described"), shown)
+    });
     let own = described["replicas"].as_array().expect("views");
     let own = own.iter().find(|view| view["nodeId"] == 2).expect("its own");
     let download = &own["download"];
@@ -162,13 +169,12 @@ fn a_download_shows_while_it_goes_on() {
     assert_eq!(download["percent"].as_i64(), percent);
     assert!(download["bytesPerSecond"].as_i64() > Some(0), "{download}");
     assert!(download["leftMs"].as_i64() > Some(0), "{download}");
-    let args = ["quorum", "describe", "--timeout", "0", "--bootstrap-controller"];
-    let shown = text(&quorate(args.into_iter().chain([follower.endpoint().as_str()])).stdout);
     assert!(shown.starts_with("The leader, node 1, does not answer"), "{shown}");
     let line = shown.lines().find(|line| line.starts_with("  downloading")).expect("its line");
     assert!(line.contains(" %), ") && line.contains("/s, "), "{line}");
 
     signal(&process, Signal::CONT);
+    assert_eq!(describe(&follower)["leaderId"], 1, "found through a node that knows no voters");
     follower.wait_for("a snapshot took the place of the log");
     let log = follower.log();
     let begins = log.find("receiving a snapshot from the leader").expect("logged at its begin");

@@ -80,10 +80,8 @@ fn what_would_stop_the_quorum_is_refused_unless_it_is_forced() {
     assert!(said.contains("`quorate quorum remove 3`"), "{said}");
 
     // Of three voters one is dead: without another one nothing would be committed any more.
+    // That it fetched a moment ago does not count.
     three.kill();
-    wait_until("node 3 counts as dead", || {
-        object("remove 3 --dry-run", &first)["before"]["liveVoters"] == json!([1, 2])
-    });
     let said = refused("remove 2", &first);
     assert!(
         said.contains("the quorum would stop: of the 2 voters 1, 3 only 1 would live"),
@@ -134,6 +132,9 @@ fn what_has_no_majority_is_called_unknown_and_may_come_about() {
     let (code, _, err) = quorum("remove 2 --force --timeout 3", &all);
     assert_eq!(code, Some(1), "{err}");
     assert!(err.contains("whether node 2 will be removed is not known: "), "{err}");
+    let log = one.home.log();
+    assert!(log.contains("RemoveRaftVoter with --force"), "{log}");
+    assert!(log.matches("the voters from now on").count() >= 3, "{log}");
     three.restart();
     wait_until("it has come about", || {
         let (code, out, _) = quorum("describe --json", &all);

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use quorate_core::message::ErrorCode;
 use quorate_network::{Client, ClientError};
+use quorate_rpc::server::FORCED_CLIENT_ID;
 use quorate_wire::Uuid;
 use quorate_wire::message::{AddRaftVoterRequest, Listener, RemoveRaftVoterRequest, Request};
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
-use super::balance::{Voters, list, table};
+use super::balance::{self, Voters, list, table};
 use super::look::{Quorum, Settling, Watch};
 use super::{add, remove};
 use crate::failure::Failure;
@@ -23,6 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const CLIENT_ID: &str = "quorate-quorum";
 /// So often somebody is looked for whose endpoint nobody knows.
 const LOOKS: usize = 10;
+/// Between two looks for signs of life.
+const GLANCE: Duration = Duration::from_millis(20);
 
 /// What `add` and `remove` share.
 #[derive(Debug, clap::Args)]
@@ -85,11 +89,21 @@ impl Wish {
 /// Waits until a wish can be sent; none if the node is a voter already.
 pub(super) async fn prepare(wish: &Wish, watch: &mut Watch) -> Result<Option<Proposal>, Failure> {
     let mut looks = 0;
+    let mut first_look = None;
+    let mut settling = Settling::default();
     loop {
         let quorum = watch.look().await?;
-        looks += 1;
+        let (began, since) =
+            *first_look.get_or_insert((Instant::now(), balance::now(&quorum.account.partition)));
         match wish.weigh(&quorum)? {
+            // Whoever has just died still counts as live. Soon it has either fetched again or counts no more.
+            Verdict::Go(proposal)
+                if proposal.counts_on_the_silent(&quorum, since) && began.elapsed() < PATIENCE =>
+            {
+                sleep(GLANCE).await;
+            }
             Verdict::Go(mut proposal) => {
+                looks += 1;
                 let Wish::Add(wish) = wish else { return Ok(Some(proposal)) };
                 match wish.complete(&mut proposal, &quorum).await {
                     Ok(()) => return Ok(Some(proposal)),
@@ -99,7 +113,11 @@ pub(super) async fn prepare(wish: &Wish, watch: &mut Watch) -> Result<Option<Pro
                 }
             }
             Verdict::NotYet(reason) => watch.wait(reason).await?,
-            Verdict::IsVoter => return Ok(None),
+            Verdict::IsVoter if settling.has_committed_voters(&quorum) => return Ok(None),
+            Verdict::IsVoter => {
+                let reason = Failure::new("the node is among voters that are not committed yet");
+                watch.wait(reason.next("see that a majority of them runs")).await?;
+            }
         }
     }
 }
@@ -215,7 +233,8 @@ enum Said {
 
 async fn ask(proposal: &Proposal, quorum: &Quorum) -> Result<Said, Failure> {
     let leader = &quorum.account.endpoint;
-    let client = Client::connect(leader, CLIENT_ID, PATIENCE).await;
+    let client_id = if proposal.warnings.is_empty() { CLIENT_ID } else { FORCED_CLIENT_ID };
+    let client = Client::connect(leader, client_id, PATIENCE).await;
     let mut client = match client {
         Ok(client) => client,
         Err(error) => return Ok(Said::Perhaps(error.to_string())),
@@ -277,6 +296,17 @@ async fn call<Q: Request>(client: &mut Client, request: &Q) -> Result<Q::Respons
 }
 
 impl Proposal {
+    /// Whether the new voters have a live majority only with some that have not fetched since this time of the leader's clock. One
+    /// that is added is asked by the leader.
+    fn counts_on_the_silent(&self, quorum: &Quorum, since: i64) -> bool {
+        let is_heard = |id: &i32| {
+            *id == quorum.account.partition.leader_id
+                || quorum.voter(*id).is_none_or(|voter| voter.last_fetch_timestamp > since)
+        };
+        self.after.tolerated().is_some()
+            && self.after.ids().filter(is_heard).count() < self.after.majority()
+    }
+
     /// Whether the leader's voters are as wanted, committed or not.
     fn is_in(&self, quorum: &Quorum) -> bool {
         let voter = quorum.voter(self.id);

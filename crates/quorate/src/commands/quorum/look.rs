@@ -172,6 +172,15 @@ impl Quorum {
 pub(super) struct Settling(Option<(i32, i64)>);
 
 impl Settling {
+    /// Whether the leader's voters are committed. A Quorate leader says where they stand; of another all its log is waited for.
+    pub(super) fn has_committed_voters(&mut self, quorum: &Quorum) -> bool {
+        let is_told = quorum.leaders_view().is_some_and(|view| {
+            view.voters_offset < view.high_watermark
+                && view.voters.iter().map(|voter| voter.voter_id).eq(quorum.voters().ids())
+        });
+        is_told || self.is_committed(quorum)
+    }
+
     /// Looks once more at what is in the leader's log.
     pub(super) fn is_committed(&mut self, quorum: &Quorum) -> bool {
         let (seen, end) = (self.0, quorum.end());

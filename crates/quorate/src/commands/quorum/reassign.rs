@@ -42,8 +42,8 @@ pub(crate) struct Args {
     /// The ids of the voters as they are to be.
     #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present = "cancel", value_parser = clap::value_parser!(i32).range(0..))]
     target: Vec<i32>,
-    /// Give up what was asked for before.
-    #[arg(long, conflicts_with_all = ["target", "dry_run"])]
+    /// Give up what was asked for before; with --target, only if it was that.
+    #[arg(long, conflicts_with = "dry_run")]
     cancel: bool,
     /// Controllers to begin with, any of the quorum: HOST:PORT,...
     #[arg(long, value_name = "HOST:PORT,...", required = true, value_delimiter = ',')]
@@ -66,10 +66,10 @@ const NEW_LEADER: &str = "there is a new leader";
 pub(super) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let known = endpoints(&args.bootstrap_controller)?;
     let mut watch = Watch::new(known, Duration::from_secs(args.timeout));
-    if args.cancel {
-        return block_on(cancel(args.json, &mut watch, out));
-    }
     let target: BTreeSet<i32> = args.target.iter().copied().collect();
+    if args.cancel {
+        return block_on(cancel(&target, args.json, &mut watch, out));
+    }
     block_on(async {
         let quorum = watch.look().await?;
         check_reconfigurable(&quorum)?;
@@ -259,7 +259,13 @@ async fn tell(
     }
 }
 
-async fn cancel(json: bool, watch: &mut Watch, out: &mut dyn Write) -> Result<(), Failure> {
+/// Gives up the target that is meant, or any if that is empty.
+async fn cancel(
+    meant: &BTreeSet<i32>,
+    json: bool,
+    watch: &mut Watch,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let given_up = loop {
         let quorum = watch.look().await?;
         let Some(view) = quorum.leaders_view() else {
@@ -271,6 +277,12 @@ async fn cancel(json: bool, watch: &mut Watch, out: &mut dyn Write) -> Result<()
             continue;
         };
         let target = changes.target_voters.clone();
+        if let Some(other) = target.as_ref().filter(|ids| !meant.is_empty() && ids.iter().ne(meant))
+        {
+            let other = list(other.iter().copied());
+            return Err(Failure::new(format!("the leader is on its way to the voters {other}"))
+                .next("leave --target out to give that up"));
+        }
         if target.is_none() || tell(None, &quorum, watch).await? {
             break target;
         }

@@ -30,7 +30,7 @@ A disk was replaced: the node runs with a new directory, and the voters still ha
 A dead voter counts: with 1 of 3 dead the quorum tolerates no failure, and without it, as 2 of 2, none either. Add the new one
 first where you can.
 
-Exit codes: 0 the node is no voter any more; 1 it is, or nobody knows yet: stderr says which, and what to do.")]
+Exit codes: 0 the node was removed; 1 it is a voter still, or was none, or nobody knows yet: stderr says which, and what to do.")]
 pub(crate) struct Args {
     /// The node's id.
     #[arg(value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
@@ -38,7 +38,7 @@ pub(crate) struct Args {
     /// Its directory id; refused if the voter has another one.
     #[arg(long, value_name = "UUID")]
     directory: Option<Uuid>,
-    /// Go on where this would be refused because the quorum would stop.
+    /// Go on where this would be refused because the quorum would stop. A Quorate leader logs that, with this host's address.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -146,6 +146,8 @@ impl Survey {
         let newest =
             self.views().filter(|(_, view)| view.leader_id >= 0).map(|(_, view)| view.epoch);
         let newest = newest.max();
+        let without_view = self.nodes.iter().filter(|node| node.view.is_none());
+        let mut may_know: Vec<Endpoint> = without_view.map(|node| node.endpoint.clone()).collect();
         let mut candidates: Vec<Endpoint> = Vec::new();
         for (endpoint, view) in self.views().filter(|(_, view)| Some(view.epoch) == newest) {
             if view.leader_id == view.node_id {
@@ -154,11 +156,12 @@ impl Survey {
                 && let Some(listener) = voter.endpoints.first()
             {
                 candidates.push(Endpoint::new(&listener.host, listener.port));
+            } else if view.leader_id >= 0 {
+                // It has not read yet who votes, as while it downloads its first snapshot.
+                may_know.push(endpoint.clone());
             }
         }
-        let without_view = self.nodes.iter().filter(|node| node.view.is_none());
-        let without_view: Vec<Endpoint> = without_view.map(|node| node.endpoint.clone()).collect();
-        candidates.extend(without_view.iter().cloned());
+        candidates.extend(may_know.iter().cloned());
         let mut asked: Vec<Endpoint> = Vec::new();
         let mut next = 0;
         while let Some(endpoint) = candidates.get(next).cloned() {
@@ -175,7 +178,7 @@ impl Survey {
                 self.sort();
                 return Some(account);
             }
-            if without_view.contains(&endpoint)
+            if may_know.contains(&endpoint)
                 && let Ok(Some(leader)) = leader_known_to(&endpoint).await
             {
                 candidates.push(leader);
@@ -226,7 +229,7 @@ async fn describe_quorum(endpoint: &Endpoint) -> Result<Option<Account>, ClientE
     }))
 }
 
-/// Where the leader listens that a Java node follows. Only the refusal of a Fetch tells it, whoever sends it; without an id
+/// Where the leader listens that a node follows. The refusal of a Fetch tells it, whoever sends it; without an id
 /// nobody takes it for a replica.
 async fn leader_known_to(endpoint: &Endpoint) -> Result<Option<Endpoint>, ClientError> {
     let mut client = Client::connect(endpoint, CLIENT_ID, PATIENCE).await?;

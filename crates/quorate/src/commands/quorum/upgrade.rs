@@ -76,7 +76,7 @@ async fn upgrade(dry_run: bool, watch: &mut Watch) -> Result<(Quorum, bool), Fai
     let (mut is_asked, mut is_done) = (false, false);
     loop {
         let quorum = watch.look().await?;
-        if quorum.is_reconfigurable() && (!is_asked || settling.is_committed(&quorum)) {
+        if quorum.is_reconfigurable() && settling.has_committed_voters(&quorum) {
             return Ok((quorum, is_asked));
         }
         let outcome = match is_done || quorum.is_reconfigurable() {
@@ -87,7 +87,7 @@ async fn upgrade(dry_run: bool, watch: &mut Watch) -> Result<(Quorum, bool), Fai
         if dry_run && is_done {
             return Ok((quorum, false));
         }
-        is_asked = !dry_run;
+        is_asked |= !dry_run && !quorum.is_reconfigurable();
         if outcome != Changed::DONE {
             watch.wait(obstacles(&outcome)).await?;
         }

@@ -3,8 +3,8 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use quorate_storage::verify::{AtStart, Verified, VerifiedSnapshot};
-use quorate_storage::{RealFs, SnapshotFile, StorageError};
+use quorate_storage::verify::{AtStart, Damage, Verified, VerifiedSnapshot};
+use quorate_storage::{LOG_DIR, RealFs, SnapshotFile, StorageError};
 use serde_json::{Value, json};
 
 use super::list;
@@ -19,7 +19,7 @@ the rules of Kafka's own reader. For one that is damaged it says at which byte, 
 to do next. The log beside them is read as well, for only that tells whether a snapshot is needed; `quorate log verify` judges it.
 Nothing is changed and no lock is taken. A FILE is read alone.
 
-Exit codes: 0 all snapshots are whole; 1 one is damaged, or cannot be read.")]
+Exit codes: 0 all snapshots are whole; 1 one is damaged or cannot be read, or a start would refuse them and the log.")]
 pub(crate) struct Args {
     /// A metadata log directory, the one with meta.properties; or its __cluster_metadata-0 alone; or one checkpoint.
     #[arg(value_name = "DIR")]
@@ -37,17 +37,30 @@ struct Judged {
     at_start: Option<AtStart>,
 }
 
+/// All that was looked at.
+#[derive(Default)]
+struct Findings {
+    judged: Vec<Judged>,
+    misnamed: Vec<PathBuf>,
+    /// Why else than for a damaged checkpoint a start refuses the log directory.
+    refusals: Vec<Damage>,
+}
+
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let is_file = !args.dir.is_dir() && (args.dir.is_file() || super::is_checkpoint(&args.dir));
-    let (judged, misnamed) = match is_file {
-        true => (vec![file(&args.dir)?], Vec::new()),
+    let findings = match is_file {
+        true => Findings { judged: vec![file(&args.dir)?], ..Findings::default() },
         false => directory(&args.dir)?,
     };
+    let Findings { judged, misnamed, refusals } = &findings;
     if args.json {
-        say(out, &object(args, is_file, &judged, &misnamed).to_string())?;
+        say(out, &object(args, is_file, &findings).to_string())?;
     } else {
         judged.iter().try_for_each(|judged| say(out, &judged.line()))?;
-        for path in &misnamed {
+        for Damage { path, reason, .. } in refusals {
+            say(out, &format!("refused: {}: {reason}", path.display()))?;
+        }
+        for path in misnamed {
             let path = path.display();
             let next =
                 "it was not read, a start leaves it alone, and Kafka would not start: move it away";
@@ -61,9 +74,10 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
             (_, n) => format!(", DAMAGED: {n}"),
         };
         let all = units::count(u64::try_from(judged.len()).unwrap_or(u64::MAX), "checkpoint");
-        say(out, &format!("{}: {all}{verdict}", args.dir.display()))?;
+        let refused = if refusals.is_empty() { "" } else { "; a start REFUSES the directory" };
+        say(out, &format!("{}: {all}{verdict}{refused}", args.dir.display()))?;
     }
-    match judged.iter().all(|judged| judged.contents.is_ok()) {
+    match refusals.is_empty() && judged.iter().all(|judged| judged.contents.is_ok()) {
         true => Ok(()),
         // It is on stdout already.
         false => Err(Failure::new("")),
@@ -71,11 +85,11 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
 }
 
 /// The checkpoints of a directory, and the files that are misnamed.
-fn directory(dir: &Path) -> Result<(Vec<Judged>, Vec<PathBuf>), Failure> {
+fn directory(dir: &Path) -> Result<Findings, Failure> {
     let log_dir = super::log_dir(dir)?;
     let found = super::look(dir)?;
     let checkpoints = found.bootstrap.iter().chain(&found.snapshots);
-    let judged = checkpoints.map(|snapshot| Judged::of(snapshot, &found)).collect();
+    let judged: Vec<Judged> = checkpoints.map(|snapshot| Judged::of(snapshot, &found)).collect();
     let unreadable =
         |error: std::io::Error| Failure::new(format!("cannot list {}: {error}", log_dir.display()));
     let mut misnamed = Vec::new();
@@ -86,7 +100,13 @@ fn directory(dir: &Path) -> Result<(Vec<Judged>, Vec<PathBuf>), Failure> {
         }
     }
     misnamed.sort();
-    Ok((judged, misnamed))
+    let mut refusals = found.damage;
+    refusals.retain(|damage| {
+        damage.at_start == AtStart::Refuses
+            && damage.path.parent().is_some_and(|dir| dir.ends_with(LOG_DIR))
+            && !judged.iter().any(|it| it.path == damage.path && it.contents.is_err())
+    });
+    Ok(Findings { judged, misnamed, refusals })
 }
 
 /// A checkpoint alone.
@@ -161,7 +181,11 @@ impl Judged {
     }
 }
 
-fn object(args: &Args, is_file: bool, judged: &[Judged], misnamed: &[PathBuf]) -> Value {
+fn object(args: &Args, is_file: bool, findings: &Findings) -> Value {
+    let Findings { judged, misnamed, refusals } = findings;
+    let refusals = refusals
+        .iter()
+        .map(|it| json!({ "file": it.path.display().to_string(), "reason": it.reason }));
     let snapshots = judged.iter().map(|judged| {
         let mut shown = json!({
             "file": judged.path.display().to_string(),
@@ -187,6 +211,7 @@ fn object(args: &Args, is_file: bool, judged: &[Judged], misnamed: &[PathBuf]) -
         what: args.dir.display().to_string(),
         "whole": judged.iter().all(|judged| judged.contents.is_ok()),
         "snapshots": snapshots.collect::<Vec<_>>(),
+        "refusals": refusals.collect::<Vec<_>>(),
         "misnamed": misnamed.collect::<Vec<_>>(),
     })
 }
