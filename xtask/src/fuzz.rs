@@ -27,6 +27,9 @@ pub(crate) struct Options {
     /// Replays the corpus and fuzzes each target for a few seconds, from the same seed each time.
     #[arg(long, conflicts_with = "seconds")]
     smoke: bool,
+    /// Only builds the targets.
+    #[arg(long, exclusive = true)]
+    build: bool,
     /// Runs this input alone.
     #[arg(long, value_name = "FILE", requires = "target")]
     replay: Option<PathBuf>,
@@ -80,6 +83,9 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         bail!("there is no such target; there are {}", names.join(", "));
     }
     let binaries = build()?;
+    if options.build {
+        return Ok(format!("{} targets built, none run", targets.len()));
+    }
     if let ([target], Some(input)) = (&targets[..], &options.replay) {
         let input = std::path::absolute(input)?;
         succeed(command(target, &binaries).arg(&input))?;

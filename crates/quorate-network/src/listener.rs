@@ -394,7 +394,7 @@ impl Server {
         ) = &decoded
             && is_forced(frame.bytes.clone())
         {
-            warn!(%peer, %voter, "{} with --force", format.api.name());
+            warn!(%peer, %voter, "{} is asked with --force", format.api.name());
         }
         Ok(Some(decoded))
     }

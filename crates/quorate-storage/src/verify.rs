@@ -264,6 +264,8 @@ impl<F: FileSystem> Looking<'_, F> {
         self.found.latest_snapshot = latest;
         self.has_data |= latest.is_some();
         let epochs = self.log(dir, &names, standing)?;
+        // A node that runs may have gone on to another epoch while all that was read.
+        let election = quorum_state::read(self.fs, dir).ok().flatten().or(election);
         match (election, last_epoch(&epochs, latest)) {
             (Some(election), _) => {
                 if let Err(error) = check_epochs(dir, election.epoch, &epochs, latest) {

@@ -129,8 +129,10 @@ impl Standing {
             Err(StorageError::unreadable(&dir.join(checkpoint::file_name(id)), "name", reason))
         };
         let Some(why) = found.lacks(latest) else {
-            // A log that has all of the latest has all of the older ones.
-            let older = self.kept.iter().find_map(|kept| Some((kept.id, found.lacks(kept.id)?)));
+            // A log that has all of the latest has all of the older ones, of which Kafka 3.9 may have ended one inside a batch.
+            let mut aligned =
+                self.kept.iter().filter(|kept| !found.unaligned.contains(&kept.id.offset));
+            let older = aligned.find_map(|kept| Some((kept.id, found.lacks(kept.id)?)));
             return older.map_or(Ok(None), |(id, why)| foreign(id, &why));
         };
         // No install leaves this behind, and what the log has beyond may have been acknowledged.

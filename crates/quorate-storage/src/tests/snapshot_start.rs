@@ -436,6 +436,9 @@ fn an_older_snapshot_of_another_log_is_refused() {
     let fs = with_snapshots(with_log(&in_tens(&[(1, 0), (3, 20)], 60)), &[id(50, 3), id(30, 2)]);
     let error = start(&fs).unwrap_err();
     assert!(error.to_string().contains(&checkpoint::file_name(id(30, 2))), "{error}");
+    // Inside a batch, as Kafka 3.9 may leave it.
+    let fs = with_snapshots(with_log(&in_tens(&[(1, 0), (3, 20)], 60)), &[id(50, 3), id(35, 3)]);
+    assert_eq!(start(&fs).unwrap().log_end, Offset(60));
 }
 
 // B036, with a crash after the leader's snapshot has its name, and another anywhere in the start after it.

@@ -133,7 +133,7 @@ fn what_has_no_majority_is_called_unknown_and_may_come_about() {
     assert_eq!(code, Some(1), "{err}");
     assert!(err.contains("whether node 2 will be removed is not known: "), "{err}");
     let log = one.home.log();
-    assert!(log.contains("RemoveRaftVoter with --force"), "{log}");
+    assert!(log.contains("RemoveRaftVoter is asked with --force"), "{log}");
     assert!(log.matches("the voters from now on").count() >= 3, "{log}");
     three.restart();
     wait_until("it has come about", || {

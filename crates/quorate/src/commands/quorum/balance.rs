@@ -82,13 +82,9 @@ pub(super) fn is_live(partition: &DescribeQuorumResponsePartition, replica: &Rep
 
 /// For how many milliseconds it has not fetched.
 pub(super) fn silence(partition: &DescribeQuorumResponsePartition, replica: &ReplicaState) -> i64 {
-    now(partition).saturating_sub(replica.last_fetch_timestamp)
-}
-
-/// The leader's clock, in milliseconds since 1970.
-pub(super) fn now(partition: &DescribeQuorumResponsePartition) -> i64 {
     let all = partition.current_voters.iter().chain(&partition.observers);
-    all.map(|replica| replica.last_fetch_timestamp).max().unwrap_or(-1)
+    let now = all.map(|replica| replica.last_fetch_timestamp).max().unwrap_or(-1);
+    now.saturating_sub(replica.last_fetch_timestamp)
 }
 
 pub(super) fn list(ids: impl IntoIterator<Item = i32>) -> String {

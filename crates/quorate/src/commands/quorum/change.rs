@@ -12,10 +12,9 @@ use quorate_rpc::server::FORCED_CLIENT_ID;
 use quorate_wire::Uuid;
 use quorate_wire::message::{AddRaftVoterRequest, Listener, RemoveRaftVoterRequest, Request};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
 
-use super::balance::{self, Voters, list, table};
-use super::look::{Quorum, Settling, Watch};
+use super::balance::{Voters, list, table};
+use super::look::{Quorum, Settling, Watch, glance};
 use super::{add, remove};
 use crate::failure::Failure;
 use crate::say;
@@ -25,8 +24,6 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const CLIENT_ID: &str = "quorate-quorum";
 /// So often somebody is looked for whose endpoint nobody knows.
 const LOOKS: usize = 10;
-/// Between two looks for signs of life.
-const GLANCE: Duration = Duration::from_millis(20);
 
 /// What `add` and `remove` share.
 #[derive(Debug, clap::Args)]
@@ -89,19 +86,11 @@ impl Wish {
 /// Waits until a wish can be sent; none if the node is a voter already.
 pub(super) async fn prepare(wish: &Wish, watch: &mut Watch) -> Result<Option<Proposal>, Failure> {
     let mut looks = 0;
-    let mut first_look = None;
     let mut settling = Settling::default();
     loop {
         let quorum = watch.look().await?;
-        let (began, since) =
-            *first_look.get_or_insert((Instant::now(), balance::now(&quorum.account.partition)));
         match wish.weigh(&quorum)? {
-            // Whoever has just died still counts as live. Soon it has either fetched again or counts no more.
-            Verdict::Go(proposal)
-                if proposal.counts_on_the_silent(&quorum, since) && began.elapsed() < PATIENCE =>
-            {
-                sleep(GLANCE).await;
-            }
+            Verdict::Go(proposal) if proposal.is_in_doubt(&quorum) => glance().await,
             Verdict::Go(mut proposal) => {
                 looks += 1;
                 let Wish::Add(wish) = wish else { return Ok(Some(proposal)) };
@@ -114,10 +103,7 @@ pub(super) async fn prepare(wish: &Wish, watch: &mut Watch) -> Result<Option<Pro
             }
             Verdict::NotYet(reason) => watch.wait(reason).await?,
             Verdict::IsVoter if settling.has_committed_voters(&quorum) => return Ok(None),
-            Verdict::IsVoter => {
-                let reason = Failure::new("the node is among voters that are not committed yet");
-                watch.wait(reason.next("see that a majority of them runs")).await?;
-            }
+            Verdict::IsVoter => watch.wait_for_commit("the node is a voter").await?,
         }
     }
 }
@@ -296,15 +282,10 @@ async fn call<Q: Request>(client: &mut Client, request: &Q) -> Result<Q::Respons
 }
 
 impl Proposal {
-    /// Whether the new voters have a live majority only with some that have not fetched since this time of the leader's clock. One
-    /// that is added is asked by the leader.
-    fn counts_on_the_silent(&self, quorum: &Quorum, since: i64) -> bool {
-        let is_heard = |id: &i32| {
-            *id == quorum.account.partition.leader_id
-                || quorum.voter(*id).is_none_or(|voter| voter.last_fetch_timestamp > since)
-        };
-        self.after.tolerated().is_some()
-            && self.after.ids().filter(is_heard).count() < self.after.majority()
+    /// Whether the new voters have a live majority only with some that may have just died.
+    fn is_in_doubt(&self, quorum: &Quorum) -> bool {
+        let in_doubt = self.after.ids().filter(|id| quorum.is_in_doubt(*id)).count();
+        self.after.tolerated().is_some_and(|tolerated| tolerated < in_doubt)
     }
 
     /// Whether the leader's voters are as wanted, committed or not.

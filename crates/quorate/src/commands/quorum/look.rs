@@ -8,12 +8,17 @@ use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedChanges, Listener, ReplicaState};
 use tokio::time::{Instant, sleep};
 
-use super::balance::{Voters, is_live};
+use super::balance::{Voters, is_live, silence};
 use super::survey::{Account, Survey};
 use crate::failure::{Exit, Failure};
 
 /// Between two looks.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// Waits a moment for what comes at once in a healthy quorum: that is not told, and no timeout forbids it.
+pub(super) async fn glance() {
+    sleep(Duration::from_millis(20)).await;
+}
 
 /// Runs a conversation with a quorum.
 pub(super) fn block_on<T>(talk: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
@@ -28,7 +33,7 @@ pub(super) fn block_on<T>(talk: impl Future<Output = Result<T, Failure>>) -> Res
 pub(super) struct Watch {
     /// As given, and then everybody that the leader told of.
     known: Vec<Endpoint>,
-    deadline: Instant,
+    began: Instant,
     patience: Duration,
     said: String,
 }
@@ -40,16 +45,19 @@ pub(super) struct Quorum {
     pub(super) account: Account,
     /// Everybody that was asked.
     pub(super) survey: Survey,
+    /// For how long it had been watched before this look.
+    watched: Duration,
 }
 
 impl Watch {
     pub(super) fn new(known: Vec<Endpoint>, patience: Duration) -> Watch {
-        Watch { known, deadline: Instant::now() + patience, patience, said: String::new() }
+        Watch { known, began: Instant::now(), patience, said: String::new() }
     }
 
     /// Finds the leader, and asks it.
     pub(super) async fn look(&mut self) -> Result<Quorum, Failure> {
         loop {
+            let watched = self.began.elapsed();
             let mut survey = Survey::of(&self.known).await;
             if let Some(account) = survey.ask_leader().await {
                 for listener in account.nodes.iter().filter_map(|node| node.listeners.first()) {
@@ -58,7 +66,7 @@ impl Watch {
                         self.known.push(endpoint);
                     }
                 }
-                return Ok(Quorum { account, survey });
+                return Ok(Quorum { account, survey, watched });
             }
             if survey.nodes.is_empty() {
                 self.wait(no_controller(&survey)).await?;
@@ -71,7 +79,19 @@ impl Watch {
 
     /// Begins to count the time anew, when something has gone forward.
     pub(super) fn renew(&mut self) {
-        self.deadline = Instant::now() + self.patience;
+        self.began = Instant::now();
+    }
+
+    /// Waits for the commit of what is in the leader's log. A busy one always has something on its way.
+    pub(super) async fn wait_for_commit(&mut self, what: &str) -> Result<(), Failure> {
+        if self.began.elapsed() < Duration::from_secs(1) {
+            glance().await;
+            return Ok(());
+        }
+        let reason = format!(
+            "{what} in the leader's log, whose latest voters are not known to be committed"
+        );
+        self.wait(Failure::new(reason).next("see that a majority of them runs")).await
     }
 
     /// Waits a moment for something to change, and says on stderr why, once.
@@ -79,7 +99,7 @@ impl Watch {
     /// # Errors
     /// This reason, once the time is over.
     pub(super) async fn wait(&mut self, reason: Failure) -> Result<(), Failure> {
-        if Instant::now() >= self.deadline {
+        if self.began.elapsed() >= self.patience {
             return Err(reason);
         }
         let first = reason.message.lines().next().unwrap_or_default().to_owned();
@@ -113,6 +133,17 @@ impl Quorum {
 
     pub(super) fn voter(&self, id: i32) -> Option<&ReplicaState> {
         self.account.partition.current_voters.iter().find(|voter| voter.replica_id == id)
+    }
+
+    /// Whether a voter counts as live, but has not fetched while it was watched: it may have just died. Within seconds it has
+    /// either fetched or counts no more.
+    pub(super) fn is_in_doubt(&self, id: i32) -> bool {
+        let partition = &self.account.partition;
+        let watched = i64::try_from(self.watched.as_millis()).unwrap_or(i64::MAX);
+        id != partition.leader_id
+            && self.voter(id).is_some_and(|voter| {
+                is_live(partition, voter) && silence(partition, voter) >= watched
+            })
     }
 
     /// The observers of this id that fetch.

@@ -38,7 +38,8 @@ pub(crate) struct Args {
     /// Its directory id; refused if the voter has another one.
     #[arg(long, value_name = "UUID")]
     directory: Option<Uuid>,
-    /// Go on where this would be refused because the quorum would stop. A Quorate leader logs that, with this host's address.
+    /// Go on where this would be refused because the quorum would stop. A Quorate leader logs that, with this host's address; it
+    /// still refuses while both the voter and another node with its id run.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::change::{Flags, NOT_CONTROLLER};
 use super::describe::endpoints;
-use super::look::{Quorum, Settling, Watch, block_on};
+use super::look::{Quorum, Settling, Watch, block_on, glance};
 use crate::failure::Failure;
 use crate::say;
 
@@ -28,7 +28,7 @@ Examples:
 Every voter has to run, and to support it: Kafka from 4.1 on. At leisure replace controller.quorum.voters by
 controller.quorum.bootstrap.servers on each node.
 
-Exit codes: 0 kraft.version is 1, or could be; 1 it is not: stderr has each obstacle, and what to do.")]
+Exit codes: 0 kraft.version is 1, or could be; 1 it is not, or nobody knows yet: stderr has each obstacle, and what to do.")]
 pub(crate) struct Args {
     #[command(flatten)]
     flags: Flags,
@@ -76,10 +76,18 @@ async fn upgrade(dry_run: bool, watch: &mut Watch) -> Result<(Quorum, bool), Fai
     let (mut is_asked, mut is_done) = (false, false);
     loop {
         let quorum = watch.look().await?;
-        if quorum.is_reconfigurable() && settling.has_committed_voters(&quorum) {
-            return Ok((quorum, is_asked));
+        if quorum.is_reconfigurable() {
+            if settling.has_committed_voters(&quorum) {
+                return Ok((quorum, is_asked));
+            }
+            watch.wait_for_commit("kraft.version is 1").await?;
+            continue;
         }
-        let outcome = match is_done || quorum.is_reconfigurable() {
+        if quorum.voters().ids().any(|id| quorum.is_in_doubt(id)) {
+            glance().await;
+            continue;
+        }
+        let outcome = match is_done {
             true => Changed::refused(ErrorCode::REQUEST_TIMED_OUT, "it does not show yet"),
             false => ask(dry_run, &quorum).await?,
         };
@@ -87,7 +95,7 @@ async fn upgrade(dry_run: bool, watch: &mut Watch) -> Result<(Quorum, bool), Fai
         if dry_run && is_done {
             return Ok((quorum, false));
         }
-        is_asked |= !dry_run && !quorum.is_reconfigurable();
+        is_asked = !dry_run;
         if outcome != Changed::DONE {
             watch.wait(obstacles(&outcome)).await?;
         }
