@@ -173,6 +173,14 @@ impl<W: Workload> World<'_, W> {
             self.trace
                 .tell(self.now, node, || crate::trace::What::Disk(format!("recovery: {note}")));
         }
+        // A start does without a torn snapshot where it can, and renames it. No crash may leave one.
+        let set_aside = directory.notes().iter().find(|note| {
+            note.path.extension().is_some_and(|it| it == "checkpoint")
+                && machine.disk.inner.content(&note.path.with_extension("damaged")).is_some()
+        });
+        if let Some(note) = set_aside.filter(|_| !machine.is_rotten) {
+            return self.fail("recovery", format!("n{} finds {note}", node_id(node)));
+        }
         let id = directory.id();
         let (recovered, store) = directory.into_parts();
         let mut found = Image::of(recovered.election.as_ref().map(as_stored));

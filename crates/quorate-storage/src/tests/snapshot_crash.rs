@@ -56,8 +56,12 @@ impl Scene<'_> {
         let mut store = open_mem(&fs).unwrap().store;
         // One by one: the last segment gets room ahead.
         run(&mut store, 1, [election(9)]).unwrap();
-        for write in appends(self.log) {
+        for (n, write) in appends(self.log).enumerate() {
             run(&mut store, 1, [write]).unwrap();
+            // So that leader-epoch-checkpoint has an epoch.
+            if n == 0 {
+                store.committer().tidy().unwrap();
+            }
         }
         if self.log.len() > 2 {
             freeze(&fs, id(10, 1)).unwrap();
