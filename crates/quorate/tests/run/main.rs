@@ -214,11 +214,14 @@ fn nodes_in(dir: &Path) -> Vec<Pid> {
         .collect()
 }
 
-/// Whether a process is gone, or a zombie, whose files are closed: its command line is gone before its locks are.
+/// Whether a process is gone, or a zombie, whose files are closed: its command line is gone before its locks are. It shows as a
+/// zombie already while another of its threads is in a sync, and holds them.
 fn has_ended(pid: Pid) -> bool {
     let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
     let state = stat.ok().and_then(|stat| stat.rsplit(") ").next()?.chars().next());
-    state.is_none_or(|state| matches!(state, 'Z' | 'X'))
+    let threads =
+        fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).map_or(0, Iterator::count);
+    threads <= 1 && state.is_none_or(|state| matches!(state, 'Z' | 'X'))
 }
 
 #[test]
