@@ -324,7 +324,12 @@ fn leaders_that_change_in_the_middle_leave_each_record_once() {
         nodes[leader].kill();
         nodes[leader] = homes[leader].start(&[]);
     }
-    leading(&homes);
+    // Until the last one that was killed has fetched, its file may have a beginning that was never committed.
+    let start = Instant::now();
+    while !all_have_caught_up(&servers.join(",")) {
+        assert!(start.elapsed() < PATIENCE, "{}", homes[0].log());
+        sleep(Duration::from_millis(20));
+    }
     for home in &homes {
         let start = Instant::now();
         while !has_whole_beginning(home) {
@@ -336,7 +341,9 @@ fn leaders_that_change_in_the_middle_leave_each_record_once() {
         assert_eq!(node.stop(), Some(0), "{}", home.log());
     }
     let logs: Vec<Vec<Bytes>> = homes.iter().map(|home| all_values(&segment(home))).collect();
-    assert!(logs.iter().all(|log| *log == logs[0]), "all have the same");
+    for (log, home) in logs.iter().zip(&homes) {
+        assert!(*log == logs[0], "{:?}, not {:?}\n{}", names(log), names(&logs[0]), home.log());
+    }
     let names = names(&logs[0]);
     let count = |name: &str| names.iter().filter(|found| **found == name).count();
     assert_eq!(count("EndTransactionRecord"), 1, "{names:?}");
@@ -360,6 +367,16 @@ fn leading(homes: &[Home]) -> usize {
         assert!(start.elapsed() < PATIENCE, "no leader: {}", homes[0].log());
         sleep(Duration::from_millis(1));
     }
+}
+
+/// Whether there is a leader, and the logs of all voters end at its high watermark.
+fn all_have_caught_up(servers: &str) -> bool {
+    let output = quorate(["quorum", "describe", "--json", "--bootstrap-controller", servers]);
+    let quorum: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    let end = &quorum["highWatermark"];
+    let voters = quorum["currentVoters"].as_array();
+    end.as_i64() > Some(0)
+        && voters.is_some_and(|voters| voters.iter().all(|voter| voter["logEndOffset"] == *end))
 }
 
 fn has_whole_beginning(home: &Home) -> bool {
