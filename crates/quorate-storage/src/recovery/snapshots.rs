@@ -130,9 +130,7 @@ impl Standing {
         };
         let Some(why) = found.lacks(latest) else {
             // A log that has all of the latest has all of the older ones, of which Kafka 3.9 may have ended one inside a batch.
-            let mut aligned =
-                self.kept.iter().filter(|kept| !found.unaligned.contains(&kept.id.offset));
-            let older = aligned.find_map(|kept| Some((kept.id, found.lacks(kept.id)?)));
+            let older = self.kept.iter().find_map(|kept| Some((kept.id, found.differs(kept.id)?)));
             return older.map_or(Ok(None), |(id, why)| foreign(id, &why));
         };
         // No install leaves this behind, and what the log has beyond may have been acknowledged.
@@ -179,6 +177,13 @@ impl Standing {
 impl<F: FileSystem> Found<F> {
     /// Why this log does not have all that is in a snapshot which ends at or above its start; `None` if it has.
     fn lacks(&self, id: OffsetAndEpoch) -> Option<String> {
+        let is_inside = id.offset != self.start && self.unaligned.contains(&id.offset);
+        let inside = || format!("offset {} is inside a batch of the log", id.offset);
+        self.differs(id).or_else(|| is_inside.then(inside))
+    }
+
+    /// The same by offsets and epochs alone, wherever batches end.
+    fn differs(&self, id: OffsetAndEpoch) -> Option<String> {
         let end = self.end();
         let last = self.epochs.last().map(|(last, _)| *last);
         if id.offset > end || last.is_some_and(|last| id.epoch > last) {
@@ -191,11 +196,7 @@ impl<F: FileSystem> Found<F> {
         let before = Offset(id.offset.0 - 1);
         let epoch = self.epochs.iter().rfind(|(_, start)| *start <= before);
         let epoch = epoch.map(|(epoch, _)| *epoch).unwrap_or_default();
-        if epoch != id.epoch {
-            return Some(format!("the log has epoch {epoch} at offset {before}"));
-        }
-        let is_inside = self.unaligned.contains(&id.offset);
-        is_inside.then(|| format!("offset {} is inside a batch of the log", id.offset))
+        (epoch != id.epoch).then(|| format!("the log has epoch {epoch} at offset {before}"))
     }
 }
 

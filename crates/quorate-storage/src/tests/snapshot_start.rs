@@ -433,9 +433,11 @@ fn a_snapshot_of_an_epoch_that_was_never_known_is_refused_before_it_replaces_the
 
 #[test]
 fn an_older_snapshot_of_another_log_is_refused() {
-    let fs = with_snapshots(with_log(&in_tens(&[(1, 0), (3, 20)], 60)), &[id(50, 3), id(30, 2)]);
-    let error = start(&fs).unwrap_err();
-    assert!(error.to_string().contains(&checkpoint::file_name(id(30, 2))), "{error}");
+    for older in [id(30, 2), id(35, 2)] {
+        let fs = with_snapshots(with_log(&in_tens(&[(1, 0), (3, 20)], 60)), &[id(50, 3), older]);
+        let error = start(&fs).unwrap_err();
+        assert!(error.to_string().contains(&checkpoint::file_name(older)), "{error}");
+    }
     // Inside a batch, as Kafka 3.9 may leave it.
     let fs = with_snapshots(with_log(&in_tens(&[(1, 0), (3, 20)], 60)), &[id(50, 3), id(35, 3)]);
     assert_eq!(start(&fs).unwrap().log_end, Offset(60));

@@ -61,12 +61,12 @@ impl Node {
 }
 
 /// Voters that are configured, as clusters had them before kraft.version 1.
-pub(crate) fn static_quorum(size: i32) -> Vec<Node> {
+pub(crate) fn static_quorum(size: i32, more: &str) -> Vec<Node> {
     let homes: Vec<Home> = (1..=size).map(|_| Home::new("")).collect();
     let voters = (1..).zip(&homes).map(|(id, home): (i32, _)| format!("{id}@{}", home.endpoint()));
     let voters = voters.collect::<Vec<_>>().join(",");
     let start = |(id, home): (i32, Home)| {
-        let more = format!("node.id={id}\ncontroller.quorum.voters={voters}\n{TIMES}");
+        let more = format!("node.id={id}\ncontroller.quorum.voters={voters}\n{TIMES}{more}");
         let properties = fs::read_to_string(home.config()).expect("readable");
         let kept = properties.lines().filter(|line| !line.contains("bootstrap.servers"));
         let kept: Vec<&str> = kept.collect();

@@ -8,7 +8,7 @@ const NOBODY: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
 #[test]
 fn static_voters_are_recorded_while_they_run_and_stay_so() {
-    let mut nodes = static_quorum(3);
+    let mut nodes = static_quorum(3, "");
     let all = addresses(&nodes.iter().collect::<Vec<_>>());
     wait_until("there is a leader", || super::cluster::quorum("describe", &all).0 == Some(0));
     let directories = || {
@@ -44,4 +44,15 @@ fn static_voters_are_recorded_while_they_run_and_stay_so() {
     wait_until("there is a leader again", || super::cluster::quorum("describe", &all).0 == Some(0));
     assert_eq!(directories(), recorded);
     assert_eq!(object("remove 3", &all)["after"]["voters"], json!([1, 2]));
+}
+
+#[test]
+fn a_voter_that_has_just_died_is_not_recorded_however_patient_the_leader_is() {
+    let mut nodes = static_quorum(3, "controller.quorum.fetch.timeout.ms=10000\n");
+    let all = addresses(&nodes.iter().collect::<Vec<_>>());
+    done("upgrade --dry-run", &all);
+    let follower = usize::from(object("describe", &all)["leaderId"] == 1);
+    nodes[follower].kill();
+    let said = refused("upgrade --timeout 0", &all);
+    assert!(said.contains(&format!("voter {} has not fetched", follower + 1)), "{said}");
 }

@@ -102,7 +102,7 @@ pub(super) async fn prepare(wish: &Wish, watch: &mut Watch) -> Result<Option<Pro
                 }
             }
             Verdict::NotYet(reason) => watch.wait(reason).await?,
-            Verdict::IsVoter if settling.has_committed_voters(&quorum) => return Ok(None),
+            Verdict::IsVoter if settling.is_committed(&quorum) => return Ok(None),
             Verdict::IsVoter => watch.wait_for_commit("the node is a voter").await?,
         }
     }

@@ -34,6 +34,8 @@ pub(super) struct Watch {
     /// As given, and then everybody that the leader told of.
     known: Vec<Endpoint>,
     began: Instant,
+    /// The leader's epoch, and when it was first seen since then.
+    first_look: Option<(i32, Instant)>,
     patience: Duration,
     said: String,
 }
@@ -45,19 +47,19 @@ pub(super) struct Quorum {
     pub(super) account: Account,
     /// Everybody that was asked.
     pub(super) survey: Survey,
-    /// For how long it had been watched before this look.
+    /// For how long this leader had been watched before this look.
     watched: Duration,
 }
 
 impl Watch {
     pub(super) fn new(known: Vec<Endpoint>, patience: Duration) -> Watch {
-        Watch { known, began: Instant::now(), patience, said: String::new() }
+        Watch { known, began: Instant::now(), first_look: None, patience, said: String::new() }
     }
 
     /// Finds the leader, and asks it.
     pub(super) async fn look(&mut self) -> Result<Quorum, Failure> {
         loop {
-            let watched = self.began.elapsed();
+            let now = Instant::now();
             let mut survey = Survey::of(&self.known).await;
             if let Some(account) = survey.ask_leader().await {
                 for listener in account.nodes.iter().filter_map(|node| node.listeners.first()) {
@@ -66,7 +68,10 @@ impl Watch {
                         self.known.push(endpoint);
                     }
                 }
-                return Ok(Quorum { account, survey, watched });
+                let epoch = account.partition.leader_epoch;
+                self.first_look.take_if(|(seen, _)| *seen != epoch);
+                let (_, first) = *self.first_look.get_or_insert((epoch, now));
+                return Ok(Quorum { account, survey, watched: now - first });
             }
             if survey.nodes.is_empty() {
                 self.wait(no_controller(&survey)).await?;
@@ -79,7 +84,7 @@ impl Watch {
 
     /// Begins to count the time anew, when something has gone forward.
     pub(super) fn renew(&mut self) {
-        self.began = Instant::now();
+        (self.began, self.first_look) = (Instant::now(), None);
     }
 
     /// Waits for the commit of what is in the leader's log. A busy one always has something on its way.
@@ -203,15 +208,6 @@ impl Quorum {
 pub(super) struct Settling(Option<(i32, i64)>);
 
 impl Settling {
-    /// Whether the leader's voters are committed. A Quorate leader says where they stand; of another all its log is waited for.
-    pub(super) fn has_committed_voters(&mut self, quorum: &Quorum) -> bool {
-        let is_told = quorum.leaders_view().is_some_and(|view| {
-            view.voters_offset < view.high_watermark
-                && view.voters.iter().map(|voter| voter.voter_id).eq(quorum.voters().ids())
-        });
-        is_told || self.is_committed(quorum)
-    }
-
     /// Looks once more at what is in the leader's log.
     pub(super) fn is_committed(&mut self, quorum: &Quorum) -> bool {
         let (seen, end) = (self.0, quorum.end());

@@ -8,6 +8,7 @@ use quorate_network::{Client, ClientError};
 use quorate_rpc::update_features::{request_out, response_in};
 use serde_json::{Value, json};
 
+use super::balance::is_live;
 use super::change::{Flags, NOT_CONTROLLER};
 use super::describe::endpoints;
 use super::look::{Quorum, Settling, Watch, block_on, glance};
@@ -77,7 +78,7 @@ async fn upgrade(dry_run: bool, watch: &mut Watch) -> Result<(Quorum, bool), Fai
     loop {
         let quorum = watch.look().await?;
         if quorum.is_reconfigurable() {
-            if settling.has_committed_voters(&quorum) {
+            if settling.is_committed(&quorum) {
                 return Ok((quorum, is_asked));
             }
             watch.wait_for_commit("kraft.version is 1").await?;
@@ -89,7 +90,7 @@ async fn upgrade(dry_run: bool, watch: &mut Watch) -> Result<(Quorum, bool), Fai
         }
         let outcome = match is_done {
             true => Changed::refused(ErrorCode::REQUEST_TIMED_OUT, "it does not show yet"),
-            false => ask(dry_run, &quorum).await?,
+            false => ask_if_all_live(dry_run, &quorum).await?,
         };
         is_done |= outcome == Changed::DONE;
         if dry_run && is_done {
@@ -100,6 +101,21 @@ async fn upgrade(dry_run: bool, watch: &mut Watch) -> Result<(Quorum, bool), Fai
             watch.wait(obstacles(&outcome)).await?;
         }
     }
+}
+
+/// A leader with a long fetch timeout, or one of Kafka, counts on a voter that is seen to be dead from here: then it is asked
+/// only what else stands against it.
+async fn ask_if_all_live(dry_run: bool, quorum: &Quorum) -> Result<Changed, Failure> {
+    let partition = &quorum.account.partition;
+    let dead = partition.current_voters.iter().find(|voter| !is_live(partition, voter));
+    let outcome = ask(dry_run || dead.is_some(), quorum).await?;
+    Ok(match dead {
+        Some(voter) if outcome == Changed::DONE => {
+            let message = format!("voter {} has not fetched of late", voter.replica_id);
+            Changed::refused(ErrorCode::INVALID_UPDATE_VERSION, message)
+        }
+        _ => outcome,
+    })
 }
 
 async fn ask(validate_only: bool, quorum: &Quorum) -> Result<Changed, Failure> {
