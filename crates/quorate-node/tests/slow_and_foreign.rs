@@ -169,7 +169,10 @@ fn a_snapshot_that_takes_its_time_holds_up_neither_commits_nor_the_next_one() {
         let description = handle.describe().await.unwrap();
         assert_eq!(description.latest_snapshot, None, "it is still being written");
         assert_eq!(description.epoch, token.epoch(), "no election");
-        // No traffic any more.
+        // No traffic any more. A commit is told before it is applied, and the next snapshot has what is applied by then.
+        while !machine.told.lock().unwrap().contains(&Told::Applied(vec![last.0])) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
         go_on.send(()).unwrap();
         go_on.send(()).unwrap();
         let all = OffsetAndEpoch::new(last.plus(1), token.epoch());
