@@ -11,6 +11,7 @@ mod lane;
 mod log;
 mod outcome;
 mod proposals;
+pub mod service;
 mod snapshots;
 mod state_machine;
 

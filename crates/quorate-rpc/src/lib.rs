@@ -10,6 +10,7 @@ pub mod client;
 pub mod create_snapshot;
 pub mod records;
 pub mod server;
+pub mod service;
 pub mod update_features;
 
 mod add_voter;
