@@ -264,6 +264,16 @@ impl Replica {
         self.config.node
     }
 
+    /// The endpoint of the current leader, which can be this replica, on the listener that
+    /// replicas use between each other.
+    pub fn leader_endpoint(&self) -> Option<&crate::Endpoint> {
+        match &self.role {
+            Role::Leader(_) => self.config.endpoints.get(&self.config.default_listener),
+            Role::Follower(follower) => follower.endpoints.get(&self.config.default_listener),
+            _ => None,
+        }
+    }
+
     /// The log end.
     pub fn log_end(&self) -> Offset {
         self.log.end()

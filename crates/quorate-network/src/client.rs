@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_core::ids::Endpoint;
 use quorate_rpc::api_versions::Versions;
 use quorate_rpc::client::decode_answer;
 use quorate_wire::frame::encode_request;
-use quorate_wire::message::Request;
-use quorate_wire::{DecodeError, EncodeError};
+use quorate_wire::message::{ApiKey, Request, RequestHeader, request_header_version};
+use quorate_wire::{DecodeError, EncodeError, Message};
 use tokio::time::{Instant, timeout_at};
 
 use crate::connection::{Connection, Failure};
+use crate::frame::with_size;
 use crate::peers::response_max_bytes;
 
 /// Why a tool's request has no answer. Each names the node that was asked.
@@ -111,21 +113,60 @@ impl Client {
         let id = self.connection.correlation();
         let slices = encode_request(version, id, &self.client_id, request)
             .map_err(|source| ClientError::Encode { endpoint: endpoint.clone(), source })?;
-        let talk = async {
-            self.connection.write(&slices).await?;
-            self.connection.read(id).await
-        };
-        let frame = match timeout_at(Instant::now() + self.timeout, talk).await {
-            Ok(Ok(frame)) => frame,
-            Ok(Err(failure)) => return Err(unreachable(&endpoint, &failure)),
-            Err(_) => {
-                let reason = format!("no answer to {} within {:?}", Q::NAME, self.timeout);
-                return Err(ClientError::Unreachable { endpoint, reason });
-            }
-        };
+        let frame = self.exchange(Q::NAME, id, &slices).await?;
         let answer = decode_answer(Q::API, version, frame)
             .map_err(|source| ClientError::Decode { endpoint, source })?;
         Ok((answer, version))
+    }
+
+    /// Sends a request body that is already encoded at `version`. Returns the response header and
+    /// body. After an error the connection cannot be used again.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn call_encoded(
+        &mut self,
+        api: ApiKey,
+        version: i16,
+        body: Bytes,
+    ) -> Result<Bytes, ClientError> {
+        let (key, endpoint) = (api.code(), self.endpoint.clone());
+        if self.connection.versions.common(key, &(version..=version)).is_none() {
+            return Err(ClientError::Unsupported { endpoint, request: api.name(), key });
+        }
+        let header = RequestHeader {
+            request_api_key: key,
+            request_api_version: version,
+            correlation_id: self.connection.correlation(),
+            client_id: Some(self.client_id.clone()),
+            ..RequestHeader::default()
+        };
+        let mut parts = header
+            .encode_vectored(request_header_version(api, version))
+            .map_err(|source| ClientError::Encode { endpoint: endpoint.clone(), source })?;
+        parts.push(body);
+        let frame =
+            with_size(parts).map_err(|reason| ClientError::Unreachable { endpoint, reason })?;
+        self.exchange(api.name(), header.correlation_id, &frame).await
+    }
+
+    async fn exchange(
+        &mut self,
+        name: &str,
+        id: i32,
+        frame: &[Bytes],
+    ) -> Result<Bytes, ClientError> {
+        let talk = async {
+            self.connection.write(frame).await?;
+            self.connection.read(id).await
+        };
+        match timeout_at(Instant::now() + self.timeout, talk).await {
+            Ok(result) => result.map_err(|failure| unreachable(&self.endpoint, &failure)),
+            Err(_) => {
+                let reason = format!("no answer to {name} within {:?}", self.timeout);
+                Err(ClientError::Unreachable { endpoint: self.endpoint.clone(), reason })
+            }
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// What each connection reads into; most requests fit.
-const OWN_BUFFER: usize = 4 << 10;
+pub(crate) const OWN_BUFFER: usize = 4 << 10;
 /// What a larger frame gets at first.
 const FIRST_SHARE: usize = 64 << 10;
 /// How many slices one system call writes.
@@ -42,7 +42,7 @@ impl Budget {
         self.permits.clone().try_acquire_many_owned(self.permits_for(bytes)).ok()
     }
 
-    async fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+    pub(crate) async fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         self.permits.clone().acquire_many_owned(self.permits_for(bytes)).await.ok()
     }
 
@@ -85,7 +85,7 @@ impl fmt::Display for FrameError {
 #[derive(Debug)]
 pub(crate) struct Frame {
     pub(crate) bytes: Bytes,
-    _share: Option<OwnedSemaphorePermit>,
+    pub(crate) share: Option<OwnedSemaphorePermit>,
 }
 
 /// Reads frames from one connection. Every method may be cancelled at any await: what has come stays.
@@ -123,6 +123,25 @@ impl FrameReader {
         stream.read_buf(&mut self.buffer).await
     }
 
+    /// Returns the API key of the next request without consuming it; `None` if the frame is too
+    /// short to have one. A size above `limit` fails without waiting for the key.
+    pub(crate) async fn peek_api_key<S: AsyncRead + Unpin>(
+        &mut self,
+        stream: &mut S,
+        limit: usize,
+    ) -> Result<Option<i16>, FrameError> {
+        loop {
+            let announced = frame_size(&self.buffer, limit).map_err(FrameError::Size)?;
+            if announced.is_some_and(|size| size < size_of::<i16>()) {
+                return Ok(None);
+            }
+            if let Some(key) = self.buffer.get(SIZE_LEN..).and_then(<[u8]>::first_chunk) {
+                return Ok(Some(i16::from_be_bytes(*key)));
+            }
+            self.fill_or_end(stream, announced.unwrap_or(0)).await?;
+        }
+    }
+
     /// Reads one frame of at most `limit` bytes.
     pub(crate) async fn read<S: AsyncRead + Unpin>(
         &mut self,
@@ -139,6 +158,10 @@ impl FrameReader {
             };
             if self.buffer.len() >= SIZE_LEN + announced {
                 return Ok(self.take(announced));
+            }
+            if budget.is_some() && self.buffer.len() > FIRST_SHARE {
+                // A large request shares the thread with the replica.
+                tokio::task::yield_now().await;
             }
             self.make_room(announced, budget).await;
             self.fill_or_end(stream, announced).await?;
@@ -189,8 +212,16 @@ impl FrameReader {
             // The rest of a large buffer would keep all of it alive.
             self.buffer = BytesMut::new();
         }
-        Frame { bytes, _share: self.share.take() }
+        Frame { bytes, share: self.share.take() }
     }
+}
+
+/// Puts the size prefix before the parts of a frame.
+pub(crate) fn with_size(mut parts: Vec<Bytes>) -> Result<Vec<Bytes>, String> {
+    let bytes: usize = parts.iter().map(Bytes::len).sum();
+    let size = i32::try_from(bytes).map_err(|_| format!("{bytes} bytes do not fit in a frame"))?;
+    parts.insert(0, Bytes::copy_from_slice(&size.to_be_bytes()));
+    Ok(parts)
 }
 
 /// Writes all slices, as many as possible in one system call.

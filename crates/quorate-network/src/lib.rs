@@ -8,12 +8,16 @@ mod client;
 mod clock;
 mod connection;
 mod frame;
+mod limits;
 mod listener;
 mod peer;
 mod peers;
+mod route;
 mod stream;
 mod warn;
 
 pub use client::{Client, ClientError};
-pub use listener::{Incoming, Limits, Listener, ListenerConfig, Reply, SnapshotWanted};
+pub use limits::Limits;
+pub use listener::{Incoming, Listener, ListenerConfig, Reply, SnapshotWanted};
 pub use peers::{PeerEvent, Peers, PeersConfig, response_max_bytes};
+pub use route::{ServiceReply, ServiceRoute};

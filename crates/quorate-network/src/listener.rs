@@ -4,19 +4,20 @@
 //! answers keep their order and a peer gets no more than its share. Whatever a peer does wrong ends
 //! its own connection and nothing else. Everything that peers can make grow has a bound in [`Limits`].
 
-use std::collections::HashMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::ids::ListenerName;
 use quorate_core::message::{AddVoterRequest, LogRange, Request, Response, Via};
 use quorate_rpc::create_snapshot::{SnapshotAnswer, SnapshotWish};
 use quorate_rpc::server::{
-    Decoded, ServerContext, decode_request, encode_response, encode_snapshot_answer, is_forced,
+    Decoded, ServerContext, decode_request, decode_request_with_service, encode_response,
+    encode_snapshot_answer, is_forced,
 };
+use quorate_rpc::service::{ApiSpec, MAX_RAFT_REQUEST_BYTES};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -24,109 +25,13 @@ use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
 use crate::clock::now_ms;
-use crate::frame::{Budget, FrameError, FrameReader, write_all};
+use crate::frame::{Budget, Frame, FrameError, FrameReader, OWN_BUFFER, with_size, write_all};
+use crate::limits::Limits;
+use crate::route::ServiceRoute;
 use crate::stream::{Stream, plaintext};
-use crate::warn::Complaints;
 
-/// No request that is served needs to be larger: those of replicas and tools name one partition. A frame is decoded on
-/// the thread of the replica, which must not be held up.
-const SERVED_MAX_BYTES: usize = 64 << 10;
 /// How long the listener rests when the system has no socket to give.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// Bounds that all listeners of a process share.
-#[derive(Clone, Debug)]
-pub struct Limits(Arc<Shared>);
-
-#[derive(Debug)]
-struct Shared {
-    max_connections: usize,
-    max_connections_per_ip: usize,
-    requests: Budget,
-    answers: Budget,
-    open: Mutex<Open>,
-    complaints: Complaints,
-}
-
-#[derive(Debug, Default)]
-struct Open {
-    total: usize,
-    by_ip: HashMap<IpAddr, usize>,
-}
-
-impl Limits {
-    /// At most so many connections in all and from one address, and so many bytes of large request
-    /// frames, and of answers on their way out. A frame of up to 4 KiB lives in its connection's own
-    /// buffer and is not counted.
-    pub fn new(
-        max_connections: usize,
-        max_connections_per_ip: usize,
-        request_bytes: usize,
-        answer_bytes: usize,
-    ) -> Limits {
-        Limits(Arc::new(Shared {
-            max_connections,
-            max_connections_per_ip,
-            requests: Budget::new(request_bytes),
-            answers: Budget::new(answer_bytes),
-            open: Mutex::default(),
-            complaints: Complaints::default(),
-        }))
-    }
-
-    /// How many connections there may be.
-    pub fn max_connections(&self) -> usize {
-        self.0.max_connections
-    }
-
-    /// How many connections are open.
-    pub fn connections(&self) -> usize {
-        self.0.open.lock().unwrap_or_else(PoisonError::into_inner).total
-    }
-
-    fn admit(&self, peer: IpAddr) -> Result<Admission, &'static str> {
-        let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if open.total >= self.0.max_connections {
-            return Err("too many connections (max.connections)");
-        }
-        let from_peer = open.by_ip.entry(peer).or_default();
-        if *from_peer >= self.0.max_connections_per_ip {
-            return Err("too many connections from its address (max.connections.per.ip)");
-        }
-        *from_peer += 1;
-        open.total += 1;
-        Ok(Admission { limits: self.clone(), peer })
-    }
-
-    fn complain(&self, listener: &ListenerName, peer: SocketAddr, reason: &str) {
-        match self.0.complaints.admit(peer.ip(), Instant::now()) {
-            Some(0) => warn!(%listener, %peer, "connection closed: {reason}"),
-            Some(withheld) => {
-                warn!(%listener, %peer, withheld, "connection closed: {reason}");
-            }
-            None => debug!(%listener, %peer, "connection closed: {reason}"),
-        }
-    }
-}
-
-/// One connection's place among [`Limits`], given back on drop.
-struct Admission {
-    limits: Limits,
-    peer: IpAddr,
-}
-
-impl Drop for Admission {
-    fn drop(&mut self) {
-        let mut open = self.limits.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.total -= 1;
-        if let Some(from_peer) = open.by_ip.get_mut(&self.peer) {
-            *from_peer -= 1;
-            if *from_peer == 0 {
-                open.by_ip.remove(&self.peer);
-            }
-        }
-    }
-}
 
 /// How one listener listens.
 #[derive(Clone, Debug)]
@@ -214,6 +119,21 @@ impl Listener {
         inbox: mpsc::Sender<Incoming>,
         snapshots: mpsc::Sender<SnapshotWanted>,
     ) -> io::Result<Listener> {
+        Listener::bind_with_service(config, limits, context, inbox, snapshots, None).await
+    }
+
+    /// Like [`bind`](Listener::bind), but routes the APIs of `service` to it.
+    ///
+    /// # Errors
+    /// As [`bind`](Listener::bind).
+    pub async fn bind_with_service(
+        config: ListenerConfig,
+        limits: Limits,
+        context: watch::Receiver<ServerContext>,
+        inbox: mpsc::Sender<Incoming>,
+        snapshots: mpsc::Sender<SnapshotWanted>,
+        service: Option<ServiceRoute>,
+    ) -> io::Result<Listener> {
         let socket = bind(&config.host, config.port).await.map_err(|error| {
             let ListenerConfig { name, host, port, .. } = &config;
             io::Error::new(
@@ -223,8 +143,10 @@ impl Listener {
         })?;
         let address = socket.local_addr()?;
         info!(listener = %config.name, %address, "listening");
-        let task =
-            tokio::spawn(accept(socket, Server { config, limits, context, inbox, snapshots }));
+        let task = tokio::spawn(accept(
+            socket,
+            Server { config, limits, context, inbox, snapshots, service },
+        ));
         Ok(Listener { address, task })
     }
 
@@ -253,16 +175,17 @@ async fn bind(host: &str, port: u16) -> io::Result<TcpListener> {
 
 const NO_ANSWER: &str = "the peer left, or there is no answer for it";
 
-/// Waits for an answer; none if it does not come, or if the peer leaves meanwhile.
-async fn answer_of<A>(
+/// Waits for a response; `None` if the peer disconnects first.
+async fn while_connected<A>(
     reader: &mut FrameReader,
     stream: &mut Stream,
-    mut answer: oneshot::Receiver<A>,
+    response: impl Future<Output = A>,
 ) -> Option<A> {
+    let mut response = std::pin::pin!(response);
     loop {
         tokio::select! {
             biased;
-            answer = &mut answer => return answer.ok(),
+            response = &mut response => return Some(response),
             // Bytes of the next request may come early; they wait in the buffer.
             more = reader.fill(stream), if reader.has_room() => {
                 if !matches!(more, Ok(1..)) {
@@ -281,7 +204,11 @@ struct Server {
     context: watch::Receiver<ServerContext>,
     inbox: mpsc::Sender<Incoming>,
     snapshots: mpsc::Sender<SnapshotWanted>,
+    service: Option<ServiceRoute>,
 }
+
+/// The service API of a request, or `None` for a request to the replica.
+type Destination<'a> = Option<(&'a ServiceRoute, &'a ApiSpec)>;
 
 async fn accept(socket: TcpListener, server: Server) {
     let server = Arc::new(server);
@@ -303,11 +230,7 @@ async fn accept(socket: TcpListener, server: Server) {
                     }
                 }
                 Err(error) => {
-                    // Under no peer's name: it is this process that has too many files open.
-                    let nobody = IpAddr::from([0; 4]);
-                    if server.limits.0.complaints.admit(nobody, Instant::now()).is_some() {
-                        warn!(listener = %server.config.name, %error, "cannot accept connections");
-                    }
+                    server.limits.warn_accept_failed(&server.config.name, &error);
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             },
@@ -337,57 +260,98 @@ impl Server {
                 Ok(Err(_)) => return Ok("the peer closed it"),
                 Err(_) => return Ok("it was idle"),
             }
-            let Some(decoded) = self.request(&mut reader, &mut stream, peer).await? else {
-                return Ok("the peer closed it");
-            };
-            let slices = match decoded {
-                Decoded::Answer(slices) => slices,
-                Decoded::Request(request, format) => {
-                    let (reply, answer) = oneshot::channel();
-                    let via = Via(self.config.name.clone());
-                    let incoming = Incoming { via, peer, request, reply: Reply(reply) };
-                    let asked = self.inbox.send(incoming).await.is_ok();
-                    let answer = answer_of(&mut reader, &mut stream, answer).await;
-                    let Some(answer) = answer.filter(|_| asked) else { return Ok(NO_ANSWER) };
-                    let context = self.context.borrow();
-                    let Answer { response, records } = answer;
-                    encode_response(format, &response, records, &context, now_ms())
-                        .map_err(|error| error.to_string())?
+            let read = timeout(self.config.patience, self.read(&mut reader, &mut stream));
+            let (frame, destination) = match read.await {
+                Ok(Ok(request)) => request,
+                Ok(Err(FrameError::Closed | FrameError::Io(_))) => return Ok("the peer closed it"),
+                Ok(Err(error)) => return Err(error.to_string()),
+                Err(_) => {
+                    return Err(format!(
+                        "a frame was not complete after {:?}",
+                        self.config.patience
+                    ));
                 }
-                Decoded::Snapshot(wish, format) => {
-                    let (reply, answer) = oneshot::channel();
-                    let wanted = SnapshotWanted { peer, wish, reply };
-                    let asked = self.snapshots.send(wanted).await.is_ok();
-                    let answer = answer_of(&mut reader, &mut stream, answer).await;
-                    let Some(answer) = answer.filter(|_| asked) else { return Ok(NO_ANSWER) };
-                    encode_snapshot_answer(format, &answer).map_err(|error| error.to_string())?
+            };
+            let (slices, budget) = match destination {
+                None => match self.call_replica(&mut reader, &mut stream, frame, peer).await? {
+                    Some(slices) => (slices, Some(self.limits.responses())),
+                    None => return Ok(NO_ANSWER),
+                },
+                Some((route, spec)) => {
+                    let call = route.call(spec, frame, &self.config.name, peer);
+                    let response = while_connected(&mut reader, &mut stream, call).await;
+                    let response = response.transpose().map_err(|error| error.to_string())?;
+                    let Some(response) = response.flatten() else { return Ok(NO_ANSWER) };
+                    // Small responses, such as heartbeats, pass while large ones wait unread.
+                    let budget = (response.len() > OWN_BUFFER).then_some(&route.response_bytes);
+                    (with_size(vec![response])?, budget)
                 }
             };
             known = true;
-            if !self.write(&mut stream, slices).await? {
+            if !self.write(&mut stream, slices, budget).await? {
                 return Ok("the peer closed it");
             }
         }
     }
 
-    async fn request(
+    /// Reads a request. Its API key selects the size limit and the budget for the rest.
+    async fn read(
         &self,
         reader: &mut FrameReader,
         stream: &mut Stream,
-        peer: SocketAddr,
-    ) -> Result<Option<Decoded>, String> {
-        let budget = &self.limits.0.requests;
-        let limit = self.config.request_max_bytes.min(budget.total()).min(SERVED_MAX_BYTES);
-        let patience = self.config.patience;
-        let frame = match timeout(patience, reader.read(stream, limit, Some(budget))).await {
-            Ok(Ok(frame)) => frame,
-            Ok(Err(FrameError::Closed | FrameError::Io(_))) => return Ok(None),
-            Ok(Err(error)) => return Err(error.to_string()),
-            Err(_) => return Err(format!("a frame was not complete after {patience:?}")),
+    ) -> Result<(Frame, Destination<'_>), FrameError> {
+        let limit = self.config.request_max_bytes.min(self.limits.requests().total());
+        let mut destination = None;
+        if let Some(route) = &self.service {
+            let key = reader.peek_api_key(stream, limit).await?;
+            destination = key.and_then(|key| route.find(key)).map(|spec| (route, spec));
+        }
+        let (max_bytes, budget) = match destination {
+            Some((route, spec)) => (spec.max_bytes, &route.request_bytes),
+            None => (MAX_RAFT_REQUEST_BYTES, self.limits.requests()),
         };
-        let context = self.context.borrow();
-        let decoded =
-            decode_request(frame.bytes.clone(), &context).map_err(|error| error.to_string())?;
+        Ok((reader.read(stream, limit.min(max_bytes), Some(budget)).await?, destination))
+    }
+
+    /// Returns the response frame; `None` if the peer disconnects or the node drops the request.
+    async fn call_replica(
+        &self,
+        reader: &mut FrameReader,
+        stream: &mut Stream,
+        frame: Frame,
+        peer: SocketAddr,
+    ) -> Result<Option<Vec<Bytes>>, String> {
+        let encoded = match self.decode(frame, peer)? {
+            Decoded::Answer(slices) => Ok(slices),
+            Decoded::Request(request, format) => {
+                let (reply, response) = oneshot::channel();
+                let via = Via(self.config.name.clone());
+                // A failed send drops the reply, which ends the wait below.
+                drop(self.inbox.send(Incoming { via, peer, request, reply: Reply(reply) }).await);
+                let response = while_connected(reader, stream, response).await;
+                let Some(Ok(Answer { response, records })) = response else { return Ok(None) };
+                encode_response(format, &response, records, &self.context.borrow(), now_ms())
+            }
+            Decoded::Snapshot(wish, format) => {
+                let (reply, response) = oneshot::channel();
+                drop(self.snapshots.send(SnapshotWanted { peer, wish, reply }).await);
+                let response = while_connected(reader, stream, response).await;
+                let Some(Ok(response)) = response else { return Ok(None) };
+                encode_snapshot_answer(format, &response)
+            }
+        };
+        encoded.map(Some).map_err(|error| error.to_string())
+    }
+
+    fn decode(&self, frame: Frame, peer: SocketAddr) -> Result<Decoded, String> {
+        let (bytes, context) = (frame.bytes.clone(), self.context.borrow());
+        let decoded = match &self.service {
+            Some(route) => {
+                decode_request_with_service(bytes, &context, &route.apis, &route.features.borrow())
+            }
+            None => decode_request(bytes, &context),
+        };
+        let decoded = decoded.map_err(|error| error.to_string())?;
         if let Decoded::Request(
             Request::AddVoter(AddVoterRequest { voter, .. }) | Request::RemoveVoter(voter),
             format,
@@ -396,15 +360,19 @@ impl Server {
         {
             warn!(%peer, %voter, "{} is asked with --force", format.api.name());
         }
-        Ok(Some(decoded))
+        Ok(decoded)
     }
 
     /// Whether the peer took all of it.
-    async fn write(&self, stream: &mut Stream, slices: Vec<Bytes>) -> Result<bool, String> {
+    async fn write(
+        &self,
+        stream: &mut Stream,
+        slices: Vec<Bytes>,
+        budget: Option<&Budget>,
+    ) -> Result<bool, String> {
         let bytes = slices.iter().map(Bytes::len).sum();
-        let Some(_share) = self.limits.0.answers.try_take(bytes) else {
-            return Err(format!("no room for its answer of {bytes} bytes: others wait unread"));
-        };
+        let no_room = || format!("no room for its answer of {bytes} bytes: others wait unread");
+        let _share = budget.map(|budget| budget.try_take(bytes).ok_or_else(no_room)).transpose()?;
         match timeout(self.config.patience, write_all(stream, &slices)).await {
             Ok(Ok(())) => Ok(true),
             Ok(Err(_)) => Ok(false),

@@ -14,6 +14,7 @@ use quorate_wire::message::{
 };
 
 use crate::client::decode_answer;
+use crate::service::{ApiSpec, Features};
 
 /// The newest version that we speak, which a new connection begins with.
 pub const LATEST: i16 = 5;
@@ -42,6 +43,8 @@ pub const SOFTWARE_NAME: &str = "quorate";
 /// The levels of metadata.version that Kafka 4.4 supports. A Java controller takes us into its quorum
 /// only if we claim the level that the cluster has; the log's data records are opaque to us.
 const METADATA_VERSIONS: (i16, i16) = (7, 33);
+const METADATA_VERSION: &str = "metadata.version";
+const KRAFT_VERSION: &str = "kraft.version";
 /// From this version on a client can take a feature whose minimum is 0 (KAFKA-17011).
 const ZERO_MINIMUM_SINCE: i16 = 4;
 
@@ -49,7 +52,7 @@ const ZERO_MINIMUM_SINCE: i16 = 4;
 pub(crate) fn unsupported() -> ApiVersionsResponse {
     ApiVersionsResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION.0,
-        api_keys: vec![listed(ApiKey::ApiVersions)],
+        api_keys: vec![listed(&ApiSpec::new(ApiKey::ApiVersions))],
         ..Default::default()
     }
 }
@@ -59,6 +62,8 @@ pub(crate) fn answer(
     request: &ApiVersionsRequest,
     version: i16,
     kraft_version: KRaftVersion,
+    service_apis: &[ApiSpec],
+    features: &Features,
 ) -> ApiVersionsResponse {
     if !is_valid(request, version) {
         return ApiVersionsResponse {
@@ -67,24 +72,30 @@ pub(crate) fn answer(
         };
     }
     let ours = request.client_software_name == SOFTWARE_NAME;
-    let supported = [
-        ("metadata.version", METADATA_VERSIONS),
-        ("kraft.version", (KRaftVersion::SUPPORTED.0.0, KRaftVersion::SUPPORTED.1.0)),
+    // A service's entry replaces the Raft layer's.
+    let specs = SERVED.into_iter().map(ApiSpec::new).chain(service_apis.iter().cloned());
+    let specs: BTreeMap<ApiKey, ApiSpec> = specs.map(|spec| (spec.api, spec)).collect();
+    let ends = |levels: &RangeInclusive<i16>| (*levels.start(), *levels.end());
+    let always = [
+        (
+            METADATA_VERSION,
+            features.supported.get(METADATA_VERSION).map_or(METADATA_VERSIONS, ends),
+        ),
+        (KRAFT_VERSION, (KRaftVersion::SUPPORTED.0.0, KRaftVersion::SUPPORTED.1.0)),
     ];
-    let finalized = (kraft_version.0 > 0).then(|| FinalizedFeatureKey {
-        name: "kraft.version".to_owned(),
-        max_version_level: kraft_version.0,
-        min_version_level: kraft_version.0,
-        ..Default::default()
-    });
+    let others = features.supported.iter().map(|(name, levels)| (name.as_str(), ends(levels)));
+    let others = others.filter(|(name, _)| ![METADATA_VERSION, KRAFT_VERSION].contains(name));
+    let mut finalized = features.finalized.clone();
+    finalized.insert(KRAFT_VERSION.to_owned(), kraft_version.0);
     ApiVersionsResponse {
-        api_keys: SERVED
-            .iter()
-            .filter(|api| ours || !api.is_private())
-            .map(|api| listed(*api))
+        api_keys: specs
+            .values()
+            .filter(|spec| ours || !spec.api.is_private())
+            .map(listed)
             .collect(),
-        supported_features: supported
+        supported_features: always
             .into_iter()
+            .chain(others)
             .filter(|(_, (min, _))| *min > 0 || version >= ZERO_MINIMUM_SINCE)
             .map(|(name, (min, max))| SupportedFeatureKey {
                 name: name.to_owned(),
@@ -93,13 +104,22 @@ pub(crate) fn answer(
                 ..Default::default()
             })
             .collect(),
-        finalized_features: finalized.into_iter().collect(),
+        finalized_features_epoch: features.epoch.unwrap_or(-1),
+        finalized_features: finalized
+            .into_iter()
+            .filter(|(_, level)| *level > 0)
+            .map(|(name, level)| FinalizedFeatureKey {
+                name,
+                max_version_level: level,
+                min_version_level: level,
+                ..Default::default()
+            })
+            .collect(),
         ..Default::default()
     }
 }
 
-fn listed(api: ApiKey) -> ApiVersion {
-    let versions = api.versions();
+fn listed(ApiSpec { api, versions, .. }: &ApiSpec) -> ApiVersion {
     ApiVersion {
         api_key: api.code(),
         min_version: *versions.start(),

@@ -10,6 +10,7 @@ use quorate_wire::message::{self as wire, ApiKey};
 use quorate_wire::{DecodeError, EncodeError, Message};
 
 use crate::create_snapshot::{SnapshotAnswer, SnapshotWish};
+use crate::service::{ApiSpec, Features};
 use crate::{
     add_voter, alter_quorum, api_versions, begin_quorum_epoch, create_snapshot, describe_quorum,
     describe_replica, end_quorum_epoch, fetch, fetch_snapshot, remove_voter, update_features,
@@ -98,7 +99,20 @@ pub fn is_forced(mut bytes: Bytes) -> bool {
 ///
 /// # Errors
 /// See [`RequestError`].
-pub fn decode_request(mut bytes: Bytes, context: &ServerContext) -> Result<Decoded, RequestError> {
+pub fn decode_request(bytes: Bytes, context: &ServerContext) -> Result<Decoded, RequestError> {
+    decode_request_with_service(bytes, context, &[], &Features::default())
+}
+
+/// Like [`decode_request`], but an ApiVersions response also lists a service's APIs and features.
+///
+/// # Errors
+/// See [`RequestError`].
+pub fn decode_request_with_service(
+    mut bytes: Bytes,
+    context: &ServerContext,
+    apis: &[ApiSpec],
+    features: &Features,
+) -> Result<Decoded, RequestError> {
     let header = wire::RequestHeader::read(&mut bytes)?;
     let version = header.request_api_version;
     // Always there: `read` refuses other keys.
@@ -203,7 +217,9 @@ pub fn decode_request(mut bytes: Bytes, context: &ServerContext) -> Result<Decod
         }
         ApiKey::ApiVersions => {
             let request = wire::ApiVersionsRequest::decode_exact(version, bytes)?;
-            return format.answer(&api_versions::answer(&request, version, context.kraft_version));
+            let response =
+                api_versions::answer(&request, version, context.kraft_version, apis, features);
+            return format.answer(&response);
         }
         _ => return Err(RequestError::NotServed { api }),
     };
