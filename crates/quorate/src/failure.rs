@@ -57,6 +57,14 @@ impl Failure {
     }
 }
 
+impl From<quorate_admin::Error> for Failure {
+    fn from(error: quorate_admin::Error) -> Failure {
+        let is_internal = error.kind() == quorate_admin::ErrorKind::Runtime;
+        let exit = if is_internal { Exit::Internal } else { Exit::Refused };
+        Failure { exit, message: error.to_string() }
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)

@@ -3,6 +3,7 @@
 //! Each subcommand reads its arguments, does its work and returns; what it has to say goes to stdout, and why it
 //! failed to stderr, with an exit code that `--help` tells.
 
+mod client;
 mod clock;
 mod commands;
 mod config;

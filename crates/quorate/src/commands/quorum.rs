@@ -4,13 +4,11 @@ mod add;
 mod balance;
 mod change;
 mod describe;
-mod look;
 mod membership;
 mod reassign;
 mod remove;
 mod report;
 mod snapshots;
-mod survey;
 mod text;
 mod upgrade;
 mod views;
@@ -39,6 +37,3 @@ pub(crate) fn run(command: &Command, out: &mut dyn Write) -> Result<(), Failure>
         Command::Upgrade(args) => upgrade::run(args, out),
     }
 }
-
-pub(crate) use describe::endpoint;
-pub(crate) use survey::describe_replica;

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use quorate_wire::message::DescribeReplicaResponse;
+use quorate_wire::message::{DescribeReplicaRequest, DescribeReplicaResponse};
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::cluster::Cluster;
-use crate::commands::quorum::describe_replica;
 
 /// How long a node may take to answer.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -84,7 +83,10 @@ impl Observer {
             rows.push(Row::silent(node.id, running, node.ended.clone()));
             if running {
                 let endpoint = node.endpoint.clone();
-                answers.spawn(async move { (index, describe_replica(&endpoint, PATIENCE).await) });
+                answers.spawn(async move {
+                    let request = DescribeReplicaRequest::default();
+                    (index, quorate_admin::send(&endpoint, &request, PATIENCE).await)
+                });
             }
         }
         while let Some(answer) = answers.join_next().await {

@@ -4,17 +4,13 @@
 //! stands on one page.
 
 use std::io::Write;
-use std::time::Duration;
 
-use quorate_core::Endpoint;
-use tokio::time::{Instant, sleep};
+use quorate_admin::block_on;
 
 use super::report::Report;
-use super::survey::{Account, Survey};
-use super::{look, snapshots, text, views};
-use crate::config::listeners::split_host_port;
-use crate::failure::{Exit, Failure};
-use crate::{clock, say};
+use super::{snapshots, text, views};
+use crate::failure::Failure;
+use crate::{client, clock, say};
 
 /// Says who leads, who votes and who is behind; and with no leader, why there is none.
 ///
@@ -54,15 +50,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let bootstrap = endpoints(&args.bootstrap_controller)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| {
-        Failure::new(format!("cannot start the network: {error}")).exit(Exit::Internal)
-    })?;
-    let (survey, account) = runtime.block_on(find(&bootstrap, Duration::from_secs(args.timeout)));
-    if account.is_none() && survey.nodes.is_empty() {
-        return Err(look::no_controller(&survey));
-    }
+    let admin = client::admin(&args.bootstrap_controller, args.timeout)?;
+    let (survey, account) = block_on(admin.describe())?;
     let report = Report::new(&survey, account.as_ref());
     if args.json {
         say(out, &serde_json::to_string(&report).unwrap_or_default())?;
@@ -79,34 +68,5 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     match account {
         Some(_) => Ok(()),
         None => Err(Failure::new("there is no leader; stdout has each node's own view")),
-    }
-}
-
-/// Those of `--bootstrap-controller`.
-pub(super) fn endpoints(list: &[String]) -> Result<Vec<Endpoint>, Failure> {
-    list.iter().map(|entry| endpoint(entry)).collect()
-}
-
-/// One controller of `--bootstrap-controller`.
-pub(crate) fn endpoint(entry: &str) -> Result<Endpoint, Failure> {
-    match split_host_port(entry.trim()) {
-        Some((host, port)) if !host.is_empty() && port > 0 => Ok(Endpoint::new(host, port)),
-        _ => {
-            Err(Failure::new(format!("--bootstrap-controller has {entry}, which is no HOST:PORT"))
-                .next("for example c1.example.com:9093"))
-        }
-    }
-}
-
-/// Looks for a leader until there is one or the time is over.
-async fn find(bootstrap: &[Endpoint], patience: Duration) -> (Survey, Option<Account>) {
-    let deadline = Instant::now() + patience;
-    loop {
-        let mut survey = Survey::of(bootstrap).await;
-        let account = survey.ask_leader().await;
-        if account.is_some() || Instant::now() >= deadline {
-            return (survey, account);
-        }
-        sleep(Duration::from_millis(250)).await;
     }
 }

@@ -2,13 +2,12 @@
 
 use std::io::Write;
 
+use quorate_admin::{QuorumDescription, Survey, join_ids};
 use quorate_wire::Uuid;
-use quorate_wire::message::{DescribeReplicaResponse, DescribedVoter, ReplicaState};
+use quorate_wire::message::{DescribeReplicaResponse, DescribedVoter};
 use serde::Serialize;
 
-use super::balance::{Voters, is_live, list};
 use super::report::as_text;
-use super::survey::{Account, Survey};
 use crate::failure::Failure;
 use crate::say;
 
@@ -58,9 +57,9 @@ pub(super) struct Reassignment {
 }
 
 impl Membership {
-    pub(super) fn new(survey: &Survey, account: &Account) -> Membership {
+    pub(super) fn new(survey: &Survey, account: &QuorumDescription) -> Membership {
         let partition = &account.partition;
-        let voters = Voters::of(partition);
+        let voters = account.voters();
         let mut views = survey.views().map(|(_, view)| view);
         let leader: Option<&DescribeReplicaResponse> =
             views.find(|view| view.node_id == partition.leader_id);
@@ -68,12 +67,9 @@ impl Membership {
             |voters: &Vec<DescribedVoter>| voters.iter().map(|voter| voter.voter_id).collect();
         let committed: Option<Vec<i32>> =
             leader.and_then(|leader| leader.committed_voters.as_ref()).map(ids);
-        let missing = partition.current_voters.iter().filter(|voter| !is_live(partition, voter));
+        let missing = partition.current_voters.iter().filter(|voter| !account.is_live(voter));
         let missing = missing.map(|voter| {
-            let is_other = |observer: &&ReplicaState| {
-                observer.replica_id == voter.replica_id && is_live(partition, observer)
-            };
-            let other = partition.observers.iter().find(is_other);
+            let other = account.live_observers(voter.replica_id).next();
             Missing {
                 voter_id: voter.replica_id,
                 directory_id: voter.replica_directory_id,
@@ -115,7 +111,7 @@ impl Membership {
         )?;
         if let (Some(committed), Some(pending)) = (&self.committed_voters, &self.pending_voters) {
             let (committed, pending) =
-                (list(committed.iter().copied()), list(pending.iter().copied()));
+                (join_ids(committed.iter().copied()), join_ids(pending.iter().copied()));
             line("PendingVoters:", format!("{pending}, in place of {committed} once committed"))?;
         }
         for missing in &self.missing_voters {
@@ -140,7 +136,7 @@ impl Membership {
         }
         if let Some(Reassignment { target_voters, waits_for }) = &self.reassignment {
             let waits = waits_for.as_ref().map(|waits| format!("; waits: {waits}"));
-            let target = list(target_voters.iter().copied());
+            let target = join_ids(target_voters.iter().copied());
             line("Reassignment:", format!("to {target}{}", waits.unwrap_or_default()))?;
         }
         Ok(())
@@ -150,9 +146,8 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use quorate_core::Endpoint;
-    use quorate_wire::message::{DescribeQuorumResponsePartition, DescribedChanges};
+    use quorate_wire::message::{DescribeQuorumResponsePartition, DescribedChanges, ReplicaState};
 
-    use super::super::survey::Node;
     use super::*;
 
     fn replica(replica_id: i32, directory: u8, last_fetch_timestamp: i64) -> ReplicaState {
@@ -165,7 +160,7 @@ mod tests {
         }
     }
 
-    fn text(survey: &Survey, account: &Account) -> String {
+    fn text(survey: &Survey, account: &QuorumDescription) -> String {
         let mut out = Vec::new();
         let membership = Membership::new(survey, account);
         let size = account.partition.current_voters.len();
@@ -183,7 +178,7 @@ mod tests {
             observers: vec![replica(3, 9, 8900), replica(4, 4, 10)],
             ..Default::default()
         };
-        let mut account = Account { endpoint: endpoint.clone(), partition, nodes: Vec::new() };
+        let mut account = QuorumDescription::new(endpoint.clone(), partition, Vec::new());
         assert_eq!(
             text(&Survey::default(), &account),
             "\
@@ -208,8 +203,9 @@ directory CQkJCQkJCQkJCQkJCQkJCQ, which does not vote: `quorate quorum remove 3`
             ..Default::default()
         };
         let removed = DescribeReplicaResponse { node_id: 3, removed_at: 7, ..Default::default() };
-        let node = |view| Node { endpoint: endpoint.clone(), view: Some(view) };
-        let survey = Survey { nodes: vec![node(leader), node(removed)], silent: Vec::new() };
+        let mut survey = Survey::default();
+        survey.add_reachable(endpoint.clone(), Some(leader));
+        survey.add_reachable(endpoint, Some(removed));
         assert_eq!(
             text(&survey, &account),
             "\

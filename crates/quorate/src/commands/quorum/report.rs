@@ -1,5 +1,6 @@
 //! What `--json` prints: DescribeQuorum's fields in lower camel case, one object.
 
+use quorate_admin::{QuorumDescription, Survey};
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     DescribeReplicaResponse, DescribedDownload, DescribedSnapshot, Listener, ReplicaState,
@@ -7,7 +8,6 @@ use quorate_wire::message::{
 use serde::Serialize;
 
 use super::membership::Membership;
-use super::survey::{Account, Survey};
 
 /// The quorum as its leader sees it; with no leader `leader_id` is -1 and the lists of replicas are empty.
 /// `replicas` and `unreachable` have what each node says of itself, if there is any that does.
@@ -147,12 +147,12 @@ pub(super) struct Unreachable {
 }
 
 impl Report {
-    pub(super) fn new(survey: &Survey, account: Option<&Account>) -> Report {
+    pub(super) fn new(survey: &Survey, account: Option<&QuorumDescription>) -> Report {
         let cluster_id = survey.views().map(|(_, view)| view.cluster_id.clone()).next();
         let endpoint =
             |(endpoint, view): (&quorate_core::Endpoint, _)| View::new(endpoint.to_string(), view);
         let replicas: Vec<View> = survey.views().map(endpoint).collect();
-        let silent = survey.silent.iter().map(|silent| Unreachable {
+        let silent = survey.unreachable.iter().map(|silent| Unreachable {
             node_id: silent.node,
             endpoint: silent.endpoint.to_string(),
             reason: silent.reason.clone(),

@@ -2,10 +2,10 @@
 
 use std::io::Write;
 
+use quorate_admin::Survey;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedDownload, DescribedSnapshot};
 
 use super::report::percent;
-use super::survey::Survey;
 use super::views::age;
 use crate::failure::Failure;
 use crate::{say, units};
@@ -77,7 +77,6 @@ pub(super) fn download(download: &DescribedDownload) -> String {
 mod tests {
     use quorate_core::Endpoint;
 
-    use super::super::survey::Node;
     use super::*;
 
     fn snapshot(end_offset: i64, size: i64) -> DescribedSnapshot {
@@ -85,9 +84,11 @@ mod tests {
     }
 
     fn survey(views: Vec<DescribeReplicaResponse>) -> Survey {
-        let endpoint = Endpoint::new("c", 9093);
-        let node = |view| Node { endpoint: endpoint.clone(), view: Some(view) };
-        Survey { nodes: views.into_iter().map(node).collect(), silent: Vec::new() }
+        let mut survey = Survey::default();
+        for view in views {
+            survey.add_reachable(Endpoint::new("c", 9093), Some(view));
+        }
+        survey
     }
 
     fn text(views: Vec<DescribeReplicaResponse>) -> String {

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 
+use quorate_admin::Survey;
 use quorate_core::Endpoint;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedAnswer, DescribedRound};
 
 use super::snapshots;
-use super::survey::Survey;
 use crate::failure::Failure;
 use crate::say;
 
@@ -20,7 +20,7 @@ pub(super) fn print(survey: &Survey, out: &mut dyn Write) -> Result<(), Failure>
     for other in survey.nodes.iter().filter(|node| node.view.is_none()) {
         say(out, &format!("\n{} does not lead, and has no API for its own view", other.endpoint))?;
     }
-    for silent in &survey.silent {
+    for silent in &survey.unreachable {
         let (endpoint, reason) = (&silent.endpoint, &silent.reason);
         match silent.node {
             Some(id) => say(out, &format!("\nnode {id} ({endpoint}): {reason}"))?,
@@ -209,7 +209,6 @@ pub(super) fn age(ms: i64) -> String {
 mod tests {
     use quorate_wire::message::{DescribedVoter, UnreachablePeer};
 
-    use super::super::survey::{Node, Silent};
     use super::*;
 
     #[test]
@@ -257,14 +256,9 @@ mod tests {
             ..Default::default()
         };
         let endpoint = Endpoint::new("c1", 9093);
-        let survey = Survey {
-            nodes: vec![Node { endpoint, view: Some(view) }],
-            silent: vec![Silent {
-                node: Some(3),
-                endpoint: Endpoint::new("c3", 9093),
-                reason: "Connection refused".to_owned(),
-            }],
-        };
+        let mut survey = Survey::default();
+        survey.add_reachable(endpoint, Some(view));
+        survey.add_unreachable(Some(3), Endpoint::new("c3", 9093), "Connection refused");
         let mut out = Vec::new();
         print(&survey, &mut out).expect("memory takes it");
         assert_eq!(

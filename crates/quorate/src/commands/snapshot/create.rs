@@ -1,19 +1,16 @@
 //! `quorate snapshot create`: a running node makes a snapshot now.
 
 use std::io::{IsTerminal as _, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use quorate_admin::{CreatedSnapshot, block_on, create_snapshot};
 use quorate_core::{Endpoint, OffsetAndEpoch};
-use quorate_network::{Client, ClientError};
-use quorate_rpc::create_snapshot::{
-    SnapshotAnswer, SnapshotOutcome, SnapshotWish, answer_in, wish_out,
-};
+use quorate_rpc::create_snapshot::{SnapshotAnswer, SnapshotOutcome};
 use quorate_storage::checkpoint;
 use serde_json::json;
 
-use crate::commands::quorum;
-use crate::failure::{Exit, Failure};
-use crate::{say, units};
+use crate::failure::Failure;
+use crate::{client, say, units};
 
 /// Has a running node make a snapshot of what it has applied, and waits until it is durable.
 #[derive(Debug, clap::Args)]
@@ -43,100 +40,42 @@ pub(crate) struct Args {
     timeout: u64,
 }
 
-/// How long the node may take for an answer, beyond the time that it is to wait.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// So often it tells how far it is.
+/// The intervals between progress reports.
 const ON_A_TERMINAL: Duration = Duration::from_secs(1);
 const OTHERWISE: Duration = Duration::from_secs(5);
-/// An answer is on its way for so long, when little time is left.
-const ON_ITS_WAY: Duration = Duration::from_millis(200);
-const PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let endpoint = quorum::endpoint(&args.bootstrap_controller)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| {
-        Failure::new(format!("cannot start the network: {error}")).exit(Exit::Internal)
-    })?;
-    let answer = runtime.block_on(ask(&endpoint, Duration::from_secs(args.timeout)))?;
-    let (id, is_new) = match (answer.id, &answer.outcome) {
-        (Some(id), SnapshotOutcome::Made) => (id, true),
-        // What it has is what was asked for.
-        (Some(id), SnapshotOutcome::NothingNew) => (id, false),
-        _ => return Err(refusal(&endpoint, &answer)),
-    };
+    let endpoint = client::endpoint(&args.bootstrap_controller)?;
+    let interval = if std::io::stderr().is_terminal() { ON_A_TERMINAL } else { OTHERWISE };
+    let timeout = Duration::from_secs(args.timeout);
+    let created = block_on(create_snapshot(&endpoint, timeout, interval, |response, waited| {
+        let _ = writeln!(std::io::stderr(), "{}", progress(response, waited));
+    }));
+    let CreatedSnapshot { id, is_new, bytes, records, elapsed, .. } =
+        created.map_err(|error| match error.snapshot_response() {
+            Some(response) => refusal(&endpoint, response),
+            None => error.into(),
+        })?;
     let name = checkpoint::file_name(id);
-    let ms = answer.elapsed.map(|elapsed| u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX));
+    let ms = elapsed.map(|elapsed| u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX));
     if args.json {
         let object = json!({
             "name": name,
             "isNew": is_new,
             "offset": id.offset.0,
             "epoch": id.epoch.0,
-            "records": answer.records,
-            "bytes": answer.bytes,
+            "records": records,
+            "bytes": bytes,
             "elapsedMs": ms,
         });
         return say(out, &object.to_string());
     }
     if !is_new {
-        let bytes = answer.bytes;
         return say(out, &format!("{name}: {bytes} bytes, the latest: nothing was applied since"));
     }
-    let records = answer.records.map(|records| format!("{}, ", units::count(records, "record")));
+    let records = records.map(|records| format!("{}, ", units::count(records, "record")));
     let took = ms.map(|ms| format!(", {ms} ms")).unwrap_or_default();
-    say(out, &format!("{name}: {}{} bytes{took}", records.unwrap_or_default(), answer.bytes))
-}
-
-const UNREACHABLE: &str = "check --bootstrap-controller, and that a controller runs there; `quorate quorum describe` shows its \
-    latest snapshot";
-
-/// Asks until there is an end of it.
-async fn ask(endpoint: &Endpoint, patience: Duration) -> Result<SnapshotAnswer, Failure> {
-    let wait = if std::io::stderr().is_terminal() { ON_A_TERMINAL } else { OTHERWISE };
-    let failed = |error: ClientError| {
-        match error {
-        ClientError::Unsupported { .. } => Failure::new(format!("{endpoint} cannot be asked for a snapshot"))
-            .next("it is a node of Kafka, or an older one of Quorate; both make snapshots of their own accord"),
-        // What failed names the address already.
-        ClientError::Unreachable { reason, .. } if reason.starts_with(&format!("{endpoint}: ")) => {
-            Failure::new(reason).next(UNREACHABLE)
-        }
-        error => Failure::new(error.to_string()).next(UNREACHABLE),
-    }
-    };
-    let began = Instant::now();
-    let at_most = (wait + PATIENCE).min(patience);
-    let mut client =
-        Client::connect(endpoint, "quorate-snapshot", at_most).await.map_err(failed)?;
-    let mut wish = SnapshotWish { max_wait: wait, awaited: None };
-    let mut has_waited = false;
-    loop {
-        wish.max_wait = wait.min(patience.saturating_sub(began.elapsed() + ON_ITS_WAY));
-        let (response, _) = client.call(&wish_out(&wish)).await.map_err(failed)?;
-        let answer = answer_in(&response).ok_or_else(|| {
-            Failure::new(format!("{endpoint} answers what makes no sense: {}", response.outcome))
-                .next("is its version a later one than that of this command?")
-        })?;
-        match (&answer.outcome, answer.id) {
-            (SnapshotOutcome::Waiting, _) => {}
-            (SnapshotOutcome::Writing, Some(id)) => wish.awaited = Some(id),
-            // It may have been begun for us, between two questions.
-            (SnapshotOutcome::UnderWay, Some(id)) if has_waited => wish.awaited = Some(id),
-            _ => return Ok(answer),
-        }
-        has_waited = true;
-        // Nobody is hurt if it does not show.
-        let _ = writeln!(std::io::stderr(), "{}", progress(&answer, began.elapsed()));
-        // A node that answers sooner than it was asked to is not asked without pause.
-        tokio::time::sleep(PAUSE).await;
-        if began.elapsed() >= patience {
-            let step = "it is made nevertheless: `quorate quorum describe` shows when it is there";
-            return Err(
-                Failure::new(format!("no snapshot after {} s", patience.as_secs())).next(step)
-            );
-        }
-    }
+    say(out, &format!("{name}: {}{bytes} bytes{took}", records.unwrap_or_default()))
 }
 
 fn progress(answer: &SnapshotAnswer, waited: Duration) -> String {

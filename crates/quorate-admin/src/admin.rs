@@ -1,0 +1,91 @@
+//! The client of a whole quorum. The operations that change it are in their own modules.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::watch::{RETRY_INTERVAL, Watch};
+use crate::{Endpoint, QuorumDescription, Result, Survey, Voters};
+
+/// A client of a quorum. Cheap to clone; it holds no socket between operations.
+#[derive(Clone)]
+pub struct Admin {
+    pub(crate) bootstrap: Arc<[Endpoint]>,
+    pub(crate) timeout: Duration,
+    pub(crate) progress: Arc<dyn Fn(Progress<'_>) + Send + Sync>,
+    last_controller: Arc<Mutex<Option<Endpoint>>>,
+}
+
+/// An event during a long operation.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Progress<'a> {
+    /// The operation waits for this reason. Reported each time the reason changes.
+    Waiting(&'a str),
+    /// A reassignment has reached this voter set.
+    Voters(&'a Voters),
+}
+
+impl Admin {
+    /// Creates a client that finds the quorum through any of these controllers.
+    pub fn new(bootstrap: impl IntoIterator<Item = Endpoint>) -> Admin {
+        Admin {
+            bootstrap: bootstrap.into_iter().collect(),
+            timeout: Duration::from_secs(30),
+            progress: Arc::new(|_| {}),
+            last_controller: Arc::default(),
+        }
+    }
+
+    /// Sets how long an operation retries. The default is 30 seconds; zero means one attempt.
+    /// An attempt that has started runs to its end.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Admin {
+        Admin { timeout, ..self }
+    }
+
+    /// Sets a callback for the progress of operations.
+    #[must_use]
+    pub fn with_progress(self, progress: impl Fn(Progress<'_>) + Send + Sync + 'static) -> Admin {
+        Admin { progress: Arc::new(progress), ..self }
+    }
+
+    /// Waits for a leader and returns its description of the quorum.
+    pub async fn leader(&self) -> Result<QuorumDescription> {
+        Ok(Watch::new(self).poll().await?.description)
+    }
+
+    /// Returns each node's own view, and the leader's description if there is a leader in time.
+    ///
+    /// # Errors
+    /// No controller responds.
+    pub async fn describe(&self) -> Result<(Survey, Option<QuorumDescription>)> {
+        let started = Instant::now();
+        loop {
+            let (survey, description) = Survey::run(&self.bootstrap).await;
+            if description.is_none() && started.elapsed() < self.timeout {
+                sleep(RETRY_INTERVAL).await;
+            } else if survey.nodes.is_empty() {
+                return Err(survey.no_leader());
+            } else {
+                return Ok((survey, description));
+            }
+        }
+    }
+
+    /// The node that most recently responded as the active controller.
+    pub(crate) fn last_controller(&self) -> MutexGuard<'_, Option<Endpoint>> {
+        self.last_controller.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Admin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Admin")
+            .field("bootstrap", &self.bootstrap)
+            .field("timeout", &self.timeout)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,152 @@
+//! The preconditions and safety checks of a voter change.
+
+use quorate_wire::Uuid;
+
+use super::{Proposal, VoterChange};
+use crate::ErrorKind::{Rejected, TimedOut, Unsafe};
+use crate::quorum::Quorum;
+use crate::{Error, Result, Voters, join_ids};
+
+pub(super) enum Verdict {
+    Ready(Proposal),
+    /// An obstacle that may go away by itself.
+    NotYet(Error),
+}
+
+impl VoterChange {
+    pub(super) fn check(&self, quorum: &Quorum) -> Result<Verdict> {
+        quorum.check_reconfigurable()?;
+        let mut verdict = match self.is_addition {
+            true => self.check_addition(quorum)?,
+            false => Verdict::Ready(self.check_removal(quorum)?),
+        };
+        if let Verdict::Ready(proposal) = &mut verdict
+            && !proposal.is_noop()
+        {
+            let checks = [check_majority(&proposal.after), self.check_target(quorum)];
+            for error in checks.into_iter().filter_map(Result::err) {
+                if !self.force {
+                    return Err(error);
+                }
+                proposal.warnings.push(error.message().to_owned());
+            }
+        }
+        Ok(verdict)
+    }
+
+    fn check_addition(&self, quorum: &Quorum) -> Result<Verdict> {
+        let (id, description) = (self.id, &quorum.description);
+        let voters = description.voters();
+        let mut running = description.live_observers(id).map(|o| o.replica_directory_id);
+        if let Some(voter) = description.voter(id) {
+            let current = voter.replica_directory_id;
+            if let Some(other) = self.directory.or(running.next()).filter(|d| *d != current) {
+                let message = format!(
+                    "node {id} is a voter already, with the directory {current}, not {other}"
+                );
+                return Err(Rejected.error(message).next(format!(
+                    "if its disk was replaced: `quorate quorum remove {id}`, then add it again"
+                )));
+            }
+            let nodes = description.nodes.iter().filter(|node| node.node_id == id);
+            let mut proposal = self.proposal(quorum, current, voters);
+            proposal.listeners = nodes.flat_map(|node| node.listeners.clone()).collect();
+            return Ok(Verdict::Ready(proposal));
+        }
+        let running = running.filter(|directory| self.directory.is_none_or(|d| d == *directory));
+        match running.collect::<Vec<_>>().as_slice() {
+            [one] => Ok(Verdict::Ready(self.proposal(quorum, *one, voters.with(id, true)))),
+            [] => {
+                let with = self.directory.map(|id| format!(" with the directory {id}"));
+                let with = with.unwrap_or_default();
+                let reason = TimedOut.error(format!("node {id}{with} does not follow this quorum"));
+                Ok(Verdict::NotYet(reason.next(
+                    "start it, formatted with --no-initial-controllers and this cluster's id, with \
+                     controller.quorum.bootstrap.servers=HOST:PORT of the voters",
+                )))
+            }
+            several => {
+                let ids = several.iter().map(Uuid::to_string).collect::<Vec<_>>().join(", ");
+                Err(Rejected
+                    .error(format!("{} directories are running as node {id}: {ids}", several.len()))
+                    .next("stop all but one, or choose one with --directory"))
+            }
+        }
+    }
+
+    fn check_removal(&self, quorum: &Quorum) -> Result<Proposal> {
+        let (id, description) = (self.id, &quorum.description);
+        let voters = description.voters();
+        let Some(voter) = description.voter(id) else {
+            return Err(Rejected
+                .error(format!("node {id} is no voter: they are {voters}"))
+                .next("`quorate quorum describe` shows voters and observers"));
+        };
+        let directory = voter.replica_directory_id;
+        if let Some(given) = self.directory.filter(|given| *given != directory) {
+            return Err(Rejected
+                .error(format!("voter {id} has the directory {directory}, not {given}"))
+                .next("omit --directory to remove it anyway"));
+        }
+        if voters.size() == 1 {
+            return Err(Rejected
+                .error(format!("node {id} is the only voter"))
+                .next("add another one first: `quorate quorum add --help`"));
+        }
+        let mut proposal = self.proposal(quorum, directory, voters.without(id));
+        if id == description.partition.leader_id {
+            proposal.notes.push(format!("node {id} leads: it steps down once this is committed"));
+        }
+        if description.is_live(voter) {
+            proposal.notes.push(match quorum.view(id) {
+                Some(_) => format!(
+                    "node {id} runs: it observes on, and stays out until `quorate quorum add {id}`"
+                ),
+                None => format!(
+                    "node {id} runs: it observes on; a Kafka controller adds itself again if its \
+                     controller.quorum.auto.join.enable is true: stop it first, or turn that off"
+                ),
+            });
+        }
+        Ok(proposal)
+    }
+
+    /// Rejects a change that the leader's reassignment would undo.
+    fn check_target(&self, quorum: &Quorum) -> Result<()> {
+        let target = quorum.target().filter(|ids| ids.contains(&self.id) != self.is_addition);
+        let Some(target) = target.cloned().map(join_ids) else { return Ok(()) };
+        let message =
+            format!("the leader is on its way to the voters {target}, and would take this back");
+        let step = "stop that first: `quorate quorum reassign --cancel`; or change its --target";
+        Err(Unsafe.error(message).next(step))
+    }
+
+    fn proposal(&self, quorum: &Quorum, directory: Uuid, after: Voters) -> Proposal {
+        Proposal {
+            is_addition: self.is_addition,
+            id: self.id,
+            directory,
+            listeners: Vec::new(),
+            before: quorum.description.voters(),
+            after,
+            notes: Vec::new(),
+            warnings: Vec::new(),
+        }
+    }
+}
+
+/// Rejects a voter set without a live majority.
+fn check_majority(after: &Voters) -> Result<()> {
+    if after.tolerated().is_some() {
+        return Ok(());
+    }
+    let (live, size, majority) = (after.live(), after.size(), after.majority());
+    let message = format!(
+        "the quorum would stop: of the {size} voters {after} only {live} would live, and \
+         {majority} have to"
+    );
+    Err(Unsafe.error(message).next(
+        "start the voters that are down, or first remove those that will not return; --force \
+         overrides this check",
+    ))
+}

@@ -1,0 +1,54 @@
+//! Finding the listeners of a node that is to become a voter.
+
+use quorate_wire::Uuid;
+use quorate_wire::message::{DescribeClusterRequest, Listener};
+
+use super::VoterChange;
+use crate::connection::READ_TIMEOUT;
+use crate::quorum::Quorum;
+use crate::{ErrorKind, Result, send};
+
+/// Takes the listeners from the caller, the leader, the node or its registration, in that order.
+pub(super) async fn find(
+    change: &VoterChange,
+    directory: Uuid,
+    quorum: &Quorum,
+) -> Result<Vec<Listener>> {
+    let id = change.id;
+    let observers = quorum.changes().map_or(&[][..], |changes| &changes.observers);
+    let observer =
+        observers.iter().find(|o| o.observer_id == id && o.observer_directory_id == directory);
+    let mut listeners = match (&change.listener, observer, quorum.view(id)) {
+        (Some(given), _, _) => vec![given.clone()],
+        (_, Some(observer), _) => observer.endpoints.clone(),
+        (_, _, Some(view)) if view.directory_id == directory => view.listeners.clone(),
+        _ => registered(id, quorum).await.into_iter().collect(),
+    };
+    if listeners.is_empty() {
+        return Err(ErrorKind::Rejected.error(format!("the address of node {id} is unknown")).next(
+            "pass --endpoint HOST:PORT, as the other controllers reach it; for a Quorate node it \
+             is enough to add it to --bootstrap-controller",
+        ));
+    }
+    for listener in listeners.iter_mut().filter(|listener| listener.name.is_empty()) {
+        listener.name = quorum.description.default_listener().unwrap_or("CONTROLLER").to_owned();
+    }
+    Ok(listeners)
+}
+
+/// Looks up the address that a controller registered in the metadata log (KIP-919).
+async fn registered(id: i32, quorum: &Quorum) -> Option<Listener> {
+    const CONTROLLERS: i8 = 2;
+    let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
+    let mut endpoints = vec![&quorum.description.endpoint];
+    endpoints.extend(quorum.survey.without_view());
+    for endpoint in endpoints {
+        if let Ok(response) = send(endpoint, &request, READ_TIMEOUT).await
+            && let Some(node) = response.brokers.into_iter().find(|node| node.broker_id == id)
+            && let Ok(port) = u16::try_from(node.port)
+        {
+            return Some(Listener { host: node.host, port, ..Default::default() });
+        }
+    }
+    None
+}

@@ -1,0 +1,99 @@
+//! A connection to one node. Every socket of this crate is opened here.
+
+use std::time::Duration;
+
+use quorate_core::Endpoint;
+use quorate_network::Client;
+use quorate_rpc::api_versions::Versions;
+use quorate_wire::Uuid;
+use quorate_wire::message::{
+    DescribeQuorumRequest, DescribeQuorumRequestPartition, DescribeQuorumRequestTopic,
+    DescribeReplicaRequest, DescribeReplicaResponse, FetchPartition, FetchRequest, FetchTopic,
+    Request,
+};
+
+use crate::{QuorumDescription, Result};
+
+pub(crate) const CLIENT_ID: &str = "quorate-admin";
+/// The timeout of a request that a node serves from memory.
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout of a request that waits for a commit.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+const TOPIC: &str = "__cluster_metadata";
+
+/// A connection to a controller or broker. It sends one request at a time and never retries.
+///
+/// Discard it after an [`Unreachable`](crate::ErrorKind::Unreachable) error.
+#[derive(Debug)]
+pub struct Connection(Client);
+
+/// Opens a [`Connection`] and sends one request on it.
+pub async fn send<Q: Request>(
+    endpoint: &Endpoint,
+    request: &Q,
+    timeout: Duration,
+) -> Result<Q::Response> {
+    Connection::open(endpoint, timeout).await?.send(request).await
+}
+
+impl Connection {
+    /// Connects and negotiates versions. `timeout` applies to this call and to each request.
+    pub async fn open(endpoint: &Endpoint, timeout: Duration) -> Result<Connection> {
+        Connection::open_as(endpoint, CLIENT_ID, timeout).await
+    }
+
+    pub(crate) async fn open_as(
+        endpoint: &Endpoint,
+        client_id: &str,
+        timeout: Duration,
+    ) -> Result<Connection> {
+        Ok(Connection(Client::connect(endpoint, client_id, timeout).await?))
+    }
+
+    /// Returns the API versions and features that the node supports.
+    pub fn versions(&self) -> &Versions {
+        self.0.versions()
+    }
+
+    /// Sends a request at the highest common version. The caller checks the response's error codes.
+    pub async fn send<Q: Request>(&mut self, request: &Q) -> Result<Q::Response> {
+        Ok(self.0.call(request).await?.0)
+    }
+
+    /// Returns the node's own view of the quorum. Only Quorate nodes support this request.
+    pub async fn describe_replica(&mut self) -> Result<DescribeReplicaResponse> {
+        self.send(&DescribeReplicaRequest::default()).await
+    }
+
+    /// Returns the leader's description of the quorum, or `None` if the node is not the leader.
+    pub async fn describe_quorum(&mut self) -> Result<Option<QuorumDescription>> {
+        let topics = vec![DescribeQuorumRequestTopic {
+            topic_name: TOPIC.to_owned(),
+            partitions: vec![DescribeQuorumRequestPartition::default()],
+            ..Default::default()
+        }];
+        let response = self.send(&DescribeQuorumRequest { topics, ..Default::default() }).await?;
+        let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
+        let partition = partition.filter(|p| response.error_code == 0 && p.error_code == 0);
+        let endpoint = self.0.endpoint().clone();
+        Ok(partition.map(|partition| QuorumDescription::new(endpoint, partition, response.nodes)))
+    }
+
+    /// Returns the endpoint of the leader that the node follows.
+    ///
+    /// The rejection of a Fetch in an old epoch names the leader. The request has no replica id, so
+    /// the node does not track the client as an observer.
+    pub(crate) async fn known_leader(&mut self) -> Result<Option<Endpoint>> {
+        let topics = vec![FetchTopic {
+            topic: TOPIC.to_owned(),
+            topic_id: Uuid::METADATA_TOPIC,
+            partitions: vec![FetchPartition { current_leader_epoch: 0, ..Default::default() }],
+            ..Default::default()
+        }];
+        let response = self.send(&FetchRequest { topics, ..Default::default() }).await?;
+        let partition = response.responses.iter().flat_map(|topic| &topic.partitions).next();
+        let leader = partition.map_or(-1, |partition| partition.current_leader.leader_id);
+        let node = response.node_endpoints.iter().find(|n| leader >= 0 && n.node_id == leader);
+        Ok(node.and_then(|node| Some(Endpoint::new(&node.host, u16::try_from(node.port).ok()?))))
+    }
+}

@@ -1,0 +1,45 @@
+//! A client library for KRaft quorums of Quorate controllers, Apache Kafka controllers, or both.
+//!
+//! [`Admin`] works with a whole quorum: it finds the leader, retries across elections, and changes
+//! the voters after checking that the quorum will survive. [`Connection`] sends requests to one
+//! node. The library prints nothing; [`Admin::with_progress`] reports what an operation waits for.
+//!
+//! The API is asynchronous and runs on tokio. Synchronous code uses [`block_on`] and
+//! [`BlockingConnection`].
+//!
+//! ```no_run
+//! use quorate_admin::{Admin, Endpoint, VoterChange, block_on};
+//!
+//! let admin = Admin::new([Endpoint::new("localhost", 9093)]);
+//! println!("node {} is the leader", block_on(admin.leader())?.partition.leader_id);
+//! block_on(admin.change_voter(VoterChange::add(4)))?;
+//! # Ok::<(), quorate_admin::Error>(())
+//! ```
+
+mod admin;
+mod blocking;
+mod change;
+mod connection;
+mod controller;
+mod error;
+mod quorum;
+mod reassign;
+mod snapshot;
+mod survey;
+mod upgrade;
+mod voters;
+mod watch;
+
+pub use admin::{Admin, Progress};
+pub use blocking::{BlockingConnection, block_on};
+pub use change::{Proposal, VoterChange, VoterPlan};
+pub use connection::{Connection, send};
+pub use controller::ControllerResponse;
+pub use error::{Error, ErrorKind, Result};
+pub use quorate_core::Endpoint;
+pub use quorum::QuorumDescription;
+pub use reassign::{Cancellation, ReassignmentPlan};
+pub use snapshot::{CreatedSnapshot, create_snapshot};
+pub use survey::{ReachableNode, Survey, UnreachableNode};
+pub use upgrade::Upgrade;
+pub use voters::{Voters, join_ids};

@@ -1,0 +1,164 @@
+//! The state of a quorum at one moment.
+
+use std::time::Duration;
+
+use quorate_wire::Uuid;
+use quorate_wire::message::{
+    DescribeQuorumNode, DescribeQuorumResponsePartition, DescribeReplicaResponse, DescribedChanges,
+    ReplicaState,
+};
+
+use crate::{Endpoint, Error, ErrorKind, Result, Survey, Voters};
+
+/// A replica that has not fetched for longer is down. Live replicas fetch twice a second, and
+/// Kafka's leader resigns after three seconds without a majority.
+const MAX_SILENCE_MS: i64 = 3000;
+
+/// The leader's response to DescribeQuorum.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct QuorumDescription {
+    /// The address at which the leader was contacted.
+    pub endpoint: Endpoint,
+    /// The leader, epoch, high watermark and replicas of the metadata log.
+    pub partition: DescribeQuorumResponsePartition,
+    /// The listeners of the voters.
+    pub nodes: Vec<DescribeQuorumNode>,
+}
+
+impl QuorumDescription {
+    /// Creates a description from the parts of a response.
+    pub fn new(
+        endpoint: Endpoint,
+        partition: DescribeQuorumResponsePartition,
+        nodes: Vec<DescribeQuorumNode>,
+    ) -> QuorumDescription {
+        QuorumDescription { endpoint, partition, nodes }
+    }
+
+    /// Returns the leader's latest voter set, which may not be committed yet.
+    pub fn voters(&self) -> Voters {
+        let voters = self.partition.current_voters.iter();
+        Voters(voters.map(|voter| (voter.replica_id, self.is_live(voter))).collect())
+    }
+
+    /// Returns whether a replica has fetched in the last three seconds.
+    pub fn is_live(&self, replica: &ReplicaState) -> bool {
+        replica.last_fetch_timestamp >= 0 && self.silence_ms(replica) <= MAX_SILENCE_MS
+    }
+
+    /// Returns the live observers with this node id, one per directory.
+    pub fn live_observers(&self, id: i32) -> impl Iterator<Item = &ReplicaState> {
+        self.partition.observers.iter().filter(move |o| o.replica_id == id && self.is_live(o))
+    }
+
+    pub(crate) fn voter(&self, id: i32) -> Option<&ReplicaState> {
+        self.partition.current_voters.iter().find(|voter| voter.replica_id == id)
+    }
+
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = &ReplicaState> {
+        self.partition.current_voters.iter().chain(&self.partition.observers)
+    }
+
+    /// Returns the name of the listener that the controllers use among themselves.
+    pub(crate) fn default_listener(&self) -> Option<&str> {
+        let listeners = || self.nodes.iter().flat_map(|node| &node.listeners);
+        let Endpoint { host, port } = &self.endpoint;
+        let contacted = listeners().find(|l| l.host == **host && l.port == *port);
+        contacted.or(listeners().next()).map(|listener| listener.name.as_str())
+    }
+
+    /// Uses the leader's clock: the leader's own entry carries the time of the response.
+    fn silence_ms(&self, replica: &ReplicaState) -> i64 {
+        let now = self.replicas().map(|replica| replica.last_fetch_timestamp).max().unwrap_or(-1);
+        now.saturating_sub(replica.last_fetch_timestamp)
+    }
+}
+
+/// The result of one poll of a quorum that has a leader.
+#[derive(Debug)]
+pub(crate) struct Quorum {
+    pub(crate) description: QuorumDescription,
+    pub(crate) survey: Survey,
+    /// How long this leader had been watched before the poll.
+    pub(crate) watched: Duration,
+}
+
+impl Quorum {
+    /// Returns whether a voter counts as live but has not fetched since watching began. It may have
+    /// just died. Within seconds it either fetches or counts as down.
+    pub(crate) fn is_in_doubt(&self, id: i32) -> bool {
+        let description = &self.description;
+        let watched = i64::try_from(self.watched.as_millis()).unwrap_or(i64::MAX);
+        id != description.partition.leader_id
+            && description.voter(id).is_some_and(|voter| {
+                description.is_live(voter) && description.silence_ms(voter) >= watched
+            })
+    }
+
+    pub(crate) fn view(&self, id: i32) -> Option<&DescribeReplicaResponse> {
+        self.survey.views().map(|(_, view)| view).find(|view| view.node_id == id)
+    }
+
+    /// Returns `None` for a Java leader.
+    pub(crate) fn leader_view(&self) -> Option<&DescribeReplicaResponse> {
+        self.view(self.description.partition.leader_id)
+    }
+
+    pub(crate) fn changes(&self) -> Option<&DescribedChanges> {
+        self.leader_view()?.changes.as_ref()
+    }
+
+    /// Returns the target of the leader's reassignment.
+    pub(crate) fn target(&self) -> Option<&Vec<i32>> {
+        self.changes()?.target_voters.as_ref()
+    }
+
+    /// Returns whether the voters are recorded in the log (kraft.version 1).
+    pub(crate) fn is_reconfigurable(&self) -> bool {
+        let mut voters = self.description.partition.current_voters.iter();
+        match self.leader_view() {
+            Some(view) => view.kraft_version > 0,
+            None => voters.any(|voter| voter.replica_directory_id != Uuid::ZERO),
+        }
+    }
+
+    pub(crate) fn check_reconfigurable(&self) -> Result<()> {
+        if self.is_reconfigurable() {
+            return Ok(());
+        }
+        Err(ErrorKind::Unsupported
+            .error("this cluster has static voters: its kraft.version is 0")
+            .next("raise it first, while the quorum runs: `quorate quorum upgrade`"))
+    }
+
+    pub(crate) fn rejection(&self, message: &str) -> Error {
+        let leader = &self.description.endpoint;
+        ErrorKind::Rejected.error(format!("the leader, {leader}, refuses: {message}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replica(replica_id: i32, last_fetch_timestamp: i64) -> ReplicaState {
+        ReplicaState { replica_id, last_fetch_timestamp, ..Default::default() }
+    }
+
+    #[test]
+    fn liveness_follows_the_leaders_clock() {
+        let partition = DescribeQuorumResponsePartition {
+            current_voters: vec![replica(1, 9000), replica(2, 6000), replica(3, 5999)],
+            observers: vec![replica(4, -1)],
+            ..Default::default()
+        };
+        let description = QuorumDescription::new(Endpoint::new("c", 9093), partition, Vec::new());
+        let voters = description.voters();
+        assert_eq!((voters.size(), voters.live(), voters.tolerated()), (3, 2, Some(0)));
+        assert_eq!(description.live_observers(4).count(), 0, "it has never fetched");
+        assert_eq!(voters.without(2).tolerated(), None, "one of two");
+        assert_eq!(voters.without(3).tolerated(), Some(0));
+        assert_eq!(voters.with(4, true).tolerated(), Some(0), "three of four");
+    }
+}

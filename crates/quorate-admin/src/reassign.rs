@@ -1,0 +1,211 @@
+//! Moving a quorum to a target voter set, one change at a time.
+//!
+//! A Quorate leader takes the steps itself. It keeps the target only in memory, so the client sends
+//! it to each new leader. With a Java leader the client takes each step.
+
+use std::collections::BTreeSet;
+
+use quorate_core::NodeId;
+use quorate_core::message::{Changed, ErrorCode};
+use quorate_core::reassignment::{Step, plan};
+use quorate_rpc::alter_quorum::{request_out, response_in};
+
+use crate::connection::WRITE_TIMEOUT;
+use crate::error::printable;
+use crate::quorum::Quorum;
+use crate::watch::{CommitCheck, Watch};
+use crate::{Admin, Error, ErrorKind, Result, VoterChange, Voters, join_ids, send};
+
+/// The reason to poll again when the leader's view predates its election.
+const NEW_LEADER: &str = "there is a new leader";
+
+/// The steps from the current voters to a target.
+#[derive(Debug)]
+pub struct ReassignmentPlan {
+    target: BTreeSet<i32>,
+    before: Voters,
+    steps: Vec<(Step, Voters)>,
+    watch: Watch,
+}
+
+/// The result of [`Admin::cancel_reassignment`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Cancellation {
+    /// The target that was cancelled, or `None` if there was no reassignment.
+    pub target: Option<Vec<i32>>,
+    /// The voters afterwards.
+    pub voters: Voters,
+}
+
+impl Admin {
+    /// Plans a reassignment: additions first, the leader's removal last. Changes nothing.
+    pub async fn plan_reassignment(&self, target: BTreeSet<i32>) -> Result<ReassignmentPlan> {
+        let mut watch = Watch::new(self);
+        let quorum = watch.poll().await?;
+        quorum.check_reconfigurable()?;
+        let before = quorum.description.voters();
+        let mut voters = before.clone();
+        let steps = remaining_steps(&quorum, &target).into_iter().map(|step| {
+            voters = match step {
+                Step::Add(id) => voters.with(id.0, is_observing(&quorum, id)),
+                Step::Remove(id) => voters.without(id.0),
+            };
+            (step, voters.clone())
+        });
+        Ok(ReassignmentPlan { steps: steps.collect(), target, before, watch })
+    }
+
+    /// Cancels the leader's reassignment. Its target must equal `expected`, unless that is empty.
+    pub async fn cancel_reassignment(&self, expected: &BTreeSet<i32>) -> Result<Cancellation> {
+        let mut watch = Watch::new(self);
+        let target = loop {
+            let quorum = watch.poll().await?;
+            if quorum.leader_view().is_none() {
+                return Err(ErrorKind::Unsupported
+                    .error("the leader is a Kafka controller, which keeps no target")
+                    .next("stop the `quorate quorum reassign` command that takes the steps"));
+            }
+            if quorum.changes().is_none() {
+                watch.wait(not_yet(NEW_LEADER)).await?;
+                continue;
+            }
+            let Some(target) = quorum.target().cloned() else { break None };
+            if !expected.is_empty() && target.iter().ne(expected) {
+                return Err(ErrorKind::Rejected
+                    .error(format!("the leader's target is the voters {}", join_ids(target)))
+                    .next("omit --target to cancel that reassignment"));
+            }
+            if set_target(None, &quorum, &mut watch).await? {
+                break Some(target);
+            }
+        };
+        // A step that was in flight may still be committed.
+        Ok(Cancellation { target, voters: watch.poll().await?.description.voters() })
+    }
+}
+
+impl ReassignmentPlan {
+    /// Returns the voters at the time of planning.
+    pub fn before(&self) -> &Voters {
+        &self.before
+    }
+
+    /// Returns each step with the voters after it.
+    pub fn steps(&self) -> &[(Step, Voters)] {
+        &self.steps
+    }
+
+    /// Runs until the target is committed. The timeout restarts after each step.
+    ///
+    /// A Quorate leader continues the reassignment if this call times out or is dropped.
+    pub async fn run(self) -> Result<()> {
+        let ReassignmentPlan { target, mut before, mut watch, .. } = self;
+        let mut commit = CommitCheck::default();
+        // The epoch of the leader that has accepted the target.
+        let mut accepted: Option<i32> = None;
+        loop {
+            let quorum = watch.poll().await?;
+            let voters = quorum.description.voters();
+            if before.ids().ne(voters.ids()) {
+                watch.advance(&voters);
+            }
+            before = voters;
+            let steps = remaining_steps(&quorum, &target);
+            let epoch = Some(quorum.description.partition.leader_epoch);
+            let Some(first) = steps.first() else {
+                // An older target would move the voters away again.
+                let has_target = quorum.target().is_some();
+                if commit.is_committed(&quorum) && !has_target {
+                    return Ok(());
+                }
+                if has_target
+                    && accepted != epoch
+                    && set_target(Some(&target), &quorum, &mut watch).await?
+                {
+                    accepted = epoch;
+                }
+                watch.wait(not_yet("the last step is not committed yet")).await?;
+                continue;
+            };
+            commit = CommitCheck::default();
+            if quorum.leader_view().is_none() {
+                // Add new voters in the order in which they start.
+                let is_ready = |s: &&Step| matches!(s, Step::Add(id) if is_observing(&quorum, *id));
+                let change = match steps.iter().find(is_ready).unwrap_or(first) {
+                    Step::Add(id) => VoterChange::add(id.0),
+                    Step::Remove(id) => VoterChange::remove(id.0),
+                };
+                let proposal = change.propose(&mut watch).await?;
+                change.commit(&proposal, &mut watch).await?;
+                continue;
+            }
+            let Some(changes) = quorum.changes() else {
+                watch.wait(not_yet(NEW_LEADER)).await?;
+                continue;
+            };
+            if accepted == epoch {
+                check_same_target(&quorum, &target)?;
+                let reason = changes.waits_for.as_deref().or(changes.under_way.as_deref());
+                watch.wait(not_yet(reason.unwrap_or("the next step is about to start"))).await?;
+            } else if set_target(Some(&target), &quorum, &mut watch).await? {
+                accepted = epoch;
+            }
+        }
+    }
+}
+
+fn remaining_steps(quorum: &Quorum, target: &BTreeSet<i32>) -> Vec<Step> {
+    let voters = quorum.description.voters().ids().map(NodeId).collect();
+    let target = target.iter().copied().map(NodeId).collect();
+    plan(&voters, &target, Some(NodeId(quorum.description.partition.leader_id)))
+}
+
+fn is_observing(quorum: &Quorum, id: NodeId) -> bool {
+    quorum.description.live_observers(id.0).next().is_some()
+}
+
+fn check_same_target(quorum: &Quorum, target: &BTreeSet<i32>) -> Result<()> {
+    match quorum.target().cloned().map(BTreeSet::from_iter) {
+        Some(current) if current == *target => Ok(()),
+        Some(other) => Err(ErrorKind::Rejected
+            .error(format!("another client changed the target to {}", join_ids(other)))
+            .next("agree on one target, then retry")),
+        None => Err(ErrorKind::Rejected
+            .error("another client cancelled the reassignment")
+            .next(format!("the voters stay {}: retry to continue", quorum.description.voters()))),
+    }
+}
+
+fn not_yet(reason: &str) -> Error {
+    let message = format!("the reassignment is not complete: {}", printable(reason));
+    ErrorKind::TimedOut.error(message).next(
+        "a Quorate leader continues without this command: `quorate quorum describe` shows its \
+         progress, and `quorate quorum reassign --cancel` stops it",
+    )
+}
+
+/// Sets or clears a Quorate leader's target. Returns false if the node is no longer the leader.
+async fn set_target(
+    target: Option<&BTreeSet<i32>>,
+    quorum: &Quorum,
+    watch: &mut Watch,
+) -> Result<bool> {
+    let target = target.map(|target| target.iter().copied().map(NodeId).collect());
+    let request = request_out(target.as_ref());
+    let outcome = match send(&quorum.description.endpoint, &request, WRITE_TIMEOUT).await {
+        Ok(response) => response_in(response),
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            return Err(error.next("`quorate quorum add` and `remove` take the steps one by one"));
+        }
+        Err(error) => Changed::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER, error.to_string()),
+    };
+    let message = printable(&outcome.message.unwrap_or_default());
+    match outcome.error {
+        ErrorCode::NONE => Ok(true),
+        ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::BROKER_NOT_AVAILABLE => {
+            watch.wait(not_yet(&message)).await.map(|()| false)
+        }
+        _ => Err(quorum.rejection(&message).next("`quorate quorum describe` shows the voters")),
+    }
+}

@@ -1,0 +1,184 @@
+//! Discovery of a quorum's nodes and its leader.
+
+use quorate_wire::Uuid;
+use quorate_wire::message::{DescribeReplicaRequest, DescribeReplicaResponse, Listener};
+use tokio::task::JoinSet;
+
+use crate::connection::READ_TIMEOUT;
+use crate::{Connection, Endpoint, Error, ErrorKind, QuorumDescription, send};
+
+/// The most nodes contacted in one round, however many the responses name.
+const MAX_NODES: usize = 64;
+
+/// All nodes that could be discovered.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Survey {
+    /// The nodes that responded. Those with a view are sorted by id.
+    pub nodes: Vec<ReachableNode>,
+    /// The nodes that did not respond.
+    pub unreachable: Vec<UnreachableNode>,
+}
+
+/// A node that responded.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ReachableNode {
+    /// The address that was contacted.
+    pub endpoint: Endpoint,
+    /// The node's own view. A Java node has no API for it.
+    pub view: Option<DescribeReplicaResponse>,
+}
+
+/// A node that did not respond.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct UnreachableNode {
+    /// The node id, if another node reported it.
+    pub node: Option<i32>,
+    /// The address that was contacted.
+    pub endpoint: Endpoint,
+    /// The error, without the address.
+    pub reason: String,
+}
+
+impl Survey {
+    /// Returns the views of the Quorate nodes.
+    pub fn views(&self) -> impl Iterator<Item = (&Endpoint, &DescribeReplicaResponse)> {
+        self.nodes.iter().filter_map(|node| Some((&node.endpoint, node.view.as_ref()?)))
+    }
+
+    /// Records a node that responded.
+    pub fn add_reachable(&mut self, endpoint: Endpoint, view: Option<DescribeReplicaResponse>) {
+        self.nodes.push(ReachableNode { endpoint, view });
+    }
+
+    /// Records a node that did not respond.
+    pub fn add_unreachable(&mut self, node: Option<i32>, endpoint: Endpoint, reason: &str) {
+        let reason = reason.trim_start_matches(&format!("{endpoint}: ")).to_owned();
+        self.unreachable.push(UnreachableNode { node, endpoint, reason });
+    }
+
+    /// Contacts the bootstrap nodes, the nodes that they report, and then the leader.
+    pub(crate) async fn run(bootstrap: &[Endpoint]) -> (Survey, Option<QuorumDescription>) {
+        let mut survey = Survey::default();
+        let first = bootstrap.iter().take(MAX_NODES).map(|endpoint| (None, endpoint.clone()));
+        survey.contact(first.collect()).await;
+        // Only the leader knows the observers, and it may be discovered in the first round.
+        for _ in 0..2 {
+            let new = survey.not_contacted(survey.reported());
+            survey.contact(new).await;
+        }
+        let description = survey.find_leader().await;
+        if let Some(description) = &description {
+            // A Java leader reports the voters only in its description.
+            let voters = description.nodes.iter().map(|n| (n.node_id, n.listeners.first()));
+            let new = survey.not_contacted(voters);
+            survey.contact(new).await;
+        }
+        survey.nodes.sort_by_key(|node| node.view.as_ref().map(|view| view.node_id));
+        survey.nodes.dedup_by_key(|node| match &node.view {
+            Some(view) => (view.node_id, view.directory_id, String::new()),
+            None => (-1, Uuid::ZERO, node.endpoint.to_string()),
+        });
+        (survey, description)
+    }
+
+    /// Explains why this survey found no leader.
+    pub(crate) fn no_leader(&self) -> Error {
+        if !self.nodes.is_empty() {
+            let step = "`quorate quorum describe` shows each node's own view";
+            return ErrorKind::NoLeader.error("there is no leader").next(step);
+        }
+        let first = self.unreachable.first().map(|n| format!(": {}: {}", n.endpoint, n.reason));
+        ErrorKind::Unreachable
+            .error(format!("no controller answers{}", first.unwrap_or_default()))
+            .next("check --bootstrap-controller, and that a controller runs there")
+    }
+
+    /// Returns the endpoints of the Java nodes.
+    pub(crate) fn without_view(&self) -> impl Iterator<Item = &Endpoint> {
+        self.nodes.iter().filter(|node| node.view.is_none()).map(|node| &node.endpoint)
+    }
+
+    async fn contact(&mut self, nodes: Vec<(Option<i32>, Endpoint)>) {
+        let mut requests = JoinSet::new();
+        for (node, endpoint) in nodes {
+            requests.spawn(async move {
+                let view = send(&endpoint, &DescribeReplicaRequest::default(), READ_TIMEOUT).await;
+                (node, endpoint, view)
+            });
+        }
+        for (node, endpoint, view) in requests.join_all().await {
+            match view {
+                Err(error) if error.kind() != ErrorKind::Unsupported => {
+                    self.add_unreachable(node, endpoint, error.message());
+                }
+                view => self.add_reachable(endpoint, view.ok()),
+            }
+        }
+    }
+
+    /// Returns the voters named in the views, and the observers that could become voters.
+    fn reported(&self) -> impl Iterator<Item = (i32, Option<&Listener>)> {
+        let voters = self.views().flat_map(|(_, view)| &view.voters);
+        let voters = voters.map(|voter| (voter.voter_id, voter.endpoints.first()));
+        let changes = self.views().filter_map(|(_, view)| view.changes.as_ref());
+        let observers = changes.flat_map(|changes| &changes.observers);
+        voters.chain(observers.map(|other| (other.observer_id, other.endpoints.first())))
+    }
+
+    fn not_contacted<'a>(
+        &self,
+        reported: impl Iterator<Item = (i32, Option<&'a Listener>)>,
+    ) -> Vec<(Option<i32>, Endpoint)> {
+        let mut new: Vec<(Option<i32>, Endpoint)> = Vec::new();
+        for (id, listener) in reported {
+            let Some(listener) = listener else { continue };
+            let endpoint = Endpoint::new(&listener.host, listener.port);
+            let is_known = self.views().any(|(_, view)| view.node_id == id)
+                || self.nodes.iter().any(|node| node.endpoint == endpoint)
+                || self.unreachable.iter().any(|node| node.endpoint == endpoint)
+                || new.iter().any(|(_, other)| *other == endpoint);
+            if !is_known && new.len() < MAX_NODES {
+                new.push((Some(id), endpoint));
+            }
+        }
+        new
+    }
+
+    /// Tries the leaders named by the views of the highest epoch, then the nodes without a view.
+    async fn find_leader(&self) -> Option<QuorumDescription> {
+        let with_leader = self.views().filter(|(_, view)| view.leader_id >= 0);
+        let newest = with_leader.map(|(_, view)| view.epoch).max();
+        let mut may_know: Vec<Endpoint> = self.without_view().cloned().collect();
+        let mut candidates: Vec<Endpoint> = Vec::new();
+        for (endpoint, view) in self.views().filter(|(_, view)| Some(view.epoch) == newest) {
+            if view.leader_id == view.node_id {
+                candidates.insert(0, endpoint.clone());
+            } else if let Some(voter) = view.voters.iter().find(|v| v.voter_id == view.leader_id)
+                && let Some(listener) = voter.endpoints.first()
+            {
+                candidates.push(Endpoint::new(&listener.host, listener.port));
+            } else if view.leader_id >= 0 {
+                // The node does not know the voters while it downloads its first snapshot.
+                may_know.push(endpoint.clone());
+            }
+        }
+        candidates.extend(may_know.iter().cloned());
+        let mut tried: Vec<Endpoint> = Vec::new();
+        loop {
+            let endpoint = candidates.iter().find(|endpoint| !tried.contains(endpoint))?.clone();
+            if let Ok(mut connection) = Connection::open(&endpoint, READ_TIMEOUT).await {
+                match connection.describe_quorum().await {
+                    Ok(Some(description)) => return Some(description),
+                    Ok(None) if may_know.contains(&endpoint) => {
+                        candidates.extend(connection.known_leader().await.ok().flatten());
+                    }
+                    _ => {}
+                }
+            }
+            tried.push(endpoint);
+        }
+    }
+}
