@@ -10,7 +10,7 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde_json::{Map, Value};
 
-use crate::step::{cargo, root, step, succeed, target};
+use crate::step::{root, target};
 
 mod dumps;
 mod opened;
@@ -26,11 +26,7 @@ pub(crate) struct Options {
 /// Checks all trees, a line each.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let golden = options.golden.clone().unwrap_or_else(|| root().join("testdata/dirs"));
-    step("dirs", "build", || {
-        succeed(cargo().args(["build", "--locked", "--package", "quorate"]))?;
-        Ok(String::new())
-    })?;
-    let quorate = target().join("debug/quorate");
+    let quorate = crate::binary::debug("dirs")?;
     let (mut count, mut failed) = (0, 0);
     for dir in subdirectories(&golden)? {
         let name = name_of(&dir);

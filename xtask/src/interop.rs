@@ -5,7 +5,6 @@
 //! - [`mutations`]: a quorum of Quorate alone, and frames that are almost right;
 //! - [`snapshots`]: logs that begin later than at 0, and snapshots from either side for the other;
 //! - [`voters`]: nodes of either side become voters of the other's quorum, and leave it;
-//! - [`quorum`] and [`process`]: the directories and the processes, all on 127.0.0.1;
 //! - [`admin`]: one admin client that makes and deletes topics;
 //! - [`logs`] and [`checkpoints`]: what the directories must have in common.
 //!
@@ -17,8 +16,6 @@ mod follow;
 mod lead;
 pub(crate) mod logs;
 mod mutations;
-pub(crate) mod process;
-pub(crate) mod quorum;
 mod snapshots;
 mod voters;
 
@@ -26,10 +23,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
+use quorate_testkit::ProcessCluster;
 
-use crate::step::{cargo, step, succeed, target};
+use crate::binary;
+use crate::step::target;
 
 /// Flags of `cargo xtask interop`.
 #[derive(Args)]
@@ -68,7 +67,7 @@ impl Options {
 /// Builds, runs and cleans up if all is well.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let check = options.name();
-    let binary = build(&check)?;
+    let binary = binary::release(&check)?;
     let dir = work_dir();
     println!("{check}: directories and logs in {}", dir.display());
     let result = match &options.what {
@@ -93,20 +92,6 @@ pub(crate) fn work_dir() -> PathBuf {
     target().join("interop").join(format!("{}-{}", std::process::id(), now.as_secs()))
 }
 
-pub(crate) fn build(check: &str) -> Result<PathBuf> {
-    let path = target().join("release").join("quorate");
-    step(check, "build", || {
-        let mut command = cargo();
-        command.args(["build", "--release", "--locked", "--package", "quorate"]);
-        succeed(&mut command)?;
-        Ok(path.display().to_string())
-    })?;
-    if !path.try_exists().with_context(|| path.display().to_string())? {
-        bail!("cargo built no {}", path.display());
-    }
-    Ok(path)
-}
-
 /// Copies a directory with all that is in it, to where nothing is.
 fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to).with_context(|| to.display().to_string())?;
@@ -123,7 +108,7 @@ fn copy_dir(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// What Java calls an error, each kind once: no reason to fail, and good to know.
-fn say_errors(check: &str, quorum: &quorum::Quorum) -> Result<()> {
+fn say_errors(check: &str, quorum: &ProcessCluster) -> Result<()> {
     let errors = quorum.java_errors()?;
     let mut kinds: BTreeMap<String, usize> = BTreeMap::new();
     for line in &errors {

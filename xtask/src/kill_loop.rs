@@ -6,37 +6,34 @@
 //! memory, so that SIGKILL loses them.
 //!
 //! - [`rounds`]: what is killed when;
-//! - [`cluster`] and [`process`]: the directories and the processes;
+//! - [`output`]: the lines that the processes print;
 //! - [`history`] and [`elections`]: what was promised, checked as it comes in and after each kill;
 //! - [`log_copy`], [`snapshot_copy`] and [`verdict`]: the logs and snapshots, and what must be in them;
 //! - [`plant`]: copies of the tree with a fault in it, which the loop has to find.
 
-pub(crate) mod build;
-pub(crate) mod cluster;
 mod elections;
 mod failure;
 mod history;
 mod lines;
 mod log_copy;
+mod output;
 mod plant;
-pub(crate) mod process;
 mod rounds;
-mod settle;
 mod snapshot_copy;
 mod verdict;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
+use crate::binary;
 use crate::step::target;
-use build::Binary;
-use cluster::Cluster;
 use failure::Failure;
 use plant::Plant;
-use rounds::{Figures, Loop};
+use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, ProcessCluster};
+use rounds::{Figures, Loop, NODES};
 
 /// Flags of `cargo xtask kill-loop`.
 #[derive(Args)]
@@ -87,8 +84,8 @@ const SMALL_SNAPSHOTS: &str = "internal.metadata.log.segment.bytes=32768\n\
 pub(crate) fn run(options: &Options) -> Result<String> {
     let binary = match options.plant {
         Some(plant) => plant::build(plant)?,
-        None if options.power_cut => build::power_cut()?,
-        None => build::release("kill-loop")?,
+        None if options.power_cut => binary::power_cut("kill-loop")?,
+        None => binary::release("kill-loop")?,
     };
     let seed = options.seed.unwrap_or_else(clock_seed);
     let dir = target().join("kill-loop").join(format!("{}-{seed}", std::process::id()));
@@ -118,16 +115,20 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 
 fn judge(
     options: &Options,
-    binary: &Binary,
+    binary: &Path,
     seed: u64,
-    dir: &std::path::Path,
+    dir: &Path,
     rounds_done: &mut u32,
 ) -> Result<Figures, Failure> {
     let properties = match options.snapshots {
         true => SMALL_SNAPSHOTS.to_owned(),
         false => format!("internal.metadata.log.segment.bytes={SEGMENT_BYTES}\n"),
     };
-    let cluster = Cluster::format(binary, dir.to_owned(), &properties)?;
+    let cluster = ProcessCluster::builder(binary, dir)
+        .controllers(vec![NodeSpec::quorate(); NODES])
+        .properties(NO_SNAPSHOTS)
+        .properties(&properties)
+        .format()?;
     let mut looping = Loop::start(cluster, seed, options.snapshots)?;
     for round in 1..=options.rounds {
         looping.round(round, options.rounds)?;

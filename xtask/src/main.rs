@@ -4,6 +4,7 @@
 //! or `FAIL name: reason`, and exits with 0 or 1 to match.
 
 mod bench;
+mod binary;
 mod ci;
 mod dirs;
 mod explore;
@@ -17,7 +18,6 @@ mod planted;
 mod scratch;
 mod sim;
 mod step;
-mod usage;
 mod vectors;
 mod voters;
 
@@ -28,6 +28,7 @@ use clap::Parser;
 /// Quorate's own tools.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
+#[command(after_help = "Set QUORATE_BIN to check or measure that binary instead of building one.")]
 enum Check {
     /// What CI runs: formatting, file lengths, licences, duplicate dependencies, clippy, tests, docs.
     Ci(ci::Options),
@@ -45,9 +46,6 @@ enum Check {
     Kafka(kafka::Options),
     /// One quorum with Apache Kafka: Quorate follows, Quorate leads, snapshots go both ways.
     Interop(interop::Options),
-    /// Becomes a command that dies with the process that started it.
-    #[command(hide = true)]
-    DieWith(interop::process::DieWith),
     /// Voters come and go in quorums of real processes, which go on committing.
     Voters(voters::Options),
     /// Seeded clusters on a simulated clock, network and disk, checked after every event.
@@ -71,7 +69,6 @@ fn main() -> ExitCode {
         Check::KillLoop(options) => (options.name(), kill_loop::run(&options)),
         Check::Idle(options) => ("idle".to_owned(), idle::run(&options)),
         Check::Interop(options) => (options.name(), interop::run(&options)),
-        Check::DieWith(options) => ("die-with".to_owned(), interop::process::die_with(&options)),
         Check::Kafka(options) => ("kafka".to_owned(), kafka::run(&options)),
         Check::Voters(options) => (options.name(), voters::run(&options)),
         Check::Bench(options) => (options.name(), bench::run(&options)),

@@ -9,17 +9,15 @@
 mod leaders;
 
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
+use quorate_testkit::{End, NodeSpec, Process, ProcessCluster, TIMEOUT, wait_for};
 
 use self::leaders::Leaders;
-use crate::interop::process::{End, wait_for};
-use crate::interop::quorum::{BOUND, Make, Plan, Quorum};
-use crate::interop::{build, logs, work_dir};
-use crate::kafka::Release;
+use crate::binary;
+use crate::interop::{logs, work_dir};
 use crate::step::step;
 
 /// Flags of `cargo xtask voters`.
@@ -72,7 +70,7 @@ impl Options {
 /// Runs all rounds, each with new directories; those of a failure stay.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let check = options.name();
-    let binary = build(&check)?;
+    let binary = binary::release(&check)?;
     let dir = work_dir();
     println!("{check}: directories and logs in {}", dir.display());
     let (rounds, round): (u32, fn(&Round) -> Result<Figures>) = match options.what {
@@ -148,7 +146,7 @@ fn spread(times: &[Duration]) -> Option<(u128, u128)> {
 
 /// A quorum that runs and commits.
 struct Cluster {
-    quorum: Quorum,
+    quorum: ProcessCluster,
     leaders: Leaders,
     figures: Figures,
 }
@@ -156,15 +154,11 @@ struct Cluster {
 impl Cluster {
     /// Formats so many nodes, of which the first `voters` vote, and starts those.
     fn start(round: &Round, nodes: usize, voters: usize, properties: &str) -> Result<Cluster> {
-        let plan = || Plan {
-            make: Make::Quorate(["--workload", WORKLOAD].map(str::to_owned).to_vec()),
-            properties: properties.to_owned(),
-        };
-        // No jar is needed: Quorate's own formatter takes the release's name.
-        let release = Release::of_family("4.4");
-        let plans = (0..nodes).map(|_| plan()).collect();
-        let mut quorum =
-            Quorum::format_growing(&round.binary, &round.dir, voters, &release, plans)?;
+        let mut quorum = ProcessCluster::builder(&round.binary, &round.dir)
+            .controllers(vec![NodeSpec::quorate().args(&["--workload", WORKLOAD]); nodes])
+            .initial_voters(voters)
+            .properties(properties)
+            .format()?;
         for id in 1..=i32::try_from(voters)? {
             quorum.start(id)?;
         }
@@ -177,7 +171,7 @@ impl Cluster {
 
     /// The leader and its epoch.
     fn leader(&mut self) -> Result<(i32, i32)> {
-        let now = wait_for("a leader", BOUND, || self.quorum.describe())?;
+        let now = self.quorum.wait_for_leader(0)?;
         Ok((now.leader, now.epoch))
     }
 
@@ -185,7 +179,7 @@ impl Cluster {
     fn change(
         &mut self,
         wanted: &[i32],
-        work: impl FnOnce(&mut Quorum) -> Result<()>,
+        work: impl FnOnce(&mut ProcessCluster) -> Result<()>,
     ) -> Result<()> {
         let began = Instant::now();
         work(&mut self.quorum)?;
@@ -207,7 +201,7 @@ impl Cluster {
 
     /// Kills all, and looks for each acknowledged record in the log of one of the last voters.
     fn finish(mut self, voter: i32) -> Result<Figures> {
-        self.quorum.compare()?;
+        logs::compare_committed(&mut self.quorum)?;
         // The last voters would wait for a successor.
         self.quorum.kill_all();
         self.figures.leaderless = self.leaders.gaps();
@@ -230,7 +224,7 @@ fn grow(round: &Round) -> Result<Figures> {
                 quorum.start(id)?;
                 match joins {
                     true => Ok(()),
-                    false => quorum.quorum_does(&["add", &id.to_string()]).map(drop),
+                    false => quorum.run_quorum_command(&["add", &id.to_string()]).map(drop),
                 }
             })?;
         }
@@ -250,8 +244,9 @@ fn grow(round: &Round) -> Result<Figures> {
             _ => *left.iter().find(|id| **id != before.0).context("two are left")?,
         };
         left.retain(|id| *id != goes);
-        cluster
-            .change(&left, |quorum| quorum.quorum_does(&["remove", &goes.to_string()]).map(drop))?;
+        cluster.change(&left, |quorum| {
+            quorum.run_quorum_command(&["remove", &goes.to_string()]).map(drop)
+        })?;
         let now = cluster.leader()?;
         ensure!(
             (now == before) != (turn == 1),
@@ -283,61 +278,35 @@ fn replace(round: &Round) -> Result<Figures> {
 
     // The command goes on by itself when the leader that it spoke to is gone. That one cannot have come to the end without 6.
     let (leader, _) = cluster.leader()?;
-    let mut command =
-        Running::start(&mut cluster.quorum.quorum_command(&["reassign", "--target", "4,5,6"]))?;
+    let mut command = reassign(&cluster.quorum, "4,5,6")?;
     cluster.wait_for_voters(&[1, 2, 3, 4, 5])?;
     cluster.quorum.end(leader, End::Kill)?;
     cluster.quorum.start(6)?;
-    command.wait(BOUND)?;
+    let status = command.wait(TIMEOUT)?;
+    ensure!(status.success(), "quorum reassign ended with {status}");
     cluster.wait_for_voters(&[4, 5, 6])?;
     cluster.quorum.start(leader)?;
 
     // Half way back, and no further: one of them is down, and the leader waits for it.
     let away = if leader == 3 { 2 } else { 3 };
     cluster.quorum.end(away, End::Terminate)?;
-    let mut command =
-        Running::start(&mut cluster.quorum.quorum_command(&["reassign", "--target", "1,2,3"]))?;
+    let command = reassign(&cluster.quorum, "1,2,3")?;
     let half = [1, 2, 3, 4, 5, 6].into_iter().filter(|id| *id != away).collect::<Vec<i32>>();
     cluster.wait_for_voters(&half)?;
-    cluster.quorum.quorum_does(&["reassign", "--target", "1,2,3", "--cancel"])?;
-    command.end();
+    cluster.quorum.run_quorum_command(&["reassign", "--target", "1,2,3", "--cancel"])?;
+    drop(command);
     cluster.quorum.start(away)?;
     std::thread::sleep(Duration::from_secs(1));
     let now = cluster.leaders.voters().context("voters")?;
     ensure!(now == half, "the voters were {half:?} when it was cancelled, and are {now:?}");
     cluster.change(&[4, 5, 6], |quorum| {
-        quorum.quorum_does(&["reassign", "--target", "4,5,6"]).map(drop)
+        quorum.run_quorum_command(&["reassign", "--target", "4,5,6"]).map(drop)
     })?;
     cluster.finish(4)
 }
 
-/// A command that goes on beside the check.
-struct Running(Child);
-
-impl Running {
-    fn start(command: &mut Command) -> Result<Running> {
-        let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        Ok(Running(child.context("quorate does not start")?))
-    }
-
-    /// Waits for its good end.
-    fn wait(&mut self, bound: Duration) -> Result<()> {
-        let status = wait_for("the end of a command", bound, || Ok(self.0.try_wait()?))?;
-        if !status.success() {
-            bail!("the command ended with {status}");
-        }
-        Ok(())
-    }
-
-    fn end(&mut self) {
-        // Both fail only if it is gone.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.end();
-    }
+/// Starts `quorate quorum reassign` in the background.
+fn reassign(quorum: &ProcessCluster, target: &str) -> Result<Process> {
+    let mut command = quorum.quorum_command(&["reassign", "--target", target]);
+    Process::start("quorum reassign", &mut command, &quorum.dir().join("reassign.log"))
 }

@@ -12,10 +12,6 @@ use crate::request::VERSION;
 pub(crate) struct Answer {
     /// 0, or why there are no records.
     pub(crate) error: i16,
-    /// The leader's id and epoch; a negative id where none is known.
-    pub(crate) leader: (i32, i32),
-    /// Where that leader listens.
-    pub(crate) endpoint: Option<String>,
     /// Negative if it is not known.
     pub(crate) high_watermark: i64,
     /// Whole batches, and perhaps a part of another.
@@ -38,12 +34,8 @@ pub(crate) fn decode(mut frame: Bytes) -> Result<Answer> {
     if partition.diverging_epoch.epoch >= 0 || partition.snapshot_id.epoch >= 0 {
         bail!("the leader does not have the log below the offset that it is asked for");
     }
-    let leader = (partition.current_leader.leader_id, partition.current_leader.leader_epoch);
-    let node = response.node_endpoints.iter().find(|node| node.node_id == leader.0);
     Ok(Answer {
         error: partition.error_code,
-        leader,
-        endpoint: node.map(|node| format!("{}:{}", node.host, node.port)),
         high_watermark: partition.high_watermark,
         records: partition.records.map(|records| records.into_bytes()).unwrap_or_default(),
     })

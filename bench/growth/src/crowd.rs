@@ -15,7 +15,6 @@ use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::answer::{self, Answer};
-use crate::leader::Leader;
 use crate::request::Request;
 
 /// Voters have small ids.
@@ -36,6 +35,13 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How much is read at a time.
 const READ: usize = 256 << 10;
+
+/// The leader to fetch from, and the offset to start at.
+pub(crate) struct Leader {
+    pub(crate) endpoint: String,
+    pub(crate) epoch: i32,
+    pub(crate) high_watermark: i64,
+}
 
 /// One observer.
 struct Observer {

@@ -29,14 +29,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use quorate_testkit::Release;
 
 use self::plan::{Plan, Row};
 use self::report::{Measured, Results};
 use self::sample::{LeadershipLost, Load, Sample, Window};
 use self::targets::Ceiling;
 use self::who::{System, Who};
-use crate::kafka::Release;
-use crate::kill_loop::build::{self, Binary};
+use crate::binary;
 use crate::step::{step, target};
 
 /// Flags of `cargo xtask bench commit`.
@@ -118,7 +118,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 /// What was built or found of the systems that are measured.
 struct Systems {
     floor: Option<PathBuf>,
-    quorate: Option<Binary>,
+    quorate: Option<PathBuf>,
     etcd: Option<etcd::Etcd>,
     kafka: Option<Release>,
 }
@@ -135,10 +135,8 @@ fn build(plan: &Plan, binary: Option<&Path>) -> Result<Systems> {
     }
     if plan.has(System::Quorate) {
         systems.quorate = Some(match binary {
-            Some(path) => {
-                Binary { path: path.canonicalize().with_context(|| path.display().to_string())? }
-            }
-            None => build::release(CHECK)?,
+            Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
+            None => binary::release(CHECK)?,
         });
     }
     if plan.has(System::Etcd) {

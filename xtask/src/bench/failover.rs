@@ -1,13 +1,11 @@
 //! How long a quorum has no leader: from the signal that ends one to the first commit of the next.
 //!
 //! - [`rounds`]: quorums of three of either make, whose leader ends by SIGKILL or SIGTERM, round after round;
-//! - [`watch`]: the two that are left, asked every millisecond whether they lead and have committed;
-//! - [`ask`]: the question.
+//! - [`watch`]: the two that are left, asked every millisecond whether they lead and have committed.
 //!
 //! All systems run with their defaults, and so with the same timeouts: 1 s for elections, 2 s for Fetch. The measure is the
 //! same for all; for a Quorate leader the first acknowledgement of a record is dated too.
 
-pub(crate) mod ask;
 mod rounds;
 mod watch;
 
@@ -18,13 +16,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use quorate_testkit::End;
 use serde_json::{Value, json};
 
 use self::rounds::{Rounds, Sample, Side, System, find, sides};
 use super::commit::machine;
-use crate::interop;
-use crate::interop::process::End;
-use crate::kafka::Release;
+use crate::binary;
 use crate::step::{step, target};
 
 /// Flags of `cargo xtask bench failover`.
@@ -113,7 +110,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let names: &[String] = if options.quick { &quick } else { &options.systems };
     let systems: Vec<System> =
         names.iter().map(|name| find(&SYSTEMS, name)).collect::<Result<_>>()?;
-    let binary = interop::build(check)?;
+    let binary = binary::release(check)?;
     let dir = target().join("failover").join(std::process::id().to_string());
     println!("{check}: directories and logs in {}", dir.display());
     let mut measured = Vec::new();
@@ -155,17 +152,12 @@ fn measure(
     dir: &Path,
 ) -> Result<(Vec<Sample>, String)> {
     let has_java = system.nodes.contains(&Side::Java);
-    // For Quorate alone no jar is needed: its own formatter takes the release's name.
-    let release = match has_java {
-        true => Release::installed(KAFKA)?,
-        false => Release::of_family("4.4"),
-    };
     let count = match (options.quick, has_java) {
         (true, _) => 3,
         (false, true) => options.java_rounds,
         (false, false) => options.rounds,
     };
-    let mut quorum = Rounds::start(system, &release, binary, dir)?;
+    let mut quorum = Rounds::start(system, binary, dir)?;
     let mut samples = Vec::new();
     for _ in 0..count {
         for side in sides(&system) {

@@ -22,12 +22,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
+use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, ProcessCluster};
 use serde_json::Value;
 
 use self::table::{Table, Target};
-use crate::interop::quorum::{Make, Plan, Quorum};
-use crate::kafka::Release;
-use crate::kill_loop::build::{self, Binary};
+use crate::binary;
 use crate::step::{root, target};
 
 /// Flags of `cargo xtask bench growth`.
@@ -108,10 +107,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let dir = target().join("bench").join(format!("growth-{}", std::process::id()));
     fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
     let binary = match &options.binary {
-        Some(path) => {
-            Binary { path: path.canonicalize().with_context(|| path.display().to_string())? }
-        }
-        None => build::release(CHECK)?,
+        Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
+        None => binary::release(CHECK)?,
     };
     let bench = Bench {
         binary,
@@ -213,7 +210,7 @@ fn plan(options: &Options) -> Result<Points> {
 }
 
 struct Bench {
-    binary: Binary,
+    binary: PathBuf,
     plan: Points,
     dir: PathBuf,
     out: PathBuf,
@@ -234,12 +231,12 @@ impl Bench {
     }
 
     /// So many voters, formatted. `properties` are lines for the configuration of all.
-    fn quorum(&self, dir: &Path, voters: u32, properties: &str) -> Result<Quorum> {
-        let plan = || Plan { make: Make::Quorate(Vec::new()), properties: properties.to_owned() };
-        let voters = (0..voters).map(|_| plan()).collect();
-        // No jar is needed: Quorate's own formatter takes the release's name.
-        let release = Release::of_family("4.4");
-        Quorum::format(&self.binary.path, dir, None, false, &release, voters, None)
+    fn quorum(&self, dir: &Path, voters: u32, properties: &str) -> Result<ProcessCluster> {
+        ProcessCluster::builder(&self.binary, dir)
+            .controllers((0..voters).map(|_| NodeSpec::quorate()))
+            .properties(NO_SNAPSHOTS)
+            .properties(properties)
+            .format()
     }
 
     fn show(&self, table: &Table) -> Result<()> {

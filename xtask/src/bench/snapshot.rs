@@ -3,10 +3,10 @@
 //! - [`transfer`]: one goes to a follower that has lost its disk, while records are committed;
 //! - [`bounded`]: the log directory over millions of records;
 //! - [`start`]: a node's start with a snapshot and a log, from a disk whose cache is empty;
-//! - [`cluster`]: three processes of `bench/snapshot`, whose state is not in memory.
+//! - [`nodes`]: three processes of `bench/snapshot`, whose state is not in memory.
 
 mod bounded;
-mod cluster;
+mod nodes;
 mod start;
 mod transfer;
 
@@ -73,7 +73,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
     let binary = match &options.binary {
         Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
-        None => cluster::build()?,
+        None => nodes::build()?,
     };
     let mut found = Found::default();
     for what in &options.what {

@@ -1,16 +1,14 @@
 //! One admin client in one process: makes and deletes topics while others are killed.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::Path;
-use std::process::ChildStdin;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::{Process, ProcessCluster, Release};
 
-use super::process::Process;
-use crate::kafka::Release;
+/// The node id of the broker that the client connects to.
+pub(super) const BROKER: i32 = 13;
 
 /// What runs in Java.
 const SOURCE: &str = include_str!("TopicChurn.java");
@@ -18,7 +16,6 @@ const SOURCE: &str = include_str!("TopicChurn.java");
 /// The client, and what it has done so far.
 pub(super) struct Admin {
     process: Process,
-    stdin: ChildStdin,
     lines: Receiver<String>,
     rounds: u32,
     /// Topics that were made and deleted again.
@@ -29,24 +26,18 @@ pub(super) struct Admin {
 const BOUND: Duration = Duration::from_secs(180);
 
 impl Admin {
-    /// Starts a client of this broker.
-    pub(super) fn start(release: &Release, dir: &Path, broker: &str) -> Result<Admin> {
-        let source = dir.join("TopicChurn.java");
+    /// Starts [`BROKER`] and a client of it.
+    pub(super) fn start(release: &Release, quorum: &mut ProcessCluster) -> Result<Admin> {
+        quorum.start(BROKER)?;
+        let source = quorum.dir().join("TopicChurn.java");
         std::fs::write(&source, SOURCE).with_context(|| source.display().to_string())?;
         let mut java = release.jvm();
         java.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
-        java.arg(&source).arg(broker);
-        let (process, stdin, stdout) =
-            Process::start_piped("the admin client", &java, &dir.join("admin.log"))?;
-        let (sender, lines) = channel();
-        thread::Builder::new().spawn(move || {
-            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                if sender.send(line).is_err() {
-                    return;
-                }
-            }
-        })?;
-        Ok(Admin { process, stdin, lines, rounds: 0, topics: 0 })
+        java.arg(&source).arg(quorum.node(BROKER)?.endpoint());
+        let log = quorum.dir().join("admin.log");
+        let mut process = Process::start_piped("the admin client", &mut java, &log)?;
+        let lines = process.stdout_lines()?;
+        Ok(Admin { process, lines, rounds: 0, topics: 0 })
     }
 
     /// Makes and deletes so many topics. After each ten `at_step` is called with what was done, such as `created 20`, and
@@ -88,7 +79,7 @@ impl Admin {
         count: u32,
         mut at_step: impl FnMut(&str) -> Result<()>,
     ) -> Result<()> {
-        writeln!(self.stdin, "{command} {count}").context("the admin client does not listen")?;
+        self.process.send_line(&format!("{command} {count}"))?;
         let mut last = Instant::now();
         loop {
             match self.lines.recv_timeout(Duration::from_secs(1)) {

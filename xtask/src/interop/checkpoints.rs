@@ -12,10 +12,10 @@ use quorate_core::io::Snapshot;
 use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_metadata::{ApplyError, MetadataImage};
 use quorate_storage::{LogBatch, RealFs, SnapshotFile, Snapshots, checkpoint};
+use quorate_testkit::TIMEOUT;
 use quorate_wire::metadata::MetadataRecord;
 
 use super::logs;
-use super::quorum::BOUND;
 
 /// The snapshots of a log directory, ascending, without the 0-0 checkpoint. A directory that was just formatted may have none yet.
 pub(super) fn list(log_dir: &Path) -> Result<Vec<Snapshot>> {
@@ -76,7 +76,7 @@ pub(super) fn watch(parties: Parties, folder: PathBuf) -> JoinHandle<Result<Rece
         let Parties { receiver, leader, other } = &parties;
         let committed = || -> Result<i64> { Ok(end(leader)?.min(end(other)?)) };
         let before = committed()?;
-        let deadline = Instant::now() + BOUND;
+        let deadline = Instant::now() + TIMEOUT;
         let (mut first_seen, mut sizes) = (None, BTreeSet::new());
         loop {
             for path in files(receiver) {

@@ -4,13 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::kafka::VERSIONS;
+use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, SMALL_JVM};
 
-use super::admin::Admin;
+use super::admin::{Admin, BROKER};
 use super::logs::{self, Compared};
-use super::process::{End, wait_for};
-use super::quorum::{BOUND, Make, Plan, Quorum};
 use super::{copy_dir, say_errors};
-use crate::kafka::{Release, VERSIONS};
 use crate::step::step;
 
 /// Flags of `cargo xtask interop follow`.
@@ -87,7 +86,7 @@ struct Scenario {
     check: String,
     /// The release of [`OTHER`], of the broker, and of the tools.
     release: Release,
-    quorum: Quorum,
+    quorum: ProcessCluster,
 }
 
 impl Scenario {
@@ -100,22 +99,16 @@ impl Scenario {
     ) -> Result<Scenario> {
         let newest = Release::installed(VERSIONS[0])?;
         let other = Release::installed(version)?;
-        let java = |release: &Release| Plan {
-            make: Make::Java(release.clone()),
-            properties: properties(Some(release)),
-        };
-        let quorate = Plan {
-            make: Make::Quorate(Vec::new()),
-            properties: format!("{}quorate.campaign=never\n", properties(None)),
-        };
+        let java = |release| NodeSpec::java(release).properties(&properties(Some(release)));
+        let quorate =
+            NodeSpec::quorate().properties(&properties(None)).properties("quorate.campaign=never");
         let check = format!("interop follow {name}");
         let mut quorum = None;
         step(&check, "format", || {
             let controllers = vec![java(&newest), java(&other), quorate];
-            // The broker is of the older release, as the directories' features are.
-            let broker = Some(other.clone());
-            quorum =
-                Some(Quorum::format(binary, dir, None, is_static, &other, controllers, broker)?);
+            let builder = ProcessCluster::builder(binary, dir).controllers(controllers);
+            let quorum = quorum.insert(builder.static_voters(is_static).format()?);
+            quorum.add_broker(BROKER, NodeSpec::java(&other).properties(SMALL_JVM))?;
             Ok(String::new())
         })?;
         Ok(Scenario { check, release: other, quorum: quorum.context("formatted")? })
@@ -129,9 +122,7 @@ impl Scenario {
                 self.quorum.start(id)?;
             }
             let now = self.quorum.wait_for_leader(0)?;
-            let (broker, address) = self.quorum.broker()?;
-            self.quorum.start(broker)?;
-            admin = Some(Admin::start(&self.release, &self.quorum.dir, &address)?);
+            admin = Some(Admin::start(&self.release, &mut self.quorum)?);
             Ok(format!("{} leads epoch {}", self.quorum.node(now.leader)?.name(), now.epoch))
         })?;
         let mut admin = admin.context("started")?;
@@ -145,7 +136,7 @@ impl Scenario {
         })?;
         let mut compared = Compared::default();
         step(&check, "logs compared", || {
-            compared = self.quorum.compare()?;
+            compared = logs::compare_committed(&mut self.quorum)?;
             Ok(format!("{} bytes below offset {}", compared.bytes, compared.records))
         })?;
         drop(admin);
@@ -166,8 +157,8 @@ impl Scenario {
             }
             quorum.check()
         })?;
-        let compared = quorum.compare()?;
-        let leader = wait_for("a leader", BOUND, || quorum.describe())?.leader;
+        let compared = logs::compare_committed(quorum)?;
+        let leader = quorum.wait_for_leader(0)?.leader;
         let leader = quorum.node(leader)?.name();
         Ok(format!(
             "{topics} topics made and deleted, {} records, {leader} leads",
@@ -177,7 +168,7 @@ impl Scenario {
 
     /// The leading Java controller is killed: the other one needs Quorate's vote, and then its disk for each commit.
     fn election(&mut self, admin: &mut Admin) -> Result<String> {
-        let before = wait_for("a leader", BOUND, || self.quorum.describe())?;
+        let before = self.quorum.wait_for_leader(0)?;
         if before.leader == QUORATE {
             bail!("Quorate leads, although it never campaigns");
         }
@@ -196,10 +187,10 @@ impl Scenario {
         if leader != other || granting != [other, QUORATE] {
             bail!("epoch {} is led by {leader} with the votes of {granting:?}", after.epoch);
         }
-        self.quorum.compare()?;
+        logs::compare_committed(&mut self.quorum)?;
         self.quorum.start(before.leader)?;
         // It is back, or there would be no majority without Quorate.
-        self.quorum.compare()?;
+        logs::compare_committed(&mut self.quorum)?;
         Ok(format!(
             "{} took over in epoch {} with Quorate's vote",
             self.quorum.node(other)?.name(),
@@ -244,7 +235,7 @@ impl Scenario {
     fn exchange(&mut self, had: &Compared) -> Result<String> {
         let mut before = Vec::new();
         for (id, from) in [(OTHER, QUORATE), (QUORATE, OTHER)] {
-            let kept = self.quorum.dir.join(format!("kept-{from}"));
+            let kept = self.quorum.dir().join(format!("kept-{from}"));
             std::fs::rename(self.quorum.node(from)?.data(), &kept)
                 .with_context(|| kept.display().to_string())?;
             before.push((id, kept));
@@ -258,7 +249,8 @@ impl Scenario {
             if lock.try_exists()? {
                 std::fs::remove_file(&lock)?;
             }
-            node.adopt(&self.quorum.cluster)?;
+            let identity = self.quorum.dir().join(format!("kept-{id}/meta.properties"));
+            std::fs::copy(identity, node.data().join("meta.properties"))?;
             begun.push((*id, logs::first_segment(&node.log_dir())?));
         }
         // These two first: what both had dropped nobody could give back. A first segment that one had fetched anew would be
@@ -266,7 +258,7 @@ impl Scenario {
         for id in [QUORATE, OTHER] {
             self.quorum.start(id)?;
         }
-        let alone = self.quorum.compare()?;
+        let alone = logs::compare_committed(&mut self.quorum)?;
         if alone.records < had.records {
             bail!("{} records of {} are there after the exchange", alone.records, had.records);
         }
@@ -276,11 +268,9 @@ impl Scenario {
             }
         }
         self.quorum.start(1)?;
-        let (broker, address) = self.quorum.broker()?;
-        self.quorum.start(broker)?;
-        let mut admin = Admin::start(&self.release, &self.quorum.dir, &address)?;
+        let mut admin = Admin::start(&self.release, &mut self.quorum)?;
         admin.churn(LATER_TOPICS, |_| self.quorum.check())?;
-        let compared = self.quorum.compare()?;
+        let compared = logs::compare_committed(&mut self.quorum)?;
         std::thread::sleep(Duration::from_millis(500));
         self.quorum.check()?;
         drop(admin);

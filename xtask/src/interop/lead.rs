@@ -9,12 +9,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::kafka::VERSIONS;
+use quorate_testkit::{Description, End, NodeSpec, ProcessCluster, Release, TIMEOUT, wait_for};
 
 use super::logs;
-use super::process::{End, wait_for};
-use super::quorum::{BOUND, Description, Make, Plan, Quorum};
 use super::say_errors;
-use crate::kafka::{Release, VERSIONS};
 use crate::step::step;
 
 /// Flags of `cargo xtask interop lead`.
@@ -92,28 +91,23 @@ fn run_one(
 }
 
 struct Lead {
-    quorum: Quorum,
+    quorum: ProcessCluster,
     /// The last leader's.
     epoch: i32,
 }
 
 impl Lead {
     fn format(release: &Release, is_static: bool, binary: &Path, dir: &Path) -> Result<Lead> {
-        let java = || Plan {
-            make: Make::Java(release.clone()),
-            properties: "controller.quorum.election.timeout.ms=5000\n\
-                         controller.quorum.fetch.timeout.ms=4000\n"
-                .to_owned(),
-        };
-        let args = ["--workload", WORKLOAD].map(str::to_owned);
-        let quorate = Plan {
-            make: Make::Quorate(args.to_vec()),
-            properties: "controller.quorum.election.timeout.ms=300\n\
-                         controller.quorum.fetch.timeout.ms=2000\n"
-                .to_owned(),
-        };
-        let controllers = vec![quorate, java(), java()];
-        let quorum = Quorum::format(binary, dir, None, is_static, release, controllers, None)?;
+        let java = NodeSpec::java(release)
+            .properties("controller.quorum.election.timeout.ms=5000")
+            .properties("controller.quorum.fetch.timeout.ms=4000");
+        let quorate = NodeSpec::quorate()
+            .args(&["--workload", WORKLOAD])
+            .properties("controller.quorum.election.timeout.ms=300");
+        let quorum = ProcessCluster::builder(binary, dir)
+            .controllers([quorate, java.clone(), java])
+            .static_voters(is_static)
+            .format()?;
         Ok(Lead { quorum, epoch: 0 })
     }
 
@@ -132,7 +126,7 @@ impl Lead {
         if now.leader != QUORATE {
             bail!("node {} leads epoch {}, not Quorate", now.leader, now.epoch);
         }
-        self.quorum.compare()?;
+        logs::compare_committed(&mut self.quorum)?;
         Ok(format!("epoch {}", now.epoch))
     }
 
@@ -140,7 +134,7 @@ impl Lead {
         let end = Instant::now() + Duration::from_secs(seconds);
         let mut last = 0;
         while Instant::now() < end {
-            let now = wait_for(&format!("a high watermark above {last}"), BOUND, || {
+            let now = wait_for(&format!("a high watermark above {last}"), TIMEOUT, || {
                 let now = self.quorum.describe()?;
                 Ok(now.filter(|now| now.high_watermark > last || now.epoch != self.epoch))
             })?;
@@ -150,7 +144,7 @@ impl Lead {
             last = now.high_watermark;
             std::thread::sleep(Duration::from_secs(1));
         }
-        let compared = self.quorum.compare()?;
+        let compared = logs::compare_committed(&mut self.quorum)?;
         Ok(format!("{} records, {} bytes identical", compared.records, compared.bytes))
     }
 
@@ -170,7 +164,7 @@ impl Lead {
             let now = self.next_leader()?;
             elections += 1;
             self.quorum.start(leader)?;
-            self.quorum.compare()?;
+            logs::compare_committed(&mut self.quorum)?;
             leader = now.leader;
             if leader == QUORATE {
                 return Ok((elections, format!("{elections} elections, epoch {}", now.epoch)));
@@ -183,7 +177,7 @@ impl Lead {
 
     /// All logs are the same below the high watermark, and every record that Quorate acknowledged is where it said.
     fn finish(&mut self) -> Result<String> {
-        let compared = self.quorum.compare()?;
+        let compared = logs::compare_committed(&mut self.quorum)?;
         self.quorum.end_all()?;
         let node = self.quorum.node(QUORATE)?;
         let log = node.log();

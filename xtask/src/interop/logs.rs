@@ -7,12 +7,12 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, bail};
 use quorate_storage::{LogBatch, RealFs, read_log};
+use quorate_testkit::kafka::dump_log;
+use quorate_testkit::{ProcessCluster, Release, TIMEOUT, matching_lines, wait_for};
 use quorate_wire::batch::control_records;
 use quorate_wire::control::ControlRecord;
 
 use super::checkpoints;
-use super::process::matching_lines;
-use crate::kafka::{Release, dump_log};
 
 /// All whole batches of a log. A torn end, which a running writer leaves for a moment, is no error.
 pub(super) fn batches(log_dir: &Path) -> Result<Vec<LogBatch>> {
@@ -172,6 +172,46 @@ pub(super) fn election(log_dir: &Path, epoch: i32) -> Result<Option<(i32, Vec<i3
         }
     }
     Ok(None)
+}
+
+/// Waits until the running controllers have everything that is committed now, and compares their
+/// logs up to there. A restarted node may still hold an uncommitted batch that it will truncate.
+pub(crate) fn compare_committed(quorum: &mut ProcessCluster) -> Result<Compared> {
+    loop {
+        let now = quorum.wait_for_leader(0)?;
+        let high_watermark = now.high_watermark;
+        let leaders = quorum.node(now.leader)?.log_dir();
+        let running: Vec<(String, PathBuf)> = quorum
+            .controllers()
+            .filter(|node| node.is_running())
+            .map(|node| (node.name(), node.log_dir()))
+            .collect();
+        let mut is_there = true;
+        for (name, log_dir) in &running {
+            let what = format!("{name} has the leader's batch before offset {high_watermark}");
+            is_there &= wait_for(&what, TIMEOUT, || {
+                quorum.check()?;
+                let wanted = epoch_before(&leaders, high_watermark)?;
+                let found = epoch_before(log_dir, high_watermark)?;
+                if wanted.is_some() && found == wanted {
+                    return Ok(Some(true));
+                }
+                // A snapshot may have replaced that part of the log in the meantime.
+                let begins = first_base(log_dir)?.max(first_base(&leaders)?);
+                Ok((begins >= high_watermark).then_some(false))
+            })?;
+        }
+        // No batch spans the high watermark: batches are committed whole.
+        let dirs: Vec<(String, &Path)> =
+            running.iter().map(|(name, dir)| (name.clone(), dir.as_path())).collect();
+        let compared = compare(&dirs, high_watermark);
+        for (_, log_dir) in &dirs {
+            is_there &= first_base(log_dir)? < high_watermark;
+        }
+        if is_there {
+            return compared;
+        }
+    }
 }
 
 /// What kafka-dump-log says of a directory.

@@ -14,13 +14,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use quorate_rpc::api_versions::SERVED;
+use quorate_testkit::frames::{Mutator, recorded_requests};
+use quorate_testkit::{NodeSpec, ProcessCluster};
 use quorate_wire::message::ApiKey;
-use rand_xoshiro::Xoshiro256PlusPlus;
-use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 
-use super::quorum::{Make, Plan, Quorum};
-use crate::kafka::Release;
-use crate::step::{root, step};
+use super::logs;
+use crate::step::step;
 
 /// Flags of `cargo xtask interop mutations`.
 #[derive(clap::Args)]
@@ -34,10 +33,6 @@ pub(super) struct Options {
 }
 
 const CHECK: &str = "interop mutations";
-/// Whose frames they are: most of the recorded ones name this cluster.
-const CLUSTER: &str = "1aQDHr_LSE2otbLmze5Ozg";
-/// The other cluster that recorded frames name.
-const OTHER_CLUSTER: &str = "6UXafv9RQ2KAafqUFzv8Qw";
 const NODES: i32 = 3;
 const SENDERS: u64 = 16;
 /// How long a whole frame may wait for its answer before its sender hangs up: a parked Fetch waits longer.
@@ -54,15 +49,10 @@ pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String
     step(CHECK, "start", || {
         let args =
             ["--workload", "inflight=4,size=100,rate=200", "--log", "error,quorate_node=info"];
-        let plan = || Plan {
-            make: Make::Quorate(args.map(str::to_owned).to_vec()),
-            properties: String::new(),
-        };
-        let controllers = (0..NODES).map(|_| plan()).collect();
-        let any = Release::of_family("4.4");
-        let made = Quorum::format(binary, dir, Some(CLUSTER), false, &any, controllers, None)?;
-        let quorum = quorum.insert(made);
-        (1..=NODES).try_for_each(|id| quorum.start(id))?;
+        let controllers = (0..NODES).map(|_| NodeSpec::quorate().args(&args));
+        let builder = ProcessCluster::builder(binary, dir).controllers(controllers);
+        let quorum = quorum.insert(builder.format()?);
+        quorum.start_controllers()?;
         quorum.wait_for_leader(0)?;
         Ok(String::new())
     })?;
@@ -74,7 +64,7 @@ pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String
         Ok(figures.clone())
     })?;
     step(CHECK, "logs compared", || {
-        let compared = quorum.compare()?;
+        let compared = logs::compare_committed(&mut quorum)?;
         quorum.end_all()?;
         Ok(format!("{} bytes below offset {}", compared.bytes, compared.records))
     })?;
@@ -82,9 +72,9 @@ pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String
 }
 
 /// Every frame of an API that ApiVersions lists is answered as it was recorded, and every other closes its connection.
-fn as_they_are(quorum: &Quorum) -> Result<String> {
+fn as_they_are(quorum: &ProcessCluster) -> Result<String> {
     let (mut answered, mut closed) = (0, 0);
-    for frame in &frames()? {
+    for frame in &recorded_requests(quorum.cluster_id())? {
         let api = frame.get(4..6).and_then(|api| <[u8; 2]>::try_from(api).ok());
         let api = i16::from_be_bytes(api.context("a frame without a header")?);
         let version = frame.get(6..8).and_then(|version| <[u8; 2]>::try_from(version).ok());
@@ -112,8 +102,8 @@ struct Counts {
     hung: AtomicU64,
 }
 
-fn attack(quorum: &mut Quorum, options: &Options) -> Result<String> {
-    let frames = frames()?;
+fn attack(quorum: &mut ProcessCluster, options: &Options) -> Result<String> {
+    let frames = recorded_requests(quorum.cluster_id())?;
     let ports: Vec<u16> = (1..=NODES).map(|id| quorum.port(id)).collect::<Result<_>>()?;
     let counts = Counts::default();
     let mut watch = Watch::new(quorum)?;
@@ -177,7 +167,7 @@ struct Watch {
 }
 
 impl Watch {
-    fn new(quorum: &Quorum) -> Result<Watch> {
+    fn new(quorum: &ProcessCluster) -> Result<Watch> {
         let logs = quorum.controllers().map(|node| (node.log(), 0)).collect();
         let mut watch = Watch {
             logs,
@@ -208,7 +198,7 @@ impl Watch {
         Ok(())
     }
 
-    fn look(&mut self, quorum: &mut Quorum) -> Result<()> {
+    fn look(&mut self, quorum: &mut ProcessCluster) -> Result<()> {
         quorum.check()?;
         let before = self.commits;
         self.read_logs()?;
@@ -234,10 +224,10 @@ fn send_all(
     ports: &[u16],
     counts: &Counts,
 ) -> Result<()> {
-    let mut chance = Chance(Xoshiro256PlusPlus::seed_from_u64(seed));
+    let mut mutator = Mutator::new(seed);
     for _ in 0..count {
-        let (frame, port) = (chance.pick(frames), *chance.pick(ports));
-        let mutated = mutate(frame, &mut chance);
+        let (frame, port) = (mutator.pick(frames), *mutator.pick(ports));
+        let mutated = mutator.mutate(frame);
         counts.sent.fetch_add(1, Ordering::Relaxed);
         let count = match send(port, &mutated)? {
             Fate::Answered => &counts.answered,
@@ -290,108 +280,5 @@ fn read(stream: &mut TcpStream) -> Fate {
             ErrorKind::WouldBlock | ErrorKind::TimedOut => Fate::Hung,
             _ => Fate::Closed,
         },
-    }
-}
-
-struct Chance(Xoshiro256PlusPlus);
-
-impl Chance {
-    fn below(&mut self, bound: usize) -> usize {
-        let bound = u64::try_from(bound.max(1)).unwrap_or(u64::MAX);
-        usize::try_from(self.0.next_u64() % bound).unwrap_or(0)
-    }
-
-    fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
-        let at = self.below(from.len());
-        &from[at]
-    }
-
-    fn byte(&mut self) -> u8 {
-        let [first, ..] = self.0.next_u64().to_le_bytes();
-        first
-    }
-}
-
-/// Half of them one change of a bit, a byte or a field of four, which mostly still decodes; the others up to four changes,
-/// bytes more or fewer and a cut end among them.
-fn mutate(frame: &[u8], chance: &mut Chance) -> Vec<u8> {
-    let mut frame = frame.to_vec();
-    let (changes, kinds) = if chance.below(2) == 0 { (1, 3) } else { (1 + chance.below(4), 6) };
-    for _ in 0..changes {
-        let at = chance.below(frame.len());
-        match chance.below(kinds) {
-            0 => frame[at] ^= 1 << chance.below(8),
-            1 => frame[at] = chance.byte(),
-            2 => {
-                let end = (at + 4).min(frame.len());
-                let with = *chance.pick(&[0, 0xff, 0x7f, 0x80]);
-                frame[at..end].fill(with);
-            }
-            3 => frame.truncate(at.max(1)),
-            4 => frame.insert(at, chance.byte()),
-            _ if frame.len() > 1 => {
-                frame.remove(at);
-            }
-            _ => {}
-        }
-    }
-    // In most cases the size fits, or nothing behind it would be looked at.
-    if chance.below(8) != 0
-        && let Some(len) = frame.len().checked_sub(4).and_then(|len| i32::try_from(len).ok())
-        && let Some(size) = frame.get_mut(..4)
-    {
-        size.copy_from_slice(&len.to_be_bytes());
-    }
-    frame
-}
-
-/// The recorded requests, all of them of our cluster.
-fn frames() -> Result<Vec<Vec<u8>>> {
-    let path = root().join("testdata/wire/frames.jsonl");
-    let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-    let mut frames = Vec::new();
-    for line in text.lines() {
-        let json: serde_json::Value = serde_json::from_str(line)?;
-        if json.get("direction").and_then(|direction| direction.as_str()) != Some("request") {
-            continue;
-        }
-        let digits = json.get("hex").and_then(|hex| hex.as_str()).context("a frame without hex")?;
-        let mut frame = Vec::new();
-        for at in (0..digits.len()).step_by(2) {
-            let byte = digits.get(at..at + 2).context("half a byte")?;
-            frame.push(u8::from_str_radix(byte, 16)?);
-        }
-        let other = OTHER_CLUSTER.as_bytes();
-        if let Some(at) = frame.windows(other.len()).position(|bytes| bytes == other) {
-            frame[at..at + other.len()].copy_from_slice(CLUSTER.as_bytes());
-        }
-        frames.push(frame);
-    }
-    if frames.is_empty() {
-        bail!("{} has no requests", path.display());
-    }
-    Ok(frames)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn mutations_differ_from_their_frames_and_repeat_by_seed() {
-        let frames = frames().expect("the recorded frames");
-        let all = |seed| {
-            let mut chance = Chance(Xoshiro256PlusPlus::seed_from_u64(seed));
-            let mutated = frames.iter().map(|frame| mutate(frame, &mut chance));
-            mutated.collect::<Vec<_>>()
-        };
-        assert_eq!(all(1), all(1));
-        let changed = all(2).iter().zip(&frames).filter(|(a, b)| a != b).count();
-        assert!(changed * 10 > frames.len() * 9, "{changed} of {}", frames.len());
-        let named = |id: &str| {
-            let id = id.as_bytes();
-            frames.iter().filter(|frame| frame.windows(id.len()).any(|bytes| bytes == id)).count()
-        };
-        assert!(named(CLUSTER) > 40 && named(OTHER_CLUSTER) == 0);
     }
 }

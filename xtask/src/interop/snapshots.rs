@@ -10,14 +10,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::{
+    Description, End, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, matching_lines,
+    wait_for,
+};
 
-use super::admin::Admin;
+use super::admin::{Admin, BROKER};
 use super::checkpoints::{self, Parties, Received};
 use super::logs::{self, Compared};
-use super::process::{End, matching_lines, wait_for};
-use super::quorum::{BOUND, Description, Make, Plan, Quorum};
 use super::say_errors;
-use crate::kafka::Release;
 use crate::step::step;
 
 /// Flags of `cargo xtask interop snapshots`.
@@ -94,42 +95,32 @@ fn asks_for_all(release: &Release) -> bool {
     ["4.0", "4.1", "4.2"].contains(&release.family())
 }
 
-fn java(release: &Release) -> Plan {
-    Plan {
-        make: Make::Java(release.clone()),
-        properties: format!(
-            "controller.quorum.election.timeout.ms=5000\ncontroller.quorum.fetch.timeout.ms=4000\n{}",
-            limits(Some(release))
-        ),
-    }
+fn java(release: &Release) -> NodeSpec {
+    NodeSpec::java(release)
+        .properties("controller.quorum.election.timeout.ms=5000")
+        .properties("controller.quorum.fetch.timeout.ms=4000")
+        .properties(&limits(Some(release)))
 }
 
 /// A Quorate voter that never campaigns.
-fn follower() -> Plan {
-    Plan {
-        make: Make::Quorate(Vec::new()),
-        properties: format!(
-            "controller.quorum.fetch.timeout.ms=4000\nquorate.campaign=never\n{}",
-            limits(None)
-        ),
-    }
+fn follower() -> NodeSpec {
+    NodeSpec::quorate()
+        .properties("controller.quorum.fetch.timeout.ms=4000\nquorate.campaign=never")
+        .properties(&limits(None))
 }
 
 /// A Quorate voter that campaigns before the others do, and appends while it leads.
-fn leader() -> Plan {
-    Plan {
-        make: Make::Quorate(["--workload", WORKLOAD].map(str::to_owned).to_vec()),
-        properties: format!(
-            "controller.quorum.election.timeout.ms=300\ncontroller.quorum.fetch.timeout.ms=2000\n{}",
-            limits(None)
-        ),
-    }
+fn leader() -> NodeSpec {
+    NodeSpec::quorate()
+        .args(&["--workload", WORKLOAD])
+        .properties("controller.quorum.election.timeout.ms=300")
+        .properties(&limits(None))
 }
 
 struct Scenario {
     check: String,
     release: Release,
-    quorum: Quorum,
+    quorum: ProcessCluster,
     leader: i32,
     epoch: i32,
     /// Elections that were brought about. There are no others.
@@ -145,9 +136,9 @@ impl Scenario {
         let mut quorum = None;
         step(&check, "format", || {
             let controllers = vec![follower(), java(&release), java(&release)];
-            let broker = Some(release.clone());
-            quorum =
-                Some(Quorum::format(binary, dir, None, is_static, &release, controllers, broker)?);
+            let builder = ProcessCluster::builder(binary, dir).controllers(controllers);
+            let quorum = quorum.insert(builder.static_voters(is_static).format()?);
+            quorum.add_broker(BROKER, NodeSpec::java(&release).properties(SMALL_JVM))?;
             Ok(String::new())
         })?;
         let quorum = quorum.context("formatted")?;
@@ -161,9 +152,7 @@ impl Scenario {
         step(&check, "start, Java leads", || {
             [QUORATE, 2, 3].into_iter().try_for_each(|id| self.quorum.start(id))?;
             self.elected(&[2, 3])?;
-            let (broker, address) = self.quorum.broker()?;
-            self.quorum.start(broker)?;
-            admin = Some(Admin::start(&self.release, &self.quorum.dir, &address)?);
+            admin = Some(Admin::start(&self.release, &mut self.quorum)?);
             Ok(format!("{} leads epoch {}", self.quorum.node(self.leader)?.name(), self.epoch))
         })?;
         let mut admin = admin.context("started")?;
@@ -227,7 +216,7 @@ impl Scenario {
 
     /// Fails if there was an election that nobody asked for; gives the high watermark.
     fn steady(&mut self) -> Result<i64> {
-        let now = wait_for("a leader", BOUND, || self.quorum.describe())?;
+        let now = self.quorum.wait_for_leader(0)?;
         if (now.leader, now.epoch) != (self.leader, self.epoch) {
             bail!(
                 "node {} leads epoch {} without a reason, after {} of epoch {}",
@@ -267,10 +256,10 @@ impl Scenario {
     /// Waits until a node that was started again has something that was committed since, and compares.
     fn caught_up(&mut self, id: i32) -> Result<Compared> {
         let end = checkpoints::end(&self.log_dir(id)?)?;
-        wait_for("a later commit", BOUND, || {
+        wait_for("a later commit", TIMEOUT, || {
             Ok(self.quorum.describe()?.filter(|now| now.high_watermark > end))
         })?;
-        self.quorum.compare()
+        logs::compare_committed(&mut self.quorum)
     }
 
     fn log_dir(&self, id: i32) -> Result<PathBuf> {
@@ -281,10 +270,7 @@ impl Scenario {
     fn look(&mut self) -> Result<()> {
         self.quorum.check()?;
         for node in self.quorum.controllers() {
-            let make = match node.make {
-                Make::Java(_) => "Java",
-                Make::Quorate(_) => "Quorate",
-            };
+            let make = if node.is_java() { "Java" } else { "Quorate" };
             for snapshot in checkpoints::list(&node.log_dir())? {
                 self.seen.entry((node.id, snapshot.id.offset.0)).or_insert(make);
             }
@@ -315,7 +301,7 @@ impl Scenario {
     fn begin_later(&mut self, admin: &mut Admin) -> Result<String> {
         admin.make(0, KEPT, |_| self.look())?;
         let starts = self.churn_until(admin, &[QUORATE, 2, 3], 0)?;
-        let compared = self.quorum.compare()?;
+        let compared = logs::compare_committed(&mut self.quorum)?;
         self.steady()?;
         Ok(format!("at {starts:?}, {} bytes alike", compared.bytes))
     }
@@ -343,7 +329,7 @@ impl Scenario {
         };
         self.quorum.end(id, End::Kill)?;
         self.quorum.wipe(id)?;
-        let folder = self.quorum.dir.join("kept").join(format!("received-{id}"));
+        let folder = self.quorum.dir().join("kept").join(format!("received-{id}"));
         let watch = checkpoints::watch(parties, folder);
         self.quorum.start(id)?;
         Ok(watch)
@@ -357,7 +343,7 @@ impl Scenario {
     ) -> Result<(Received, String)> {
         let received =
             watch.join().map_err(|_| anyhow::anyhow!("the thread that watches panicked"))??;
-        let compared = self.quorum.compare()?;
+        let compared = logs::compare_committed(&mut self.quorum)?;
         self.steady()?;
         if received.committed <= 0 {
             bail!("nothing was committed meanwhile");
@@ -393,7 +379,7 @@ impl Scenario {
         self.quorum.end(QUORATE, End::Kill)?;
         self.quorum.wipe(QUORATE)?;
         self.quorum.start(QUORATE)?;
-        let deadline = Instant::now() + BOUND;
+        let deadline = Instant::now() + TIMEOUT;
         let stored = loop {
             match checkpoints::unfinished(&log_dir).max() {
                 Some(stored) if stored > 0 => break stored,
@@ -419,7 +405,7 @@ impl Scenario {
         let before = checkpoints::latest(&self.log_dir(QUORATE)?)?;
         let start = before.context("a snapshot")?.id.offset.0;
         let starts = self.churn_until(admin, &[QUORATE], start)?;
-        self.quorum.compare()?;
+        logs::compare_committed(&mut self.quorum)?;
         self.steady()?;
         Ok(format!("at {starts:?}, {}", self.agree(self.leader)?))
     }
@@ -449,7 +435,7 @@ impl Scenario {
     fn quorate_serves(&mut self) -> Result<(Received, String)> {
         let log_dir = self.log_dir(QUORATE)?;
         let before = checkpoints::latest(&log_dir)?.context("a snapshot")?;
-        wait_for("a snapshot that Quorate makes as a leader", BOUND, || {
+        wait_for("a snapshot that Quorate makes as a leader", TIMEOUT, || {
             self.look()?;
             let latest = checkpoints::latest(&log_dir)?;
             Ok(latest.filter(|latest| latest.id.offset > before.id.offset))
@@ -481,14 +467,14 @@ impl Scenario {
         }
         admin.churn(PASSING, |_| self.look())?;
         admin.delete(0, KEPT / 2, |_| self.look())?;
-        let compared = self.quorum.compare()?;
+        let compared = logs::compare_committed(&mut self.quorum)?;
         self.steady()?;
         Ok(format!("epoch {}, {} bytes alike, {}", self.epoch, compared.bytes, self.agree(WIPED)?))
     }
 
     /// Java starts on Quorate's directory as it is, under the same id, and Quorate on Java's.
     fn change_places(&mut self) -> Result<String> {
-        let kept = self.quorum.dir.join("kept").join("made");
+        let kept = self.quorum.dir().join("kept").join("made");
         let mut figures = Vec::new();
         for (id, plan) in [(QUORATE, java(&self.release)), (2, follower())] {
             self.quorum.end(id, End::Terminate)?;
@@ -520,7 +506,7 @@ impl Scenario {
         self.hand_to(QUORATE)?;
         admin.churn(PASSING, |_| self.look())?;
         admin.delete(KEPT / 2, KEPT - KEPT / 2, |_| self.look())?;
-        let compared = self.quorum.compare()?;
+        let compared = logs::compare_committed(&mut self.quorum)?;
         self.steady()?;
         Ok(format!("epoch {}, {} bytes alike", self.epoch, compared.bytes))
     }
@@ -529,7 +515,7 @@ impl Scenario {
     fn dump(&self) -> Result<String> {
         let (mut files, mut count) = (0, 0);
         for folder in ["made", "received-1", "received-3"] {
-            let folder = self.quorum.dir.join("kept").join(folder);
+            let folder = self.quorum.dir().join("kept").join(folder);
             let dump = logs::dump(&self.release, &folder)?;
             if !dump.complaints.is_empty() {
                 bail!("kafka-dump-log complains: {:?}", dump.complaints);

@@ -4,16 +4,12 @@
 //! themselves (KIP-1186), are removed, and lose their disks. The leader never changes: who may win is arranged by timeouts.
 
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_testkit::{End, NodeSpec, Probe, ProcessCluster, Release, stdout_of, wait_for};
 
-use super::process::{End, wait_for};
-use super::quorum::{Make, Plan, Quorum, quiet_output};
-use super::say_errors;
-use crate::bench::failover::ask::Asker;
-use crate::kafka::Release;
+use super::{logs, say_errors};
 use crate::step::step;
 
 /// Flags of `cargo xtask interop voters`.
@@ -70,13 +66,13 @@ impl Side {
         }
     }
 
-    fn plan(self, release: &Release, leads: bool, joins: bool) -> Plan {
-        let make = match self {
-            Side::Java => Make::Java(release.clone()),
-            Side::Quorate if leads => Make::Quorate(
-                ["--workload", "inflight=4,size=100,rate=50"].map(str::to_owned).to_vec(),
-            ),
-            Side::Quorate => Make::Quorate(Vec::new()),
+    fn plan(self, release: &Release, leads: bool, joins: bool) -> NodeSpec {
+        let spec = match self {
+            Side::Java => NodeSpec::java(release),
+            Side::Quorate if leads => {
+                NodeSpec::quorate().args(&["--workload", "inflight=4,size=100,rate=50"])
+            }
+            Side::Quorate => NodeSpec::quorate(),
         };
         // Whoever does not lead is slow to campaign.
         let patience = if leads { 1000 } else { 20_000 };
@@ -85,7 +81,7 @@ impl Side {
             "controller.quorum.election.timeout.ms={patience}\ncontroller.quorum.fetch.timeout.ms=4000\n\
              controller.quorum.auto.join.enable={joins}\n{never}"
         );
-        Plan { make, properties }
+        spec.properties(&properties)
     }
 }
 
@@ -93,7 +89,7 @@ struct Voters {
     check: String,
     release: Release,
     leads: Side,
-    quorum: Quorum,
+    quorum: ProcessCluster,
     epoch: i32,
     changes: u32,
 }
@@ -109,7 +105,8 @@ impl Voters {
                 other.plan(release, false, false),
                 other.plan(release, false, true),
             ];
-            let made = quorum.insert(Quorum::format_growing(binary, dir, 1, release, plans)?);
+            let builder = ProcessCluster::builder(binary, dir).controllers(plans);
+            let made = quorum.insert(builder.initial_voters(1).format()?);
             made.start(LEADER)?;
             made.start(ADDED)?;
             let now = made.wait_for_leader(0)?;
@@ -150,7 +147,7 @@ impl Voters {
             Voters::lose_disk,
         )?;
         step(&check, "the logs are the same", || {
-            let compared = self.quorum.compare()?;
+            let compared = logs::compare_committed(&mut self.quorum)?;
             self.quorum.end_all()?;
             Ok(format!("{} bytes", compared.bytes))
         })?;
@@ -170,12 +167,7 @@ impl Voters {
             let port = self.quorum.port(LEADER)?;
             let account = wait_for(&format!("the voters {wanted:?}"), PATIENCE, || {
                 self.quorum.check()?;
-                let account = Asker::connect(port)?.ask()?;
-                Ok(account.filter(|account| {
-                    let mut voters = account.voters.clone();
-                    voters.sort_unstable();
-                    voters == wanted
-                }))
+                Ok(Probe::new(port).describe()?.filter(|account| account.voters == wanted))
             })?;
             ensure!(
                 (account.leader, account.epoch) == (LEADER, self.epoch),
@@ -185,7 +177,7 @@ impl Voters {
             );
             self.changes += 1;
             // The commit of the change, and of what comes after.
-            self.quorum.compare()?;
+            logs::compare_committed(&mut self.quorum)?;
             Ok(format!("epoch {}", account.epoch))
         })
     }
@@ -209,8 +201,8 @@ impl Voters {
     fn metadata_quorum(&self, args: &[&str]) -> Result<()> {
         let mut java = self.release.java(METADATA_QUORUM);
         let leader = format!("127.0.0.1:{}", self.quorum.port(LEADER)?);
-        java.args(["--bootstrap-controller", &leader]).args(args).stdin(Stdio::null());
-        quiet_output(&mut java).map(drop).context("kafka-metadata-quorum")
+        java.args(["--bootstrap-controller", &leader]).args(args);
+        stdout_of(&mut java).map(drop).context("kafka-metadata-quorum")
     }
 
     fn we_add(&mut self) -> Result<()> {
@@ -221,11 +213,11 @@ impl Voters {
             Side::Java => vec!["add", &id],
             Side::Quorate => vec!["add", &id, "--endpoint", &endpoint],
         };
-        self.quorum.quorum_does(&args).map(drop)
+        self.quorum.run_quorum_command(&args).map(drop)
     }
 
     fn we_remove(&mut self) -> Result<()> {
-        self.quorum.quorum_does(&["remove", &ADDED.to_string()]).map(drop)
+        self.quorum.run_quorum_command(&["remove", &ADDED.to_string()]).map(drop)
     }
 
     fn lose_disk(&mut self) -> Result<()> {
@@ -239,7 +231,7 @@ impl Voters {
         }
         wait_for("the new directory among the voters", PATIENCE, || {
             self.quorum.check()?;
-            let described = self.quorum.quorum_does(&["describe", "--json"])?;
+            let described = self.quorum.run_quorum_command(&["describe", "--json"])?;
             let json: serde_json::Value = serde_json::from_str(&described)?;
             let voters = json["currentVoters"].as_array().context("no currentVoters")?;
             let has = |id: &str| voters.iter().any(|voter| voter["replicaDirectoryId"] == id);

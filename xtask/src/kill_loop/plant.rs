@@ -4,11 +4,12 @@
 //! fails the run: it is to be made anew when the code that it breaks has changed.
 
 use std::fmt;
+use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::ValueEnum;
 
-use super::build::{self, Binary};
+use crate::binary;
 use crate::scratch::{self, Scratch};
 use crate::step::step;
 
@@ -34,12 +35,12 @@ impl fmt::Display for Plant {
 }
 
 /// Copies the tree, breaks it and builds it.
-pub(super) fn build(plant: Plant) -> Result<Binary> {
+pub(super) fn build(plant: Plant) -> Result<PathBuf> {
     let scratch = Scratch::open()?;
     step("kill-loop", "plant", || {
         scratch.restore()?;
         scratch.apply(&scratch::planted().join(format!("{plant}.patch")))?;
         Ok(scratch.source().display().to_string())
     })?;
-    build::power_cut_of(&scratch.source(), &scratch.target())
+    binary::power_cut_of("kill-loop", &scratch.source(), &scratch.target())
 }

@@ -2,23 +2,31 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::path::PathBuf;
+use std::process::Stdio;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
+use quorate_admin::{Endpoint, block_on, create_snapshot};
+use quorate_testkit::{Process, ProcessCluster, Signal};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
-use super::cluster::{Cluster, NODES};
 use super::elections::Elections;
 use super::failure::{Checked, found};
 use super::history::{History, Incarnation};
 use super::lines::Outcome;
 use super::log_copy::{Files, LogCopy};
-use super::process::{Process, Said, What};
-use super::settle::settled;
+use super::output::{self, Event, Printed};
 use super::verdict;
+use crate::binary::POWER_CUT_SEED;
+
+/// The number of voters.
+pub(super) const NODES: usize = 3;
+/// The node id for each index.
+const IDS: [i32; NODES] = [1, 2, 3];
 
 /// What the leader appends. The rate leaves room, so that a round's time is the quorum's own.
 const WORKLOAD: &str = "inflight=64,size=64,rate=2000";
@@ -56,13 +64,15 @@ enum Kind {
 
 /// A run under way.
 pub(super) struct Loop {
-    cluster: Cluster,
+    cluster: ProcessCluster,
+    /// How often each node has been started.
+    starts: [u32; NODES],
     /// Whether nodes make snapshots of what they append.
     has_snapshots: bool,
     random: Xoshiro256PlusPlus,
     history: History,
     elections: Elections,
-    said: (SyncSender<Said>, Receiver<Said>),
+    said: (SyncSender<Printed>, Receiver<Printed>),
     /// How many streams of a process have ended.
     ended: HashMap<Incarnation, u8>,
     last_acknowledged: Option<Instant>,
@@ -97,9 +107,10 @@ pub(super) struct Figures {
 
 impl Loop {
     /// Starts all nodes and waits for the first acknowledged records.
-    pub(super) fn start(cluster: Cluster, seed: u64, has_snapshots: bool) -> Checked<Loop> {
+    pub(super) fn start(cluster: ProcessCluster, seed: u64, has_snapshots: bool) -> Checked<Loop> {
         let mut this = Loop {
             cluster,
+            starts: [0; NODES],
             has_snapshots,
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
             history: History::default(),
@@ -275,31 +286,54 @@ impl Loop {
     fn kill(&mut self, nodes: &[usize]) -> Checked {
         let leader = self.leader();
         let now = Instant::now();
-        let mut killed: Vec<Process> =
-            nodes.iter().filter_map(|node| self.cluster.take(*node)).collect();
-        for process in &mut killed {
-            process.kill()?;
+        let mut killed = self.signal(nodes.iter().copied(), Signal::KILL)?;
+        for (_, process) in &mut killed {
+            process.wait(STOP_BOUND)?;
         }
-        for process in &mut killed {
-            process.wait()?;
-        }
-        for process in killed {
+        for (who, _) in killed {
             self.figures.kills += 1;
             if let Some((node, epoch)) = leader
-                && node == process.who.node
+                && node == who.node
             {
                 self.figures.leader_kills += 1;
                 self.leaderless.get_or_insert((now, epoch));
             }
-            self.drain(process.who)?;
-            self.check_election(process.who.node)?;
+            self.drain(who)?;
+            self.check_election(who.node)?;
         }
         Ok(())
     }
 
+    /// Signals those of `nodes` that are running, and takes their processes out of the cluster.
+    fn signal(
+        &mut self,
+        nodes: impl Iterator<Item = usize>,
+        signal: Signal,
+    ) -> Checked<Vec<(Incarnation, Process)>> {
+        self.check_running()?;
+        let mut signalled = Vec::new();
+        for node in nodes {
+            let Some(who) = self.incarnation(node) else { continue };
+            let mut process = self.cluster.node_mut(IDS[node])?.take_process()?;
+            process.signal(signal)?;
+            signalled.push((who, process));
+        }
+        Ok(signalled)
+    }
+
+    /// Identifies the current process of a node, if it is running.
+    fn incarnation(&self, node: usize) -> Option<Incarnation> {
+        let is_running = self.cluster.node(IDS[node]).ok()?.is_running();
+        is_running.then_some(Incarnation { node, start: self.starts[node] })
+    }
+
+    fn log_file(&self, who: Incarnation) -> PathBuf {
+        self.cluster.dir().join(format!("node-{}-start-{:04}.log", IDS[who.node], who.start))
+    }
+
     fn check_election(&mut self, node: usize) -> Checked {
         let led = self.history.latest_led_by(node);
-        self.elections.check(node, &self.cluster.log_dir(node), led)
+        self.elections.check(node, &self.cluster.node(IDS[node])?.log_dir(), led)
     }
 
     /// Waits until everything that an ended process wrote was read.
@@ -323,11 +357,20 @@ impl Loop {
     fn start_node(&mut self, node: usize, appends: bool) -> Checked {
         let seed = self.random.next_u64() >> 32;
         let keys = if self.has_snapshots { format!(",keys={KEYS}") } else { String::new() };
-        let workload = appends.then(|| format!("{WORKLOAD}{keys}"));
-        self.cluster.start(node, workload.as_deref(), seed, &self.said.0)?;
+        self.starts[node] += 1;
+        let who = Incarnation { node, start: self.starts[node] };
+        let log = self.log_file(who);
+        let process = self.cluster.node_mut(IDS[node])?.start_with(|name, command, _| {
+            if appends {
+                command.args(["--workload", &format!("{WORKLOAD}{keys}")]);
+            }
+            command.env(POWER_CUT_SEED, seed.to_string()).stdin(Stdio::null());
+            Process::spawn(name, command.stdout(Stdio::piped()).stderr(Stdio::piped()))
+        })?;
+        output::watch(process, who, &log, &self.said.0)?;
         // Without a majority there can be no leader: that time is ours, not the quorum's.
         if let Some((since, _)) = &mut self.leaderless
-            && self.cluster.all_running().count() == NODES / 2 + 1
+            && self.cluster.running().len() == NODES / 2 + 1
         {
             *since = Instant::now();
         }
@@ -339,8 +382,11 @@ impl Loop {
         // The last one has to hear of the high watermark, and to apply it.
         self.pause(500, 500)?;
         let mut ends = Vec::new();
-        for node in 0..NODES {
-            ends.push(self.cluster.take_snapshot(node)?);
+        for node in self.cluster.nodes() {
+            let endpoint = Endpoint::new("127.0.0.1", node.port());
+            let create =
+                create_snapshot(&endpoint, SETTLE_BOUND, Duration::from_secs(1), |_, _| {});
+            ends.push(block_on(create).map_err(anyhow::Error::from)?.id.offset.0);
         }
         match ends.as_slice() {
             [first, others @ ..] if others.iter().all(|end| end == first) => Ok(*first),
@@ -350,7 +396,7 @@ impl Loop {
 
     /// What all disks have. Nobody is up, nor waits for us to make sense of it: that would be leaderless time.
     fn read_disks(&self) -> Checked<Disks> {
-        let logs = (0..NODES).map(|node| Files::read(&self.cluster.log_dir(node)));
+        let logs = (0..NODES).map(|node| Files::read(&self.cluster.node(IDS[node])?.log_dir()));
         let logs: Vec<Files> = logs.collect::<anyhow::Result<_>>()?;
         let below = self.history.acknowledged().last_key_value().map_or(0, |(last, _)| last + 1);
         let parse = move || logs.into_iter().map(LogCopy::parse).collect();
@@ -377,16 +423,12 @@ impl Loop {
 
     /// SIGTERM to all; each must hand over and exit with 0.
     fn stop_all(&mut self) -> Checked {
-        let mut stopping: Vec<Process> =
-            (0..NODES).filter_map(|node| self.cluster.take(node)).collect();
-        for process in &stopping {
-            process.terminate()?;
-        }
+        let stopping = self.signal(0..NODES, Signal::TERM)?;
         let deadline = Instant::now() + STOP_BOUND;
-        for process in &mut stopping {
-            let name = process.who.node + 1;
+        for (who, mut process) in stopping {
+            let name = who.node + 1;
             let status = loop {
-                if let Some(status) = process.ended()? {
+                if let Some(status) = process.try_wait()? {
                     break status;
                 }
                 if Instant::now() >= deadline {
@@ -397,8 +439,8 @@ impl Loop {
             if !status.success() {
                 return found("stop", format!("node {name} ended with {status} after SIGTERM"));
             }
-            self.drain(process.who)?;
-            self.check_election(process.who.node)?;
+            self.drain(who)?;
+            self.check_election(who.node)?;
         }
         Ok(())
     }
@@ -407,10 +449,11 @@ impl Loop {
         let deadline = Instant::now() + SETTLE_BOUND;
         loop {
             let description = self.cluster.describe();
-            if let Ok(description) = &description
-                && let Some(high_watermark) = settled(description, NODES)
+            if let Ok(Some(now)) = &description
+                && now.high_watermark > 0
+                && now.log_ends == [now.high_watermark; NODES]
             {
-                return Ok(high_watermark);
+                return Ok(now.high_watermark);
             }
             if Instant::now() >= deadline {
                 return found("settle", format!("after {SETTLE_BOUND:?}: {description:?}"));
@@ -424,8 +467,7 @@ impl Loop {
     /// The node that leads, as far as is known, and its epoch.
     fn leader(&self) -> Option<(usize, i32)> {
         let (epoch, who) = self.history.latest_leader()?;
-        let running = self.cluster.running(who.node)?;
-        (running.who == who).then_some((who.node, epoch))
+        (self.incarnation(who.node) == Some(who)).then_some((who.node, epoch))
     }
 
     fn wait_for_leader(&mut self) -> Checked<(usize, i32)> {
@@ -475,23 +517,23 @@ impl Loop {
     }
 
     fn check_running(&mut self) -> Checked {
-        let mut gone = None;
-        for process in self.cluster.all_running() {
-            if let Some(status) = process.ended()? {
-                gone = Some((process.who, status));
+        for node in 0..NODES {
+            let Some(who) = self.incarnation(node) else { continue };
+            if let Some(status) = self.cluster.process(IDS[who.node])?.try_wait()? {
+                let log = self.log_file(who);
+                return found(
+                    "exit",
+                    format!("{status} of a node by itself, see {}", log.display()),
+                );
             }
-        }
-        if let Some((who, status)) = gone {
-            let log = self.cluster.log_file(who);
-            return found("exit", format!("{status} of a node by itself, see {}", log.display()));
         }
         Ok(())
     }
 
-    fn hear(&mut self, Said { who, at, what }: Said) -> Checked {
+    fn hear(&mut self, Printed { who, at, event }: Printed) -> Checked {
         let node = who.node + 1;
-        match what {
-            What::Outcome(id, outcome) => {
+        match event {
+            Event::Outcome(id, outcome) => {
                 if let Outcome::Acknowledged(place) = outcome {
                     self.last_acknowledged = Some(at);
                     if let Some((since, _)) =
@@ -503,10 +545,10 @@ impl Loop {
                 }
                 self.history.outcome(id, outcome)
             }
-            What::Leads(epoch) => self.history.leader(epoch, who),
-            What::IntegrityFault(line) => found("integrity-fault", format!("node {node}: {line}")),
-            What::Nonsense(line) => found("stdout", format!("node {node}: {line}")),
-            What::End => {
+            Event::Leads(epoch) => self.history.leader(epoch, who),
+            Event::IntegrityFault(line) => found("integrity-fault", format!("node {node}: {line}")),
+            Event::Malformed(line) => found("stdout", format!("node {node}: {line}")),
+            Event::Closed => {
                 *self.ended.entry(who).or_default() += 1;
                 Ok(())
             }

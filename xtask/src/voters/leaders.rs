@@ -7,8 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-
-use crate::bench::failover::ask::Asker;
+use quorate_testkit::Probe;
 
 const PERIOD: Duration = Duration::from_millis(3);
 
@@ -39,9 +38,9 @@ impl Leaders {
         for port in ports.iter().copied() {
             let (reigns, is_over) = (reigns.clone(), is_over.clone());
             let work = move || {
-                let mut asker = None;
+                let mut probe = Probe::new(port);
                 while !is_over.load(Ordering::Relaxed) {
-                    ask(&mut asker, port, &reigns);
+                    ask(&mut probe, &reigns);
                     thread::sleep(PERIOD);
                 }
             };
@@ -64,25 +63,17 @@ impl Leaders {
     }
 }
 
-fn ask(asker: &mut Option<Asker>, port: u16, reigns: &Reigns) {
-    if asker.is_none() {
-        *asker = Asker::connect(port).ok();
-    }
-    let Some(Ok(answer)) = asker.as_mut().map(Asker::ask) else {
-        *asker = None;
-        return;
-    };
+fn ask(probe: &mut Probe, reigns: &Reigns) {
+    let Ok(answer) = probe.describe() else { return };
     if let Some(account) = answer.filter(|account| account.high_watermark >= 0) {
         let now = Instant::now();
-        let mut voters = account.voters;
-        voters.sort_unstable();
         let mut reigns = reigns.lock().unwrap_or_else(PoisonError::into_inner);
         let reign = reigns.entry(account.epoch).or_insert(Reign {
             first: now,
             last: now,
             voters: Vec::new(),
         });
-        (reign.last, reign.voters) = (now, voters);
+        (reign.last, reign.voters) = (now, account.voters);
     }
 }
 

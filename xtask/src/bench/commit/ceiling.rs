@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 
+use super::quorate::NODES;
 use super::sample::{Sample, Window};
-use crate::kill_loop::cluster::NODES;
 
 /// p99 is to be below this, in microseconds.
 const P99_US: f64 = 50_000.0;

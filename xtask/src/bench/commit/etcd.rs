@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result};
+use quorate_testkit::{Process, free_ports};
 
 use super::generator::{Generators, Report};
 use super::sample::{Sample, Window, count, number};
-use crate::interop::process::Process;
-use crate::interop::quorum::free_ports;
 use crate::step::{root, succeed, target};
 
 /// The programs.
@@ -68,7 +67,7 @@ pub(super) fn measure(etcd: &Etcd, dir: &Path, in_flight: u32, window: &Window) 
         server.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
         server.args(["--initial-cluster", &cluster.join(",")]);
         let log = dir.join(format!("{name}.log"));
-        generators.add(Process::start(&name, &server, &log)?);
+        generators.add(Process::start(&name, &mut server, &log)?);
     }
     let endpoints: Vec<String> = clients.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     let mut load = Command::new(&etcd.load);
@@ -77,8 +76,8 @@ pub(super) fn measure(etcd: &Etcd, dir: &Path, in_flight: u32, window: &Window) 
     load.arg(format!("--value-bytes={}", window.record_bytes));
     load.arg(format!("--warmup={}ms", window.warm_up.as_millis()));
     load.arg(format!("--window={}ms", window.length.as_millis()));
-    let (process, _stdin, stdout) = Process::start_piped("load", &load, &dir.join("load.log"))?;
-    generators.listen(stdout)?;
+    let mut process = Process::start_piped("load", &mut load, &dir.join("load.log"))?;
+    generators.listen(&mut process)?;
     generators.add_other(process);
     sample(&generators.measure(window)?)
 }

@@ -6,11 +6,10 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::{Process, usage};
 
 use super::sample::{Sample, Used, Window};
-use crate::interop::process::Process;
 use crate::step::{cargo, root, succeed, target};
-use crate::usage;
 
 /// Builds it, in a target folder of its own.
 pub(super) fn build() -> Result<PathBuf> {
@@ -38,7 +37,8 @@ pub(super) fn measure(
     command.args([in_flight, window.record_bytes].map(|number| number.to_string()));
     command.args([&seconds.to_string(), "fdatasync"]);
     let log = dir.join("floor.log");
-    let (process, _stdin, mut stdout) = Process::start_piped("floor", &command, &log)?;
+    let mut process = Process::start_piped("floor", &mut command, &log)?;
+    let mut stdout = process.take_stdout()?;
     let printed = thread::spawn(move || {
         let mut text = String::new();
         stdout.read_to_string(&mut text).map(|_| text)

@@ -1,16 +1,13 @@
 //! What a load generator prints: `begins` and `ends` around the window, and then its report, a line of JSON.
 
-use std::io::{BufRead, BufReader};
-use std::process::ChildStdout;
-use std::sync::mpsc::{self, Receiver, SyncSender};
-use std::thread;
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::Process;
 use serde_json::Value;
 
 use super::sample::{LeadershipLost, Used, Window};
-use crate::interop::process::Process;
 
 /// How long an election may take, or what the load leaves to be done.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -21,7 +18,7 @@ const BEGINS: &str = "begins";
 /// The processes of a system, and what those print of them that generate load.
 pub(super) struct Generators {
     lines: Receiver<String>,
-    sender: SyncSender<String>,
+    sender: Sender<String>,
     /// Whose use of processor and memory counts.
     system: Vec<Process>,
     others: Vec<Process>,
@@ -36,7 +33,7 @@ pub(super) struct Report {
 
 impl Generators {
     pub(super) fn new() -> Generators {
-        let (sender, lines) = mpsc::sync_channel(64);
+        let (sender, lines) = mpsc::channel();
         Generators { lines, sender, system: Vec::new(), others: Vec::new() }
     }
 
@@ -51,17 +48,8 @@ impl Generators {
     }
 
     /// Reads what a process prints; several may print, but one alone measures.
-    pub(super) fn listen(&self, stdout: ChildStdout) -> Result<()> {
-        let sender = self.sender.clone();
-        let read = move || {
-            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                if sender.send(line).is_err() {
-                    return;
-                }
-            }
-        };
-        thread::Builder::new().spawn(read).context("a thread does not start")?;
-        Ok(())
+    pub(super) fn listen(&self, process: &mut Process) -> Result<()> {
+        process.forward_stdout(self.sender.clone())
     }
 
     /// Waits for the window and its report, and ends all processes. The error is [`LeadershipLost`] where another node

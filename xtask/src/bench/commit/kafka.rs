@@ -4,18 +4,14 @@
 //! not count as late. It prints a line every five seconds, whose figures look back over 60 to 90 seconds: only after 90
 //! of them is what the JVM did while it warmed up forgotten.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::sync::mpsc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::{Process, Release, free_ports};
 
 use super::sample::{Sample, Used, Window};
-use crate::interop::process::Process;
-use crate::interop::quorum::free_ports;
-use crate::kafka::Release;
 
 /// The release that is measured.
 pub(super) const VERSION: &str = "4.4.0";
@@ -48,7 +44,7 @@ pub(super) fn measure(release: &Release, dir: &Path, run: Run, window: &Window) 
     let ports = free_ports(NODES)?;
     let voters: Vec<String> =
         (1..).zip(&ports).map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
-    let (sender, lines) = mpsc::sync_channel(64);
+    let (sender, lines) = mpsc::channel();
     let mut processes = Vec::new();
     for (id, port) in (1..).zip(&ports) {
         let config = dir.join(format!("node-{id}.properties"));
@@ -70,18 +66,10 @@ pub(super) fn measure(release: &Release, dir: &Path, run: Run, window: &Window) 
         command.args(["--throughput", &run.rate.to_string()]);
         command.args(["--record-size", &window.record_bytes.to_string()]);
         let log = dir.join(format!("node-{id}.log"));
-        let (process, _stdin, stdout) =
-            Process::start_piped(&format!("TestRaftServer {id}"), &command, &log)?;
+        let mut process =
+            Process::start_piped(&format!("TestRaftServer {id}"), &mut command, &log)?;
+        process.forward_stdout(sender.clone())?;
         processes.push(process);
-        let sender = sender.clone();
-        let read = move || {
-            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                if sender.send(line).is_err() {
-                    return;
-                }
-            }
-        };
-        thread::Builder::new().spawn(read).context("a thread does not start")?;
     }
     let pids: Vec<u32> = processes.iter().map(Process::id).collect();
     let mut read: Vec<(Instant, Used)> = Vec::new();

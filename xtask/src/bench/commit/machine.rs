@@ -70,6 +70,9 @@ fn file_system(dir: &Path) -> String {
 }
 
 fn commit() -> String {
+    if let Some(path) = std::env::var_os(crate::binary::OVERRIDE) {
+        return format!("from {}", path.display());
+    }
     let head = said("git", &["describe", "--always", "--dirty", "--abbrev=10"]);
     if head == UNKNOWN { env!("CARGO_PKG_VERSION").to_owned() } else { head }
 }

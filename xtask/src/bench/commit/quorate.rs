@@ -1,33 +1,31 @@
 //! Three `quorate run --workload` processes; the one that leads appends, and measures.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Result, bail};
+use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, Process, ProcessCluster};
 
 use super::generator::{Generators, Report};
 use super::sample::{LeadershipLost, Load, Sample, Window, count, number};
-use crate::interop::process::Process;
-use crate::kill_loop::build::Binary;
-use crate::kill_loop::cluster::{Cluster, NODES};
+
+/// The number of voters.
+pub(super) const NODES: usize = 3;
 
 /// Why a measurement ends early that another one may not.
 const LOST: &str = "leadership was lost";
 
 /// Formats three voters with the defaults, and measures once. The error is [`LeadershipLost`] where the leader did not
 /// stay the same.
-pub(super) fn measure(binary: &Binary, dir: &Path, load: Load, window: &Window) -> Result<Sample> {
-    let cluster = Cluster::format(binary, dir.join("quorum"), "")?;
-    let spec = spec(load, window);
+pub(super) fn measure(binary: &Path, dir: &Path, load: Load, window: &Window) -> Result<Sample> {
+    let spec = NodeSpec::quorate().args(&["--workload", &spec(load, window)]);
+    let cluster = ProcessCluster::builder(binary, dir)
+        .controllers(vec![spec; NODES])
+        .properties(NO_SNAPSHOTS)
+        .format()?;
     let mut generators = Generators::new();
-    for node in 0..NODES {
-        let mut command = Command::new(&binary.path);
-        command.env("NO_COLOR", "1").arg("run").arg("--config").arg(cluster.config(node));
-        command.args(["--workload", &spec]);
-        let log = dir.join(format!("node-{}.log", node + 1));
-        let name = format!("node {}", node + 1);
-        let (process, _stdin, stdout) = Process::start_piped(&name, &command, &log)?;
-        generators.listen(stdout)?;
+    for node in cluster.nodes() {
+        let mut process = Process::start_piped(&node.name(), &mut node.command(), &node.log())?;
+        generators.listen(&mut process)?;
         generators.add(process);
     }
     sample(&generators.measure(window)?)

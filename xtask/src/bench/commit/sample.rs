@@ -4,10 +4,10 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::usage::{self, Usage};
 use serde_json::{Value, json};
 
 use super::who::Who;
-use crate::usage::{self, Usage};
 
 /// The load that a system is put under.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,12 +5,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::{
+    Description, End, NodeSpec, ProcessCluster, Release, TIMEOUT, matching_lines, wait_for,
+};
 
-use super::ask::{Account, Asker};
+use super::KAFKA;
 use super::watch::{Left, Watch};
-use crate::interop::process::{End, matching_lines, wait_for};
-use crate::interop::quorum::{BOUND, Make, Plan, Quorum};
-use crate::kafka::Release;
+use crate::interop::logs;
 
 /// Whose node it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,31 +61,23 @@ const MAX_TURNS: usize = 10;
 
 pub(super) struct Rounds {
     system: System,
-    quorum: Quorum,
+    quorum: ProcessCluster,
     done: u64,
 }
 
 impl Rounds {
     /// Formats the directories and starts all three.
-    pub(super) fn start(
-        system: System,
-        release: &Release,
-        binary: &Path,
-        dir: &Path,
-    ) -> Result<Rounds> {
+    pub(super) fn start(system: System, binary: &Path, dir: &Path) -> Result<Rounds> {
         let hints = if system.hints { "" } else { "quorate.hint.delay.ms=0\n" };
-        let plan = |side: Side| match side {
-            Side::Java => Plan { make: Make::Java(release.clone()), properties: String::new() },
-            Side::Quorate => Plan {
-                make: Make::Quorate(["--workload", WORKLOAD].map(str::to_owned).to_vec()),
-                properties: hints.to_owned(),
-            },
+        let spec = |side: Side| match side {
+            Side::Java => Ok(NodeSpec::java(&Release::installed(KAFKA)?)),
+            Side::Quorate => {
+                Ok(NodeSpec::quorate().args(&["--workload", WORKLOAD]).properties(hints))
+            }
         };
-        let controllers = system.nodes.map(plan).into_iter().collect();
-        let mut quorum = Quorum::format(binary, dir, None, false, release, controllers, None)?;
-        for id in 1..=3 {
-            quorum.start(id)?;
-        }
+        let controllers = system.nodes.into_iter().map(spec).collect::<Result<Vec<_>>>()?;
+        let mut quorum = ProcessCluster::builder(binary, dir).controllers(controllers).format()?;
+        quorum.start_controllers()?;
         let mut rounds = Rounds { system, quorum, done: 0 };
         rounds.rest()?;
         Ok(rounds)
@@ -118,10 +111,10 @@ impl Rounds {
     /// Quorate's nodes asked for.
     pub(super) fn finish(mut self) -> Result<(usize, usize)> {
         self.settled()?;
-        self.quorum.compare()?;
+        logs::compare_committed(&mut self.quorum)?;
         self.quorum.end_all()?;
         let mut asked = (0, 0);
-        for node in self.quorum.controllers().filter(|node| matches!(node.make, Make::Quorate(_))) {
+        for node in self.quorum.controllers().filter(|node| !node.is_java()) {
             let lines = matching_lines(&node.log(), |line| line.contains("election round, "))?;
             let pre_votes = lines.iter().filter(|line| line.contains("round, pre-vote:")).count();
             asked.0 += pre_votes;
@@ -137,13 +130,13 @@ impl Rounds {
 
     fn left(&self, id: i32) -> Result<Left> {
         let node = self.quorum.node(id)?;
-        let log = matches!(node.make, Make::Quorate(_)).then(|| node.log());
+        let log = (!node.is_java()).then(|| node.log());
         Ok(Left { id, port: self.quorum.port(id)?, log })
     }
 
     /// Waits until all three are level, and a while longer: what follows begins anywhere in the half second for which a leader
     /// holds a Fetch. After a start of Java's more time is needed: it compiles what it runs.
-    fn rest(&mut self) -> Result<Account> {
+    fn rest(&mut self) -> Result<Description> {
         self.settled()?;
         self.done += 1;
         let has_java = self.system.nodes.contains(&Side::Java);
@@ -153,15 +146,15 @@ impl Rounds {
     }
 
     /// Hands leadership on until it is with this side. All three are level, and have rested.
-    fn led_by(&mut self, side: Side) -> Result<Account> {
+    fn led_by(&mut self, side: Side) -> Result<Description> {
         for _ in 0..MAX_TURNS {
             let now = self.settled()?;
             if self.side(now.leader) == side {
                 return Ok(now);
             }
             self.quorum.end(now.leader, End::Terminate)?;
-            wait_for("a leader after the one that handed over", BOUND, || {
-                Ok(self.account()?.filter(|later| later.epoch > now.epoch))
+            wait_for("a leader after the one that handed over", TIMEOUT, || {
+                Ok(self.quorum.describe()?.filter(|later| later.epoch > now.epoch))
             })?;
             self.quorum.start(now.leader)?;
             self.rest()?;
@@ -170,29 +163,14 @@ impl Rounds {
     }
 
     /// Waits until somebody leads and all three have what is committed.
-    fn settled(&mut self) -> Result<Account> {
-        wait_for("three voters that are level", BOUND, || {
-            let Some(now) = self.account()? else { return Ok(None) };
+    fn settled(&mut self) -> Result<Description> {
+        wait_for("three voters that are level", TIMEOUT, || {
+            let Some(now) = self.quorum.describe()? else { return Ok(None) };
             let is_level = now.log_ends.len() == 3
                 && now.high_watermark > 0
                 && now.log_ends.iter().all(|end| *end >= now.high_watermark);
             Ok(is_level.then_some(now))
         })
-    }
-
-    /// The account of whoever leads the latest epoch.
-    fn account(&mut self) -> Result<Option<Account>> {
-        self.quorum.check()?;
-        let running = self.quorum.controllers().filter(|node| node.is_running());
-        let mut accounts = Vec::new();
-        for id in running.map(|node| node.id).collect::<Vec<_>>() {
-            let port = self.quorum.port(id)?;
-            // One that does not answer is not there yet.
-            if let Ok(Some(account)) = Asker::connect(port).and_then(|mut asker| asker.ask()) {
-                accounts.push(account);
-            }
-        }
-        Ok(accounts.into_iter().max_by_key(|account| account.epoch))
     }
 }
 

@@ -13,8 +13,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-
-use super::ask::{Account, Asker};
+use quorate_testkit::{Description, Probe};
 
 /// How often a node is asked, and its log looked at.
 const PERIOD: Duration = Duration::from_millis(1);
@@ -62,8 +61,8 @@ impl Watch {
         let is_over = Arc::new(AtomicBool::new(false));
         let mut threads = Vec::new();
         for node in nodes {
-            let mut asker = Asker::connect(node.port)?;
-            if let Some(account) = asker.ask()? {
+            let mut probe = Probe::new(node.port);
+            if let Some(account) = probe.describe()? {
                 bail!("node {} leads epoch {} all at once", node.id, account.epoch);
             }
             let watcher = Watcher {
@@ -77,7 +76,7 @@ impl Watch {
                 let watcher = watcher.clone();
                 threads.push(spawn(move || watcher.read(file))?);
             }
-            threads.push(spawn(move || watcher.ask(asker, node.port))?);
+            threads.push(spawn(move || watcher.ask(probe))?);
         }
         Ok(Watch { seen, so_far: Vec::new(), is_over, threads })
     }
@@ -145,22 +144,16 @@ impl Watcher {
         let _ = self.sender.send(Seen { at: Instant::now(), by: self.by, epoch, what });
     }
 
-    fn ask(&self, mut asker: Asker, port: u16) {
+    fn ask(&self, mut probe: Probe) {
         while self.goes_on() {
             let next = Instant::now() + PERIOD;
-            match asker.ask() {
-                Ok(Some(Account { epoch, high_watermark, .. }))
+            match probe.describe() {
+                Ok(Some(Description { epoch, high_watermark, .. }))
                     if epoch > self.above_epoch && high_watermark >= 0 =>
                 {
                     return self.tell(epoch, What::Committed);
                 }
-                Ok(_) => {}
-                // A node that closes connections is asked over a new one.
-                Err(_) => {
-                    if let Ok(again) = Asker::connect(port) {
-                        asker = again;
-                    }
-                }
+                Ok(_) | Err(_) => {}
             }
             thread::sleep(next.saturating_duration_since(Instant::now()));
         }

@@ -1,21 +1,16 @@
 //! The observers: one process, which `bench/growth` builds.
 
-use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
-use std::process::{ChildStdin, Command};
-use std::sync::mpsc::{self, Receiver};
-use std::thread;
+use std::process::Command;
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::{Process, ProcessCluster, usage};
 use serde_json::Value;
 
 use super::CHECK;
-use super::load::ids;
-use crate::interop::process::Process;
-use crate::interop::quorum::Quorum;
 use crate::step::{cargo, step, succeed, target};
-use crate::usage;
 
 /// So many observers.
 pub(super) struct Crowd {
@@ -38,7 +33,6 @@ pub(super) fn build() -> Result<PathBuf> {
 /// A crowd that observes.
 pub(super) struct Observers {
     process: Process,
-    stdin: ChildStdin,
     lines: Receiver<String>,
     is_ready: bool,
 }
@@ -133,25 +127,17 @@ impl Served {
 const PATIENCE: Duration = Duration::from_secs(30);
 
 impl Crowd {
-    /// Starts them; they find the leader themselves.
-    pub(super) fn start(&self, quorum: &Quorum) -> Result<Observers> {
+    /// Waits for a leader and starts the observers at its high watermark.
+    pub(super) fn start(&self, quorum: &mut ProcessCluster) -> Result<Observers> {
         let mut command = Command::new(&self.binary);
-        command.arg(self.count.to_string()).arg(&quorum.cluster);
-        for id in ids(quorum) {
-            command.arg(format!("127.0.0.1:{}", quorum.port(id)?));
-        }
-        let log = quorum.dir.join("observers.log");
-        let (process, stdin, stdout) = Process::start_piped("the observers", &command, &log)?;
-        let (sender, lines) = mpsc::sync_channel(16);
-        let read = move || {
-            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                if sender.send(line).is_err() {
-                    return;
-                }
-            }
-        };
-        thread::Builder::new().spawn(read).context("a thread does not start")?;
-        Ok(Observers { process, stdin, lines, is_ready: false })
+        command.arg(self.count.to_string()).arg(quorum.cluster_id());
+        let now = quorum.wait_for_leader(0)?;
+        command.arg(quorum.node(now.leader)?.endpoint());
+        command.args([now.epoch.to_string(), now.high_watermark.to_string()]);
+        let log = quorum.dir().join("observers.log");
+        let mut process = Process::start_piped("the observers", &mut command, &log)?;
+        let lines = process.stdout_lines()?;
+        Ok(Observers { process, lines, is_ready: false })
     }
 }
 
@@ -167,7 +153,7 @@ impl Observers {
                 ),
             }
         }
-        self.stdin.write_all(b"\n").context("the observers do not listen")?;
+        self.process.send_line("")?;
         let line = match self.lines.recv_timeout(PATIENCE) {
             Ok(line) => line,
             Err(_) => {

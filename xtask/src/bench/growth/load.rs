@@ -7,13 +7,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_testkit::usage::Usage;
+use quorate_testkit::{NodeSpec, ProcessCluster, wait_for};
 use serde_json::Value;
 
 use super::crowd::{Crowd, Served};
 use super::table::number as shown;
-use crate::interop::process::wait_for;
-use crate::interop::quorum::{Make, Quorum};
-use crate::usage::Usage;
 
 /// What is appended, and how it is measured.
 #[derive(Clone, Debug)]
@@ -65,7 +64,11 @@ impl Measured {
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Starts all nodes, which are down, and `crowd` of observers beside them; ends all after one measurement.
-pub(super) fn measure(quorum: &mut Quorum, load: &Load, crowd: Option<&Crowd>) -> Result<Measured> {
+pub(super) fn measure(
+    quorum: &mut ProcessCluster,
+    load: &Load,
+    crowd: Option<&Crowd>,
+) -> Result<Measured> {
     let Load { spec, window, warm_up, rest } = load;
     let (seconds, warm) = (window.as_secs_f64(), warm_up.as_secs_f64());
     let mut lines = start(quorum, &format!("{spec},seconds={seconds},warmup={warm}"))?;
@@ -130,7 +133,7 @@ pub(super) fn measure(quorum: &mut Quorum, load: &Load, crowd: Option<&Crowd>) -
 }
 
 /// Appends until the log has so many records, and ends all at once, whatever they are at.
-pub(super) fn fill(quorum: &mut Quorum, records: u32) -> Result<()> {
+pub(super) fn fill(quorum: &mut ProcessCluster, records: u32) -> Result<()> {
     // As few in a batch as a busy leader has: what a start reads is batches. And all in a second, where that can be, so that not
     // many more come before it is seen that there are enough.
     start(quorum, &format!("rate={records},inflight=8192,size=32,batch=64,seconds=3600"))?;
@@ -152,29 +155,27 @@ pub(super) fn fill(quorum: &mut Quorum, records: u32) -> Result<()> {
 const FILL: Duration = Duration::from_secs(900);
 
 /// Starts all nodes with a workload.
-fn start(quorum: &mut Quorum, spec: &str) -> Result<Lines> {
+fn start(quorum: &mut ProcessCluster, spec: &str) -> Result<Lines> {
     let mut lines = Lines::default();
-    for node in &mut quorum.nodes {
-        node.make = Make::Quorate(vec!["--workload".to_owned(), spec.to_owned()]);
-        let log = node.log();
-        let position = log.metadata().map_or(0, |metadata| metadata.len());
-        lines.logs.push(Log { node: node.id, path: log, position, text: Vec::new() });
-    }
     for id in ids(quorum) {
+        quorum.replace(id, NodeSpec::quorate().args(&["--workload", spec]))?;
+        let log = quorum.node(id)?.log();
+        let position = log.metadata().map_or(0, |metadata| metadata.len());
+        lines.logs.push(Log { node: id, path: log, position, text: Vec::new() });
         quorum.start(id)?;
     }
     Ok(lines)
 }
 
-pub(super) fn ids(quorum: &Quorum) -> Vec<i32> {
-    quorum.nodes.iter().map(|node| node.id).collect()
+pub(super) fn ids(quorum: &ProcessCluster) -> Vec<i32> {
+    quorum.nodes().map(|node| node.id).collect()
 }
 
 pub(super) fn mib(kib: u64) -> f64 {
     kib as f64 / 1024.0
 }
 
-fn usages(quorum: &Quorum) -> Result<Vec<(i32, Usage)>> {
+fn usages(quorum: &ProcessCluster) -> Result<Vec<(i32, Usage)>> {
     ids(quorum).into_iter().map(|id| Ok((id, quorum.usage(id)?))).collect()
 }
 
@@ -194,7 +195,7 @@ struct Log {
 
 impl Lines {
     /// The next line of a workload, and whose it is.
-    fn next(&mut self, quorum: &mut Quorum, patience: Duration) -> Result<(i32, String)> {
+    fn next(&mut self, quorum: &mut ProcessCluster, patience: Duration) -> Result<(i32, String)> {
         let deadline = Instant::now() + patience;
         while Instant::now() < deadline {
             for log in &mut self.logs {
@@ -210,7 +211,12 @@ impl Lines {
         bail!("no workload said anything for {} s", patience.as_secs())
     }
 
-    fn wait_for(&mut self, quorum: &mut Quorum, wanted: &str, patience: Duration) -> Result<i32> {
+    fn wait_for(
+        &mut self,
+        quorum: &mut ProcessCluster,
+        wanted: &str,
+        patience: Duration,
+    ) -> Result<i32> {
         match self.next(quorum, patience)? {
             (node, line) if line == wanted => Ok(node),
             (_, line) => bail!("the leader says {line:?} instead of {wanted:?}"),

@@ -4,12 +4,12 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use quorate_testkit::End;
 
-use super::load::{self, Load, fill, ids};
+use super::load::{self, Load, fill};
 use super::start::{self, Start};
 use super::table::{Axis, Column, Panel, Plot, Sample, Table, Target, median, number};
 use super::{Bench, Found};
-use crate::interop::process::End;
 
 /// Of the start of an empty node, and of an idle one's memory.
 const START_MS: f64 = 50.0;
@@ -90,8 +90,8 @@ fn point(bench: &Bench, round: u32, records: u32) -> Result<Sample> {
         let bytes = log_bytes(&quorum.node(1)?.log_dir())?;
         // What filled the log was killed; the first start ends in good order before the second.
         let [first, second] = EPOCHS;
-        let after_kill = start::measure(&bench.binary, &quorum, first, End::Terminate)?;
-        let after_term = start::measure(&bench.binary, &quorum, second, End::Kill)?;
+        let after_kill = start::measure(&mut quorum, first, End::Terminate)?;
+        let after_term = start::measure(&mut quorum, second, End::Kill)?;
         let load = Load {
             spec: "inflight=64,size=256".to_owned(),
             window: bench.plan.window,
@@ -139,8 +139,8 @@ fn empty(bench: &Bench) -> Result<Vec<Target>> {
     let mut starts: Vec<Start> = Vec::new();
     for round in 1..=bench.plan.starts {
         let start = bench.point(&format!("start {round} of an empty node"), |dir| {
-            let quorum = bench.quorum(dir, 3, "")?;
-            let start = start::measure(&bench.binary, &quorum, EPOCHS[0], End::Kill)?;
+            let mut quorum = bench.quorum(dir, 3, "")?;
+            let start = start::measure(&mut quorum, EPOCHS[0], End::Kill)?;
             Ok((start, format!("{:.1} ms to its first vote, {:.1} MiB", start.vote_ms, start.mib)))
         })?;
         starts.push(start);
@@ -158,9 +158,7 @@ fn empty(bench: &Bench) -> Result<Vec<Target>> {
 fn idle(bench: &Bench) -> Result<Target> {
     let mb = bench.point("three idle nodes", |dir| {
         let mut quorum = bench.quorum(dir, 3, "")?;
-        for id in ids(&quorum) {
-            quorum.start(id)?;
-        }
+        quorum.start_controllers()?;
         quorum.wait_for_leader(0)?;
         thread::sleep(SETTLING);
         let most = quorum.most_resident_kib()? as f64 * 1024.0 / 1e6;

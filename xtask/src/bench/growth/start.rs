@@ -1,26 +1,14 @@
 //! One node's start, up to its first vote.
 
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
-use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
-use bytes::Bytes;
-use quorate_wire::Message;
-use quorate_wire::frame::encode_request;
-use quorate_wire::message::{
-    ApiKey, ResponseHeader, VoteRequest, VoteRequestPartition, VoteRequestTopic, VoteResponse,
-    response_header_version,
-};
-use rustix::process::{Pid, Signal, kill_process};
+use anyhow::{Context, Result, ensure};
+use quorate_admin::{BlockingConnection, Endpoint};
+use quorate_testkit::{End, NodeSpec, ProcessCluster};
+use quorate_wire::message::{VoteRequest, VoteRequestPartition, VoteRequestTopic};
 
 use super::load::mib;
-use crate::interop::process::End;
-use crate::interop::quorum::Quorum;
-use crate::kill_loop::build::Binary;
-use crate::usage;
 
 /// A start.
 #[derive(Clone, Copy, Debug)]
@@ -38,67 +26,41 @@ const SETTLING: Duration = Duration::from_millis(300);
 /// How often the listener is tried.
 const TRY_EVERY: Duration = Duration::from_micros(200);
 
-const VERSION: i16 = 2;
-
 /// Starts node 1 alone, asks it for its vote in `epoch`, which must be later than all it knows, and ends it.
-pub(super) fn measure(binary: &Binary, quorum: &Quorum, epoch: i32, how: End) -> Result<Start> {
-    let address = (Ipv4Addr::LOCALHOST, quorum.port(1)?);
-    let frame = request(&quorum.cluster, epoch)?;
-    let log = std::fs::File::create(quorum.dir.join("start.log")).context("start.log")?;
-    let mut command = Command::new(&binary.path);
-    command.env("NO_COLOR", "1").arg("run").arg("--config").arg(quorum.node(1)?.config());
-    command.args(["--die-with-parent", &std::process::id().to_string()]);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+pub(super) fn measure(quorum: &mut ProcessCluster, epoch: i32, how: End) -> Result<Start> {
+    let endpoint = Endpoint::new("127.0.0.1", quorum.port(1)?);
+    let request = request(quorum.cluster_id(), epoch);
+    quorum.replace(1, NodeSpec::quorate())?;
     let start = Instant::now();
-    let mut node = Guard(command.spawn().context("quorate does not start")?);
-    let mut stream = loop {
-        match TcpStream::connect(address) {
-            Ok(stream) => break stream,
+    quorum.start(1)?;
+    let mut connection = loop {
+        match BlockingConnection::open(&endpoint, PATIENCE) {
+            Ok(connection) => break connection,
             Err(error) if start.elapsed() > PATIENCE => {
                 return Err(error).context("node 1 does not listen");
             }
             Err(_) => {
-                if let Some(status) = node.0.try_wait()? {
-                    bail!("node 1 ended with {status}");
-                }
+                quorum.check()?;
                 thread::sleep(TRY_EVERY);
             }
         }
     };
-    stream.set_read_timeout(Some(PATIENCE))?;
-    let granted = vote(&mut stream, &frame).context("the first vote")?;
+    let response = connection.send(&request).context("the first vote")?;
     let vote_ms = start.elapsed().as_secs_f64() * 1e3;
-    if !granted {
-        bail!("node 1 does not grant its vote in epoch {epoch}");
-    }
+    let partition = response.topics.first().and_then(|topic| topic.partitions.first());
+    ensure!(
+        partition.is_some_and(|partition| partition.error_code == 0 && partition.vote_granted),
+        "node 1 does not grant its vote in epoch {epoch}: {response:?}"
+    );
     thread::sleep(SETTLING);
-    let resident = usage::of(node.0.id())?.resident_kib;
-    let start = Start { vote_ms, mib: mib(resident) };
-    if how == End::Kill {
-        return Ok(start);
-    }
-    kill_process(Pid::from_child(&node.0), Signal::TERM).context("node 1 cannot be signalled")?;
-    let status = node.0.wait()?;
-    if !status.success() {
-        bail!("node 1 ended with {status} after SIGTERM");
-    }
-    Ok(start)
-}
-
-/// Kills the process, whatever it is at.
-struct Guard(Child);
-
-impl Drop for Guard {
-    fn drop(&mut self) {
-        // Both fail only if the process is gone already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+    let resident = quorum.usage(1)?.resident_kib;
+    quorum.end(1, how)?;
+    Ok(Start { vote_ms, mib: mib(resident) })
 }
 
 /// Node 2 asks, whose log is longer than any.
-fn request(cluster: &str, epoch: i32) -> Result<Bytes> {
-    let request = VoteRequest {
+fn request(cluster: &str, epoch: i32) -> VoteRequest {
+    VoteRequest {
         cluster_id: Some(cluster.to_owned()),
         voter_id: 1,
         topics: vec![VoteRequestTopic {
@@ -113,22 +75,5 @@ fn request(cluster: &str, epoch: i32) -> Result<Bytes> {
             ..Default::default()
         }],
         ..Default::default()
-    };
-    Ok(encode_request(VERSION, 1, "bench", &request)?.concat().into())
-}
-
-fn vote(stream: &mut TcpStream, frame: &[u8]) -> Result<bool> {
-    stream.write_all(frame)?;
-    let mut size = [0; 4];
-    stream.read_exact(&mut size)?;
-    let mut answer = Vec::new();
-    stream.take(u64::from(u32::from_be_bytes(size))).read_to_end(&mut answer)?;
-    let mut answer = Bytes::from(answer);
-    ResponseHeader::decode(response_header_version(ApiKey::Vote, VERSION), &mut answer)?;
-    let answer = VoteResponse::decode_exact(VERSION, answer)?;
-    let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
-    match partition {
-        Some(partition) if partition.error_code == 0 => Ok(partition.vote_granted),
-        _ => bail!("it answers {answer:?}"),
     }
 }

@@ -5,8 +5,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use quorate_testkit::End;
 
-use super::cluster::{Cluster, NODES, PATIENCE, RECORD_BYTES, files};
+use super::nodes::{Cluster, NODES, PATIENCE, RECORD_BYTES, files};
 use super::{CHECK, Found, Plan, mib};
 
 /// Far below the defaults, so that all of them work many times.
@@ -38,7 +39,7 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
     let leader = cluster.leader()?;
     cluster.fill(leader, STATE)?;
     cluster.bulk(leader, 1000)?;
-    let before = listing(&cluster.log_dir(leader))?;
+    let before = listing(&cluster.log_dir(leader)?)?;
 
     let start = Instant::now();
     cluster.ask(leader, &format!("bulk {} {RECORD_BYTES}", plan.records))?;
@@ -46,10 +47,10 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
     let mut most = 0;
     loop {
         for id in NODES {
-            most = most.max(size(&cluster.log_dir(id))?);
+            most = most.max(size(&cluster.log_dir(id)?)?);
         }
         let said = cluster.describe(leader)?;
-        sizes.push((said.number("committed")?, size(&cluster.log_dir(leader))?));
+        sizes.push((said.number("committed")?, size(&cluster.log_dir(leader)?)?));
         if !said.flag("is_appending")? {
             break;
         }
@@ -59,7 +60,7 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
     let took = start.elapsed();
     let said = cluster.level(leader)?;
     said.check_appends()?;
-    let after = listing(&cluster.log_dir(leader))?;
+    let after = listing(&cluster.log_dir(leader)?)?;
 
     let mut found = Found::default();
     found.hold(most <= BOUND, || {
@@ -77,7 +78,7 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
     found.hold(starts.iter().all(|start| *start > 0), || format!("a log begins at 0: {starts:?}"));
     // What is left is worth what has gone.
     let again = NODES.into_iter().find(|id| *id != leader).context("no follower")?;
-    cluster.stop(again)?;
+    cluster.nodes.end(again, End::Terminate)?;
     cluster.start_node(again)?;
     let next = said.number("next")?;
     let other =

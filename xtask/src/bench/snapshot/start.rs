@@ -7,9 +7,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::End;
 use rustix::fs::{Advice, fadvise};
 
-use super::cluster::{Cluster, NODES, PATIENCE, RECORD_BYTES, files};
+use super::nodes::{Cluster, NODES, PATIENCE, RECORD_BYTES, files};
 use super::{CHECK, Found, Plan, mib, rate, spread};
 use crate::step::succeed;
 
@@ -36,11 +37,12 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
     cluster.snapshots(&[node])?;
     cluster.bulk(leader, plan.log / RECORD_BYTES)?;
     let wanted = cluster.describe(leader)?.state()?;
-    cluster.stop(node)?;
-    let read: Vec<(PathBuf, u64)> = files(&cluster.log_dir(node))?
+    cluster.nodes.end(node, End::Terminate)?;
+    let log_dir = cluster.log_dir(node)?;
+    let read: Vec<(PathBuf, u64)> = files(&log_dir)?
         .into_iter()
         .filter(|(name, _)| name.ends_with(".checkpoint") || name.ends_with(".log"))
-        .map(|(name, size)| (cluster.log_dir(node).join(name), size))
+        .map(|(name, size)| (log_dir.join(name), size))
         .collect();
     let bytes: u64 = read.iter().map(|(_, size)| size).sum();
     let mut starts = Vec::new();
@@ -67,7 +69,7 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
             }
             thread::sleep(LOOK_EVERY);
         };
-        cluster.stop(node)?;
+        cluster.nodes.end(node, End::Terminate)?;
         let start = Start {
             follower: follower.context("it never followed")?,
             loaded: loaded.context("it never loaded its snapshot")?,

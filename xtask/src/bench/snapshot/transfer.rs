@@ -7,8 +7,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::End;
 
-use super::cluster::{Cluster, Latency, NODES, PATIENCE, RECORD_BYTES, files, window};
+use super::nodes::{Cluster, Latency, NODES, PATIENCE, RECORD_BYTES, files, window};
 use super::{CHECK, Found, Plan, mib, rate, spread};
 use crate::step::succeed;
 
@@ -144,8 +145,8 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
 /// A follower dies, loses its directory, and is started again.
 fn transfer(cluster: &mut Cluster, leader: i32, plan: &Plan) -> Result<Round> {
     let follower = NODES.into_iter().find(|id| *id != leader).context("no follower")?;
-    cluster.kill(follower)?;
-    let data = cluster.data(follower);
+    cluster.nodes.end(follower, End::Kill)?;
+    let data = cluster.nodes.node(follower)?.data();
     fs::remove_dir_all(&data).with_context(|| data.display().to_string())?;
     cluster.format(follower)?;
     // What others have left for the disk to do is not ours to measure.
@@ -192,7 +193,7 @@ fn transfer(cluster: &mut Cluster, leader: i32, plan: &Plan) -> Result<Round> {
     // What the load has put off meanwhile is not the copy's.
     thread::sleep(SETTLING);
     window(cluster, leader)?;
-    let copied = copy(&latest(&cluster.log_dir(leader))?, &data.join("copy"))?;
+    let copied = copy(&latest(&cluster.log_dir(leader)?)?, &data.join("copy"))?;
     let copying = window(cluster, leader)?;
     Ok(Round {
         download: received - first.unwrap_or_default(),

@@ -1,21 +1,18 @@
-//! Three processes of `bench/snapshot`, their directories, and what they say.
+//! The line protocol of the `bench/snapshot` program, spoken to a cluster of three of them.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{ChildStdin, Command, Stdio};
-use std::sync::mpsc::{self, Receiver};
-use std::thread;
+use std::process::Command;
+use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_testkit::{NodeSpec, Process, ProcessCluster, stdout_of, wait_for};
 use serde_json::Value;
 
 use super::CHECK;
-use crate::interop::process::{End, Process, wait_for};
-use crate::interop::quorum::free_ports;
 use crate::step::{cargo, step, succeed, target};
-use crate::usage;
 
 pub(super) const NODES: [i32; 3] = [1, 2, 3];
 
@@ -40,32 +37,23 @@ pub(super) fn build() -> Result<PathBuf> {
     Ok(target().join("release").join("snapshot-node"))
 }
 
-/// The quorum. What still runs dies with it.
+/// The nodes and their responses. The program takes flags instead of a configuration file.
 pub(super) struct Cluster {
+    pub(super) nodes: ProcessCluster,
     binary: PathBuf,
-    dir: PathBuf,
     flags: Vec<String>,
-    ports: String,
-    running: [Option<Running>; NODES.len()],
-}
-
-struct Running {
-    process: Process,
-    stdin: ChildStdin,
-    lines: Receiver<String>,
+    responses: BTreeMap<i32, Receiver<String>>,
 }
 
 impl Cluster {
-    /// Formats all nodes, which run with these flags, and starts them.
+    /// Formats all nodes and starts them with `flags`.
     pub(super) fn start(binary: &Path, dir: &Path, flags: &[String]) -> Result<Cluster> {
-        let ports: Vec<String> = free_ports(NODES.len())?.iter().map(u16::to_string).collect();
-        let mut cluster = Cluster {
-            binary: binary.to_owned(),
-            dir: dir.to_owned(),
-            flags: flags.to_vec(),
-            ports: ports.join(","),
-            running: [const { None }; NODES.len()],
-        };
+        let specs = NODES.map(|_| NodeSpec::quorate());
+        let nodes = ProcessCluster::builder(binary, dir).controllers(specs).unformatted()?;
+        let ports: Vec<String> = nodes.nodes().map(|node| node.port().to_string()).collect();
+        let flags = [flags, &[format!("--ports={}", ports.join(","))]].concat();
+        let mut cluster =
+            Cluster { nodes, binary: binary.to_owned(), flags, responses: BTreeMap::new() };
         for id in NODES {
             cluster.format(id)?;
             cluster.start_node(id)?;
@@ -73,76 +61,35 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The directory of a node.
-    pub(super) fn data(&self, id: i32) -> PathBuf {
-        self.dir.join(id.to_string())
+    pub(super) fn log_dir(&self, id: i32) -> Result<PathBuf> {
+        Ok(self.nodes.node(id)?.log_dir())
     }
 
-    pub(super) fn log_dir(&self, id: i32) -> PathBuf {
-        self.data(id).join("__cluster_metadata-0")
+    fn command(&self, verb: &str, id: i32) -> Result<Command> {
+        let mut command = Command::new(&self.binary);
+        command.args([verb, "--node", &id.to_string(), "--dir"]).arg(self.nodes.node(id)?.data());
+        Ok(command)
     }
 
-    fn place(&mut self, id: i32) -> Result<&mut Option<Running>> {
-        let place = usize::try_from(id - 1).ok().and_then(|place| self.running.get_mut(place));
-        place.with_context(|| format!("there is no node {id}"))
-    }
-
-    fn running(&mut self, id: i32) -> Result<&mut Running> {
-        self.place(id)?.as_mut().with_context(|| format!("node {id} does not run"))
-    }
-
-    /// Makes the directory of a node, with the same directory id each time.
+    /// Formats a node, with the same directory id each time.
     pub(super) fn format(&self, id: i32) -> Result<()> {
-        let mut format = Command::new(&self.binary);
-        format.arg("format").arg("--dir").arg(self.data(id)).args(["--node", &id.to_string()]);
-        succeed(format.stdin(Stdio::null()))
+        stdout_of(&mut self.command("format", id)?).map(drop)
     }
 
     pub(super) fn start_node(&mut self, id: i32) -> Result<()> {
-        let mut command = Command::new(&self.binary);
-        command.arg("run").arg("--dir").arg(self.data(id)).args(["--node", &id.to_string()]);
-        command.args(["--ports", &self.ports]).args(&self.flags);
-        let log = self.dir.join(format!("{id}.log"));
-        let (process, stdin, stdout) = Process::start_piped(&format!("node {id}"), &command, &log)?;
-        let (sender, lines) = mpsc::channel();
-        thread::Builder::new().spawn(move || {
-            for line in BufReader::new(stdout).lines() {
-                let Ok(line) = line else { return };
-                if sender.send(line).is_err() {
-                    return;
-                }
-            }
-        })?;
-        *self.place(id)? = Some(Running { process, stdin, lines });
+        let mut run = self.command("run", id)?;
+        run.args(&self.flags);
+        let node = self.nodes.node_mut(id)?;
+        let process = node.start_with(|name, _, log| Process::start_piped(name, &mut run, log))?;
+        self.responses.insert(id, process.stdout_lines()?);
         Ok(())
     }
 
-    /// SIGKILL.
-    pub(super) fn kill(&mut self, id: i32) -> Result<()> {
-        let running = self.place(id)?.take().with_context(|| format!("node {id} is down"))?;
-        running.process.end(End::Kill)?;
-        Ok(())
-    }
-
-    /// SIGTERM: a node hands over and ends.
-    pub(super) fn stop(&mut self, id: i32) -> Result<()> {
-        let running = self.place(id)?.take().with_context(|| format!("node {id} is down"))?;
-        let status = running.process.end(End::Terminate)?;
-        ensure!(status.success(), "node {id} ended with {status}");
-        Ok(())
-    }
-
-    /// Tells a node something, and gives its answer.
+    /// Sends a command to a node and returns its response.
     pub(super) fn ask(&mut self, id: i32, command: &str) -> Result<Said> {
-        let running = self.running(id)?;
-        let told = writeln!(running.stdin, "{command}").and_then(|()| running.stdin.flush());
-        let line = match told {
-            Ok(()) => running.lines.recv_timeout(PATIENCE).ok(),
-            Err(_) => None,
-        };
-        let Some(line) = line else {
-            // With what it last said.
-            running.process.check()?;
+        self.nodes.process(id)?.send_line(command)?;
+        let Ok(line) = self.responses[&id].recv_timeout(PATIENCE) else {
+            self.nodes.check()?;
             bail!("node {id} has no answer to {command:?}");
         };
         Ok(Said(serde_json::from_str(&line).with_context(|| line)?))
@@ -150,12 +97,6 @@ impl Cluster {
 
     pub(super) fn describe(&mut self, id: i32) -> Result<Said> {
         self.ask(id, "describe")
-    }
-
-    /// All nodes that run.
-    pub(super) fn up(&self) -> Vec<i32> {
-        let up = NODES.iter().zip(&self.running).filter(|(_, running)| running.is_some());
-        up.map(|(id, _)| *id).collect()
     }
 
     /// Waits until what a node says is as it should be.
@@ -174,7 +115,7 @@ impl Cluster {
     /// Who leads, and can append.
     pub(super) fn leader(&mut self) -> Result<i32> {
         wait_for("a leader", PATIENCE, || {
-            for id in self.up() {
+            for id in self.nodes.running() {
                 if self.describe(id)?.flag("has_token")? {
                     return Ok(Some(id));
                 }
@@ -186,7 +127,7 @@ impl Cluster {
     /// Waits until all nodes that run have applied what the leader has.
     pub(super) fn level(&mut self, leader: i32) -> Result<Said> {
         let committed = self.describe(leader)?.number("committed")?;
-        for id in self.up() {
+        for id in self.nodes.running() {
             self.wait(id, "all is applied", |said| Ok(said.number("next")? >= committed))?;
         }
         self.describe(leader)
@@ -203,7 +144,7 @@ impl Cluster {
     pub(super) fn fill(&mut self, leader: i32, bytes: u64) -> Result<()> {
         let records = bytes.div_ceil(STATE_RECORD_BYTES).max(1);
         self.ask(leader, &format!("fill 7 {records}"))?;
-        for id in self.up() {
+        for id in self.nodes.running() {
             self.wait(id, "a large state", |said| Ok(said.number("records")? == records))?;
         }
         Ok(())
@@ -227,13 +168,13 @@ impl Cluster {
 
     /// Begins to count a node's peak of memory anew.
     pub(super) fn reset_peak(&mut self, id: i32) -> Result<()> {
-        let file = format!("/proc/{}/clear_refs", self.running(id)?.process.id());
+        let file = format!("/proc/{}/clear_refs", self.nodes.process(id)?.id());
         fs::write(&file, "5").context(file)
     }
 
     /// The most memory that a node had since then, in MiB.
     pub(super) fn peak_mib(&mut self, id: i32) -> Result<f64> {
-        Ok(usage::of(self.running(id)?.process.id())?.peak_kib as f64 / 1024.0)
+        Ok(self.nodes.usage(id)?.peak_kib as f64 / 1024.0)
     }
 }
 

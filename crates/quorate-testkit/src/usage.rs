@@ -1,29 +1,30 @@
-//! What a process has used so far, from `/proc`.
+//! The resource usage of a process, read from `/proc`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-/// Processor, wake-ups and memory.
+/// CPU time, wake-ups and memory.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Usage {
-    /// In its own code and in the kernel.
-    pub(crate) cpu_seconds: f64,
-    /// Voluntary context switches of the threads that it has.
-    pub(crate) switches: u64,
-    /// Memory in use, in KiB.
-    pub(crate) resident_kib: u64,
-    /// The most memory that it ever had in use, in KiB.
-    pub(crate) peak_kib: u64,
+#[non_exhaustive]
+pub struct Usage {
+    /// User and system time.
+    pub cpu_seconds: f64,
+    /// Voluntary context switches of its current threads.
+    pub switches: u64,
+    /// The resident set size, in KiB.
+    pub resident_kib: u64,
+    /// The peak resident set size, in KiB.
+    pub peak_kib: u64,
 }
 
-/// Reads what a process has used.
-pub(crate) fn of(pid: u32) -> Result<Usage> {
+/// Reads the usage of a process since it started.
+pub fn of(pid: u32) -> Result<Usage> {
     let proc = Path::new("/proc").join(pid.to_string());
     let text =
         |path: PathBuf| fs::read_to_string(&path).with_context(|| path.display().to_string());
-    // The second field is the name, in parentheses; times are the 14th and 15th, in hundredths of a second.
+    // Field 2 is the name, in parentheses. Fields 14 and 15 are times in hundredths of a second.
     let stat = text(proc.join("stat"))?;
     let fields: Vec<&str> =
         stat.rsplit_once(") ").context("stat has no name")?.1.split_ascii_whitespace().collect();
@@ -58,9 +59,10 @@ mod tests {
     fn this_process_uses_something() {
         let before = of(std::process::id()).expect("this process");
         assert!(before.resident_kib > 0 && before.peak_kib >= before.resident_kib);
+        // Reading `/proc` uses CPU time.
         let start = std::time::Instant::now();
-        while start.elapsed().as_millis() < 300 {}
-        let after = of(std::process::id()).expect("this process");
-        assert!(after.cpu_seconds > before.cpu_seconds, "{before:?} {after:?}");
+        while of(std::process::id()).expect("this process").cpu_seconds <= before.cpu_seconds {
+            assert!(start.elapsed() < crate::TIMEOUT, "CPU time stays at {before:?}");
+        }
     }
 }

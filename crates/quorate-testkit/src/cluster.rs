@@ -1,0 +1,187 @@
+//! A cluster of child processes: starting, stopping and observing its nodes.
+
+mod setup;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use quorate_admin::{Admin, Endpoint, block_on};
+
+pub use self::setup::ClusterBuilder;
+use crate::kafka::Release;
+use crate::node::Node;
+use crate::probe::Description;
+use crate::process::{End, Process, matching_lines, stdout_of};
+use crate::usage::{self, Usage};
+use crate::wait::{TIMEOUT, wait_for};
+
+/// Quorate controllers, Java controllers and brokers. Dropping the cluster kills them and keeps
+/// their directories.
+#[derive(Debug)]
+pub struct ProcessCluster {
+    binary: PathBuf,
+    dir: PathBuf,
+    cluster_id: String,
+    is_static: bool,
+    /// The release whose features all directories are formatted with.
+    release: Option<Release>,
+    metadata_version: Option<String>,
+    /// Properties of all controllers.
+    properties: String,
+    /// The directory ids of the initial voters.
+    initial_voters: BTreeMap<i32, String>,
+    nodes: Vec<Node>,
+}
+
+impl ProcessCluster {
+    /// Returns the directory that holds the nodes' directories.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Returns the cluster id.
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// Returns the controllers, then the brokers.
+    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter()
+    }
+
+    /// Returns the controllers, running or not.
+    pub fn controllers(&self) -> impl Iterator<Item = &Node> {
+        self.nodes().filter(|node| !node.is_broker)
+    }
+
+    /// Returns the brokers, running or not.
+    pub fn brokers(&self) -> impl Iterator<Item = &Node> {
+        self.nodes().filter(|node| node.is_broker)
+    }
+
+    /// Returns the ids of the running nodes.
+    pub fn running(&self) -> Vec<i32> {
+        self.nodes().filter(|node| node.is_running()).map(|node| node.id).collect()
+    }
+
+    /// Looks up a node.
+    pub fn node(&self, id: i32) -> Result<&Node> {
+        self.nodes().find(|node| node.id == id).with_context(|| format!("no node {id}"))
+    }
+
+    /// Looks up a node, for example to call [`Node::start_with`].
+    pub fn node_mut(&mut self, id: i32) -> Result<&mut Node> {
+        self.nodes.iter_mut().find(|node| node.id == id).with_context(|| format!("no node {id}"))
+    }
+
+    /// Returns the port of a node's listener.
+    pub fn port(&self, id: i32) -> Result<u16> {
+        Ok(self.node(id)?.port())
+    }
+
+    /// Returns the process of a running node.
+    pub fn process(&mut self, id: i32) -> Result<&mut Process> {
+        self.node_mut(id)?.process.as_mut().with_context(|| format!("node {id} is not running"))
+    }
+
+    /// Reads the resource usage of a running node.
+    pub fn usage(&self, id: i32) -> Result<Usage> {
+        let process = self.node(id)?.process.as_ref();
+        usage::of(process.with_context(|| format!("node {id} is not running"))?.id())
+    }
+
+    /// Returns the largest resident set of any running node, in KiB.
+    pub fn most_resident_kib(&self) -> Result<u64> {
+        let all = self.running().into_iter().map(|id| Ok(self.usage(id)?.resident_kib));
+        all.collect::<Result<Vec<_>>>()?.into_iter().max().context("no node is running")
+    }
+
+    /// Starts a stopped node, without waiting until it is ready.
+    pub fn start(&mut self, id: i32) -> Result<()> {
+        self.node_mut(id)?.start_with(Process::start).map(drop)
+    }
+
+    /// Starts all stopped controllers.
+    pub fn start_controllers(&mut self) -> Result<()> {
+        let mut stopped =
+            self.nodes.iter_mut().filter(|node| !node.is_broker && !node.is_running());
+        stopped.try_for_each(|node| node.start_with(Process::start).map(drop))
+    }
+
+    /// Stops a running node; see [`Node::end`].
+    pub fn end(&mut self, id: i32, how: End) -> Result<()> {
+        self.node_mut(id)?.end(how)
+    }
+
+    /// Stops all running nodes with SIGTERM, one at a time, brokers first.
+    pub fn end_all(&mut self) -> Result<()> {
+        let running = self.brokers().chain(self.controllers()).filter(|node| node.is_running());
+        let ids: Vec<i32> = running.map(|node| node.id).collect();
+        ids.into_iter().try_for_each(|id| self.end(id, End::Terminate))
+    }
+
+    /// Kills all running nodes.
+    pub fn kill_all(&mut self) {
+        self.nodes.iter_mut().for_each(|node| node.process = None);
+    }
+
+    /// Fails if a node has exited by itself.
+    pub fn check(&mut self) -> Result<()> {
+        self.nodes.iter_mut().filter_map(|node| node.process.as_mut()).try_for_each(Process::check)
+    }
+
+    /// Returns the running controllers as a value for `--bootstrap-controller`.
+    pub fn bootstrap(&self) -> String {
+        let running = self.controllers().filter(|node| node.is_running());
+        running.map(Node::endpoint).collect::<Vec<_>>().join(",")
+    }
+
+    /// Returns an admin client for the running controllers.
+    pub fn admin(&self) -> Admin {
+        let running = self.controllers().filter(|node| node.is_running());
+        Admin::new(running.map(|node| Endpoint::new("127.0.0.1", node.port())))
+    }
+
+    /// Returns the command `quorate quorum ARGS` for the running controllers.
+    pub fn quorum_command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.env("NO_COLOR", "1").arg("quorum").args(args);
+        command.args(["--bootstrap-controller", &self.bootstrap()]);
+        command
+    }
+
+    /// Runs `quorate quorum ARGS`, which must succeed, and returns its stdout.
+    pub fn run_quorum_command(&self, args: &[&str]) -> Result<String> {
+        stdout_of(&mut self.quorum_command(args))
+            .with_context(|| format!("quorum {}", args.join(" ")))
+    }
+
+    /// Makes one attempt to find a leader that has committed in its epoch. Fails if a node has
+    /// exited by itself.
+    pub fn describe(&mut self) -> Result<Option<Description>> {
+        self.check()?;
+        let leader = block_on(self.admin().with_timeout(Duration::ZERO).leader());
+        Ok(leader.ok().map(Description::from).filter(|now| now.high_watermark >= 0))
+    }
+
+    /// Waits for a leader that has committed in an epoch after `above_epoch`.
+    pub fn wait_for_leader(&mut self, above_epoch: i32) -> Result<Description> {
+        wait_for(&format!("a leader after epoch {above_epoch}"), TIMEOUT, || {
+            Ok(self.describe()?.filter(|now| now.epoch > above_epoch))
+        })
+    }
+
+    /// Returns the ERROR and FATAL lines that Java nodes have logged.
+    pub fn java_errors(&self) -> Result<Vec<String>> {
+        let mut found = Vec::new();
+        for node in self.nodes().filter(|node| node.is_java() && node.log().exists()) {
+            let is_error = |line: &str| line.contains(" ERROR ") || line.contains("FATAL");
+            let lines = matching_lines(&node.log(), is_error)?;
+            found.extend(lines.into_iter().map(|line| format!("{}: {line}", node.name())));
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,225 @@
+//! Apache Kafka releases: downloading them from Maven Central and running their classes.
+//!
+//! A release is installed atomically in `kafka/VERSION/libs`. Java and Maven must be on the path.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, bail};
+
+use crate::workspace_root;
+
+/// The releases that Quorate is tested with, newest first.
+pub const VERSIONS: [&str; 3] = ["4.4.0", "4.2.1", "4.0.0"];
+
+/// The newest slf4j-simple that is compatible with these releases. It logs to stderr.
+const SLF4J: &str = "1.7.36";
+
+/// Includes the version, because Maven would otherwise pick the newest.
+const COPY_DEPENDENCIES: &str =
+    "org.apache.maven.plugins:maven-dependency-plugin:2.8:copy-dependencies";
+
+/// The class of a controller or broker.
+pub const SERVER: &str = "kafka.Kafka";
+/// The class of kafka-storage.
+pub const STORAGE: &str = "kafka.tools.StorageTool";
+
+/// The class of kafka-dump-log, which moved in 4.3.
+pub fn dump_log(version: &str) -> &'static str {
+    let old = ["3.", "4.0.", "4.1.", "4.2."].iter().any(|family| version.starts_with(family));
+    if old { "kafka.tools.DumpLogSegments" } else { "org.apache.kafka.tools.DumpLogSegments" }
+}
+
+fn check_java() -> Result<()> {
+    let mut java = Command::new("java");
+    java.arg("-version").stdin(Stdio::null());
+    let said = java.output().context(
+        "java does not start; Apache Kafka needs a JDK of 17 or newer: apt install openjdk-17-jdk-headless",
+    )?;
+    let text = String::from_utf8_lossy(&said.stderr).into_owned();
+    let major = text
+        .split('"')
+        .nth(1)
+        .and_then(|version| version.split(['.', '-', '+']).next()?.parse::<u32>().ok());
+    match major {
+        Some(17..) => Ok(()),
+        _ => bail!(
+            "Apache Kafka needs a JDK of 17 or newer; `java -version` says {}",
+            text.lines().next().unwrap_or("nothing")
+        ),
+    }
+}
+
+/// A release of Apache Kafka.
+#[derive(Clone, Debug)]
+pub struct Release {
+    version: String,
+}
+
+impl Release {
+    /// Returns a release that is already installed.
+    pub fn installed(version: &str) -> Result<Release> {
+        let release = Release { version: version.to_owned() };
+        if !release.is_installed()? {
+            bail!("Apache Kafka {version} is not installed: run cargo xtask kafka get {version}");
+        }
+        check_java()?;
+        Ok(release)
+    }
+
+    /// Returns a release, downloading it first if it is not installed.
+    pub fn install(version: &str) -> Result<Release> {
+        check_java()?;
+        let release = Release { version: version.to_owned() };
+        if !release.is_installed()? {
+            release.download()?;
+        }
+        Ok(release)
+    }
+
+    /// Returns the version, such as `4.4.0`.
+    pub fn version(&self) -> &str {
+        &self.version
+    }
+
+    /// Returns the major and minor version, such as `4.4`.
+    pub fn family(&self) -> &str {
+        self.version.rsplit_once('.').map_or(&self.version, |(family, _)| family)
+    }
+
+    /// Tells whether its formatter writes the layout of 4.0 to 4.3.
+    pub fn has_old_layout(&self) -> bool {
+        ["4.0", "4.1", "4.2", "4.3"].contains(&self.family())
+    }
+
+    pub(crate) fn version_numbers(&self) -> Vec<u32> {
+        self.version.split('.').map_while(|part| part.parse().ok()).collect()
+    }
+
+    fn dir(&self) -> PathBuf {
+        workspace_root().join("kafka").join(&self.version)
+    }
+
+    /// Returns the directory of the jars.
+    pub fn libs(&self) -> PathBuf {
+        self.dir().join("libs")
+    }
+
+    fn is_installed(&self) -> Result<bool> {
+        let libs = self.libs();
+        libs.try_exists().with_context(|| libs.display().to_string())
+    }
+
+    fn download(&self) -> Result<()> {
+        let dir = self.dir();
+        let partial = dir.join("partial");
+        if partial.try_exists()? {
+            fs::remove_dir_all(&partial).with_context(|| partial.display().to_string())?;
+        }
+        fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+        let pom = dir.join("pom.xml");
+        fs::write(&pom, self.pom()).with_context(|| pom.display().to_string())?;
+        let mut maven = Command::new("mvn");
+        maven.args(["--batch-mode", "--quiet", "--file"]).arg(&pom).stdin(Stdio::null());
+        maven.args(["-Dstyle.color=never", "-Dmaven.wagon.http.retryHandler.count=5"]);
+        maven.args([COPY_DEPENDENCIES, "-DincludeScope=runtime"]);
+        maven.arg(format!("-DoutputDirectory={}", partial.display()));
+        let mut attempt = || match maven.status().context("cannot start mvn")? {
+            status if status.success() => Ok(()),
+            status => bail!("mvn ended with {status}"),
+        };
+        // Maven caches its downloads, so a second attempt continues where the first failed.
+        attempt().or_else(|_| attempt()).with_context(|| {
+            format!(
+                "Maven must be on the machine (apt install maven), reach Maven Central, and find \
+                 org.apache.kafka:kafka_2.13:{} there",
+                self.version
+            )
+        })?;
+        check_bindings(&partial)?;
+        fs::rename(&partial, self.libs()).with_context(|| self.libs().display().to_string())
+    }
+
+    fn pom(&self) -> String {
+        let dependency = |group: &str, artifact: &str, version: &str| {
+            format!(
+                "    <dependency><groupId>{group}</groupId><artifactId>{artifact}</artifactId>\
+                 <version>{version}</version></dependency>\n"
+            )
+        };
+        let mut dependencies = String::new();
+        for artifact in ["kafka_2.13", "kafka-tools"] {
+            dependencies.push_str(&dependency("org.apache.kafka", artifact, &self.version));
+        }
+        dependencies.push_str(&dependency("org.slf4j", "slf4j-simple", SLF4J));
+        format!(
+            "<project xmlns=\"http://maven.apache.org/POM/4.0.0\">\n  \
+             <modelVersion>4.0.0</modelVersion>\n  \
+             <groupId>quorate</groupId>\n  <artifactId>kafka-libs</artifactId>\n  \
+             <version>{}</version>\n  <packaging>pom</packaging>\n  <dependencies>\n{dependencies}  \
+             </dependencies>\n</project>\n",
+            self.version
+        )
+    }
+
+    /// Returns a command that runs `class` with a small heap and options for a fast start.
+    pub fn java(&self, class: &str) -> Command {
+        let mut java = self.jvm();
+        java.arg(class);
+        java
+    }
+
+    /// Like [`Release::java`], but the caller adds the class or source file.
+    pub fn jvm(&self) -> Command {
+        self.jvm_with(&["-Xms32m", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
+    }
+
+    /// Returns a command that runs `class` with the JVM options of Kafka's own start script.
+    pub fn server(&self, class: &str) -> Command {
+        let mut java = self.jvm_with(&[
+            "-Xms1g",
+            "-Xmx1g",
+            "-server",
+            "-XX:+UseG1GC",
+            "-XX:MaxGCPauseMillis=20",
+            "-XX:InitiatingHeapOccupancyPercent=35",
+            "-XX:+ExplicitGCInvokesConcurrent",
+            "-XX:MaxInlineLevel=15",
+            "-Djava.awt.headless=true",
+        ]);
+        java.arg(class);
+        java
+    }
+
+    fn jvm_with(&self, options: &[&str]) -> Command {
+        let mut java = Command::new("java");
+        java.args(options);
+        java.args(["-XX:-UsePerfData", "-XX:+ExitOnOutOfMemoryError"]);
+        java.arg("-Djava.net.preferIPv4Stack=true");
+        java.arg("-Dorg.slf4j.simpleLogger.showDateTime=true");
+        java.arg("-Dorg.slf4j.simpleLogger.dateTimeFormat=yyyy-MM-dd HH:mm:ss.SSS");
+        java.arg("-cp").arg(self.libs().join("*"));
+        java
+    }
+}
+
+/// Requires exactly one slf4j binding: with two, it is undefined which one logs.
+fn check_bindings(libs: &Path) -> Result<()> {
+    let mut bindings = Vec::new();
+    for entry in fs::read_dir(libs).with_context(|| libs.display().to_string())? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        let families =
+            ["slf4j-simple", "slf4j-log4j", "slf4j-reload4j", "log4j-slf4j", "logback-classic"];
+        if families.iter().any(|family| name.starts_with(family)) {
+            bindings.push(name);
+        }
+    }
+    if bindings.len() != 1 {
+        bail!(
+            "expected one slf4j binding, found {}: exclude the others in the pom",
+            bindings.join(", ")
+        );
+    }
+    Ok(())
+}

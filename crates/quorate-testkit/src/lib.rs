@@ -1,0 +1,33 @@
+//! Clusters for tests and benchmarks. This crate is never linked into the `quorate` binary.
+//!
+//! [`ProcessCluster`] runs Quorate controllers, Java controllers and brokers as child processes, in
+//! any mix. Its methods block, and must not be called from a tokio runtime. Each member is a
+//! [`Node`], which can also be used alone.
+//!
+//! All nodes listen on 127.0.0.1, and no [`Process`] outlives the program that started it.
+
+mod cluster;
+pub mod frames;
+pub mod kafka;
+mod node;
+mod ports;
+mod probe;
+mod process;
+pub mod usage;
+mod wait;
+
+use std::path::Path;
+
+pub use cluster::{ClusterBuilder, ProcessCluster};
+pub use kafka::Release;
+pub use node::{Implementation, NO_IDLE_WRITES, NO_SNAPSHOTS, Node, NodeSpec, SMALL_JVM};
+pub use ports::{free_port, free_ports};
+pub use probe::{Description, Probe};
+pub use process::{End, Process, complete_lines, matching_lines, run, stdout_of};
+pub use rustix::process::Signal;
+pub use wait::{TIMEOUT, wait_for};
+
+fn workspace_root() -> &'static Path {
+    let manifest_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    manifest_dir.ancestors().nth(2).unwrap_or(manifest_dir)
+}

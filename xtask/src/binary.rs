@@ -1,0 +1,78 @@
+//! The `quorate` binary under test: built from this tree, unless `QUORATE_BIN` names another.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::step::{cargo, step, succeed, target};
+
+/// The environment variable that replaces the binary in every check and benchmark.
+pub(crate) const OVERRIDE: &str = "QUORATE_BIN";
+
+/// The environment variable that seeds a power-cut build. Other builds do not contain its name.
+pub(crate) const POWER_CUT_SEED: &str = "QUORATE_POWER_CUT_SEED";
+
+const POWER_CUT: &[&str] = &["--features", "power-cut"];
+
+/// Returns the release binary.
+pub(crate) fn release(check: &str) -> Result<PathBuf> {
+    overridden(check)?.map_or_else(|| build(check, None, &target(), &[]), Ok)
+}
+
+/// Returns the debug binary.
+pub(crate) fn debug(check: &str) -> Result<PathBuf> {
+    if let Some(path) = overridden(check)? {
+        return Ok(path);
+    }
+    step(check, "build", || {
+        succeed(cargo().args(["build", "--locked", "--package", "quorate"]))?;
+        Ok(String::new())
+    })?;
+    Ok(target().join("debug/quorate"))
+}
+
+/// Returns the test build that keeps unsynced writes in memory. It has its own target directory, so
+/// that it never replaces the release binary.
+pub(crate) fn power_cut(check: &str) -> Result<PathBuf> {
+    let Some(path) = overridden(check)? else {
+        return build(check, None, &target().join("power-cut"), POWER_CUT);
+    };
+    // An ordinary build would pass the check without ever losing a write.
+    ensure!(
+        String::from_utf8_lossy(&std::fs::read(&path)?).contains(POWER_CUT_SEED),
+        "{OVERRIDE}={} cannot simulate power cuts: build it with --features power-cut",
+        path.display()
+    );
+    Ok(path)
+}
+
+/// Builds the power-cut binary of another source tree, regardless of [`OVERRIDE`].
+pub(crate) fn power_cut_of(check: &str, source: &Path, target: &Path) -> Result<PathBuf> {
+    build(check, Some(source), target, POWER_CUT)
+}
+
+fn overridden(check: &str) -> Result<Option<PathBuf>> {
+    let Some(value) = std::env::var_os(OVERRIDE) else { return Ok(None) };
+    let path = Path::new(&value).canonicalize();
+    let path = path.with_context(|| format!("{OVERRIDE}={}", value.display()))?;
+    println!("{check}: using {OVERRIDE}={}", path.display());
+    Ok(Some(path))
+}
+
+fn build(check: &str, source: Option<&Path>, target: &Path, features: &[&str]) -> Result<PathBuf> {
+    let path = target.join("release").join("quorate");
+    step(check, "build", || {
+        let mut command = cargo();
+        command.args(["build", "--release", "--locked", "--package", "quorate"]).args(features);
+        command.arg("--target-dir").arg(target);
+        match source {
+            Some(source) => command.current_dir(source),
+            // Crates that the features do not affect are compiled once for all binaries.
+            None => command.env("CARGO_BUILD_BUILD_DIR", crate::step::target()),
+        };
+        succeed(&mut command)?;
+        Ok(path.display().to_string())
+    })?;
+    ensure!(path.exists(), "cargo did not build {}", path.display());
+    Ok(path)
+}
