@@ -1,14 +1,71 @@
-//! How a broker's registration changes (Kafka's `BrokerRegistration`).
+//! A broker's registration, and changes to it.
 
+use quorate_core::Offset;
 use quorate_wire::Uuid;
 use quorate_wire::metadata::{BrokerRegistrationChangeRecord, RegisterBrokerRecord};
 
 use crate::error::ApplyErrorKind;
 
-/// Brings a registration into the form that is kept.
-pub(crate) fn kept(mut record: RegisterBrokerRecord) -> RegisterBrokerRecord {
-    sort(&mut record.log_dirs);
-    record
+/// A registered broker.
+#[derive(Clone, Debug)]
+pub struct Broker {
+    pub(crate) record: RegisterBrokerRecord,
+    registration_offset: Offset,
+}
+
+impl Broker {
+    pub(crate) fn new(mut record: RegisterBrokerRecord, registration_offset: Offset) -> Broker {
+        sort(&mut record.log_dirs);
+        Broker { record, registration_offset }
+    }
+
+    /// The broker id.
+    pub fn id(&self) -> i32 {
+        self.record.broker_id
+    }
+
+    /// The broker epoch.
+    pub fn epoch(&self) -> i64 {
+        self.record.broker_epoch
+    }
+
+    /// Whether the broker is fenced.
+    pub fn is_fenced(&self) -> bool {
+        self.record.fenced
+    }
+
+    /// Whether this incarnation has started a controlled shutdown.
+    pub fn in_controlled_shutdown(&self) -> bool {
+        self.record.in_controlled_shutdown
+    }
+
+    /// Whether the broker is neither fenced nor in controlled shutdown.
+    pub fn is_active(&self) -> bool {
+        !self.is_fenced() && !self.in_controlled_shutdown()
+    }
+
+    /// The rack, if the broker has one.
+    pub fn rack(&self) -> Option<&str> {
+        self.record.rack.as_deref()
+    }
+
+    /// The online log directories, in Java's order of ids, which is not the order of [`Uuid`].
+    pub fn directories(&self) -> &[Uuid] {
+        &self.record.log_dirs
+    }
+
+    /// The offset of the broker's last RegisterBrokerRecord.
+    ///
+    /// While that record is staged, this is a lower bound. If it came from a snapshot, this is the
+    /// snapshot's last offset.
+    pub fn registration_offset(&self) -> Offset {
+        self.registration_offset
+    }
+
+    /// The registration with all later changes merged in.
+    pub fn record(&self) -> &RegisterBrokerRecord {
+        &self.record
+    }
 }
 
 /// Merges a change into a registration.

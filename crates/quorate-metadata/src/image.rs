@@ -1,112 +1,181 @@
-//! The image: batches in, transactions held back, snapshots out.
+//! The image: applies committed batches, stages the leader's records, loads and takes snapshots.
+
+use std::mem;
 
 use bytes::Bytes;
 use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_wire::metadata::MetadataRecord;
 
 use crate::error::{ApplyError, ApplyErrorKind};
-use crate::replay::State;
-use crate::snapshot::Snapshot;
+use crate::replay::{Replay, decode};
+use crate::staged::Staged;
+use crate::transaction::Transaction;
+use crate::{Metadata, MetadataVersion, Snapshot, Summary, encode_record, features};
 
-/// The most that the records of an open transaction may take while they wait for its end, in bytes. Kafka writes
-/// transactions of a few records, and only when a cluster begins.
-pub const MAX_TRANSACTION_BYTES: usize = 256 << 20;
+/// A NoOpRecord without tagged fields, which needs no decoding.
+const NO_OP: &[u8] = &[1, 20, 0, 0];
 
-/// What a waiting record takes besides its bytes.
-const WAITING_RECORD_BYTES: usize = 64;
-
-/// The records that count, the last value by key. The rules stand on the [crate's page](crate).
+/// The state of a metadata log: its committed records and, on the leader, the staged ones.
 ///
-/// Its size grows with what the log says exists, and with nothing else.
+/// Only [`MetadataImage::latest`] includes staged records. See the [crate] for the rules.
 #[derive(Default)]
 pub struct MetadataImage {
-    state: State,
+    /// The committed state with `staged` replayed on top.
+    state: Metadata,
+    staged: Staged,
+    /// The number of staged records that [`MetadataImage::unstage_last`] removes.
+    last_staged: usize,
+    /// The transaction that is open in the committed log.
     transaction: Option<Transaction>,
-    /// Where the log ends that the state is the sum of; none while that is within a batch.
+    /// The end of the log that the committed state reflects. `None` if that is inside a batch.
     state_end: Option<OffsetAndEpoch>,
     failure: Option<ApplyError>,
 }
 
-/// Records that will count when their transaction ends.
-struct Transaction {
-    begin: Offset,
-    /// As bytes: decoded they take many times as much.
-    records: Vec<(Offset, Bytes)>,
-    bytes: usize,
-}
-
 impl MetadataImage {
-    /// Applies the data records, each with its offset, of a committed batch that ends at `end`. Batches come in the
-    /// order of the log, each once; those of control records are left out.
+    /// Applies the data records of a committed batch that ends at `end`.
+    ///
+    /// Pass every data batch once, in log order, also on the leader. A batch can mix staged
+    /// records, in the order they were staged, with records that were never staged.
     ///
     /// # Errors
-    /// The first record that cannot be applied. The image is then empty, and every further batch fails with the
-    /// same error, until a snapshot is loaded.
+    /// The first record that cannot be applied. The image is then empty, and returns the same
+    /// error until a snapshot is loaded.
     pub fn apply<'a>(
         &mut self,
         end: OffsetAndEpoch,
         records: impl IntoIterator<Item = (Offset, &'a [u8])>,
     ) -> Result<(), ApplyError> {
-        if let Some(failure) = &self.failure {
-            return Err(failure.clone());
-        }
+        self.check_usable()?;
+        self.last_staged = 0;
         for (offset, value) in records {
-            self.apply_record(offset, value)
-                .map_err(|ApplyError { offset, kind }| self.fail(offset, kind))?;
+            match self.apply_record(offset, value) {
+                Ok(true) => self.state_end = None,
+                Ok(false) => {}
+                Err(ApplyError { offset, kind }) => return Err(self.fail(offset, kind)),
+            }
         }
+        self.staged.restage(&mut self.state, self.transaction.as_ref());
         if self.transaction.is_none() {
             self.state_end = Some(end);
         }
         Ok(())
     }
 
-    fn apply_record(&mut self, offset: Offset, value: &[u8]) -> Result<(), ApplyError> {
-        let at = |kind| ApplyError { offset, kind };
-        let record = decode(value).map_err(at)?;
-        let name = record.name();
-        let misplaced = |reason| Err(at(ApplyErrorKind::Transaction { record: name, reason }));
+    /// Returns whether the committed state moved past the record.
+    fn apply_record(&mut self, offset: Offset, value: &[u8]) -> Result<bool, ApplyError> {
+        if self.transaction.is_none() && (value == NO_OP || self.staged.try_commit(offset, value)) {
+            return Ok(true);
+        }
+        let record = decode(value).map_err(|kind| ApplyError { offset, kind })?;
+        // In the log this record precedes all staged records. Rewind unless it commutes with them.
         match record {
-            MetadataRecord::BeginTransaction(_) => match self.transaction {
-                Some(_) => misplaced("another transaction is open"),
-                None => {
-                    self.transaction = Some(Transaction::new(offset));
-                    Ok(())
-                }
-            },
-            MetadataRecord::AbortTransaction(_) => match self.transaction.take() {
-                Some(_) => Ok(()),
-                None => misplaced("no transaction is open"),
-            },
-            MetadataRecord::EndTransaction(_) => match self.transaction.take() {
-                Some(transaction) => self.replay_all(transaction),
-                None => misplaced("no transaction is open"),
-            },
-            record => match &mut self.transaction {
-                Some(transaction) => transaction.push(offset, value).map_err(at),
-                None => {
-                    self.state_end = None;
-                    self.state.replay(record).map_err(at)
-                }
-            },
+            MetadataRecord::NoOp(_) => {}
+            MetadataRecord::Config(_) if !self.staged.affects_configs() => {}
+            _ => self.staged.rewind(&mut self.state),
         }
+        self.staged.commit_rewound(value);
+        Replay::new(&mut self.state).log_record(&mut self.transaction, offset, record, value)
     }
 
-    fn replay_all(&mut self, transaction: Transaction) -> Result<(), ApplyError> {
-        self.state_end = None;
-        for (offset, value) in transaction.records {
-            let replayed = decode(&value).and_then(|record| self.state.replay(record));
-            replayed.map_err(|kind| ApplyError { offset, kind })?;
-        }
-        Ok(())
-    }
-
-    /// Replaces everything by the data records of the snapshot `id`, in their order.
+    /// Replays uncommitted records into the [latest](MetadataImage::latest) state, and returns
+    /// the values to append, encoded for the latest `metadata.version`.
     ///
-    /// Differs from Kafka: what the image held goes first, so that there is no moment at which both are in memory.
+    /// `first` is a lower bound of the first record's offset. The records of a transaction take
+    /// effect when its end is staged.
     ///
     /// # Errors
-    /// What `records` says when it cannot read on, or the first record that cannot be applied. The image is then
-    /// empty, and takes nothing but another snapshot.
+    /// The first record that cannot be encoded or replayed. The image is then unchanged.
+    pub fn stage(
+        &mut self,
+        first: Offset,
+        records: impl IntoIterator<Item = MetadataRecord>,
+    ) -> Result<Vec<Bytes>, ApplyError> {
+        let records = records.into_iter();
+        let mut values = Vec::with_capacity(records.size_hint().0);
+        self.stage_each(first, records, |state, record| {
+            let version = state.metadata_version().unwrap_or(features::MINIMUM);
+            let value = encode_record(&record, version)?;
+            values.push(value.clone());
+            Ok((record, value))
+        })?;
+        Ok(values)
+    }
+
+    /// Like [`MetadataImage::stage`], for records paired with their [encoding](encode_record).
+    ///
+    /// # Errors
+    /// The first record that cannot be replayed. The image is then unchanged.
+    pub fn stage_encoded(
+        &mut self,
+        first: Offset,
+        records: impl IntoIterator<Item = (MetadataRecord, Bytes)>,
+    ) -> Result<(), ApplyError> {
+        self.stage_each(first, records, |_, pair| Ok(pair))
+    }
+
+    fn stage_each<T>(
+        &mut self,
+        first: Offset,
+        items: impl IntoIterator<Item = T>,
+        mut encode: impl FnMut(&Metadata, T) -> Result<(MetadataRecord, Bytes), ApplyErrorKind>,
+    ) -> Result<(), ApplyError> {
+        self.check_usable()?;
+        let (before, open) = (self.staged.len(), self.transaction.as_ref());
+        let result = items.into_iter().enumerate().try_for_each(|(index, item)| {
+            let offset = first.plus(index);
+            match encode(&self.state, item).map_err(|kind| ApplyError { offset, kind })? {
+                (MetadataRecord::NoOp(_), _) => Ok(()),
+                (record, value) => self.staged.push(&mut self.state, open, offset, record, value),
+            }
+        });
+        self.last_staged = self.staged.len() - before;
+        result.inspect_err(|_| self.unstage_last())
+    }
+
+    /// Undoes the last staging call, because its append was refused.
+    ///
+    /// Does nothing if that call failed or is already undone, or if a batch was applied since.
+    pub fn unstage_last(&mut self) {
+        let len = self.staged.len() - mem::take(&mut self.last_staged);
+        self.staged.truncate(&mut self.state, self.transaction.as_ref(), len);
+    }
+
+    /// Undoes all staged records. Call it when leadership ends, before applying a later epoch.
+    pub fn rollback(&mut self) {
+        self.staged.rewind(&mut self.state);
+        self.staged = Staged::default();
+        self.last_staged = 0;
+    }
+
+    /// The number of staged records that are not committed yet, without NoOpRecords.
+    pub fn staged_count(&self) -> usize {
+        self.staged.len()
+    }
+
+    /// The state that includes the staged records.
+    pub fn latest(&self) -> &Metadata {
+        &self.state
+    }
+
+    /// The committed features, controllers and counts, in constant time.
+    pub fn committed_summary(&self) -> &Summary {
+        self.staged.committed_summary(&self.state)
+    }
+
+    /// Returns the committed state. The cost is proportional to the rows that staged records
+    /// changed; all other memory is shared with the image.
+    pub fn committed(&self) -> Metadata {
+        self.staged.committed(&self.state)
+    }
+
+    /// Replaces the whole image, including staged records, with the data records of a snapshot.
+    ///
+    /// Differs from Kafka: the old state is dropped first, so the two are never both in memory.
+    ///
+    /// # Errors
+    /// A read error from `records`, or the first record that cannot be applied. The image is then
+    /// empty, and accepts only another snapshot.
     pub fn load<V, E>(
         &mut self,
         id: OffsetAndEpoch,
@@ -122,47 +191,52 @@ impl MetadataImage {
             let value = value.inspect_err(|_| {
                 self.fail(offset, ApplyErrorKind::LoadUnfinished);
             })?;
+            let last_offset = Offset(id.offset.0.saturating_sub(1));
             decode(value.as_ref())
-                .and_then(|record| self.state.replay(record))
+                .and_then(|record| Replay::new(&mut self.state).record(last_offset, record))
                 .map_err(|kind| self.fail(offset, kind))?;
         }
         self.state_end = Some(id);
         Ok(())
     }
 
-    /// Which snapshot can be taken: the end of the last batch up to which the log is in the image, and nothing
-    /// beyond. Within a transaction it stays where that began.
+    /// The id of the snapshot that can be taken now: the end of the last applied batch or, during
+    /// a transaction, of the batch before it.
     ///
-    /// `None` without a `metadata.version`, after an error, and within a transaction that began in the middle of a
-    /// batch.
+    /// `None` without a `metadata.version`, after an error, and during a transaction that began in
+    /// the middle of a batch.
     pub fn snapshot_id(&self) -> Option<OffsetAndEpoch> {
-        self.state.metadata_version.and(self.state_end)
+        self.metadata_version().and(self.state_end)
     }
 
-    /// Takes the snapshot that [`MetadataImage::snapshot_id`] names. It stays as it is, whatever happens to the
-    /// image afterwards.
+    /// Takes the snapshot that [`MetadataImage::snapshot_id`] names, at the cost of
+    /// [`MetadataImage::committed`]. Later changes to the image do not affect it.
     pub fn snapshot(&self) -> Option<Snapshot> {
-        self.snapshot_id().map(|id| Snapshot::new(id, &self.state))
+        self.snapshot_id().map(|id| Snapshot::new(id, &self.committed()))
     }
 
-    /// Where the open transaction began, if one is open.
+    /// The offset of the transaction that is open in the committed log, if there is one.
     pub fn transaction_start(&self) -> Option<Offset> {
         self.transaction.as_ref().map(|transaction| transaction.begin)
     }
 
-    /// The level of `metadata.version`, once the log has set one.
+    /// The committed level of `metadata.version`, once the log has set one.
     pub fn metadata_version(&self) -> Option<i16> {
-        self.state.metadata_version
+        self.committed_summary().metadata_version().map(MetadataVersion::level)
     }
 
-    /// How many records a snapshot would hold.
+    /// Counts the records that a snapshot would hold, at the cost of [`MetadataImage::committed`].
     pub fn record_count(&self) -> usize {
-        self.state.records.len()
+        self.committed().record_count()
     }
 
-    /// The error after which the image takes nothing but a snapshot.
+    /// The error that stopped the image. Loading a snapshot clears it.
     pub fn failure(&self) -> Option<&ApplyError> {
         self.failure.as_ref()
+    }
+
+    fn check_usable(&self) -> Result<(), ApplyError> {
+        self.failure.clone().map_or(Ok(()), Err)
     }
 
     fn fail(&mut self, offset: Offset, kind: ApplyErrorKind) -> ApplyError {
@@ -172,31 +246,12 @@ impl MetadataImage {
     }
 }
 
-impl Transaction {
-    fn new(begin: Offset) -> Transaction {
-        Transaction { begin, records: Vec::new(), bytes: 0 }
-    }
-
-    fn push(&mut self, offset: Offset, value: &[u8]) -> Result<(), ApplyErrorKind> {
-        self.bytes = self.bytes.saturating_add(value.len() + WAITING_RECORD_BYTES);
-        if self.bytes > MAX_TRANSACTION_BYTES {
-            return Err(ApplyErrorKind::TransactionTooLarge);
-        }
-        self.records.push((offset, Bytes::copy_from_slice(value)));
-        Ok(())
-    }
-}
-
-fn decode(value: &[u8]) -> Result<MetadataRecord, ApplyErrorKind> {
-    let (record, _) = MetadataRecord::decode(Bytes::copy_from_slice(value))?;
-    Ok(record)
-}
-
 #[cfg(test)]
 mod tests {
     use quorate_core::Epoch;
 
     use super::*;
+    use crate::transaction::{MAX_TRANSACTION_BYTES, WAITING_RECORD_BYTES};
 
     #[test]
     fn a_transaction_has_a_bound() {

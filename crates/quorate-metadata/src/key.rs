@@ -1,32 +1,37 @@
-//! What a record is about: of two records with one key the later counts.
-//!
-//! Keys are ordered as Java writes a snapshot, kind by kind, `metadata.version` first of all.
+//! Keys of configurations and of the records that are stored encoded.
 
 use quorate_wire::Uuid;
 
-/// Topics' configurations go with the topic.
-pub(crate) const TOPIC_RESOURCE: i8 = 2;
+/// The resource type of topic configurations.
+pub const TOPIC_RESOURCE: i8 = 2;
+/// The resource type of broker configurations. The empty resource name is the cluster default.
+pub const BROKER_RESOURCE: i8 = 4;
 
-/// A type and a name; no name is the default one.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ConfigKey {
+    pub(crate) resource_type: i8,
+    pub(crate) resource: Box<str>,
+    pub(crate) name: Box<str>,
+}
+
+impl ConfigKey {
+    /// Borrows the fields in sort order, for lookups that do not allocate.
+    pub(crate) fn parts(&self) -> (i8, &str, &str) {
+        (self.resource_type, &self.resource, &self.name)
+    }
+}
+
+/// A topic (without an index) or one of its partitions.
+pub(crate) type TagsKey = (Uuid, Option<i32>);
+
+/// An entity type and name. `None` is the default entity.
 type EntityPart = (Box<str>, Option<Box<str>>);
 
-/// Names are boxed, not [`String`]s, for keys are many.
+/// The key of an encoded record. The variants are in snapshot order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
-    /// The least of all keys.
-    MetadataVersion,
-    Feature(Box<str>),
-    Broker(i32),
-    Controller(i32),
-    /// The topic itself without a partition, and then its partitions.
-    Topic(Uuid, Option<i32>),
-    Config {
-        resource_type: i8,
-        resource: Box<str>,
-        name: Box<str>,
-    },
     Quota {
-        /// Ascending by type, each type once.
+        /// Sorted by type, with each type once.
         entity: Box<[EntityPart]>,
         quota: Box<str>,
     },
@@ -37,19 +42,4 @@ pub(crate) enum Key {
         user: Box<str>,
     },
     Token(Box<str>),
-}
-
-impl Key {
-    /// Before every configuration of this topic.
-    pub(crate) fn topic_configs(topic: &str) -> Key {
-        Key::Config { resource_type: TOPIC_RESOURCE, resource: topic.into(), name: "".into() }
-    }
-
-    pub(crate) fn is_of_topic(&self, topic: Uuid) -> bool {
-        matches!(self, Key::Topic(id, _) if *id == topic)
-    }
-
-    pub(crate) fn is_config_of_topic(&self, topic: &str) -> bool {
-        matches!(self, Key::Config { resource_type: TOPIC_RESOURCE, resource, .. } if **resource == *topic)
-    }
 }

@@ -1,96 +1,117 @@
-//! What a metadata log adds up to: Kafka's records as they are, the last value by key.
+//! Kafka's cluster metadata in memory: typed tables and indexes, built from the metadata log.
 //!
-//! A [`MetadataImage`] reads the records of a real cluster's log and can give them back as a snapshot, although it
-//! knows nothing of what a controller does with them. What it keeps and drops is, as a set, what a snapshot by Java
-//! holds of the same log; where records change others it does Kafka's arithmetic (the epochs of a partition, the
-//! lists of replicas), and that is all it understands. Pure logic: no I/O, no threads, no clock.
+//! A controller keeps one [`MetadataImage`], passes it every committed batch, and reads brokers,
+//! topics and partitions from its [`Metadata`]. The crate makes no decisions, and has no I/O,
+//! threads or clock. [`features`] and [`bootstrap`] describe how a new cluster starts.
 //!
 //! ```
 //! use quorate_core::{Epoch, Offset, OffsetAndEpoch};
-//! use quorate_metadata::MetadataImage;
+//! use quorate_metadata::{MetadataImage, bootstrap};
+//! use quorate_wire::Uuid;
+//! use quorate_wire::metadata::{MetadataRecord, TopicRecord};
 //!
-//! // A batch of one FeatureLevelRecord, metadata.version 25, at offset 3 of epoch 1.
-//! let value = b"\x01\x0c\x00\x11metadata.version\x00\x19\x00";
+//! let end = |offset| OffsetAndEpoch::new(Offset(offset), Epoch(1));
 //! let mut image = MetadataImage::default();
-//! let end = OffsetAndEpoch::new(Offset(4), Epoch(1));
-//! image.apply(end, [(Offset(3), value.as_slice())])?;
+//! let version = bootstrap::feature_level("metadata.version", 25)?;
+//! image.apply(end(4), [(Offset(3), &version[..])])?;
 //!
+//! // The leader stages a record, appends the returned value, and sees the change at once.
+//! let topic = TopicRecord { name: "foo".into(), topic_id: Uuid([7; 16]), ..Default::default() };
+//! let values = image.stage(Offset(4), [MetadataRecord::Topic(topic)])?;
+//! assert!(image.latest().topic_by_name("foo").is_some());
+//! assert_eq!(image.committed_summary().topic_count(), 0);
+//!
+//! // Once the record is committed, snapshots include it.
+//! image.apply(end(5), [(Offset(4), &values[0][..])])?;
 //! let snapshot = image.snapshot().expect("a metadata.version, and no open transaction");
-//! assert_eq!(snapshot.id(), end);
-//! assert_eq!(snapshot.collect::<Vec<_>>(), [value.as_slice()]);
-//! # Ok::<(), quorate_metadata::ApplyError>(())
+//! assert_eq!(snapshot.id(), end(5));
+//! assert_eq!(snapshot.collect::<Vec<_>>(), [version, values[0].clone()]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # Rules
+//! # Order of calls
 //!
-//! - [`apply`](MetadataImage::apply) takes the data records of one committed batch. Records of a transaction
-//!   (KIP-868) count when it ends, all of them, or never; they wait as bytes, at most [`MAX_TRANSACTION_BYTES`].
-//! - [`snapshot`](MetadataImage::snapshot) is of the last end of a batch at which no transaction was open and nothing
-//!   of a later batch was in; [`snapshot_id`](MetadataImage::snapshot_id) names it, and
-//!   [`metadata_version`](MetadataImage::metadata_version) must be known, for no reader takes a snapshot without it.
-//! - A snapshot is an iterator that owns what it reads, shared with the image: taking it copies a word for some
-//!   hundred records, and where the image changes afterwards it copies keys and handles of as many, never values.
-//!   It can be written on a thread of its own.
-//! - [`load`](MetadataImage::load) replaces everything.
-//! - After an error the image is no longer what the log says. It refuses every further batch with the same error and
-//!   gives no snapshot, until one is loaded. Its node may go on replicating: a log that is not snapshotted is not
-//!   cleaned, so nothing is lost.
+//! - Every node calls [`apply`](MetadataImage::apply) for each committed batch, and
+//!   [`load`](MetadataImage::load) for a snapshot that replaces its log.
+//! - The leader calls [`stage`](MetadataImage::stage) before each append,
+//!   [`unstage_last`](MetadataImage::unstage_last) if the append is refused, and
+//!   [`rollback`](MetadataImage::rollback) when its leadership ends.
+//! - [`snapshot`](MetadataImage::snapshot) returns the committed state without copying it. Another
+//!   thread can write it while the image changes.
 //!
-//! # Which record does what
+//! # Records
 //!
-//! | record | key | does |
-//! |---|---|---|
-//! | FeatureLevel | name | kept; level 0 removes; `kraft.version` is ignored, for it lives in control records |
-//! | RegisterBroker | broker | kept, log directories in Java's order |
-//! | UnregisterBroker | | removes the broker |
-//! | BrokerRegistrationChange, FenceBroker, UnfenceBroker | | merged into the broker, whose epoch must be theirs |
-//! | RegisterController, UnregisterController | controller | kept; removes it |
-//! | Topic | topic id | kept |
-//! | Partition | topic id, partition | kept |
-//! | PartitionChange | | merged into the partition |
-//! | ClearElr | | empties the eligible leader replicas of a topic, or of all |
-//! | RemoveTopic | | removes the topic, its partitions and its configurations; its ACLs stay |
-//! | Config | type, resource, name | kept; no value removes |
-//! | ClientQuota | entity, quota | kept; `remove` removes |
-//! | ProducerIds | one for all | kept, without its broker |
-//! | AccessControlEntry, RemoveAccessControlEntry | ACL id | kept; removes it |
-//! | UserScramCredential, RemoveUserScramCredential | mechanism, user | kept; removes it |
-//! | DelegationToken, RemoveDelegationToken | token id | kept; removes it |
-//! | BeginTransaction, EndTransaction, AbortTransaction | | as above |
-//! | NoOp, ZkMigrationState | | nothing |
+//! | Record | Effect |
+//! |---|---|
+//! | FeatureLevel | sets a feature; level 0 removes it; `kraft.version` is ignored |
+//! | RegisterBroker, UnregisterBroker | sets or removes a broker |
+//! | BrokerRegistrationChange, FenceBroker, UnfenceBroker | changes the broker with that epoch |
+//! | RegisterController, UnregisterController | sets or removes a controller |
+//! | Topic, Partition | creates a topic; sets a partition |
+//! | PartitionChange | changes a partition and increments its epochs |
+//! | ClearElr | clears the eligible leader replicas of one topic or of all topics |
+//! | RemoveTopic | removes a topic, its partitions and its configurations, but not its ACLs |
+//! | Config | sets a configuration; a null value removes it |
+//! | ProducerIds | sets the next producer id |
+//! | quotas, ACLs, SCRAM credentials, delegation tokens | stored encoded by key, or removed |
+//! | BeginTransaction, EndTransaction, AbortTransaction | see below |
+//! | NoOp, ZkMigrationState | none |
 //!
-//! Records come out in Java's order of kinds, `metadata.version` first, each at the version that the
-//! `metadata.version` in force calls for. Partitions are without their eligible leader replicas while that feature is
-//! off, and with a directory for each replica, be it the zero id, once directories exist.
+//! The records of a transaction (KIP-868) take effect together when it ends. Until then they are
+//! buffered, up to [`MAX_TRANSACTION_BYTES`].
 //!
-//! # What is an error
+//! A snapshot holds the same set of records as Kafka's snapshot of the same log, at the versions
+//! for the cluster's `metadata.version`. It omits eligible leader replicas while that feature is
+//! off. Stored records keep their unknown tagged fields.
 //!
-//! What Kafka's image stops at: values that do not decode, changes of what is not there, transactions that do not
-//! match. So is a record of a type, version or tagged field that is not known here: it may be state, and a snapshot
-//! without it would lose it for good.
+//! # Errors
 //!
-//! Differs from Kafka: a broker or controller exits at such a record; we stop making snapshots and say so.
+//! A record fails if it cannot be decoded, changes something that does not exist, or does not fit
+//! the open transaction. It also fails if its type or version is unknown, or if it is a change with
+//! unknown tagged fields, because a snapshot would lose that information.
 //!
-//! Differs from Kafka: from 4.2 on it leaves configurations out of its snapshots that its own release does not know.
-//! That depends on the release; here they stay, as in 4.0, and readers leave out what they do not know.
+//! After a committed record fails, the image is empty. It rejects batches and takes no snapshots
+//! until a snapshot is loaded. The log is not cleaned without snapshots, so nothing is lost.
 //!
-//! Differs from Kafka: when an aborted transaction and later records reach its loader in one go, the aborted records
-//! end up in its image all the same, and configurations of a topic that is made and removed in one go stay there. Here
-//! neither happens, as in its controller.
+//! # Differences from Kafka
 //!
-//! Differs from Kafka: where a record holds what the `metadata.version` in force cannot express, Kafka gives up the
-//! snapshot; here that record is written at the lowest version that can, as it stood in the log.
+//! - Kafka's controller exits when a record fails. The image returns an error to its caller.
+//! - Since 4.2, Kafka omits configurations that it does not know from snapshots. The image keeps
+//!   them, as 4.0 does.
+//! - Within one group of batches, Kafka's metadata loader can keep aborted records, and the
+//!   configurations of a topic that was created and deleted. The image drops both, as Kafka's
+//!   controller does.
+//! - Kafka abandons a snapshot if the `metadata.version` cannot express a record. The image writes
+//!   that record at the lowest version that can.
 
+pub mod bootstrap;
 mod broker;
-mod chunks;
 mod error;
+pub mod features;
 mod image;
 mod key;
+mod metadata;
 mod partition;
 mod replay;
 mod snapshot;
+mod staged;
+mod summary;
+mod topic;
+mod transaction;
+mod tree;
 mod versions;
 
+pub use bootstrap::BootstrapRecords;
+pub use broker::Broker;
 pub use error::{ApplyError, ApplyErrorKind};
-pub use image::{MAX_TRANSACTION_BYTES, MetadataImage};
+pub use features::MetadataVersion;
+pub use image::MetadataImage;
+pub use key::{BROKER_RESOURCE, TOPIC_RESOURCE};
+pub use metadata::Metadata;
+pub use partition::index::PartitionSet;
+pub use partition::{NO_LEADER, Partition, PartitionId};
 pub use snapshot::Snapshot;
+pub use summary::Summary;
+pub use topic::Topic;
+pub use transaction::MAX_TRANSACTION_BYTES;
+pub use versions::encode_record;

@@ -1,41 +1,50 @@
-//! What each record does to the state (Kafka's `MetadataDelta` and its parts, KIP-631).
+//! The effect of each record on the tables (KIP-631). Leaders and standbys run the same code.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_core::Offset;
 use quorate_wire::message::QuotaEntity;
 use quorate_wire::metadata::*;
-use quorate_wire::{UnknownTags, Uuid};
+use quorate_wire::{Message, UnknownTags, Uuid};
 
-use crate::chunks::ChunkedMap;
 use crate::error::ApplyErrorKind;
-use crate::key::Key;
-use crate::{broker, partition, versions};
+use crate::features::{KRAFT_VERSION, METADATA_VERSION};
+use crate::key::{ConfigKey, Key, TOPIC_RESOURCE, TagsKey};
+use crate::metadata::Write;
+use crate::partition::{self, change};
+use crate::summary::Cluster;
+use crate::{Broker, Metadata, MetadataVersion, PartitionId, PartitionSet, broker};
 
 type Result<T = ()> = std::result::Result<T, ApplyErrorKind>;
 
-/// The records that count, encoded, by key.
-#[derive(Default)]
-pub(crate) struct State {
-    pub(crate) records: ChunkedMap,
-    /// The ids of topics by name; the records have them by id.
-    topics: BTreeMap<Box<str>, Uuid>,
-    pub(crate) metadata_version: Option<i16>,
+/// Turns records into writes.
+pub(crate) struct Replay<'a> {
+    state: &'a mut Metadata,
+    undo: Option<&'a mut VecDeque<Write>>,
 }
 
-impl State {
-    /// Applies one record, of any type but those of transactions.
-    pub(crate) fn replay(&mut self, record: MetadataRecord) -> Result {
+impl<'a> Replay<'a> {
+    pub(crate) fn new(state: &'a mut Metadata) -> Replay<'a> {
+        Replay { state, undo: None }
+    }
+
+    /// Logs the inverse of each write in `undo`. The caller saves the summary.
+    pub(crate) fn undoable(state: &'a mut Metadata, undo: &'a mut VecDeque<Write>) -> Replay<'a> {
+        Replay { state, undo: Some(undo) }
+    }
+
+    /// Replays a record that does not begin, end or abort a transaction.
+    pub(crate) fn record(&mut self, offset: Offset, record: MetadataRecord) -> Result {
         let name = record.name();
         match record {
-            MetadataRecord::FeatureLevel(record) => self.feature_level(record),
-            MetadataRecord::RegisterBroker(record) => self.put(
-                Key::Broker(record.broker_id),
-                MetadataRecord::RegisterBroker(broker::kept(record)),
-            ),
+            MetadataRecord::FeatureLevel(record) => self.feature_level(offset, record),
+            MetadataRecord::RegisterBroker(record) => self.put_broker(Broker::new(record, offset)),
             MetadataRecord::UnregisterBroker(record) => {
                 check_known(name, &record.unknown)?;
-                self.remove(&Key::Broker(record.broker_id))
+                self.write(Write::Broker(record.broker_id, None));
+                Ok(())
             }
             MetadataRecord::BrokerRegistrationChange(record) => {
                 check_known(name, &record.unknown)?;
@@ -50,12 +59,14 @@ impl State {
                 self.change_broker(name, fencing(id, epoch, -1))
             }
             MetadataRecord::RegisterController(record) => {
-                let key = Key::Controller(record.controller_id);
-                self.put(key, MetadataRecord::RegisterController(record))
+                check_encodable(&record)?;
+                self.cluster().controllers.insert(record.controller_id, record);
+                Ok(())
             }
             MetadataRecord::UnregisterController(record) => {
                 check_known(name, &record.unknown)?;
-                self.remove(&Key::Controller(record.controller_id))
+                self.cluster().controllers.remove(&record.controller_id);
+                Ok(())
             }
             MetadataRecord::Topic(record) => self.topic(record),
             MetadataRecord::RemoveTopic(record) => {
@@ -79,9 +90,9 @@ impl State {
             }
             MetadataRecord::RemoveAccessControlEntry(record) => {
                 check_known(name, &record.unknown)?;
-                match self.records.remove(&Key::Acl(record.id)) {
-                    true => Ok(()),
-                    false => missing(name, format!("ACL {}", record.id)),
+                match self.state.encoded.get(&Key::Acl(record.id)) {
+                    Some(_) => self.remove(Key::Acl(record.id)),
+                    None => missing(name, format!("ACL {}", record.id)),
                 }
             }
             MetadataRecord::UserScramCredential(record) => {
@@ -90,7 +101,7 @@ impl State {
             }
             MetadataRecord::RemoveUserScramCredential(record) => {
                 check_known(name, &record.unknown)?;
-                self.remove(&scram(record.mechanism, &record.name))
+                self.remove(scram(record.mechanism, &record.name))
             }
             MetadataRecord::DelegationToken(record) => {
                 let key = Key::Token(record.token_id.as_str().into());
@@ -98,7 +109,7 @@ impl State {
             }
             MetadataRecord::RemoveDelegationToken(record) => {
                 check_known(name, &record.unknown)?;
-                self.remove(&Key::Token(record.token_id.into()))
+                self.remove(Key::Token(record.token_id.into()))
             }
             // The migration from ZooKeeper is over before Kafka 4.0, and with it its state.
             MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => Ok(()),
@@ -111,28 +122,28 @@ impl State {
         }
     }
 
-    /// Whether lists of eligible leader replicas count (KIP-966).
-    pub(crate) fn has_elr(&self) -> bool {
-        // A feature of level 0 has no record.
-        self.records.get(&Key::Feature("eligible.leader.replicas.version".into())).is_some()
-    }
-
-    fn feature_level(&mut self, record: FeatureLevelRecord) -> Result {
+    fn feature_level(&mut self, offset: Offset, record: FeatureLevelRecord) -> Result {
+        check_encodable(&record)?;
+        let cluster = self.cluster();
         match (record.name.as_str(), record.feature_level) {
-            ("metadata.version", ..1) => Err(ApplyErrorKind::Invalid {
-                record: "FeatureLevelRecord",
-                field: "featureLevel",
-                value: record.feature_level.into(),
-            }),
-            ("metadata.version", level) => {
-                self.metadata_version = Some(level);
-                self.put(Key::MetadataVersion, MetadataRecord::FeatureLevel(record))
+            (METADATA_VERSION, ..1) => {
+                return Err(ApplyErrorKind::Invalid {
+                    record: "FeatureLevelRecord",
+                    field: "featureLevel",
+                    value: record.feature_level.into(),
+                });
             }
-            // It lives in control records; some old logs have it here too (KAFKA-18979).
-            ("kraft.version", _) => Ok(()),
-            (name, 0) => self.remove(&Key::Feature(name.into())),
-            (name, _) => self.put(Key::Feature(name.into()), MetadataRecord::FeatureLevel(record)),
+            (METADATA_VERSION, level) => cluster.metadata_version = Some(MetadataVersion(level)),
+            // Control records carry it, but some old logs have it here too (KAFKA-18979).
+            (KRAFT_VERSION, _) => return Ok(()),
+            _ => {}
         }
+        cluster.features_offset = Some(offset);
+        match record.feature_level {
+            0 => cluster.features.remove(&record.name),
+            _ => cluster.features.insert(record.name.clone(), record),
+        };
+        Ok(())
     }
 
     fn change_broker(
@@ -141,90 +152,126 @@ impl State {
         change: BrokerRegistrationChangeRecord,
     ) -> Result {
         let (id, epoch) = (change.broker_id, change.broker_epoch);
-        let key = Key::Broker(id);
-        match self.stored(&key) {
-            Some(MetadataRecord::RegisterBroker(mut record)) if record.broker_epoch == epoch => {
-                broker::merge(&mut record, change)?;
-                self.put(key, MetadataRecord::RegisterBroker(record))
+        match self.state.broker(id).cloned() {
+            Some(mut broker) if broker.epoch() == epoch => {
+                broker::merge(&mut broker.record, change)?;
+                self.put_broker(broker)
             }
             _ => missing(name, format!("broker {id} of epoch {epoch}")),
         }
     }
 
+    fn put_broker(&mut self, broker: Broker) -> Result {
+        check_encodable(broker.record())?;
+        self.write(Write::Broker(broker.id(), Some(Arc::new(broker))));
+        Ok(())
+    }
+
     fn topic(&mut self, record: TopicRecord) -> Result {
-        let key = Key::Topic(record.topic_id, None);
-        if self.topics.contains_key(record.name.as_str()) || self.records.get(&key).is_some() {
-            let what = format!("topic {} or {}", record.name, record.topic_id);
+        check_encodable(&record)?;
+        let TopicRecord { name, topic_id, unknown } = record;
+        if self.state.topic_by_name(&name).is_some() || self.state.topic(topic_id).is_some() {
+            let what = format!("topic {} or {topic_id}", name.escape_debug());
             return Err(ApplyErrorKind::Exists { record: "TopicRecord", what });
         }
-        self.topics.insert(record.name.as_str().into(), record.topic_id);
-        self.put(key, MetadataRecord::Topic(record))
+        self.write(Write::Topic(topic_id, Some(name)));
+        self.put_tags((topic_id, None), unknown);
+        Ok(())
     }
 
     fn remove_topic(&mut self, id: Uuid) -> Result {
-        let key = Key::Topic(id, None);
-        let Some(MetadataRecord::Topic(topic)) = self.stored(&key) else {
+        let Some(topic) = self.state.topic(id) else {
             return missing("RemoveTopicRecord", format!("topic {id}"));
         };
-        self.topics.remove(topic.name.as_str());
-        self.remove_while(&key, |key| key.is_of_topic(id));
-        let configs = Key::topic_configs(&topic.name);
-        self.remove_while(&configs, |key| key.is_config_of_topic(&topic.name));
+        let key = |name: &str| ConfigKey {
+            resource_type: TOPIC_RESOURCE,
+            resource: topic.name().into(),
+            name: name.into(),
+        };
+        let configs = self.state.configs(TOPIC_RESOURCE, topic.name());
+        for key in configs.map(|(name, _)| key(name)).collect::<Vec<_>>() {
+            self.write(Write::Config(key, None));
+        }
+        let indexes: Vec<i32> = self.state.topic_partitions(id).map(|p| p.id().index).collect();
+        // Removing from the end of a leaf moves fewer rows.
+        for index in indexes.into_iter().rev() {
+            self.write(Write::Partition(PartitionId::new(id, index), None));
+            self.put_tags((id, Some(index)), UnknownTags::default());
+        }
+        self.put_tags((id, None), UnknownTags::default());
+        self.write(Write::Topic(id, None));
         Ok(())
     }
 
     fn partition(&mut self, record: PartitionRecord) -> Result {
         let topic = record.topic_id;
-        if self.records.get(&Key::Topic(topic, None)).is_none() {
+        if self.state.topics.rows.get(&topic).is_none() {
             return missing("PartitionRecord", format!("topic {topic}"));
         }
-        let key = Key::Topic(topic, Some(record.partition_id));
-        self.put(key, MetadataRecord::Partition(partition::kept(record)?))
+        check_encodable(&record)?;
+        let record = change::validated(record)?;
+        self.put_partition(&record);
+        self.put_tags((topic, Some(record.partition_id)), record.unknown);
+        Ok(())
     }
 
     fn change_partition(&mut self, change: PartitionChangeRecord) -> Result {
-        let (topic, id) = (change.topic_id, change.partition_id);
-        let key = Key::Topic(topic, Some(id));
-        let Some(MetadataRecord::Partition(mut record)) = self.stored(&key) else {
-            return missing("PartitionChangeRecord", format!("partition {id} of topic {topic}"));
-        };
-        partition::merge(&mut record, change)?;
-        self.put(key, MetadataRecord::Partition(record))
+        let id = PartitionId::new(change.topic_id, change.partition_id);
+        let mut record = self.existing_partition("PartitionChangeRecord", id)?;
+        change::merge(&mut record, change)?;
+        if let Some(tags) = self.state.tags.get(&(id.topic, Some(id.index))) {
+            // The change can add tagged fields, and their number is limited.
+            record.unknown = tags.clone();
+            check_encodable(&record)?;
+        }
+        self.put_partition(&record);
+        Ok(())
     }
 
-    /// An empty name is all topics.
+    /// An empty name means all topics.
     fn clear_elr(&mut self, topic: &str) -> Result {
-        let only = match (topic, self.topics.get(topic)) {
+        const NAME: &str = "ClearElrRecord";
+        let only = match (topic, self.state.topic_by_name(topic)) {
             ("", _) => None,
-            (_, Some(id)) => Some(*id),
-            (_, None) => return missing("ClearElrRecord", format!("topic {topic}")),
+            (_, Some(topic)) => Some(topic.id()),
+            (_, None) => return missing(NAME, format!("topic {}", topic.escape_debug())),
         };
-        let first = Key::Topic(only.unwrap_or(Uuid::ZERO), None);
-        let belongs = |key: &Key| match only {
-            Some(id) => key.is_of_topic(id),
-            None => matches!(key, Key::Topic(..)),
-        };
-        let mut cleared = Vec::new();
-        for (key, value) in self.records.iter_from(&first).take_while(|(key, _)| belongs(key)) {
-            if let Some(MetadataRecord::Partition(mut record)) = decoded(value)
-                && partition::clear_elr(&mut record)?
-            {
-                cleared.push((key.clone(), MetadataRecord::Partition(record)));
-            }
+        let first = only.map(|topic| PartitionId::new(topic, i32::MIN));
+        let ids = self.state.index.members(PartitionSet::WithElr, first);
+        let ids: Vec<_> = ids.take_while(|id| only.is_none_or(|only| only == id.topic)).collect();
+        for id in ids {
+            let mut record = self.existing_partition(NAME, id)?;
+            change::clear_elr(&mut record)?;
+            self.put_partition(&record);
         }
-        cleared.into_iter().try_for_each(|(key, record)| self.put(key, record))
+        Ok(())
+    }
+
+    fn existing_partition(&self, name: &'static str, id: PartitionId) -> Result<PartitionRecord> {
+        match self.state.partition(id) {
+            Some(partition) => Ok(partition.to_record()),
+            None => missing(name, format!("partition {} of topic {}", id.index, id.topic)),
+        }
+    }
+
+    fn put_partition(&mut self, record: &PartitionRecord) {
+        let id = PartitionId::new(record.topic_id, record.partition_id);
+        self.write(Write::Partition(id, Some(partition::row(record))));
+    }
+
+    fn put_tags(&mut self, key: TagsKey, tags: UnknownTags) {
+        let tags = (!tags.is_empty()).then_some(tags);
+        if tags.as_ref() != self.state.tags.get(&key) {
+            self.write(Write::Tags(key, tags));
+        }
     }
 
     fn config(&mut self, record: ConfigRecord) -> Result {
-        let key = Key::Config {
-            resource_type: record.resource_type,
-            resource: record.resource_name.as_str().into(),
-            name: record.name.as_str().into(),
-        };
-        match record.value {
-            None => self.remove(&key),
-            Some(_) => self.put(key, MetadataRecord::Config(record)),
-        }
+        check_encodable(&record)?;
+        let ConfigRecord { resource_type, resource_name, name, value, unknown } = record;
+        let key = ConfigKey { resource_type, resource: resource_name.into(), name: name.into() };
+        self.write(Write::Config(key, value.map(|value| (value.into(), unknown))));
+        Ok(())
     }
 
     fn client_quota(&mut self, mut record: ClientQuotaRecord) -> Result {
@@ -245,15 +292,16 @@ impl State {
         let key =
             Key::Quota { entity: entity.into_iter().collect(), quota: record.key.as_str().into() };
         match record.remove {
-            true => self.remove(&key),
+            true => self.remove(key),
             false => self.put(key, MetadataRecord::ClientQuota(record)),
         }
     }
 
-    /// Which broker has the last block is of no use to anybody, and Kafka leaves it out.
+    /// Kafka's snapshots omit the broker that received the last block.
     fn producer_ids(&mut self, record: ProducerIdsRecord) -> Result {
+        self.state.summary.next_producer_id = record.next_producer_id.max(0);
         match record.next_producer_id {
-            ..0 => self.remove(&Key::ProducerIds),
+            ..0 => self.remove(Key::ProducerIds),
             _ => {
                 let record = ProducerIdsRecord { broker_id: -1, broker_epoch: -1, ..record };
                 self.put(Key::ProducerIds, MetadataRecord::ProducerIds(record))
@@ -262,34 +310,37 @@ impl State {
     }
 
     fn put(&mut self, key: Key, record: MetadataRecord) -> Result {
-        let level = self.metadata_version.unwrap_or_default();
-        let value = record.encode(versions::to_write(&record, level))?;
-        self.records.insert(key, value);
+        self.write(Write::Encoded(key, Some(record.encode(0)?)));
         Ok(())
     }
 
-    /// For removals that do not mind if nothing is there, as they do not in Kafka's image.
-    fn remove(&mut self, key: &Key) -> Result {
-        self.records.remove(key);
+    /// Removing an absent key is not an error, as in Kafka's image.
+    fn remove(&mut self, key: Key) -> Result {
+        self.write(Write::Encoded(key, None));
         Ok(())
     }
 
-    fn remove_while(&mut self, first: &Key, belongs: impl Fn(&Key) -> bool) {
-        let entries = self.records.iter_from(first).map(|(key, _)| key);
-        let keys: Vec<Key> = entries.take_while(|key| belongs(key)).cloned().collect();
-        for key in &keys {
-            self.records.remove(key);
+    fn cluster(&mut self) -> &mut Cluster {
+        Arc::make_mut(&mut self.state.summary.cluster)
+    }
+
+    fn write(&mut self, write: Write) {
+        let inverse = self.state.write(write);
+        if let Some(undo) = &mut self.undo {
+            undo.push_back(inverse);
         }
-    }
-
-    fn stored(&self, key: &Key) -> Option<MetadataRecord> {
-        self.records.get(key).and_then(decoded)
     }
 }
 
-/// What was encoded here decodes.
-fn decoded(value: &Bytes) -> Option<MetadataRecord> {
-    MetadataRecord::decode(value.clone()).ok().map(|(record, _)| record)
+/// Decodes from a copy, so that stored fields do not keep the whole batch in memory.
+pub(crate) fn decode(value: &[u8]) -> Result<MetadataRecord> {
+    Ok(MetadataRecord::decode(Bytes::copy_from_slice(value))?.0)
+}
+
+/// Checks that a snapshot can encode the record.
+fn check_encodable<M: Message>(record: &M) -> Result {
+    record.encoded_len(*M::VERSIONS.end())?;
+    Ok(())
 }
 
 fn fencing(broker_id: i32, broker_epoch: i64, fenced: i8) -> BrokerRegistrationChangeRecord {
@@ -304,7 +355,7 @@ fn missing<T>(record: &'static str, what: String) -> Result<T> {
     Err(ApplyErrorKind::Missing { record, what })
 }
 
-/// A record that is kept keeps its unknown tagged fields; one that changes others cannot pass them on.
+/// Rejects a change with unknown tagged fields, which a snapshot could not preserve.
 fn check_known(record: &'static str, unknown: &UnknownTags) -> Result {
     match unknown.is_empty() {
         true => Ok(()),

@@ -1,65 +1,115 @@
-//! What a snapshot of an image holds, record by record.
+//! Encodes the tables as the records of a snapshot.
+
+use std::sync::Arc;
+use std::vec;
 
 use bytes::Bytes;
 use quorate_core::OffsetAndEpoch;
-use quorate_wire::Uuid;
-use quorate_wire::metadata::MetadataRecord;
+use quorate_wire::metadata::{
+    ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, RegisterControllerRecord,
+    TopicRecord,
+};
+use quorate_wire::{UnknownTags, Uuid};
 
-use crate::chunks::Entries;
-use crate::key::Key;
-use crate::replay::State;
-use crate::versions;
+use crate::features::METADATA_VERSION;
+use crate::key::{ConfigKey, Key, TagsKey};
+use crate::metadata::ConfigValue;
+use crate::tree::{Map, Packed, Reader};
+use crate::{Broker, Metadata, MetadataVersion, Partition, PartitionId, Topic, versions};
 
-/// The data records of a snapshot, encoded, in Java's order of kinds. It owns what it reads, can go to another thread,
-/// and lets go what it has handed out.
+/// An iterator over the encoded data records of a snapshot, in Kafka's order of record types.
+///
+/// It shares memory with the image, releases it as it advances, and can run on another thread.
 pub struct Snapshot {
     id: OffsetAndEpoch,
-    entries: Entries,
     left: usize,
     metadata_version: i16,
     has_elr: bool,
+    features: vec::IntoIter<FeatureLevelRecord>,
+    brokers: Reader<i32, Vec<Arc<Broker>>>,
+    controllers: vec::IntoIter<RegisterControllerRecord>,
+    topics: Reader<Uuid, Packed<u8>>,
+    /// The number of partitions before the next topic.
+    partitions_left: usize,
+    partitions: Reader<PartitionId, Packed<i32>>,
+    tags: Map<TagsKey, UnknownTags>,
+    configs: Reader<ConfigKey, Vec<ConfigValue>>,
+    encoded: Reader<Key, Vec<Bytes>>,
 }
 
 impl Snapshot {
-    pub(crate) fn new(id: OffsetAndEpoch, state: &State) -> Snapshot {
+    pub(crate) fn new(id: OffsetAndEpoch, state: &Metadata) -> Snapshot {
+        let mut features: Vec<_> = state.summary.cluster.features.values().cloned().collect();
+        // Readers need metadata.version first.
+        features.sort_by_key(|record| record.name != METADATA_VERSION);
         Snapshot {
             id,
-            left: state.records.len(),
-            metadata_version: state.metadata_version.unwrap_or_default(),
-            has_elr: state.has_elr(),
-            entries: state.records.clone().into_iter(),
+            left: state.record_count(),
+            metadata_version: state.metadata_version().map_or(0, MetadataVersion::level),
+            has_elr: state.elr_enabled(),
+            features: features.into_iter(),
+            brokers: state.brokers.reader(),
+            controllers: state.controllers().cloned().collect::<Vec<_>>().into_iter(),
+            topics: state.topics.rows.reader(),
+            partitions_left: 0,
+            partitions: state.partitions.reader(),
+            tags: state.tags.clone(),
+            configs: state.configs.reader(),
+            encoded: state.encoded.reader(),
         }
     }
 
-    /// Where the log ends that it is the sum of, and the epoch of the last record in it.
+    /// The end offset of the log that the snapshot replaces, and the epoch of its last record.
     pub fn id(&self) -> OffsetAndEpoch {
         self.id
     }
 
-    /// The record as `metadata.version` and the features in force want it, if it is not stored so.
-    fn rewritten(&self, stored: &Bytes) -> Option<Bytes> {
-        let (mut record, stored_at) = MetadataRecord::decode(stored.clone()).ok()?;
-        let mut changed = false;
-        if let MetadataRecord::Partition(partition) = &mut record
-            && !self.has_elr
-        {
-            // Java leaves the lists out as long as the feature is off.
-            let elr = partition.eligible_leader_replicas.take();
-            changed = elr.is_some() | partition.last_known_elr.take().is_some();
+    fn next_typed(&mut self) -> Option<MetadataRecord> {
+        if self.partitions_left > 0 {
+            self.partitions_left -= 1;
+            return self.next_partition().map(MetadataRecord::Partition);
         }
-        let version = versions::to_write(&record, self.metadata_version);
-        if let MetadataRecord::Partition(partition) = &mut record
-            && version > 0
-            && partition.directories.is_empty()
-            && !partition.replicas.is_empty()
-        {
-            partition.directories = vec![Uuid::ZERO; partition.replicas.len()];
-            changed = true;
+        if let Some(feature) = self.features.next() {
+            return Some(MetadataRecord::FeatureLevel(feature));
         }
-        match changed || version != stored_at {
-            true => record.encode(version).ok(),
-            false => None,
+        if let Some((_, broker)) = self.brokers.read() {
+            return Some(MetadataRecord::RegisterBroker(broker.record.clone()));
         }
+        if let Some(controller) = self.controllers.next() {
+            return Some(MetadataRecord::RegisterController(controller));
+        }
+        if let Some((id, row)) = self.topics.read() {
+            let topic = Topic::new(*id, row);
+            self.partitions_left = topic.partition_count();
+            return Some(MetadataRecord::Topic(TopicRecord {
+                name: topic.name().to_owned(),
+                topic_id: *id,
+                unknown: self.tags.get(&(*id, None)).cloned().unwrap_or_default(),
+            }));
+        }
+        let (key, (value, unknown)) = self.configs.read()?;
+        Some(MetadataRecord::Config(ConfigRecord {
+            resource_type: key.resource_type,
+            resource_name: key.resource.to_string(),
+            name: key.name.to_string(),
+            value: Some(value.to_string()),
+            unknown: unknown.clone(),
+        }))
+    }
+
+    fn next_partition(&mut self) -> Option<PartitionRecord> {
+        let (id, row) = self.partitions.read()?;
+        let mut record = Partition::new(*id, row).to_record();
+        record.unknown = self.tags.get(&(id.topic, Some(id.index))).cloned().unwrap_or_default();
+        if !self.has_elr {
+            // Kafka omits the lists while the feature is off.
+            record.eligible_leader_replicas = None;
+            record.last_known_elr = None;
+        }
+        if versions::partition(&record, self.metadata_version) > 0 {
+            record.directories.resize(record.replicas.len(), Uuid::ZERO);
+        }
+        Some(record)
     }
 }
 
@@ -67,13 +117,14 @@ impl Iterator for Snapshot {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        let (key, stored) = self.entries.next()?;
-        self.left = self.left.saturating_sub(1);
-        let record = match key {
-            Key::Broker(_) | Key::Topic(_, Some(_)) => self.rewritten(&stored),
-            _ => None,
+        let value = match self.next_typed() {
+            Some(record) => record
+                .encode(versions::to_write(&record, self.metadata_version))
+                .expect("replay accepts only records that can be encoded"),
+            None => self.encoded.read()?.1.clone(),
         };
-        Some(record.unwrap_or(stored))
+        self.left -= 1;
+        Some(value)
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {

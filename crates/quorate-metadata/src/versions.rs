@@ -1,20 +1,64 @@
-//! At which version a record is written (Kafka's `MetadataVersion`).
-//!
-//! The `metadata.version` in force decides. A record that holds more than its version can express is written at the
-//! lowest version that can: it stood so in the log, so whoever reads the log can read it.
+//! Selects the version at which a record is written.
 
-use quorate_wire::metadata::{MetadataRecord, PartitionRecord, RegisterBrokerRecord};
+use bytes::Bytes;
+use quorate_wire::EncodeError;
+use quorate_wire::metadata::{
+    BrokerRegistrationChangeRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord,
+};
 
-/// From 3.4-IV0 on a registration says whether its broker migrates from ZooKeeper.
-const MIGRATION: i16 = 8;
-/// From 3.7-IV2 on brokers and partitions have log directories (KIP-858).
-const DIRECTORIES: i16 = 17;
-/// From 4.0-IV1 on partitions have eligible leader replicas (KIP-966).
-const ELR: i16 = 23;
-/// From 4.3-IV0 on brokers have cordoned log directories (KIP-1066).
-const CORDONED: i16 = 30;
+use crate::MetadataVersion;
 
-/// The version to write `record` at.
+/// Encodes a record for the log of a cluster at `version`.
+///
+/// The caller must check that `version` supports the record's type.
+///
+/// # Errors
+/// If the record uses a field that `version` does not support, or a value is too long.
+pub fn encode_record(
+    record: &MetadataRecord,
+    version: MetadataVersion,
+) -> Result<Bytes, EncodeError> {
+    record.encode(match record {
+        MetadataRecord::RegisterBroker(_) => broker_version(version),
+        MetadataRecord::BrokerRegistrationChange(change) => broker_change_version(change, version),
+        MetadataRecord::Partition(_) | MetadataRecord::PartitionChange(_) => {
+            partition_version(version)
+        }
+        _ => 0,
+    })
+}
+
+fn broker_version(version: MetadataVersion) -> i16 {
+    if version.supports_cordoned_directories() {
+        4
+    } else if version.supports_directories() {
+        3
+    } else if version.supports_migration_flag() {
+        2
+    } else {
+        1
+    }
+}
+
+/// The lowest version that has the fields in use, as far as the cluster supports them.
+fn broker_change_version(change: &BrokerRegistrationChangeRecord, version: MetadataVersion) -> i16 {
+    if change.cordoned_log_dirs.is_some() && version.supports_cordoned_directories() {
+        3
+    } else if !change.log_dirs.is_empty() && version.supports_directories() {
+        2
+    } else {
+        i16::from(change.in_controlled_shutdown != 0)
+    }
+}
+
+fn partition_version(version: MetadataVersion) -> i16 {
+    if version.supports_elr() { 2 } else { i16::from(version.supports_directories()) }
+}
+
+/// The version of a record in a snapshot.
+///
+/// If `metadata_version` cannot express the record, this is the lowest version that can. The log
+/// held the same fields, so every reader of the log can decode them.
 pub(crate) fn to_write(record: &MetadataRecord, metadata_version: i16) -> i16 {
     match record {
         MetadataRecord::RegisterBroker(record) => register_broker(record, metadata_version),
@@ -24,12 +68,7 @@ pub(crate) fn to_write(record: &MetadataRecord, metadata_version: i16) -> i16 {
 }
 
 fn register_broker(record: &RegisterBrokerRecord, metadata_version: i16) -> i16 {
-    let called_for = match metadata_version {
-        CORDONED.. => 4,
-        DIRECTORIES.. => 3,
-        MIGRATION.. => 2,
-        _ => 1,
-    };
+    let called_for = broker_version(MetadataVersion(metadata_version));
     let needed = if record.cordoned_log_dirs.is_some() {
         4
     } else if !record.log_dirs.is_empty() {
@@ -42,12 +81,8 @@ fn register_broker(record: &RegisterBrokerRecord, metadata_version: i16) -> i16 
     called_for.max(needed)
 }
 
-fn partition(record: &PartitionRecord, metadata_version: i16) -> i16 {
-    let called_for = match metadata_version {
-        ELR.. => 2,
-        DIRECTORIES.. => 1,
-        _ => 0,
-    };
+pub(crate) fn partition(record: &PartitionRecord, metadata_version: i16) -> i16 {
+    let called_for = partition_version(MetadataVersion(metadata_version));
     let needed = if record.eligible_leader_replicas.is_some() || record.last_known_elr.is_some() {
         2
     } else if !record.directories.is_empty() {

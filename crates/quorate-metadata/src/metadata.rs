@@ -1,0 +1,205 @@
+//! The tables and indexes of a cluster's metadata, and the queries on them.
+
+mod check;
+mod write;
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_wire::metadata::RegisterControllerRecord;
+use quorate_wire::{UnknownTags, Uuid};
+
+pub(crate) use self::write::Write;
+use crate::key::{ConfigKey, Key, TagsKey};
+use crate::partition::index::PartitionIndex;
+use crate::topic::Topics;
+use crate::tree::{Map, Packed, Tree};
+use crate::{Broker, MetadataVersion, Partition, PartitionId, PartitionSet, Summary, Topic};
+
+pub(crate) type ConfigValue = (Arc<str>, UnknownTags);
+
+/// A cluster's metadata at one point in the log.
+///
+/// Cloning takes constant time, and clones share memory. Iteration order depends only on the
+/// content. To resume an iteration, pass the last id that it returned as `after`; that works even
+/// if the item has since been removed.
+#[derive(Clone, Default)]
+pub struct Metadata {
+    pub(crate) summary: Summary,
+    pub(crate) brokers: Map<i32, Arc<Broker>>,
+    pub(crate) topics: Topics,
+    pub(crate) partitions: Tree<PartitionId, Packed<i32>>,
+    /// Unknown tagged fields of topics and partitions, which snapshots preserve. Normally empty.
+    pub(crate) tags: Map<TagsKey, UnknownTags>,
+    pub(crate) configs: Map<ConfigKey, ConfigValue>,
+    pub(crate) encoded: Map<Key, Bytes>,
+    pub(crate) index: PartitionIndex,
+    /// Each registered log directory with its broker.
+    directories: Map<(Uuid, i32), ()>,
+}
+
+impl Metadata {
+    /// The features, controllers and counts.
+    pub fn summary(&self) -> &Summary {
+        &self.summary
+    }
+
+    /// See [`Summary::metadata_version`].
+    pub fn metadata_version(&self) -> Option<MetadataVersion> {
+        self.summary.metadata_version()
+    }
+
+    /// See [`Summary::feature_level`].
+    pub fn feature_level(&self, name: &str) -> i16 {
+        self.summary.feature_level(name)
+    }
+
+    /// See [`Summary::features`].
+    pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
+        self.summary.features()
+    }
+
+    /// See [`Summary::elr_enabled`].
+    pub fn elr_enabled(&self) -> bool {
+        self.summary.elr_enabled()
+    }
+
+    /// See [`Summary::controller`].
+    pub fn controller(&self, id: i32) -> Option<&RegisterControllerRecord> {
+        self.summary.controller(id)
+    }
+
+    /// See [`Summary::controllers`].
+    pub fn controllers(&self) -> impl Iterator<Item = &RegisterControllerRecord> {
+        self.summary.controllers()
+    }
+
+    /// See [`Summary::topic_count`].
+    pub fn topic_count(&self) -> usize {
+        self.summary.topic_count()
+    }
+
+    /// See [`Summary::partition_count`].
+    pub fn partition_count(&self) -> usize {
+        self.summary.partition_count()
+    }
+
+    /// See [`Summary::offline_partition_count`].
+    pub fn offline_partition_count(&self) -> usize {
+        self.summary.offline_partition_count()
+    }
+
+    /// Looks up a registered broker.
+    pub fn broker(&self, id: i32) -> Option<&Broker> {
+        self.brokers.get(&id).map(Arc::as_ref)
+    }
+
+    /// Lists the registered brokers by id.
+    pub fn brokers(&self) -> impl Iterator<Item = &Broker> {
+        self.brokers.iter().map(|(_, broker)| broker.as_ref())
+    }
+
+    /// Finds the broker whose registration lists a log directory.
+    pub fn directory_owner(&self, directory: Uuid) -> Option<i32> {
+        let ((found, broker), ()) = self.directories.seek_past(|key| key.0 < directory).next()?;
+        (*found == directory).then_some(*broker)
+    }
+
+    /// The first producer id of the next block.
+    pub fn next_producer_id(&self) -> i64 {
+        self.summary.next_producer_id
+    }
+
+    /// Looks up a topic by id.
+    pub fn topic(&self, id: Uuid) -> Option<Topic<'_>> {
+        self.topics.get(id)
+    }
+
+    /// Looks up a topic by name.
+    pub fn topic_by_name(&self, name: &str) -> Option<Topic<'_>> {
+        self.topics.by_name(name)
+    }
+
+    /// Finds a topic whose name equals `name` when `.` and `_` count as the same character.
+    pub fn colliding_topic(&self, name: &str) -> Option<Topic<'_>> {
+        self.topics.colliding(name)
+    }
+
+    /// Lists the topics by id.
+    pub fn topics(&self, after: Option<Uuid>) -> impl Iterator<Item = Topic<'_>> {
+        self.topics.rows.after(after).map(|(id, row)| Topic::new(*id, row))
+    }
+
+    /// Looks up a dynamic configuration of exactly this resource, without defaults.
+    pub fn config(&self, resource_type: i8, resource: &str, name: &str) -> Option<&str> {
+        let wanted = (resource_type, resource, name);
+        let (key, (value, _)) = self.configs.seek_past(|key| key.parts() < wanted).next()?;
+        (key.parts() == wanted).then_some(value)
+    }
+
+    /// Lists the names and values of a resource's dynamic configurations, by name.
+    pub fn configs<'a>(
+        &'a self,
+        resource_type: i8,
+        resource: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.configs
+            .seek_past(move |key| key.parts() < (resource_type, resource, ""))
+            .take_while(move |(key, _)| {
+                key.resource_type == resource_type && *key.resource == *resource
+            })
+            .map(|(key, (value, _))| (&*key.name, &**value))
+    }
+
+    /// Looks up a partition.
+    pub fn partition(&self, id: PartitionId) -> Option<Partition<'_>> {
+        self.partitions.get(&id).map(|row| Partition::new(id, row))
+    }
+
+    /// Lists the partitions of a topic by index.
+    pub fn topic_partitions(&self, topic: Uuid) -> impl Iterator<Item = Partition<'_>> {
+        self.partitions
+            .seek_past(move |id| id.topic < topic)
+            .take_while(move |(id, _)| id.topic == topic)
+            .map(|(id, row)| Partition::new(*id, row))
+    }
+
+    /// Lists all partitions by id.
+    pub fn partitions(&self, after: Option<PartitionId>) -> impl Iterator<Item = Partition<'_>> {
+        self.partitions.after(after).map(|(id, row)| Partition::new(*id, row))
+    }
+
+    /// Lists the partitions of an indexed set by id.
+    pub fn partitions_in(
+        &self,
+        set: PartitionSet,
+        after: Option<PartitionId>,
+    ) -> impl Iterator<Item = Partition<'_>> {
+        let ids = self.index.members(set, after).skip_while(move |id| Some(*id) == after);
+        ids.map(|id| self.partition(id).expect("the index lists only existing partitions"))
+    }
+
+    /// The number of partitions that a broker leads. The count is stored, not computed.
+    pub fn leader_count(&self, broker: i32) -> usize {
+        self.index.leader_count(broker)
+    }
+
+    /// The number of records in a snapshot.
+    pub(crate) fn record_count(&self) -> usize {
+        self.summary.cluster.features.len()
+            + self.summary.cluster.controllers.len()
+            + self.brokers.len()
+            + self.topics.rows.len()
+            + self.partitions.len()
+            + self.configs.len()
+            + self.encoded.len()
+    }
+}
+
+/// Shows only the summary: the tables can be huge, and they hold secrets.
+impl fmt::Debug for Metadata {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Metadata").field("summary", &self.summary).finish_non_exhaustive()
+    }
+}

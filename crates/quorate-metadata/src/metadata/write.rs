@@ -1,0 +1,71 @@
+//! Writes to the tables. Replay and rollback both go through here, which keeps the indexes right.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_wire::{UnknownTags, Uuid};
+
+use super::{ConfigValue, Metadata};
+use crate::key::{ConfigKey, Key, TagsKey};
+use crate::{Broker, NO_LEADER, Partition, PartitionId};
+
+/// A new value for one row. `None` removes the row.
+#[derive(Clone)]
+pub(crate) enum Write {
+    Broker(i32, Option<Arc<Broker>>),
+    /// A topic is created before its partitions and removed after them.
+    Topic(Uuid, Option<String>),
+    Partition(PartitionId, Option<Vec<i32>>),
+    Tags(TagsKey, Option<UnknownTags>),
+    Config(ConfigKey, Option<ConfigValue>),
+    Encoded(Key, Option<Bytes>),
+}
+
+impl Metadata {
+    /// Performs a write, and returns the write that undoes it.
+    pub(crate) fn write(&mut self, mut write: Write) -> Write {
+        match &mut write {
+            Write::Broker(id, broker) => *broker = self.set_broker(*id, broker.as_ref()),
+            Write::Topic(id, name) => {
+                *name = self.topics.set(*id, name.as_deref());
+                self.summary.counts.topics = self.topics.rows.len();
+            }
+            Write::Partition(id, row) => *row = self.set_partition(*id, row.as_deref()),
+            Write::Tags(key, tags) => *tags = self.tags.set(key, tags.as_ref()),
+            Write::Config(key, value) => *value = self.configs.set(key, value.as_ref()),
+            Write::Encoded(key, value) => *value = self.encoded.set(key, value.as_ref()),
+        }
+        write
+    }
+
+    fn set_broker(&mut self, id: i32, new: Option<&Arc<Broker>>) -> Option<Arc<Broker>> {
+        let old = self.brokers.set(&id, new);
+        let counts = &mut self.summary.counts;
+        counts.brokers = self.brokers.len();
+        if let Some(old) = &old {
+            counts.fenced_brokers -= usize::from(old.is_fenced());
+            for directory in old.directories() {
+                self.directories.set(&(*directory, id), None);
+            }
+        }
+        if let Some(new) = new {
+            counts.fenced_brokers += usize::from(new.is_fenced());
+            for directory in new.directories() {
+                self.directories.set(&(*directory, id), Some(&()));
+            }
+        }
+        old
+    }
+
+    fn set_partition(&mut self, id: PartitionId, new: Option<&[i32]>) -> Option<Vec<i32>> {
+        let old = self.partitions.set(&id, new);
+        let view = |row| Partition::new(id, row);
+        self.index.update(id, old.as_deref().map(view), new.map(view));
+        if old.is_some() != new.is_some() {
+            self.topics.add_to_partition_count(id.topic, if new.is_some() { 1 } else { -1 });
+        }
+        self.summary.counts.partitions = self.partitions.len();
+        self.summary.counts.offline_partitions = self.index.leader_count(NO_LEADER);
+        old
+    }
+}
