@@ -1,22 +1,30 @@
-//! What a driver does between core, RPCs and storage: no runtime, no threads, no sockets.
+//! The event loop of a node, without threads, sockets or a clock.
 //!
-//! `quorate-node` runs it on tokio and real disks, the simulator on virtual time: both drive a replica through
-//! the same code.
+//! A [`Driver`](driver::Driver) runs the replica and an [`Applier`](apply::Applier) runs the
+//! [`StateMachine`]. A [`ColdReader`](cold::ColdReader) and a
+//! [`SnapshotWorker`](snapshot_worker::SnapshotWorker) do their slow disk work. `quorate-node`
+//! gives each a thread, and the simulator schedules the same four on virtual time.
 
 #![forbid(unsafe_code)]
 
+pub mod apply;
+pub mod cold;
 pub mod conformance;
 mod directory;
+pub mod driver;
 mod lane;
+mod limits;
 mod log;
 mod outcome;
 mod proposals;
 pub mod service;
+pub mod snapshot_worker;
 mod snapshots;
 mod state_machine;
 
 pub use directory::{Directory, OpenError, random_directory_id};
 pub use lane::{OwnSnapshot, SnapshotLane, Written};
+pub use limits::Limits;
 pub use log::{Filled, Log, unreadable};
 pub use outcome::{NotAppended, Outcome};
 pub use proposals::Proposals;

@@ -5,9 +5,8 @@ use std::time::Duration;
 use quorate_core::config::Config;
 use quorate_core::{DirectoryId, Endpoint, ListenerName, NodeId};
 use quorate_driver::Retention;
+use quorate_driver::apply::SnapshotTriggers;
 use quorate_network::{Limits, ListenerConfig};
-
-use crate::trigger::SnapshotTriggers;
 
 /// A node's configuration.
 #[derive(Clone, Debug)]

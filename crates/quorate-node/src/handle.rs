@@ -10,6 +10,7 @@ use bytes::Bytes;
 use quorate_core::io::Snapshot;
 use quorate_core::message::ReplicaDescription;
 use quorate_core::{Epoch, Offset};
+use quorate_driver::driver::NotTaken;
 use quorate_driver::{LeaderToken, Leadership, NotAppended, Outcome};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -28,26 +29,6 @@ pub struct Handle {
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) groups: Arc<AtomicU64>,
-}
-
-/// Why there is no snapshot of what has been applied.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotTaken {
-    /// The state machine has none to give at this moment, or never has.
-    #[error("the state machine has no snapshot to give now")]
-    NotNow,
-    /// Too many wait for one already.
-    #[error("too many wait for a snapshot already")]
-    Busy,
-    /// It could not be written.
-    #[error("the snapshot could not be written: {0}")]
-    Failed(String),
-    /// A leader's snapshot took the place of the log meanwhile, and this one was of no use any more.
-    #[error("a later snapshot came from the leader meanwhile")]
-    Overtaken,
-    /// The node has stopped, or is about to.
-    #[error("the node is stopping")]
-    Stopped,
 }
 
 /// An append under way. Dropping it does not take the append back.

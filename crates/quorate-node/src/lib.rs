@@ -43,23 +43,20 @@
 #![forbid(unsafe_code)]
 
 mod apply;
+mod clock;
 mod cold;
 mod config;
-mod download;
 mod driver;
 mod handle;
 mod node;
-mod observers;
-mod served;
 mod snapshots;
-mod trigger;
-mod wanted;
 
 pub use config::NodeConfig;
-pub use handle::{Handle, NotTaken, Pending};
-pub use node::{Node, StartError, StopReason};
+pub use handle::{Handle, Pending};
+pub use node::{Node, StartError};
+pub use quorate_driver::apply::SnapshotTriggers;
+pub use quorate_driver::driver::{NotTaken, StopReason};
 pub use quorate_driver::{
     CommittedBatch, Directory, LeaderToken, Leadership, NotAppended, OpenError, Outcome, Retention,
     SnapshotReader, SnapshotRecords, StateMachine, conformance, random_directory_id,
 };
-pub use trigger::SnapshotTriggers;

@@ -3,24 +3,26 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::Instant;
 
 use quorate_core::NodeId;
-use quorate_core::io::Output;
-use quorate_core::{Instant as CoreInstant, Offset, Replica};
-use quorate_driver::{Directory, Leadership, Log, StateMachine};
+use quorate_driver::apply::Applier;
+use quorate_driver::cold::ColdReader;
+use quorate_driver::driver::{Driver, DriverConfig, StopReason};
+use quorate_driver::snapshot_worker::SnapshotWorker;
+use quorate_driver::{Directory, Leadership, StateMachine};
 use quorate_network::{Listener, Peers, PeersConfig, response_max_bytes};
 use quorate_rpc::server::ServerContext;
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{StorageError, StoreEvent, start as start_store};
 use tokio::sync::{mpsc, watch};
 
-use crate::apply::{self, Applier};
+use crate::apply::ApplyThread;
+use crate::clock::{Clock, wall_ms};
 use crate::cold;
 use crate::config::NodeConfig;
-use crate::driver::{Driver, State, StoreState};
+use crate::driver::{DriverThread, StoreState};
 use crate::handle::Handle;
-use crate::snapshots::Lane;
+use crate::snapshots::SnapshotThread;
 
 /// A running node.
 #[derive(Debug)]
@@ -61,17 +63,6 @@ pub enum StartError {
     /// The operating system has no thread, or no runtime, to give.
     #[error("cannot start a thread: {0}")]
     Thread(#[from] std::io::Error),
-}
-
-/// Why a node has stopped.
-#[derive(Clone, Debug)]
-pub enum StopReason {
-    /// It was asked to.
-    ShutDown,
-    /// Its disk failed: nothing more was promised from then on.
-    StorageFailed(StorageError),
-    /// Its state machine or driver panicked.
-    Died,
 }
 
 /// No more bytes of a snapshot are asked for at once: so many come in one frame in any case.
@@ -199,21 +190,19 @@ async fn build<F: FileSystem>(
     commands: mpsc::Receiver<crate::handle::Command>,
     leadership: watch::Sender<Leadership>,
     groups: Arc<AtomicU64>,
-) -> Result<Driver, StartError> {
+) -> Result<DriverThread, StartError> {
     let cluster = directory.cluster_id().to_owned();
     let bootstrap = directory.bootstrap_records().to_vec();
     let (recovered, store) = directory.into_parts();
-    let log_end = recovered.log_end;
-    let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
     let snapshots = store.snapshots();
-    let mut output = Output::default();
-    let clock = Instant::now();
-    let replica =
-        Replica::start(config.core.clone(), recovered, CoreInstant::default(), &mut output)?;
+    let clock = Clock::start();
+    let mut driver_config = DriverConfig::new(config.core.clone());
+    driver_config.limits.tail_bytes = config.tail_bytes;
+    let (driver, queue) = Driver::start(driver_config, recovered, store.reader(), wall_ms())?;
 
     let (context, context_view) = watch::channel(ServerContext {
         cluster_id: cluster.clone(),
-        kraft_version: replica.kraft_version(),
+        kraft_version: driver.replica().kraft_version(),
         listeners: config.core.endpoints.clone(),
     });
     let (requests_in, requests) = mpsc::channel(MAX_WAITING_REQUESTS);
@@ -258,44 +247,30 @@ async fn build<F: FileSystem>(
             }
         });
     })?;
-    let (cold, cold_answers) = cold::start(reader.clone(), snapshots.clone())?;
-    let (lane, lane_events) = Lane::start(snapshots.clone(), reader.clone(), config.retention)?;
-    let boundaries = reader.clone();
-    let (applier, taken) = Applier::start(apply::Start {
-        state_machine,
-        reader,
-        snapshots,
-        latest,
-        bootstrap,
-        triggers: config.snapshots,
-        leadership,
-    })?;
-    // What is in a snapshot is committed, whatever else is.
-    let committed = latest.map_or(Offset::ZERO, |latest| latest.offset);
-    Ok(Driver {
-        replica,
+    let (reads, finished_reads) =
+        cold::start(ColdReader::new(reader.clone(), snapshots.clone()), clock)?;
+    let worker = SnapshotWorker::new(reader.clone(), snapshots.clone(), config.retention);
+    let (snapshot_thread, snapshot_events) = SnapshotThread::start(worker)?;
+    let applier = Applier::new(state_machine, reader, snapshots, bootstrap, config.snapshots);
+    let (apply_thread, taken) = ApplyThread::start(applier, queue, clock, leadership)?;
+    Ok(DriverThread {
+        driver,
         clock,
-        output,
-        log: Log::new(log_end, config.tail_bytes),
         submitter,
         store: store_view,
         waits_for_disk,
         requests,
-        snapshot_wishes,
+        snapshot_requests: snapshot_wishes,
         peers,
         peer_events,
         commands,
-        is_boundary_on_disk: Box::new(move |offset| {
-            boundaries.is_boundary(offset).unwrap_or(false)
-        }),
-        cold,
-        cold_answers,
-        applier,
+        reads,
+        finished_reads,
+        apply_thread,
         taken,
-        lane,
-        lane_events,
+        snapshot_thread,
+        snapshot_events,
         context,
         listeners,
-        state: State::new(committed, clock),
     })
 }

@@ -1,0 +1,150 @@
+//! The state that the driver and the applier share.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use quorate_core::{Offset, OffsetAndEpoch};
+use quorate_storage::{Tail, TailRead};
+use quorate_wire::batch::BatchHeader;
+
+use crate::{Leadership, Limits};
+
+/// A message from the driver to the applier.
+pub(crate) enum Notice {
+    /// The leader changed when the high watermark was `at`.
+    Leader {
+        at: Offset,
+        leadership: Leadership,
+    },
+    /// A snapshot from the leader replaced the log.
+    Install(OffsetAndEpoch),
+    SnapshotRequested(Requester),
+    /// All snapshot requests so far have a result, or wait for a snapshot that is taken already.
+    SnapshotRequestsServed,
+    /// The snapshot that was taken last is no longer being written.
+    SnapshotEnded {
+        has_failed: bool,
+    },
+}
+
+/// The origin of a snapshot request. Of several, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Requester {
+    Local,
+    Remote,
+}
+
+/// An encoded batch and its offsets.
+pub(super) struct QueuedBatch {
+    pub(super) base: Offset,
+    pub(super) end: Offset,
+    pub(super) bytes: Bytes,
+}
+
+impl QueuedBatch {
+    pub(super) fn new(bytes: Bytes) -> Option<QueuedBatch> {
+        let header = BatchHeader::parse(&bytes).ok()?;
+        let (base, end) = (Offset(header.base_offset), Offset(header.end_offset()));
+        Some(QueuedBatch { base, end, bytes })
+    }
+}
+
+/// The input of an [`Applier`](super::Applier), filled by
+/// [`Driver::feed`](crate::driver::Driver::feed). A node keeps it behind a mutex.
+#[derive(Default)]
+pub struct ApplyQueue {
+    pub(super) limits: Limits,
+    /// Consecutive committed batches.
+    pub(super) batches: VecDeque<QueuedBatch>,
+    pub(super) bytes: usize,
+    /// Batches below this offset were queued, or left to be read from disk.
+    queued_end: Offset,
+    /// Batches below this offset are committed and on disk.
+    pub(super) readable: Offset,
+    /// The applier's position when it last looked for work.
+    pub(super) position: Offset,
+    /// Leader changes, each with its place in the log.
+    pub(super) leaders: VecDeque<(Offset, Leadership)>,
+    pub(super) load: Option<OffsetAndEpoch>,
+    pub(super) requester: Option<Requester>,
+    /// Whether the last snapshot failed, once it has ended.
+    pub(super) snapshot_failed: Option<bool>,
+}
+
+impl ApplyQueue {
+    /// Creates a queue that starts with the latest snapshot, or at offset 0.
+    pub(crate) fn new(limits: Limits, latest: Option<OffsetAndEpoch>) -> ApplyQueue {
+        let mut queue = ApplyQueue { limits, ..ApplyQueue::default() };
+        if let Some(latest) = latest {
+            queue.install(latest);
+        }
+        queue
+    }
+
+    /// Whether an idle applier must be woken.
+    pub fn has_work(&self) -> bool {
+        self.leaders.front().is_some_and(|(at, _)| *at <= self.position)
+            || self.load.is_some()
+            || self.requester.is_some()
+            || self.snapshot_failed.is_some()
+            || !self.batches.is_empty()
+            || self.position < self.readable
+    }
+
+    pub(crate) fn push(&mut self, notice: Notice) {
+        match notice {
+            Notice::Leader { at, leadership } => self.leaders.push_back((at, leadership)),
+            Notice::Install(id) => self.install(id),
+            Notice::SnapshotRequested(by) => self.requester = self.requester.max(Some(by)),
+            Notice::SnapshotRequestsServed => self.requester = None,
+            Notice::SnapshotEnded { has_failed } => self.snapshot_failed = Some(has_failed),
+        }
+    }
+
+    /// Queues newly committed batches from the tail, as far as they fit.
+    pub(crate) fn advance(&mut self, tail: &Tail, committed: Offset, durable_end: Offset) {
+        self.readable = committed.min(durable_end);
+        let capacity = self.limits.apply_queue_bytes.saturating_sub(self.bytes);
+        if self.queued_end >= committed || capacity == 0 {
+            return;
+        }
+        match tail.read(self.queued_end, committed, capacity) {
+            TailRead::Hot(batches) => {
+                for batch in batches.into_iter().map_while(QueuedBatch::new) {
+                    self.queued_end = batch.end;
+                    self.bytes += batch.bytes.len();
+                    self.batches.push_back(batch);
+                }
+            }
+            TailRead::Cold if self.batches.is_empty() => {
+                self.queued_end = self.queued_end.max(self.readable);
+            }
+            TailRead::Cold | TailRead::Nothing => {}
+        }
+    }
+
+    /// Removes the first batch, unless there is a gap between `position` and it.
+    pub(super) fn pop(&mut self, position: Offset) -> Option<QueuedBatch> {
+        while let Some(batch) = self.batches.pop_front_if(|batch| batch.base <= position) {
+            self.bytes -= batch.bytes.len();
+            // The applier may have read this batch from disk already.
+            if batch.end > position {
+                return Some(batch);
+            }
+        }
+        None
+    }
+
+    fn install(&mut self, id: OffsetAndEpoch) {
+        self.batches.clear();
+        self.bytes = 0;
+        self.queued_end = id.offset;
+        self.readable = id.offset;
+        self.load = Some(id);
+        // Pending changes wait for batches that will never be applied. The last change says that
+        // this node follows. It is delivered before the load, because a leader never loads.
+        let last = self.leaders.pop_back();
+        self.leaders.clear();
+        self.leaders.extend(last.map(|(_, leadership)| (Offset::ZERO, leadership)));
+    }
+}

@@ -1,0 +1,127 @@
+//! Disk reads for responses: batches below the log tail, and snapshot chunks.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::Instant;
+use quorate_core::io::Snapshot;
+use quorate_core::message::{LogRange, Response, SnapshotRange};
+use quorate_storage::fs::FileSystem;
+use quorate_storage::{LogReader, SnapshotFile, Snapshots, StorageError};
+
+const TARGET: &str = "quorate_node::cold";
+
+const MAX_OPEN_SNAPSHOTS: usize = 16;
+
+/// The time for which a snapshot stays open after a read.
+const OPEN_FOR: Duration = Duration::from_secs(60);
+
+/// A response that waits for a disk read. `T` is its reply token.
+pub struct ColdRead<T> {
+    pub(crate) source: Source,
+    pub(crate) response: Response<LogRange>,
+    pub(crate) reply: T,
+    pub(crate) is_observer: bool,
+    /// The batches or the chunk, after a successful read.
+    pub(crate) records: Option<Vec<Bytes>>,
+}
+
+impl<T> ColdRead<T> {
+    /// The reply token.
+    pub fn reply(&self) -> &T {
+        &self.reply
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Log(LogRange),
+    Snapshot(SnapshotRange),
+}
+
+/// Carries out [`ColdRead`]s. It blocks on the disk.
+pub struct ColdReader<F: FileSystem> {
+    log: LogReader<F>,
+    snapshots: Snapshots<F>,
+    /// Open snapshots, least recently read first. They stay readable after they are deleted.
+    files: Vec<(Instant, SnapshotFile<F>)>,
+    /// The last failed read. Fetchers retry, but the error is logged once.
+    failed: Option<Source>,
+}
+
+impl<F: FileSystem> ColdReader<F> {
+    /// Creates a reader for a directory's log and snapshots.
+    pub fn new(log: LogReader<F>, snapshots: Snapshots<F>) -> ColdReader<F> {
+        ColdReader { log, snapshots, files: Vec::new(), failed: None }
+    }
+
+    /// Reads the data. Pass `read` to [`Driver::on_read`](crate::driver::Driver::on_read)
+    /// afterwards, whatever the result.
+    ///
+    /// # Errors
+    /// The data is unreadable. The error has been logged.
+    pub fn read<T>(&mut self, now: Instant, read: &mut ColdRead<T>) -> Result<(), StorageError> {
+        self.close_idle(now);
+        let result = match read.source {
+            Source::Log(LogRange { from, to, max_bytes, .. }) => {
+                self.log.read(from, to, usize::try_from(max_bytes).unwrap_or(usize::MAX)).map(Some)
+            }
+            Source::Snapshot(range) => self.read_chunk(now, range),
+        };
+        if let Err(error) = &result
+            && self.failed.replace(read.source) != Some(read.source)
+        {
+            log_failure(read.source, error);
+        }
+        read.records = result?;
+        Ok(())
+    }
+
+    /// The time at which to call [`ColdReader::close_idle`].
+    pub fn deadline(&self) -> Option<Instant> {
+        self.files.first().map(|(used, _)| *used + OPEN_FOR)
+    }
+
+    /// Closes the snapshots that are no longer being fetched.
+    pub fn close_idle(&mut self, now: Instant) {
+        self.files.retain(|(used, _)| now.since(*used) < OPEN_FOR);
+    }
+
+    /// Returns `None` if the snapshot is missing or differs from the one that the core knows.
+    fn read_chunk(
+        &mut self,
+        now: Instant,
+        range: SnapshotRange,
+    ) -> Result<Option<Vec<Bytes>>, StorageError> {
+        let known = Snapshot { id: range.id, size: range.size };
+        let file = match self.files.iter().position(|(_, file)| file.snapshot() == known) {
+            Some(index) => self.files.remove(index).1,
+            None => match self.snapshots.open(range.id)? {
+                Some(file) if file.snapshot() == known => file,
+                _ => return Ok(None),
+            },
+        };
+        let len = usize::try_from(range.len).unwrap_or(usize::MAX);
+        let bytes = file.read_at(range.position, len)?;
+        if self.files.len() >= MAX_OPEN_SNAPSHOTS {
+            self.files.remove(0);
+        }
+        self.files.push((now, file));
+        Ok(Some(vec![bytes]))
+    }
+}
+
+fn log_failure(source: Source, error: &StorageError) {
+    match source {
+        Source::Log(LogRange { from, .. }) => tracing::error!(
+            target: TARGET, %error, %from,
+            "cannot serve a Fetch: this part of the log is damaged; make another voter the \
+             leader, then check the disk and run `quorate log verify` on this directory"
+        ),
+        Source::Snapshot(SnapshotRange { id, position, .. }) => tracing::error!(
+            target: TARGET, %error, snapshot = %id, position,
+            "cannot serve a FetchSnapshot: the snapshot cannot be read; make another voter the \
+             leader or create a new snapshot, then check the disk"
+        ),
+    }
+}

@@ -1,0 +1,86 @@
+//! The output of a [`Driver`](super::Driver).
+
+use bytes::Bytes;
+use quorate_core::Instant;
+use quorate_core::io::{CorrelationId, Destination, Input, Output, Snapshot, WriteId};
+use quorate_core::message::{LogRange, Request, Response};
+use quorate_rpc::create_snapshot::SnapshotAnswer;
+use quorate_storage::StoreWrite;
+
+use super::NotTaken;
+use crate::Outcome;
+use crate::cold::ColdRead;
+use crate::snapshot_worker::SnapshotJob;
+
+/// The tokens that identify waiting clients: channels in a node, plain values in the simulator.
+/// The driver returns a token with its result, or drops it if the client has disconnected.
+pub trait Replies {
+    /// Awaits the response to a Raft request.
+    type Request;
+    /// Awaits the outcome of an append.
+    type Append;
+    /// Awaits a snapshot that the embedding program requested.
+    type Snapshot;
+    /// Awaits the response to a CreateSnapshot request.
+    type CreateSnapshot;
+
+    /// Whether the sender of a Raft request has disconnected.
+    fn is_request_closed(reply: &Self::Request) -> bool;
+    /// Whether the embedding program has stopped waiting.
+    fn is_snapshot_closed(reply: &Self::Snapshot) -> bool;
+    /// Whether the sender of a CreateSnapshot request has disconnected.
+    fn is_create_snapshot_closed(reply: &Self::CreateSnapshot) -> bool;
+}
+
+/// Work for the owner of a driver, who drains each list in order. No item waits for another.
+#[non_exhaustive]
+pub struct Actions<R: Replies> {
+    /// Writes for the store.
+    pub writes: Vec<(WriteId, StoreWrite)>,
+    /// Jobs for the [`SnapshotWorker`](crate::snapshot_worker::SnapshotWorker).
+    pub snapshot_jobs: Vec<SnapshotJob>,
+    /// Reads for the [`ColdReader`](crate::cold::ColdReader).
+    pub reads: Vec<ColdRead<R::Request>>,
+    /// Requests to peers.
+    pub requests: Vec<(Destination, CorrelationId, Request)>,
+    /// Responses, with their batches or snapshot chunk.
+    pub responses: Vec<(R::Request, Response<LogRange>, Vec<Bytes>)>,
+    /// Outcomes of appends.
+    pub outcomes: Vec<(R::Append, Outcome)>,
+    /// Results of the embedding program's snapshot requests.
+    pub snapshot_results: Vec<(R::Snapshot, Result<Snapshot, NotTaken>)>,
+    /// Responses to CreateSnapshot requests.
+    pub snapshot_responses: Vec<(R::CreateSnapshot, SnapshotAnswer)>,
+    /// The replica's steps, if [recorded](super::DriverConfig::records_steps).
+    pub steps: Vec<Step>,
+}
+
+impl<R: Replies> Default for Actions<R> {
+    fn default() -> Actions<R> {
+        Actions {
+            writes: Vec::new(),
+            snapshot_jobs: Vec::new(),
+            reads: Vec::new(),
+            requests: Vec::new(),
+            responses: Vec::new(),
+            outcomes: Vec::new(),
+            snapshot_results: Vec::new(),
+            snapshot_responses: Vec::new(),
+            steps: Vec::new(),
+        }
+    }
+}
+
+/// A copy of one step of the replica, for checkers and traces.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Step {
+    /// The time of the step.
+    pub now: Instant,
+    /// The input, or `None` for the replica's start.
+    pub input: Option<Input>,
+    /// The output of this step alone.
+    pub output: Output,
+    /// The writes of the output, encoded.
+    pub writes: Vec<(WriteId, StoreWrite)>,
+}

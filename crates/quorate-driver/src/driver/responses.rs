@@ -1,0 +1,153 @@
+//! Incoming requests, and their responses with records from memory or from disk.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::Instant;
+use quorate_core::io::{Input, RequestId};
+use quorate_core::message::{LogRange, Request, Response, Via};
+
+use super::{Driver, Replies};
+use crate::cold::{ColdRead, Source};
+use crate::{Filled, unreadable};
+
+/// A request to which the replica has not responded yet.
+pub(super) struct PendingRequest<T> {
+    reply: T,
+    is_observer: bool,
+}
+
+impl<R: Replies> Driver<R> {
+    /// Passes in a request that arrived on a listener.
+    pub fn on_request(&mut self, now: Instant, via: Via, request: Request, reply: R::Request) {
+        self.last_request += 1;
+        let id = RequestId(self.last_request);
+        let is_observer = match &request {
+            Request::Fetch(fetch) => !self.replica.voters().contains(&fetch.replica),
+            Request::FetchSnapshot(fetch) => !self.replica.voters().contains(&fetch.replica),
+            _ => false,
+        };
+        self.requests.insert(id, PendingRequest { reply, is_observer });
+        self.step(now, Input::Request { id, via, request });
+    }
+
+    /// Takes back a read that the [`ColdReader`](crate::cold::ColdReader) has finished.
+    pub fn on_read(&mut self, now: Instant, read: ColdRead<R::Request>, took: Duration) {
+        self.reads_in_flight -= 1;
+        if read.is_observer {
+            self.observers.on_read(now, took);
+        }
+        self.finish_read(read);
+    }
+
+    /// Responds to some observers, if it is their turn. If this returns true, send the responses
+    /// and then call [`Driver::on_observers_served`].
+    pub fn serve_observers(&mut self, now: Instant) -> bool {
+        let is_busy = self.is_busy(now);
+        let has_round = self.observers.has_round(now, is_busy);
+        if has_round {
+            let (mut responses, mut bytes) = (0, 0);
+            while let Some((reply, response)) = self.observers.pop(responses, bytes) {
+                if !R::is_request_closed(&reply) {
+                    responses += 1;
+                    bytes += self.respond(now, reply, response, true);
+                }
+            }
+        }
+        if let Some(read) = self.observers.pop_cold(now, is_busy, Self::is_abandoned) {
+            self.start_read(now, read);
+        }
+        has_round
+    }
+
+    /// Reports how long a round of observer responses took, which sets the pause after it.
+    pub fn on_observers_served(&mut self, began: Instant, ended: Instant) {
+        self.observers.on_round(ended, ended.since(began));
+        self.appends.on_round(began, ended);
+    }
+
+    pub(super) fn observer_deadline(&self, now: Instant) -> Option<Instant> {
+        let due = self.observers.due(now, self.is_busy(now))?;
+        // Stop throttling observers once the client has stopped appending.
+        let idle = self.appends.expected_until().filter(|at| *at > now);
+        Some(idle.map_or(due, |idle| idle.min(due)))
+    }
+
+    pub(super) fn route_response(
+        &mut self,
+        now: Instant,
+        id: RequestId,
+        response: Response<LogRange>,
+    ) {
+        let Some(PendingRequest { reply, is_observer }) = self.requests.remove(&id) else { return };
+        let immediate = match is_observer {
+            true => self.observers.push(reply, response),
+            false => Some((reply, response)),
+        };
+        if let Some((reply, response)) = immediate {
+            self.respond(now, reply, response, is_observer);
+        }
+    }
+
+    /// Whether observers are throttled.
+    fn is_busy(&self, now: Instant) -> bool {
+        self.stopping.is_none() && (self.is_committing() || self.appends.is_expected(now))
+    }
+
+    /// Responds from memory or queues a disk read. Returns the bytes of records sent now.
+    fn respond(
+        &mut self,
+        now: Instant,
+        reply: R::Request,
+        mut response: Response<LogRange>,
+        is_observer: bool,
+    ) -> usize {
+        if let Response::DescribeReplica(description) = &mut response {
+            self.snapshots.add_download_rate(now, description);
+        }
+        let (source, response) = match self.log.fill(response) {
+            Filled::Ready(response, records) => {
+                let bytes = records.iter().map(Bytes::len).sum();
+                self.actions.responses.push((reply, response, records));
+                return bytes;
+            }
+            Filled::Cold(range, response) => (Source::Log(range), response),
+            Filled::Slice(range, response) => {
+                self.snapshots.served.on_chunk(range.id, now);
+                (Source::Snapshot(range), response)
+            }
+        };
+        let read = ColdRead { source, response, reply, is_observer, records: None };
+        if !is_observer {
+            self.start_read(now, read);
+        } else if let Some(rejected) = self.observers.push_cold(read, Self::is_abandoned) {
+            self.finish_read(rejected);
+        }
+        0
+    }
+
+    fn start_read(&mut self, now: Instant, read: ColdRead<R::Request>) {
+        self.reads_in_flight += 1;
+        if self.reads_in_flight <= self.limits.cold_reads {
+            self.actions.reads.push(read);
+        } else {
+            // The read fails at once, and the fetcher retries after a backoff.
+            self.on_read(now, read, Duration::ZERO);
+        }
+    }
+
+    fn finish_read(&mut self, read: ColdRead<R::Request>) {
+        let (response, records) = match (read.records, read.source) {
+            (Some(records), Source::Log(range)) => {
+                self.log.fill_cold(range, read.response, records)
+            }
+            (Some(chunk), Source::Snapshot(_)) => (read.response, chunk),
+            (None, _) => (unreadable(read.response), Vec::new()),
+        };
+        self.actions.responses.push((read.reply, response, records));
+    }
+
+    fn is_abandoned(read: &ColdRead<R::Request>) -> bool {
+        R::is_request_closed(&read.reply)
+    }
+}

@@ -1,0 +1,59 @@
+//! The limits and intervals of the event loop.
+
+use std::time::Duration;
+
+/// Limits of the [`Driver`](crate::driver::Driver) and its apply queue. Nodes use the defaults. The
+/// simulator lowers them so that short runs reach them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Limits {
+    /// Bytes of durable batches kept in memory.
+    pub tail_bytes: usize,
+    /// Bytes of batches queued for the state machine. It reads the rest from disk.
+    pub apply_queue_bytes: usize,
+    /// Bytes read from disk at once for the state machine.
+    pub apply_read_bytes: usize,
+    /// Responses that can wait for a disk read. Further requests get a retriable error.
+    pub cold_reads: usize,
+    /// Responses sent to observers in one round.
+    pub observer_round_responses: usize,
+    /// Bytes of records after which a round of observer responses ends.
+    pub observer_round_bytes: usize,
+    /// Bytes of records in one response to an observer, unless a single batch is larger.
+    pub observer_response_bytes: u32,
+    /// Observers that can wait for a disk read. Further ones get a retriable error.
+    pub observer_cold_reads: usize,
+    /// The interval between retention checks.
+    pub retention_interval: Duration,
+    /// The time for which the log start does not move up to a new snapshot.
+    ///
+    /// Differs from Kafka, where a replica that is slightly behind may have to fetch the snapshot.
+    pub new_snapshot_grace: Duration,
+    /// The time for which retention spares a snapshot after a chunk of it was requested.
+    pub served_snapshot_grace: Duration,
+    /// Clients that can wait for a snapshot.
+    pub snapshot_waiters: usize,
+    /// Retained snapshots that CreateSnapshot requests caused since the start. Without this limit
+    /// such requests could fill the disk.
+    pub requested_snapshots: usize,
+}
+
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits {
+            tail_bytes: 16 << 20,
+            apply_queue_bytes: 16 << 20,
+            apply_read_bytes: 1 << 20,
+            cold_reads: 1024,
+            observer_round_responses: 32,
+            observer_round_bytes: 512 << 10,
+            observer_response_bytes: 64 << 10,
+            observer_cold_reads: 4096,
+            retention_interval: Duration::from_secs(60),
+            new_snapshot_grace: Duration::from_secs(60),
+            served_snapshot_grace: Duration::from_secs(60),
+            snapshot_waiters: 64,
+            requested_snapshots: 8,
+        }
+    }
+}
