@@ -19,6 +19,8 @@
 
 mod context;
 mod host;
+#[cfg(test)]
+mod tests;
 mod writer;
 
 use std::ops::Range;

@@ -1,6 +1,8 @@
 //! A listener on a real socket, and everything that peers do to it (B134).
 
 mod common;
+#[path = "listener/service.rs"]
+mod service;
 
 use std::time::Duration;
 
@@ -34,6 +36,15 @@ async fn listen(limits: Limits) -> Served {
 }
 
 async fn listen_with(limits: Limits, idle: Duration) -> Served {
+    listen_for(limits, idle, PATIENCE, None).await
+}
+
+async fn listen_for(
+    limits: Limits,
+    idle: Duration,
+    patience: Duration,
+    service: Option<quorate_network::ServiceRoute>,
+) -> Served {
     let (context, receiver) = watch::channel(context());
     let (sender, inbox) = mpsc::channel(4);
     let (wishes, snapshots) = mpsc::channel(4);
@@ -42,10 +53,13 @@ async fn listen_with(limits: Limits, idle: Duration) -> Served {
         host: "127.0.0.1".to_owned(),
         port: 0,
         idle,
-        patience: PATIENCE,
+        patience,
         request_max_bytes: REQUEST_MAX,
     };
-    let listener = Listener::bind(config, limits.clone(), receiver, sender, wishes).await.unwrap();
+    let listener =
+        Listener::bind_with_service(config, limits.clone(), receiver, sender, wishes, service)
+            .await
+            .unwrap();
     Served { listener, limits, inbox, snapshots, _context: context }
 }
 
