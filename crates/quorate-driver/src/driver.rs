@@ -16,6 +16,7 @@ mod logging;
 mod observers;
 mod responses;
 mod served;
+mod service;
 mod snapshot_requests;
 mod snapshots;
 
@@ -38,11 +39,13 @@ pub use self::actions::{Actions, Replies, Step};
 use self::logging::TARGET;
 use self::observers::{AppendPattern, Observers};
 use self::responses::PendingRequest;
+pub use self::service::LeaderCall;
+use self::service::ServiceState;
 pub use self::snapshot_requests::NotTaken;
 use self::snapshots::SnapshotState;
 use crate::apply::{ApplyQueue, Notice};
 use crate::cold::ColdRead;
-use crate::{LeaderToken, Leadership, Limits, Log, Proposals};
+use crate::{LeaderToken, Leadership, Limits, Log, NotAppended, Outcome, Proposals};
 
 /// The time that a node with failed storage stays up to notify peers and clients.
 const FAILURE_GRACE: Duration = Duration::from_secs(1);
@@ -101,6 +104,7 @@ pub struct Driver<R: Replies> {
     observers: Observers<R::Request, ColdRead<R::Request>>,
     appends: AppendPattern,
     snapshots: SnapshotState<R>,
+    service: ServiceState,
     /// Notices for the next [`Driver::feed`].
     notices: Vec<Notice>,
     /// Whether the high watermark or the durable end has moved since the last [`Driver::feed`].
@@ -145,6 +149,7 @@ impl<R: Replies> Driver<R> {
             observers: Observers::new(limits),
             appends: AppendPattern::default(),
             snapshots: SnapshotState::new(limits, now),
+            service: ServiceState::default(),
             notices: Vec::new(),
             has_advanced: false,
             stopping: None,
@@ -240,6 +245,13 @@ impl<R: Replies> Driver<R> {
 
     /// Appends records in one batch, if the replica leads `epoch`.
     pub fn on_append(&mut self, now: Instant, epoch: Epoch, records: Vec<Bytes>, reply: R::Append) {
+        if self.service.is_blocked {
+            // Otherwise a stream of small appends could starve the service.
+            return self
+                .actions
+                .outcomes
+                .push((reply, Outcome::NotAppended(NotAppended::QueueFull)));
+        }
         let id = self.proposals.add(reply);
         self.step(now, Input::Propose { id, epoch, records });
     }
@@ -329,6 +341,7 @@ impl<R: Replies> Driver<R> {
         let (messages, events) = (self.output.messages.len(), self.output.events.len());
         self.replica.step(now, input, &mut self.output);
         self.finish_step(now, recorded, messages, events);
+        self.unblock_service(now, events);
     }
 
     /// Queues the writes of a step. `messages` and `events` count the output of earlier steps.
@@ -400,6 +413,7 @@ impl<R: Replies> Driver<R> {
 
     fn on_event(&mut self, now: Instant, event: Event) {
         logging::log_event(self.replica.id(), &event);
+        self.notify_service(&event);
         match event {
             Event::HighWatermark(high_watermark) => {
                 self.committed = high_watermark;

@@ -4,14 +4,16 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use quorate_core::Instant;
+use quorate_driver::Leadership;
 use quorate_driver::apply::{Applier, ApplyQueue, Report, Taken, Task};
 use quorate_driver::driver::StopReason;
-use quorate_driver::{Leadership, StateMachine};
+use quorate_driver::service::{Service, ServiceHost};
 use quorate_storage::StorageError;
 use quorate_storage::fs::FileSystem;
 use tokio::sync::{mpsc, watch};
 
 use crate::clock::Clock;
+use crate::service_link::ServiceMessage;
 
 /// The driver's handle to the thread.
 pub(crate) struct ApplyThread {
@@ -31,17 +33,18 @@ struct State {
 }
 
 impl ApplyThread {
-    pub(crate) fn start<M: StateMachine, F: FileSystem>(
-        applier: Applier<M, F>,
+    pub(crate) fn start<S: Service, F: FileSystem>(
+        applier: Applier<ServiceHost<S>, F>,
         queue: ApplyQueue,
         clock: Clock,
         leadership: watch::Sender<Leadership>,
+        actions: mpsc::UnboundedSender<ServiceMessage>,
     ) -> std::io::Result<(ApplyThread, mpsc::UnboundedReceiver<Taken>)> {
         // It holds at most one snapshot, and one result per request from the driver.
         let (taken, receiver) = mpsc::unbounded_channel();
         let state = Mutex::new(State { queue, is_stopping: false, failure: None });
         let shared = Arc::new(Shared { state, changed: Condvar::new() });
-        let worker = Worker { shared: shared.clone(), applier, clock, leadership, taken };
+        let worker = Worker { shared: shared.clone(), applier, clock, leadership, taken, actions };
         let thread =
             thread::Builder::new().name("quorate-apply".to_owned()).spawn(|| worker.run())?;
         Ok((ApplyThread { shared, thread }, receiver))
@@ -81,18 +84,19 @@ impl Shared {
     }
 }
 
-struct Worker<M, F: FileSystem> {
+struct Worker<S, F: FileSystem> {
     shared: Arc<Shared>,
-    applier: Applier<M, F>,
+    applier: Applier<ServiceHost<S>, F>,
     clock: Clock,
     leadership: watch::Sender<Leadership>,
     taken: mpsc::UnboundedSender<Taken>,
+    actions: mpsc::UnboundedSender<ServiceMessage>,
 }
 
-impl<M: StateMachine, F: FileSystem> Worker<M, F> {
+impl<S: Service, F: FileSystem> Worker<S, F> {
     fn run(mut self) {
         while let Some((now, task)) = self.wait() {
-            match self.applier.run(now, task) {
+            match task.map_or(Ok(None), |task| self.applier.run(now, task)) {
                 Ok(Some(Report::Leader(change))) => {
                     self.leadership.send_replace(change);
                 }
@@ -107,18 +111,32 @@ impl<M: StateMachine, F: FileSystem> Worker<M, F> {
                     return;
                 }
             }
+            // Responses that the task released do not wait for the next request to be handled.
+            self.send_actions();
+            self.applier.state_machine_mut().poll(now);
+            self.send_actions();
         }
     }
 
-    /// Waits for the next task. Returns `None` when the thread must stop.
-    fn wait(&mut self) -> Option<(Instant, Task)> {
+    fn send_actions(&mut self) {
+        let actions: Vec<_> = self.applier.state_machine_mut().take_actions().collect();
+        if !actions.is_empty() {
+            drop(self.actions.send(ServiceMessage::Actions(actions)));
+        }
+    }
+
+    /// Waits for a task, or for work of the service. Returns `None` when the thread must stop.
+    fn wait(&mut self) -> Option<(Instant, Option<Task>)> {
         let mut state = self.shared.lock();
         while !state.is_stopping {
             let now = self.clock.now();
-            if let Some(task) = self.applier.next_task(now, &mut state.queue) {
+            state.queue.deliver(self.applier.state_machine_mut());
+            let task = self.applier.next_task(now, &mut state.queue);
+            let service = self.applier.state_machine().deadline();
+            if task.is_some() || service.is_some_and(|at| at <= now) {
                 return Some((now, task));
             }
-            state = match self.applier.deadline() {
+            state = match self.applier.deadline().into_iter().chain(service).min() {
                 Some(at) => {
                     let woken = self.shared.changed.wait_timeout(state, at.since(now));
                     woken.unwrap_or_else(PoisonError::into_inner).0

@@ -13,6 +13,10 @@ impl Clock {
         Clock(time::Instant::now())
     }
 
+    pub(crate) fn origin(self) -> time::Instant {
+        self.0
+    }
+
     pub(crate) fn now(self) -> Instant {
         Instant::from_start(self.0.elapsed())
     }

@@ -20,6 +20,7 @@ use crate::apply::ApplyThread;
 use crate::clock::{Clock, wall_ms};
 use crate::cold::{FinishedReads, Reads};
 use crate::handle::Command;
+use crate::service_link::{ServiceLink, ServiceMessage};
 use crate::snapshots::SnapshotThread;
 
 /// The number of inputs taken from one channel in one turn.
@@ -72,6 +73,7 @@ pub(crate) struct DriverThread {
     pub(crate) taken: mpsc::UnboundedReceiver<Taken>,
     pub(crate) snapshot_thread: SnapshotThread,
     pub(crate) snapshot_events: mpsc::Receiver<SnapshotEvent>,
+    pub(crate) service: ServiceLink,
     pub(crate) context: watch::Sender<ServerContext>,
     pub(crate) listeners: Vec<Listener>,
 }
@@ -104,6 +106,7 @@ impl DriverThread {
             Some(event) = self.peer_events.recv() => self.refresh().on_peer_event(event),
             Some(command) = self.commands.recv() => self.refresh().on_command(command),
             Some(event) = self.snapshot_events.recv() => self.refresh().on_snapshot_event(event),
+            Some(message) = self.service.messages.recv() => self.refresh().on_service(message),
             Some(read) = self.finished_reads.recv() => self.on_read(read),
             Some(taken) = self.taken.recv() => self.on_taken(taken),
             Some(request) = self.snapshot_requests.recv() => self.on_create_snapshot(request),
@@ -116,6 +119,7 @@ impl DriverThread {
         self.refresh();
         self.take(|this| this.peer_events.try_recv().ok(), Self::on_peer_event);
         self.take(|this| this.requests.try_recv().ok(), Self::on_request);
+        self.take(|this| this.service.messages.try_recv().ok(), Self::on_service);
         self.take(|this| this.commands.try_recv().ok(), Self::on_command);
         self.take(|this| this.finished_reads.try_recv().ok(), Self::on_read);
         self.take(|this| this.snapshot_events.try_recv().ok(), Self::on_snapshot_event);
@@ -169,6 +173,10 @@ impl DriverThread {
             Command::Snapshot(reply) => self.driver.on_snapshot_request(reply),
             Command::Shutdown => self.driver.on_shutdown(now),
         }
+    }
+
+    fn on_service(&mut self, message: ServiceMessage) {
+        self.service.on_message(message, &mut self.driver, &self.context.borrow());
     }
 
     fn on_read(&mut self, (read, took): (ColdRead<Reply>, Duration)) {
@@ -230,6 +238,7 @@ impl DriverThread {
         for (reply, response, records) in actions.responses.drain(..) {
             reply.send(response, records);
         }
+        self.service.dispatch(actions);
         send_all(&mut actions.outcomes);
         send_all(&mut actions.snapshot_results);
         send_all(&mut actions.snapshot_responses);

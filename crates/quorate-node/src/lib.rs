@@ -36,6 +36,9 @@
 //! With [`snapshot`](StateMachine::snapshot) and [`load`](StateMachine::load) the log stays small, and nodes that were away for
 //! long catch up. [`conformance::check`] runs a state machine through all that it has to keep to; call it from a test.
 //!
+//! To also serve requests on the node's listeners, implement [`service::Service`] and start it with
+//! [`Node::builder`].
+//!
 //! A node has a few threads of its own: the *driver* (tokio's current-thread runtime with the
 //! replica and all sockets), the *commit* thread of `quorate-storage`, one for cold reads, one that writes snapshots, and one
 //! on which the state machine applies. Only this crate reads a clock.
@@ -49,14 +52,15 @@ mod config;
 mod driver;
 mod handle;
 mod node;
+mod service_link;
 mod snapshots;
 
 pub use config::NodeConfig;
 pub use handle::{Handle, Pending};
-pub use node::{Node, StartError};
+pub use node::{Node, NodeBuilder, StartError};
 pub use quorate_driver::apply::SnapshotTriggers;
 pub use quorate_driver::driver::{NotTaken, StopReason};
 pub use quorate_driver::{
     CommittedBatch, Directory, LeaderToken, Leadership, NotAppended, OpenError, Outcome, Retention,
-    SnapshotReader, SnapshotRecords, StateMachine, conformance, random_directory_id,
+    SnapshotReader, SnapshotRecords, StateMachine, conformance, random_directory_id, service,
 };

@@ -8,6 +8,7 @@ use quorate_core::NodeId;
 use quorate_driver::apply::Applier;
 use quorate_driver::cold::ColdReader;
 use quorate_driver::driver::{Driver, DriverConfig, StopReason};
+use quorate_driver::service::{HostConfig, Service, ServiceHost};
 use quorate_driver::snapshot_worker::SnapshotWorker;
 use quorate_driver::{Directory, Leadership, StateMachine};
 use quorate_network::{Listener, Peers, PeersConfig, response_max_bytes};
@@ -22,6 +23,7 @@ use crate::cold;
 use crate::config::NodeConfig;
 use crate::driver::{DriverThread, StoreState};
 use crate::handle::Handle;
+use crate::service_link::{Plain, ServiceLink};
 use crate::snapshots::SnapshotThread;
 
 /// A running node.
@@ -84,64 +86,15 @@ impl Node {
     /// See [`StartError`]; the directory is closed again then.
     pub fn start<F: FileSystem>(
         directory: Directory<F>,
-        mut config: NodeConfig,
+        config: NodeConfig,
         state_machine: impl StateMachine,
     ) -> Result<Node, StartError> {
-        if directory.node() != config.core.node {
-            return Err(StartError::OtherNode {
-                directory: directory.node(),
-                configured: config.core.node,
-            });
-        }
-        // One that is parked for each connection: none is answered early, which would ask again at once.
-        let connections = config.limits.max_connections();
-        config.core.max_parked_fetches = config.core.max_parked_fetches.max(connections);
-        // An answer of this size fits into a frame as large as a batch has.
-        let slice = &mut config.core.fetch_snapshot_max_bytes;
-        *slice = (*slice).min(MAX_SLICE_BYTES);
-        let (commands, inbox) = mpsc::channel(config.max_waiting_proposals);
-        let (leadership, leadership_view) = watch::channel(Leadership::default());
-        let (stop, stopped) = watch::channel(None);
-        let groups = Arc::new(AtomicU64::new(0));
-        let (started, ready) = std::sync::mpsc::channel();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let counted = groups.clone();
-        thread::Builder::new().name("quorate-driver".to_owned()).spawn(move || {
-            // Whatever ends this thread, whoever waits for the node learns of it.
-            let stop = StopOnDrop(Some(stop));
-            let built = runtime.block_on(build(
-                directory,
-                config,
-                state_machine,
-                inbox,
-                leadership,
-                counted,
-            ));
-            match built {
-                Ok(driver) => {
-                    if started.send(Ok(())).is_ok() {
-                        let reason = runtime.block_on(driver.run());
-                        // Its sockets close now: whoever hears that the node has stopped may bind its address.
-                        drop(runtime);
-                        stop.send(reason);
-                    }
-                }
-                Err(error) => {
-                    let _ = started.send(Err(error));
-                }
-            }
-        })?;
-        // A moment at most: the driver binds its listeners and says so.
-        match ready.recv() {
-            Ok(Ok(())) => {
-                let handle = Handle { commands, leadership: leadership_view, groups };
-                Ok(Node { handle, stopped })
-            }
-            Ok(Err(error)) => Err(error),
-            Err(_) => {
-                Err(StartError::Thread(std::io::Error::other("the driver died at its start")))
-            }
-        }
+        Node::builder(directory, config).start(state_machine)
+    }
+
+    /// Prepares a node on a directory, for a state machine or a service.
+    pub fn builder<F: FileSystem>(directory: Directory<F>, config: NodeConfig) -> NodeBuilder<F> {
+        NodeBuilder { directory, config }
     }
 
     /// For appends and questions.
@@ -162,6 +115,80 @@ impl Node {
     pub async fn shutdown(&self) -> StopReason {
         self.handle.shut_down().await;
         self.stopped().await
+    }
+}
+
+/// A node that has not started yet. See [`Node::builder`].
+#[must_use = "a builder does nothing until it is started"]
+pub struct NodeBuilder<F: FileSystem> {
+    directory: Directory<F>,
+    config: NodeConfig,
+}
+
+impl<F: FileSystem> NodeBuilder<F> {
+    /// Starts the node with an empty state machine, as [`Node::start`] does.
+    ///
+    /// # Errors
+    /// See [`StartError`]. The directory is closed.
+    pub fn start(self, state_machine: impl StateMachine) -> Result<Node, StartError> {
+        self.start_service(Plain(state_machine))
+    }
+
+    /// Starts the node with an empty [`Service`], whose APIs are served on all listeners.
+    ///
+    /// # Errors
+    /// See [`StartError`]. The directory is closed.
+    pub fn start_service(self, service: impl Service) -> Result<Node, StartError> {
+        let NodeBuilder { directory, mut config } = self;
+        if directory.node() != config.core.node {
+            return Err(StartError::OtherNode {
+                directory: directory.node(),
+                configured: config.core.node,
+            });
+        }
+        // Every connection can park a Fetch. An early response would only bring the next one.
+        let connections = config.limits.max_connections();
+        config.core.max_parked_fetches = config.core.max_parked_fetches.max(connections);
+        // A snapshot chunk must fit into the response limit, which is sized for a batch.
+        let slice = &mut config.core.fetch_snapshot_max_bytes;
+        *slice = (*slice).min(MAX_SLICE_BYTES);
+        let (commands, inbox) = mpsc::channel(config.max_waiting_proposals);
+        let (leadership, leadership_view) = watch::channel(Leadership::default());
+        let (stop, stopped) = watch::channel(None);
+        let groups = Arc::new(AtomicU64::new(0));
+        let (started, ready) = std::sync::mpsc::channel();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let counted = groups.clone();
+        thread::Builder::new().name("quorate-driver".to_owned()).spawn(move || {
+            // Reports the stop even if this thread panics.
+            let stop = StopOnDrop(Some(stop));
+            let built =
+                runtime.block_on(build(directory, config, service, inbox, leadership, counted));
+            match built {
+                Ok(driver) => {
+                    if started.send(Ok(())).is_ok() {
+                        let reason = runtime.block_on(driver.run());
+                        // Close the sockets first, so that the address is free after the stop.
+                        drop(runtime);
+                        stop.send(reason);
+                    }
+                }
+                Err(error) => {
+                    let _ = started.send(Err(error));
+                }
+            }
+        })?;
+        // Blocks until the listeners are bound.
+        match ready.recv() {
+            Ok(Ok(())) => {
+                let handle = Handle { commands, leadership: leadership_view, groups };
+                Ok(Node { handle, stopped })
+            }
+            Ok(Err(error)) => Err(error),
+            Err(_) => {
+                Err(StartError::Thread(std::io::Error::other("the driver died at its start")))
+            }
+        }
     }
 }
 
@@ -186,7 +213,7 @@ impl Drop for StopOnDrop {
 async fn build<F: FileSystem>(
     directory: Directory<F>,
     config: NodeConfig,
-    state_machine: impl StateMachine,
+    service: impl Service,
     commands: mpsc::Receiver<crate::handle::Command>,
     leadership: watch::Sender<Leadership>,
     groups: Arc<AtomicU64>,
@@ -207,14 +234,19 @@ async fn build<F: FileSystem>(
     });
     let (requests_in, requests) = mpsc::channel(MAX_WAITING_REQUESTS);
     let (wishes_in, snapshot_wishes) = mpsc::channel(MAX_WAITING_WISHES);
+    let (link, route) = ServiceLink::new(&service, &config, clock);
+    let mut host_config = HostConfig::with_random_seed()?;
+    host_config.max_batch_bytes = config.core.max_batch_bytes;
+    let host = ServiceHost::new(service, host_config);
     let mut listeners = Vec::new();
     for listener in &config.listeners {
-        let bound = Listener::bind(
+        let bound = Listener::bind_with_service(
             listener.clone(),
             config.limits.clone(),
             context_view.clone(),
             requests_in.clone(),
             wishes_in.clone(),
+            Some(route.clone()),
         )
         .await;
         listeners.push(bound.map_err(|source| StartError::Listen {
@@ -251,8 +283,9 @@ async fn build<F: FileSystem>(
         cold::start(ColdReader::new(reader.clone(), snapshots.clone()), clock)?;
     let worker = SnapshotWorker::new(reader.clone(), snapshots.clone(), config.retention);
     let (snapshot_thread, snapshot_events) = SnapshotThread::start(worker)?;
-    let applier = Applier::new(state_machine, reader, snapshots, bootstrap, config.snapshots);
-    let (apply_thread, taken) = ApplyThread::start(applier, queue, clock, leadership)?;
+    let applier = Applier::new(host, reader, snapshots, bootstrap, config.snapshots);
+    let (apply_thread, taken) =
+        ApplyThread::start(applier, queue, clock, leadership, link.sender.clone())?;
     Ok(DriverThread {
         driver,
         clock,
@@ -270,6 +303,7 @@ async fn build<F: FileSystem>(
         taken,
         snapshot_thread,
         snapshot_events,
+        service: link,
         context,
         listeners,
     })

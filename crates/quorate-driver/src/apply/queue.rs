@@ -7,6 +7,7 @@ use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_storage::{Tail, TailRead};
 use quorate_wire::batch::BatchHeader;
 
+use crate::service::{Service, ServiceHost, ServiceInput};
 use crate::{Leadership, Limits};
 
 /// A message from the driver to the applier.
@@ -18,6 +19,7 @@ pub(crate) enum Notice {
     },
     /// A snapshot from the leader replaced the log.
     Install(OffsetAndEpoch),
+    Service(ServiceInput),
     SnapshotRequested(Requester),
     /// All snapshot requests so far have a result, or wait for a snapshot that is taken already.
     SnapshotRequestsServed,
@@ -65,6 +67,7 @@ pub struct ApplyQueue {
     pub(super) position: Offset,
     /// Leader changes, each with its place in the log.
     pub(super) leaders: VecDeque<(Offset, Leadership)>,
+    service_inputs: Vec<ServiceInput>,
     pub(super) load: Option<OffsetAndEpoch>,
     pub(super) requester: Option<Requester>,
     /// Whether the last snapshot failed, once it has ended.
@@ -84,6 +87,7 @@ impl ApplyQueue {
     /// Whether an idle applier must be woken.
     pub fn has_work(&self) -> bool {
         self.leaders.front().is_some_and(|(at, _)| *at <= self.position)
+            || !self.service_inputs.is_empty()
             || self.load.is_some()
             || self.requester.is_some()
             || self.snapshot_failed.is_some()
@@ -91,9 +95,18 @@ impl ApplyQueue {
             || self.position < self.readable
     }
 
+    /// Moves the queued service inputs to their host. Call it before selecting each task, and
+    /// [poll](ServiceHost::poll) the host after the task.
+    pub fn deliver<S: Service>(&mut self, host: &mut ServiceHost<S>) {
+        for input in self.service_inputs.drain(..) {
+            host.push(input);
+        }
+    }
+
     pub(crate) fn push(&mut self, notice: Notice) {
         match notice {
             Notice::Leader { at, leadership } => self.leaders.push_back((at, leadership)),
+            Notice::Service(input) => self.service_inputs.push(input),
             Notice::Install(id) => self.install(id),
             Notice::SnapshotRequested(by) => self.requester = self.requester.max(Some(by)),
             Notice::SnapshotRequestsServed => self.requester = None,

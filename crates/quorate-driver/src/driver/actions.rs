@@ -7,9 +7,10 @@ use quorate_core::message::{LogRange, Request, Response};
 use quorate_rpc::create_snapshot::SnapshotAnswer;
 use quorate_storage::StoreWrite;
 
-use super::NotTaken;
+use super::{LeaderCall, NotTaken};
 use crate::Outcome;
 use crate::cold::ColdRead;
+use crate::service::{Features, ReplyId};
 use crate::snapshot_worker::SnapshotJob;
 
 /// The tokens that identify waiting clients: channels in a node, plain values in the simulator.
@@ -51,6 +52,12 @@ pub struct Actions<R: Replies> {
     pub snapshot_results: Vec<(R::Snapshot, Result<Snapshot, NotTaken>)>,
     /// Responses to CreateSnapshot requests.
     pub snapshot_responses: Vec<(R::CreateSnapshot, SnapshotAnswer)>,
+    /// Responses of the service, without the size prefix. `None` closes the connection.
+    pub service_responses: Vec<(ReplyId, Option<Bytes>)>,
+    /// Requests from the service to the leader.
+    pub leader_calls: Vec<LeaderCall>,
+    /// New features for ApiVersions responses.
+    pub features: Option<Features>,
     /// The replica's steps, if [recorded](super::DriverConfig::records_steps).
     pub steps: Vec<Step>,
 }
@@ -66,6 +73,9 @@ impl<R: Replies> Default for Actions<R> {
             outcomes: Vec::new(),
             snapshot_results: Vec::new(),
             snapshot_responses: Vec::new(),
+            service_responses: Vec::new(),
+            leader_calls: Vec::new(),
+            features: None,
             steps: Vec::new(),
         }
     }

@@ -79,7 +79,9 @@ impl<R: Replies> Driver<R> {
         id: RequestId,
         response: Response<LogRange>,
     ) {
-        let Some(PendingRequest { reply, is_observer }) = self.requests.remove(&id) else { return };
+        let Some(PendingRequest { reply, is_observer }) = self.requests.remove(&id) else {
+            return self.respond_to_service(id, &response);
+        };
         let immediate = match is_observer {
             true => self.observers.push(reply, response),
             false => Some((reply, response)),

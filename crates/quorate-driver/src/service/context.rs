@@ -93,7 +93,7 @@ impl Context<'_> {
         self.state.random.next_u64()
     }
 
-    /// The `kraft.version` level in this node's log.
+    /// The `kraft.version` level in this node's log, as of the last request or response.
     pub fn kraft_version(&self) -> KRaftVersion {
         self.state.kraft_version
     }

@@ -33,6 +33,17 @@ impl HostConfig {
     pub fn new(seed: [u8; 32]) -> HostConfig {
         HostConfig { max_batch_bytes: 8 << 20, max_uncommitted_bytes: 4 << 20, seed }
     }
+
+    /// Like [`new`](HostConfig::new), with a seed from the operating system.
+    ///
+    /// # Errors
+    /// The operating system provides no random bytes.
+    pub fn with_random_seed() -> std::io::Result<HostConfig> {
+        let mut seed = [0; 32];
+        // Linux never returns a short read for up to 256 bytes.
+        rustix::rand::getrandom(&mut seed[..], rustix::rand::GetRandomFlags::empty())?;
+        Ok(HostConfig::new(seed))
+    }
 }
 
 /// An input of a [`ServiceHost`].
