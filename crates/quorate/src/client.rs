@@ -4,8 +4,8 @@ use std::io::{Write as _, stderr};
 use std::time::Duration;
 
 use quorate_admin::{Admin, Endpoint, Progress};
+use quorate_server::split_host_port;
 
-use crate::config::listeners::split_host_port;
 use crate::failure::Failure;
 
 /// Creates a client that reports its progress on stderr.

@@ -65,6 +65,17 @@ impl From<quorate_admin::Error> for Failure {
     }
 }
 
+impl From<quorate_server::Error> for Failure {
+    fn from(error: quorate_server::Error) -> Failure {
+        let exit = match error.kind() {
+            quorate_server::ErrorKind::Config => Exit::Refused,
+            quorate_server::ErrorKind::Directory => Exit::Directory,
+            _ => Exit::Internal,
+        };
+        Failure { exit, message: error.to_string() }
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)

@@ -6,17 +6,16 @@
 mod client;
 mod clock;
 mod commands;
-mod config;
 mod directories;
 mod failure;
 mod features;
 mod units;
-mod uuid;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::Parser;
+use quorate_server::uuid;
 
 use crate::commands::{dev, format, info, log, quorum, run, snapshot};
 use crate::failure::{Exit, Failure};
@@ -78,7 +77,9 @@ fn main() -> ExitCode {
         Command::Format(args) => format::run(args, out),
         Command::Info(args) => info::run(args, out),
         Command::Log(command) => log::run(command, out),
-        Command::RandomUuid => uuid::random().and_then(|id| say(out, &id.to_string())),
+        Command::RandomUuid => {
+            uuid::random().map_err(Failure::from).and_then(|id| say(out, &id.to_string()))
+        }
         Command::Quorum(command) => quorum::run(command, out),
         Command::Snapshot(command) => snapshot::run(command, out),
     };

@@ -13,16 +13,16 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::voters::VoterSet;
 use quorate_core::{DirectoryId, Endpoint};
+use quorate_server::{Config, uuid};
 use quorate_storage::RealFs;
 use quorate_storage::fs::FileSystem as _;
 use quorate_storage::meta_properties::{self, MetaProperties};
 
 pub(crate) use self::bootstrap::feature_level;
 use self::bootstrap::{Bootstrap, Layout, Wanted};
-use crate::config::Config;
 use crate::directories::{self, State};
 use crate::failure::{Exit, Failure};
-use crate::{clock, say, uuid};
+use crate::{clock, say};
 
 /// Formats the directories of a node, as kafka-storage does.
 #[derive(Debug, clap::Args)]
@@ -165,12 +165,12 @@ fn initial_voters(args: &Args, config: &Config) -> Result<Option<VoterSet>, Fail
 
 /// This node alone, under its first advertised listener and a fresh directory id.
 fn standalone(config: &Config) -> Result<VoterSet, Failure> {
-    let listener = config.listeners.advertised.first().ok_or_else(|| {
+    let (host, port) = config.advertised_address().ok_or_else(|| {
         Failure::new(format!("{}: there is no controller listener", config.file.display()))
             .next("add CONTROLLER://HOST:PORT to listeners")
     })?;
-    let host = if listener.host.is_empty() { "localhost" } else { &listener.host };
-    let endpoint = Endpoint::new(host, listener.port);
+    let host = if host.is_empty() { "localhost" } else { host };
+    let endpoint = Endpoint::new(host, port);
     let voter = voters::voter(uuid::random()?, config.default_listener(), endpoint);
     Ok(VoterSet::new([(config.node, voter)]).unwrap_or_default())
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
 
+use quorate_server::Config;
 use quorate_storage::meta_properties::MetaProperties;
 
-use crate::config::Config;
 use crate::directories::{self, State};
 use crate::failure::Failure;
 use crate::say;

@@ -1,33 +1,21 @@
 //! `quorate run`: a controller, from its configuration until it is told to stop.
 
 mod activation;
-mod drive;
 mod logging;
-mod measure;
 mod metadata;
-mod outcomes;
-mod workload;
 
 use std::path::PathBuf;
-use std::time::Duration;
 
-use quorate_core::DirectoryId;
-use quorate_network::{Limits, ListenerConfig};
-use quorate_node::{
-    Directory, Node, NodeConfig, Retention, SnapshotTriggers, StartError, StopReason,
-};
+use quorate_node::{Directory, Node, StartError, StopReason};
+use quorate_server::{Config, Workload, start_workload};
 use quorate_storage::fs::FileSystem;
-use quorate_storage::{Options, RollLimits};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{info, warn};
 
 use self::activation::FirstRecords;
 use self::metadata::MetadataLog;
-use self::workload::Workload;
-use crate::config::Config;
 use crate::failure::{Exit, Failure};
 use crate::features::LATEST_PRODUCTION;
-use crate::uuid;
 
 /// Runs a controller until SIGTERM or SIGINT.
 ///
@@ -104,21 +92,13 @@ async fn serve(args: &Args, config: &Config) -> Result<StopReason, Failure> {
     let catch =
         |kind| signal(kind).map_err(|error| internal(format!("cannot catch signals: {error}")));
     let mut stop_signals = (catch(SignalKind::terminate())?, catch(SignalKind::interrupt())?);
-    let options = Options {
-        dir: config.metadata_dir.clone(),
-        node: config.node,
-        limits: RollLimits {
-            segment_bytes: u64::from(config.storage.segment_bytes),
-            segment_ms: u64::try_from(config.storage.segment_age.as_millis()).unwrap_or(u64::MAX),
-            preallocate_bytes: u64::from(config.storage.preallocate_bytes),
-        },
-    };
+    let options = config.storage_options();
     let directory = Directory::open(disk(), options)
         .map_err(|error| Failure::new(error.to_string()).exit(Exit::Directory))?;
     for note in directory.notes() {
         warn!("{note}");
     }
-    let node_config = node_config(config, directory.id())?;
+    let node_config = config.node_config(directory.id())?;
     info!(node = config.node.0, directory = %directory.id(), cluster = directory.cluster_id(), "starting");
     let beginning = first_records(&directory, config)?;
     let state_machine = MetadataLog::new(beginning, config.min_insync_replicas);
@@ -130,7 +110,7 @@ async fn serve(args: &Args, config: &Config) -> Result<StopReason, Failure> {
     let active = activation::start(node.handle().clone(), activations, max_batch_bytes);
     let work = args
         .workload
-        .map(|workload| drive::start(workload, config.node, node.handle().clone(), active));
+        .map(|workload| start_workload(workload, config.node, node.handle().clone(), active));
     let work = work.transpose()?;
     let reason = tokio::select! {
         name = first(&mut stop_signals) => {
@@ -187,55 +167,6 @@ fn disk() -> quorate_storage::RealFs {
 fn disk() -> quorate_storage::power_cut::PowerCutFs {
     warn!("this is a test build: what is not synced is lost when this process is killed");
     quorate_storage::power_cut::PowerCutFs::from_env()
-}
-
-/// Kafka bounds neither connections nor the bytes of requests unless told to; these hold where it is not.
-const MAX_CONNECTIONS: usize = 1024;
-const MAX_REQUEST_BYTES: usize = 128 << 20;
-const MAX_ANSWER_BYTES: usize = 256 << 20;
-/// How long a frame may take from its first byte to its last.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Connections that are to stay open for ever stay so long.
-const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
-
-fn node_config(config: &Config, directory: DirectoryId) -> Result<NodeConfig, Failure> {
-    let seed = u64::from_be_bytes(uuid::random_bytes()?);
-    let network = &config.network;
-    let bytes = |bytes: u32| usize::try_from(bytes).unwrap_or(usize::MAX);
-    // Differs from Kafka: its default is no bound at all.
-    let connections = |limit: u32| match i32::try_from(limit) {
-        Ok(i32::MAX) | Err(_) => MAX_CONNECTIONS,
-        Ok(_) => bytes(limit),
-    };
-    let request_max_bytes = bytes(network.request_max_bytes);
-    let listeners = config.listeners.bind.iter().map(|listener| ListenerConfig {
-        name: listener.name.clone(),
-        host: listener.host.clone(),
-        port: listener.port,
-        idle: network.max_idle.map_or(NEVER, |idle| idle.min(NEVER)),
-        patience: PATIENCE,
-        request_max_bytes,
-    });
-    let listener = config.default_listener().as_str();
-    Ok(NodeConfig {
-        core: config.core(directory, seed),
-        listeners: listeners.collect(),
-        limits: Limits::new(
-            connections(network.max_connections),
-            connections(network.max_connections_per_ip),
-            MAX_REQUEST_BYTES.max(request_max_bytes),
-            MAX_ANSWER_BYTES,
-        ),
-        snapshots: SnapshotTriggers {
-            bytes_between: config.storage.bytes_between_snapshots,
-            interval: config.storage.snapshot_interval,
-        },
-        retention: Retention {
-            bytes: config.storage.retention_bytes,
-            age: config.storage.retention_age,
-        },
-        ..NodeConfig::new(directory, config.node.0, listener, "", 0)
-    })
 }
 
 fn start_failure(error: StartError) -> Failure {

@@ -9,12 +9,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_core::Endpoint;
+use quorate_server::{Config, uuid};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::commands::format;
-use crate::config::Config;
 use crate::failure::{Exit, Failure};
-use crate::uuid;
 
 /// How many voters there are.
 pub(super) const NODES: usize = 3;

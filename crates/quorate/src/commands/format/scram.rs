@@ -5,11 +5,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use pbkdf2::pbkdf2_hmac;
+use quorate_server::uuid;
 use quorate_wire::metadata::UserScramCredentialRecord;
 use sha2::{Digest as _, Sha256, Sha512};
 
 use crate::failure::Failure;
-use crate::uuid;
 
 /// How many iterations Kafka allows, and how many it takes if none are given.
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16384;
@@ -175,7 +175,7 @@ impl Mechanism {
 
 /// As Kafka makes it: a random number of 130 bits in base 36, as text.
 fn random_salt() -> Result<Vec<u8>, String> {
-    let mut number: [u8; 17] = uuid::random_bytes().map_err(|failure| failure.message)?;
+    let mut number: [u8; 17] = uuid::random_bytes().map_err(|error| error.to_string())?;
     number[0] &= 0b11;
     let mut digits = Vec::new();
     while number.iter().any(|byte| *byte > 0) {

@@ -3,11 +3,11 @@
 use std::io::Write;
 
 use quorate_admin::VoterChange;
+use quorate_server::split_host_port;
 use quorate_wire::Uuid;
 use quorate_wire::message::Listener;
 
 use super::change::{self, Flags};
-use crate::config::listeners::split_host_port;
 use crate::failure::Failure;
 
 /// Makes a node a voter that follows the quorum, by its id alone.

@@ -3,10 +3,10 @@
 use quorate_core::DirectoryId;
 use quorate_storage::meta_properties;
 
-use crate::failure::{Exit, Failure};
+use crate::Error;
 
 /// A fresh id whose text has no `-`, so that it can stand as an argument anywhere, and that is not reserved.
-pub(crate) fn random() -> Result<DirectoryId, Failure> {
+pub fn random() -> Result<DirectoryId, Error> {
     loop {
         let bytes = random_bytes()?;
         if let Some(id) = DirectoryId::from_bytes(bytes)
@@ -19,15 +19,14 @@ pub(crate) fn random() -> Result<DirectoryId, Failure> {
 }
 
 /// Random bytes of the operating system.
-pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], Failure> {
+pub fn random_bytes<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
     let mut filled = 0;
     while filled < N {
         filled +=
             rustix::rand::getrandom(&mut bytes[filled..], rustix::rand::GetRandomFlags::empty())
                 .map_err(|error| {
-                    Failure::new(format!("the system gives no random numbers: {error}"))
-                        .exit(Exit::Internal)
+                    Error::internal(format!("the system gives no random numbers: {error}"))
                 })?;
     }
     Ok(bytes)

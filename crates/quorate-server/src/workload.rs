@@ -4,6 +4,10 @@
 //! the log and skips it. A payload begins with the record's id. With `keys=N` each is a ConfigRecord instead, whose value is the
 //! payload and whose name is one of N in turn: what the log adds up to, and its snapshots have, is the last of each.
 
+pub(crate) mod drive;
+mod measure;
+mod outcomes;
+
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -22,7 +26,7 @@ const RESOURCE: &str = "quorate-workload";
 
 /// What `--workload` asks for.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Workload {
+pub struct Workload {
     /// Records that are appended and not yet committed.
     pub(crate) in_flight: usize,
     /// Bytes of each payload; an id takes [`RecordId::LEN`] of them in any case.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use super::keys;
-use crate::failure::Failure;
+use crate::Error;
 
 /// The keys and values of a configuration file. The last of duplicate keys counts.
 #[derive(Debug)]
@@ -20,10 +20,10 @@ pub(crate) struct Properties {
 }
 
 impl Properties {
-    pub(crate) fn read(file: &Path) -> Result<Properties, Failure> {
+    pub(crate) fn read(file: &Path) -> Result<Properties, Error> {
         let name = file.display();
         let open = File::open(file).map_err(|error| {
-            Failure::new(format!("{name}: cannot be opened: {error}"))
+            Error::config(format!("{name}: cannot be opened: {error}"))
                 .next("give the path of a controller.properties with --config")
         })?;
         let mut values = BTreeMap::new();
@@ -34,7 +34,7 @@ impl Properties {
             values.insert(key, value.trim().to_owned());
         });
         parsed.map_err(|error| {
-            Failure::new(format!("{name}: is not a properties file: {error}"))
+            Error::config(format!("{name}: is not a properties file: {error}"))
                 .next("write one key=value a line")
         })?;
         Ok(Properties { file: file.to_owned(), values })
@@ -47,7 +47,7 @@ impl Properties {
     }
 
     /// The value of a key that must be there.
-    pub(crate) fn required(&self, key: &str, next: impl Display) -> Result<&str, Failure> {
+    pub(crate) fn required(&self, key: &str, next: impl Display) -> Result<&str, Error> {
         self.text(key).ok_or_else(|| self.failure(format!("{key} is missing")).next(next))
     }
 
@@ -63,7 +63,7 @@ impl Properties {
         key: &str,
         default: N,
         range: RangeInclusive<N>,
-    ) -> Result<N, Failure>
+    ) -> Result<N, Error>
     where
         N: FromStr + PartialOrd + Display,
     {
@@ -81,7 +81,7 @@ impl Properties {
     }
 
     /// `true` or `false` in any case.
-    pub(crate) fn flag(&self, key: &str, default: bool) -> Result<bool, Failure> {
+    pub(crate) fn flag(&self, key: &str, default: bool) -> Result<bool, Error> {
         match self.text(key).map(str::to_lowercase).as_deref() {
             None => Ok(default),
             Some("true") => Ok(true),
@@ -91,12 +91,12 @@ impl Properties {
     }
 
     /// Something is wrong with this file.
-    pub(crate) fn failure(&self, what: impl Display) -> Failure {
-        Failure::new(format!("{}: {what}", self.file.display()))
+    pub(crate) fn failure(&self, what: impl Display) -> Error {
+        Error::config(format!("{}: {what}", self.file.display()))
     }
 
     /// Something is wrong with the value of this key.
-    pub(crate) fn bad(&self, key: &str, what: impl Display) -> Failure {
+    pub(crate) fn bad(&self, key: &str, what: impl Display) -> Error {
         let value = self.values.get(key).map_or("", String::as_str);
         self.failure(format!("{key}={value} {what}"))
     }

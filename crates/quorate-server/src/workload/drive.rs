@@ -14,11 +14,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{error, info};
 
-use super::internal;
 use super::measure::{self, Mark, Report};
 use super::outcomes::{Outcome, Outcomes};
-use super::workload::{Measure, RecordId, Records, Workload};
-use crate::failure::Failure;
+use super::{Measure, RecordId, Records, Workload};
+use crate::Error;
 use crate::uuid;
 
 /// How long the last lines may take to be read, once the node has stopped.
@@ -27,32 +26,33 @@ const LAST_WORDS: Duration = Duration::from_secs(2);
 const CATCH_UP: Duration = Duration::from_millis(500);
 
 /// A workload under way.
-pub(super) struct Work {
+#[derive(Debug)]
+pub struct RunningWorkload {
     task: JoinHandle<()>,
     /// Unless it is measured.
     outcomes: Option<Outcomes>,
 }
 
 /// Starts a workload; its outcomes go to stdout. `active` is the latest epoch in which the log has what it must begin with.
-pub(super) fn start(
+pub fn start(
     workload: Workload,
     node: NodeId,
     handle: Handle,
     active: watch::Receiver<Option<Epoch>>,
-) -> Result<Work, Failure> {
+) -> Result<RunningWorkload, Error> {
     let start = u32::from_be_bytes(uuid::random_bytes()?);
     let mut records = Records::new(node.0, start, workload.size, workload.keys);
     let (told, outcomes) = match workload.measure {
         Some(measure) => {
             let record = records.make();
-            let (_, value) =
-                record.map_err(|error| internal(format!("a record does not encode: {error}")))?;
+            let (_, value) = record
+                .map_err(|error| Error::internal(format!("a record does not encode: {error}")))?;
             // Clones of static bytes count no references: all that is measured is what an append costs.
             (Told::Measured { measure, value: Bytes::from_static(value.to_vec().leak()) }, None)
         }
         None => {
             let outcomes = Outcomes::start(io::stdout())
-                .map_err(|error| internal(format!("cannot start a thread: {error}")))?;
+                .map_err(|error| Error::internal(format!("cannot start a thread: {error}")))?;
             (Told::Lines { records, lines: outcomes.sender() }, Some(outcomes))
         }
     };
@@ -61,12 +61,12 @@ pub(super) fn start(
         let end = driver.run().await;
         info!(reason = end.0, "the workload has ended");
     });
-    Ok(Work { task, outcomes })
+    Ok(RunningWorkload { task, outcomes })
 }
 
-impl Work {
+impl RunningWorkload {
     /// Waits until the fate of every record is written, unless nobody reads. The node has stopped.
-    pub(super) async fn finish(self) {
+    pub async fn finish(self) {
         let abort = self.task.abort_handle();
         match timeout(LAST_WORDS, self.task).await {
             Ok(_) => {

@@ -17,7 +17,7 @@ use hdrhistogram::Histogram;
 use quorate_node::{NotAppended, Outcome as Fate};
 use serde::Serialize;
 
-use super::workload::{Measure, Workload};
+use super::{Measure, Workload};
 
 /// How long outcomes are waited for once the window is over. What has none by then is at least as late.
 const DRAIN: Duration = Duration::from_secs(10);

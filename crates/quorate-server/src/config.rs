@@ -4,9 +4,10 @@
 //! and a Quorate controller does not need are accepted silently; others are named in one warning.
 //! Source: Kafka 4.4's documentation of its configuration, and the checks of its startup.
 
-pub(crate) mod keys;
+mod keys;
 pub(crate) mod listeners;
-pub(crate) mod properties;
+mod node;
+mod properties;
 mod quorum;
 #[cfg(test)]
 mod tests;
@@ -19,27 +20,28 @@ use quorate_core::{DirectoryId, Endpoint, ListenerName, NodeId};
 
 use self::listeners::{Listeners, Protocol};
 use self::properties::Properties;
-use crate::failure::Failure;
+use crate::Error;
 
 /// What a configuration file says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Config {
+#[non_exhaustive]
+pub struct Config {
     /// The file it comes from.
-    pub(crate) file: PathBuf,
+    pub file: PathBuf,
     /// `process.roles` has `controller`.
-    pub(crate) controller: bool,
+    pub controller: bool,
     /// `process.roles` has `broker`.
     pub(crate) broker: bool,
     /// `node.id`.
-    pub(crate) node: NodeId,
+    pub node: NodeId,
     /// `metadata.log.dir`, else the first of `log.dirs`, else of `log.dir`.
-    pub(crate) metadata_dir: PathBuf,
+    pub metadata_dir: PathBuf,
     /// Every configured directory once, sorted; the metadata log directory is one of them.
-    pub(crate) directories: Vec<PathBuf>,
+    pub directories: Vec<PathBuf>,
     /// The controller listeners.
     pub(crate) listeners: Listeners,
     /// `controller.quorum.voters` in the order of the file.
-    pub(crate) static_voters: Vec<(NodeId, Endpoint)>,
+    pub static_voters: Vec<(NodeId, Endpoint)>,
     /// `controller.quorum.bootstrap.servers`.
     pub(crate) bootstrap_servers: Vec<Endpoint>,
     /// `quorate.campaign` is not `never`: this node stands for election.
@@ -53,11 +55,11 @@ pub(crate) struct Config {
     /// `socket.*`, `max.connections*`.
     pub(crate) network: NetworkSettings,
     /// `min.insync.replicas`, which a new cluster's log gets.
-    pub(crate) min_insync_replicas: u32,
+    pub min_insync_replicas: u32,
     /// `unstable.feature.versions.enable`: levels that are not for production may be formatted.
-    pub(crate) unstable_features: bool,
+    pub unstable_features: bool,
     /// What is odd but no error, one line each.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// Times and sizes of the protocol.
@@ -113,7 +115,7 @@ const INT_MAX: u32 = i32::MAX as u32;
 
 impl Config {
     /// Reads and checks a file.
-    pub(crate) fn load(file: &Path) -> Result<Config, Failure> {
+    pub fn load(file: &Path) -> Result<Config, Error> {
         let properties = Properties::read(file)?;
         let (controller, broker) = roles(&properties)?;
         let node = node_id(&properties)?;
@@ -149,17 +151,17 @@ impl Config {
 
     /// Refuses what can be formatted but not run by Quorate: brokers, and listeners that are encrypted or
     /// authenticated.
-    pub(crate) fn check_can_run(&self) -> Result<(), Failure> {
+    pub fn check_can_run(&self) -> Result<(), Error> {
         let file = self.file.display();
         if self.broker || !self.controller {
-            return Err(Failure::new(format!(
+            return Err(Error::config(format!(
                 "{file}: process.roles has the broker role, and Quorate is a controller alone"
             ))
             .next("set process.roles=controller, and run brokers with Apache Kafka"));
         }
         for (name, protocol) in &self.listeners.protocols {
             if *protocol != Protocol::Plaintext {
-                return Err(Failure::new(format!(
+                return Err(Error::config(format!(
                     "{file}: listener.security.protocol.map gives {name} the protocol {protocol}, \
                      which this version of Quorate does not speak"
                 ))
@@ -170,9 +172,15 @@ impl Config {
     }
 
     /// The listener that replicas talk through.
-    pub(crate) fn default_listener(&self) -> &ListenerName {
+    pub fn default_listener(&self) -> &ListenerName {
         // `Listeners::read` refuses an empty list.
         &self.listeners.names[0]
+    }
+
+    /// Returns the advertised host and port of the first controller listener. The host is empty if
+    /// it is not configured.
+    pub fn advertised_address(&self) -> Option<(&str, u16)> {
+        self.listeners.advertised.first().map(|listener| (listener.host.as_str(), listener.port))
     }
 
     /// The static voters as the replica uses them.
@@ -208,7 +216,7 @@ impl Config {
     }
 }
 
-fn roles(properties: &Properties) -> Result<(bool, bool), Failure> {
+fn roles(properties: &Properties) -> Result<(bool, bool), Error> {
     const KEY: &str = "process.roles";
     properties.required(KEY, "set process.roles=controller")?;
     let (mut controller, mut broker) = (false, false);
@@ -226,7 +234,7 @@ fn roles(properties: &Properties) -> Result<(bool, bool), Failure> {
     Ok((controller, broker))
 }
 
-fn node_id(properties: &Properties) -> Result<NodeId, Failure> {
+fn node_id(properties: &Properties) -> Result<NodeId, Error> {
     properties.required("node.id", "give this node a number of its own, for example node.id=1")?;
     let node = properties.number("node.id", 0, 0..=i32::MAX)?;
     if properties.text("broker.id").is_some()
@@ -240,7 +248,7 @@ fn node_id(properties: &Properties) -> Result<NodeId, Failure> {
 }
 
 /// Quorate's own key: a voter beside controllers of another make need not lead them.
-fn campaigns(properties: &Properties) -> Result<bool, Failure> {
+fn campaigns(properties: &Properties) -> Result<bool, Error> {
     const KEY: &str = "quorate.campaign";
     match properties.text(KEY) {
         None | Some("always") => Ok(true),
@@ -252,7 +260,7 @@ fn campaigns(properties: &Properties) -> Result<bool, Failure> {
 }
 
 /// Brokers never vote (KIP-1186).
-fn auto_join(properties: &Properties, controller: bool) -> Result<bool, Failure> {
+fn auto_join(properties: &Properties, controller: bool) -> Result<bool, Error> {
     const KEY: &str = "controller.quorum.auto.join.enable";
     let auto_join = properties.flag(KEY, false)?;
     if auto_join && !controller {
@@ -263,7 +271,7 @@ fn auto_join(properties: &Properties, controller: bool) -> Result<bool, Failure>
     Ok(auto_join)
 }
 
-fn directories(properties: &Properties) -> Result<(PathBuf, Vec<PathBuf>), Failure> {
+fn directories(properties: &Properties) -> Result<(PathBuf, Vec<PathBuf>), Error> {
     let key = if properties.text("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
     let mut dirs: Vec<PathBuf> = properties.list(key).into_iter().map(PathBuf::from).collect();
     if properties.text(key).is_none() {
@@ -281,12 +289,12 @@ fn directories(properties: &Properties) -> Result<(PathBuf, Vec<PathBuf>), Failu
     Ok((metadata, dirs))
 }
 
-fn millis(properties: &Properties, key: &str, default: u32) -> Result<Duration, Failure> {
+fn millis(properties: &Properties, key: &str, default: u32) -> Result<Duration, Error> {
     let value = properties.number(key, default, 0..=INT_MAX)?;
     Ok(Duration::from_millis(u64::from(value)))
 }
 
-fn quorum_settings(properties: &Properties) -> Result<QuorumSettings, Failure> {
+fn quorum_settings(properties: &Properties) -> Result<QuorumSettings, Error> {
     Ok(QuorumSettings {
         election_timeout: millis(properties, "controller.quorum.election.timeout.ms", 1000)?,
         election_backoff_max: millis(
@@ -318,7 +326,7 @@ fn quorum_settings(properties: &Properties) -> Result<QuorumSettings, Failure> {
     })
 }
 
-fn storage_settings(properties: &Properties) -> Result<StorageSettings, Failure> {
+fn storage_settings(properties: &Properties) -> Result<StorageSettings, Error> {
     const LONG_MAX: u64 = i64::MAX as u64;
     let bytes_between_snapshots = properties.number(
         "metadata.log.max.record.bytes.between.snapshots",
@@ -349,7 +357,7 @@ fn storage_settings(properties: &Properties) -> Result<StorageSettings, Failure>
     })
 }
 
-fn network_settings(properties: &Properties) -> Result<NetworkSettings, Failure> {
+fn network_settings(properties: &Properties) -> Result<NetworkSettings, Error> {
     for (key, default, least) in [
         ("num.network.threads", 3, 1),
         ("num.io.threads", 8, 1),

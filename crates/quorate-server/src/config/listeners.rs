@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use quorate_core::{Endpoint, Endpoints, ListenerName};
 
 use super::properties::Properties;
-use crate::failure::Failure;
+use crate::Error;
 
 /// A listener as configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl Listeners {
         controller: bool,
         broker: bool,
         own_voter: Option<&Endpoint>,
-    ) -> Result<Listeners, Failure> {
+    ) -> Result<Listeners, Error> {
         let names = names(properties)?;
         let all = parse(properties, "listeners")?;
         check_unique(properties, &all)?;
@@ -124,7 +124,7 @@ impl Listeners {
     }
 }
 
-fn names(properties: &Properties) -> Result<Vec<ListenerName>, Failure> {
+fn names(properties: &Properties) -> Result<Vec<ListenerName>, Error> {
     const KEY: &str = "controller.listener.names";
     properties.required(KEY, "name the listener of the controllers, for example CONTROLLER")?;
     let names: Vec<ListenerName> =
@@ -135,7 +135,7 @@ fn names(properties: &Properties) -> Result<Vec<ListenerName>, Failure> {
     Ok(names)
 }
 
-fn parse(properties: &Properties, key: &str) -> Result<Vec<Listener>, Failure> {
+fn parse(properties: &Properties, key: &str) -> Result<Vec<Listener>, Error> {
     let entries = properties.list(key).into_iter();
     entries
         .map(|entry| {
@@ -160,7 +160,7 @@ fn parse_listener(entry: &str) -> Option<Listener> {
 }
 
 /// Splits `host:port` or `[ipv6]:port`; the host may be empty.
-pub(crate) fn split_host_port(address: &str) -> Option<(&str, u16)> {
+pub fn split_host_port(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let bare = match host.strip_prefix('[') {
         Some(rest) => {
@@ -183,7 +183,7 @@ pub(crate) fn is_wildcard(host: &str) -> bool {
         || host.parse() == Ok(Ipv6Addr::UNSPECIFIED)
 }
 
-fn check_unique(properties: &Properties, listeners: &[Listener]) -> Result<(), Failure> {
+fn check_unique(properties: &Properties, listeners: &[Listener]) -> Result<(), Error> {
     let mut names = BTreeSet::new();
     for listener in listeners {
         if !names.insert(&listener.name) {
@@ -215,7 +215,7 @@ fn protocols(
     properties: &Properties,
     names: &[ListenerName],
     listeners: &[Listener],
-) -> Result<BTreeMap<ListenerName, Protocol>, Failure> {
+) -> Result<BTreeMap<ListenerName, Protocol>, Error> {
     const KEY: &str = "listener.security.protocol.map";
     let mut map = BTreeMap::new();
     let given = properties.text(KEY).is_some();
@@ -260,7 +260,7 @@ fn advertised(
     bind: &[Listener],
     broker: bool,
     own_voter: Option<&Endpoint>,
-) -> Result<Vec<Listener>, Failure> {
+) -> Result<Vec<Listener>, Error> {
     const KEY: &str = "advertised.listeners";
     let given = parse(properties, KEY)?;
     for listener in &given {

@@ -6,13 +6,13 @@ use quorate_core::{Endpoint, Endpoints, ListenerName, NodeId};
 
 use super::listeners::{is_wildcard, split_host_port};
 use super::properties::Properties;
-use crate::failure::Failure;
+use crate::Error;
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 
 /// The static voters, each as id and endpoint, in the order of the file.
-pub(crate) fn static_voters(properties: &Properties) -> Result<Vec<(NodeId, Endpoint)>, Failure> {
+pub(crate) fn static_voters(properties: &Properties) -> Result<Vec<(NodeId, Endpoint)>, Error> {
     let mut voters: Vec<(NodeId, Endpoint)> = Vec::new();
     for entry in properties.list(VOTERS) {
         let (id, endpoint) = parse_voter(entry).ok_or_else(|| {
@@ -53,7 +53,7 @@ pub(crate) fn voter_set(voters: &[(NodeId, Endpoint)], listener: &ListenerName) 
 }
 
 /// Where to look for the quorum.
-pub(crate) fn bootstrap_servers(properties: &Properties) -> Result<Vec<Endpoint>, Failure> {
+pub(crate) fn bootstrap_servers(properties: &Properties) -> Result<Vec<Endpoint>, Error> {
     properties
         .list(BOOTSTRAP)
         .into_iter()
@@ -73,7 +73,7 @@ pub(crate) fn check(
     controller: bool,
     voters: &[(NodeId, Endpoint)],
     servers: &[Endpoint],
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     if voters.is_empty() && servers.is_empty() {
         return Err(properties
             .failure(format!("neither {BOOTSTRAP} nor {VOTERS} is set"))

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::time::{Instant, sleep};
 
-use super::workload::RecordId;
+use super::RecordId;
 
 /// Lines that may wait to be written.
 const QUEUE: usize = 4096;
@@ -83,7 +83,7 @@ fn write_all(mut queue: Receiver<(RecordId, Outcome)>, mut out: impl Write) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::workload::Records;
+    use super::super::Records;
     use super::*;
 
     #[tokio::test]

@@ -1,0 +1,75 @@
+//! Translates the configuration into the settings of the Raft node and its storage.
+
+use std::time::Duration;
+
+use quorate_core::DirectoryId;
+use quorate_network::{Limits, ListenerConfig};
+use quorate_node::{NodeConfig, Retention, SnapshotTriggers};
+use quorate_storage::{Options, RollLimits};
+
+use crate::{Config, Error, uuid};
+
+/// Kafka bounds neither connections nor the bytes of requests unless told to; these hold where it is not.
+const MAX_CONNECTIONS: usize = 1024;
+const MAX_REQUEST_BYTES: usize = 128 << 20;
+const MAX_ANSWER_BYTES: usize = 256 << 20;
+/// How long a frame may take from its first byte to its last.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Connections that are to stay open for ever stay so long.
+const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
+
+impl Config {
+    /// Returns the options for opening the metadata log directory.
+    pub fn storage_options(&self) -> Options {
+        Options {
+            dir: self.metadata_dir.clone(),
+            node: self.node,
+            limits: RollLimits {
+                segment_bytes: u64::from(self.storage.segment_bytes),
+                segment_ms: u64::try_from(self.storage.segment_age.as_millis()).unwrap_or(u64::MAX),
+                preallocate_bytes: u64::from(self.storage.preallocate_bytes),
+            },
+        }
+    }
+
+    /// Returns the settings of the Raft node.
+    pub fn node_config(&self, directory: DirectoryId) -> Result<NodeConfig, Error> {
+        let seed = u64::from_be_bytes(uuid::random_bytes()?);
+        let network = &self.network;
+        let bytes = |bytes: u32| usize::try_from(bytes).unwrap_or(usize::MAX);
+        // Differs from Kafka: its default is no bound at all.
+        let connections = |limit: u32| match i32::try_from(limit) {
+            Ok(i32::MAX) | Err(_) => MAX_CONNECTIONS,
+            Ok(_) => bytes(limit),
+        };
+        let request_max_bytes = bytes(network.request_max_bytes);
+        let listeners = self.listeners.bind.iter().map(|listener| ListenerConfig {
+            name: listener.name.clone(),
+            host: listener.host.clone(),
+            port: listener.port,
+            idle: network.max_idle.map_or(NEVER, |idle| idle.min(NEVER)),
+            patience: PATIENCE,
+            request_max_bytes,
+        });
+        let listener = self.default_listener().as_str();
+        Ok(NodeConfig {
+            core: self.core(directory, seed),
+            listeners: listeners.collect(),
+            limits: Limits::new(
+                connections(network.max_connections),
+                connections(network.max_connections_per_ip),
+                MAX_REQUEST_BYTES.max(request_max_bytes),
+                MAX_ANSWER_BYTES,
+            ),
+            snapshots: SnapshotTriggers {
+                bytes_between: self.storage.bytes_between_snapshots,
+                interval: self.storage.snapshot_interval,
+            },
+            retention: Retention {
+                bytes: self.storage.retention_bytes,
+                age: self.storage.retention_age,
+            },
+            ..NodeConfig::new(directory, self.node.0, listener, "", 0)
+        })
+    }
+}
