@@ -80,7 +80,8 @@ async fn attempt(dry_run: bool, description: &QuorumDescription) -> Result<Chang
 
 async fn request(validate_only: bool, leader: &Endpoint) -> Result<Changed> {
     let mut connection = Connection::open(leader, WRITE_TIMEOUT).await?;
-    // Kafka 4.0 treats kraft.version like any feature: it reports success and the voters stay static.
+    // Kafka 4.0 treats kraft.version like any feature: it reports success and the voters stay
+    // static.
     let levels = connection.versions().feature("metadata.version");
     if levels.is_some_and(|(_, newest)| newest <= NEWEST_OF_4_0) {
         let message = format!("the leader, {leader}, runs Kafka 4.0, which cannot do this");

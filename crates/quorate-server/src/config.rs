@@ -1,8 +1,7 @@
-//! A `controller.properties` of Kafka as this node's configuration.
+//! The node's configuration, read from Kafka's `controller.properties`.
 //!
-//! What is read is checked at once, with file, key, value and next step in the message. Keys that Kafka knows
-//! and a Quorate controller does not need are accepted silently; others are named in one warning.
-//! Source: Kafka 4.4's documentation of its configuration, and the checks of its startup.
+//! An error names the file, key, value and next step. Keys that Kafka knows and a Quorate
+//! controller does not need are accepted silently. Unknown keys are listed in one warning.
 
 mod keys;
 pub(crate) mod listeners;
@@ -22,11 +21,11 @@ use self::listeners::{Listeners, Protocol};
 use self::properties::Properties;
 use crate::Error;
 
-/// What a configuration file says.
+/// The validated contents of a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Config {
-    /// The file it comes from.
+    /// The path of the file.
     pub file: PathBuf,
     /// `process.roles` has `controller`.
     pub controller: bool,
@@ -58,11 +57,11 @@ pub struct Config {
     pub min_insync_replicas: u32,
     /// `unstable.feature.versions.enable`: levels that are not for production may be formatted.
     pub unstable_features: bool,
-    /// What is odd but no error, one line each.
+    /// Warnings about unknown keys and questionable values, one line each.
     pub warnings: Vec<String>,
 }
 
-/// Times and sizes of the protocol.
+/// Timeouts and size limits of the Raft protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct QuorumSettings {
     pub(crate) election_timeout: Duration,
@@ -70,7 +69,7 @@ pub(crate) struct QuorumSettings {
     pub(crate) fetch_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) retry_backoff: Duration,
-    /// `quorate.hint.delay.ms`; 0 turns hints of a leader's death off.
+    /// `quorate.hint.delay.ms`; 0 disables early elections after a failed leader connection.
     pub(crate) hint_delay: Duration,
     pub(crate) linger: Duration,
     pub(crate) fetch_max_bytes: u32,
@@ -78,18 +77,18 @@ pub(crate) struct QuorumSettings {
     pub(crate) max_batch_bytes: u32,
 }
 
-/// When a segment of the log is full.
+/// Settings for log segments, snapshots and retention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StorageSettings {
     /// `metadata.log.segment.bytes`.
     pub(crate) segment_bytes: u32,
     /// `metadata.log.segment.ms`.
     pub(crate) segment_age: Duration,
-    /// `quorate.log.preallocate.bytes`: how far ahead of many appends the log's file is made longer; 0 turns it off.
+    /// `quorate.log.preallocate.bytes`; 0 disables preallocation of the active segment.
     pub(crate) preallocate_bytes: u32,
     /// `metadata.log.max.record.bytes.between.snapshots`.
     pub(crate) bytes_between_snapshots: u64,
-    /// `metadata.log.max.snapshot.interval.ms`; absent where it is 0 and time makes no snapshots.
+    /// `metadata.log.max.snapshot.interval.ms`; `None` if 0, which disables timed snapshots.
     pub(crate) snapshot_interval: Option<Duration>,
     /// `metadata.max.retention.bytes`; absent where it is negative and there is no bound.
     pub(crate) retention_bytes: Option<u64>,
@@ -97,7 +96,7 @@ pub(crate) struct StorageSettings {
     pub(crate) retention_age: Option<Duration>,
 }
 
-/// Bounds of the network.
+/// Limits on connections and requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NetworkSettings {
     /// `socket.request.max.bytes`.
@@ -149,8 +148,7 @@ impl Config {
         })
     }
 
-    /// Refuses what can be formatted but not run by Quorate: brokers, and listeners that are encrypted or
-    /// authenticated.
+    /// Rejects a configuration that Quorate can format but cannot run.
     pub fn check_can_run(&self) -> Result<(), Error> {
         let file = self.file.display();
         if self.broker || !self.controller {
@@ -171,7 +169,7 @@ impl Config {
         Ok(())
     }
 
-    /// The listener that replicas talk through.
+    /// Returns the listener that the controllers use among themselves.
     pub fn default_listener(&self) -> &ListenerName {
         // `Listeners::read` refuses an empty list.
         &self.listeners.names[0]
@@ -247,7 +245,7 @@ fn node_id(properties: &Properties) -> Result<NodeId, Error> {
     Ok(NodeId(node))
 }
 
-/// Quorate's own key: a voter beside controllers of another make need not lead them.
+/// Reads `quorate.campaign`, which can keep a voter in a mixed quorum from becoming the leader.
 fn campaigns(properties: &Properties) -> Result<bool, Error> {
     const KEY: &str = "quorate.campaign";
     match properties.text(KEY) {
@@ -275,8 +273,7 @@ fn directories(properties: &Properties) -> Result<(PathBuf, Vec<PathBuf>), Error
     let key = if properties.text("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
     let mut dirs: Vec<PathBuf> = properties.list(key).into_iter().map(PathBuf::from).collect();
     if properties.text(key).is_none() {
-        // Kafka's default. A node that runs by chance on a directory that the system clears is no good,
-        // but whoever relies on it with Kafka gets the same here.
+        // Kafka's default. It is a poor place for data, but existing configurations may rely on it.
         dirs.push(PathBuf::from("/tmp/kafka-logs"));
     }
     let Some(first) = dirs.first().cloned() else {
@@ -306,7 +303,7 @@ fn quorum_settings(properties: &Properties) -> Result<QuorumSettings, Error> {
         request_timeout: millis(properties, "controller.quorum.request.timeout.ms", 2000)?,
         retry_backoff: millis(properties, "controller.quorum.retry.backoff.ms", 20)?,
         hint_delay: millis(properties, "quorate.hint.delay.ms", 10)?,
-        // Differs from Kafka: its default is 25 ms. Here appends that wait for a sync are gathered anyway.
+        // Differs from Kafka: its default is 25 ms. Here appends are batched during a sync anyway.
         linger: millis(properties, "controller.quorum.append.linger.ms", 0)?,
         fetch_max_bytes: properties.number(
             "controller.quorum.fetch.max.bytes",

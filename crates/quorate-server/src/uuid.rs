@@ -1,11 +1,13 @@
-//! Kafka's random uuids: 16 random bytes, not of RFC 9562, printed as 22 characters of URL-safe base64.
+//! Kafka's random uuids: 16 random bytes, not of RFC 9562, printed as 22 characters of URL-safe
+//! base64.
 
 use quorate_core::DirectoryId;
 use quorate_storage::meta_properties;
 
 use crate::Error;
 
-/// A fresh id whose text has no `-`, so that it can stand as an argument anywhere, and that is not reserved.
+/// A fresh id whose text has no `-`, so that it can stand as an argument anywhere, and that is not
+/// reserved.
 pub fn random() -> Result<DirectoryId, Error> {
     loop {
         let bytes = random_bytes()?;

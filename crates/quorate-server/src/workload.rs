@@ -1,8 +1,8 @@
-//! `--workload`: records that a leader appends from inside, for tests and benches.
+//! `--workload`: a load generator inside the leader, for tests and benchmarks.
 //!
-//! Each is a NoOpRecord whose payload sits in an unknown tagged field, so that a Java node can read
-//! the log and skips it. A payload begins with the record's id. With `keys=N` each is a ConfigRecord instead, whose value is the
-//! payload and whose name is one of N in turn: what the log adds up to, and its snapshots have, is the last of each.
+//! Each record is a NoOpRecord with its payload in an unknown tagged field, which Java nodes skip.
+//! A payload starts with the record's id. With `keys=N` each record is a ConfigRecord instead,
+//! named after one of N keys in turn, so the metadata image and its snapshots keep the last N.
 
 pub(crate) mod drive;
 mod measure;
@@ -20,37 +20,37 @@ use quorate_wire::{EncodeError, UnknownTags};
 /// The tagged field of NoOpRecord that holds the payload.
 const PAYLOAD_TAG: u32 = 1000;
 
-/// Of the resource that ConfigRecords are for: no broker or topic has it.
+/// The resource of the ConfigRecords. No real broker has this name.
 const RESOURCE_TYPE: i8 = 4;
 const RESOURCE: &str = "quorate-workload";
 
-/// What `--workload` asks for.
+/// A test workload, parsed from a specification such as `inflight=64,size=256,rate=1000`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Workload {
     /// Records that are appended and not yet committed.
     pub(crate) in_flight: usize,
     /// Bytes of each payload; an id takes [`RecordId::LEN`] of them in any case.
     pub(crate) size: usize,
-    /// Records a second at most; 0 for as many as there can be.
+    /// The maximum records per second; 0 for no limit.
     pub(crate) rate: u32,
-    /// How many names the records have in turn, if they are to have any.
+    /// The number of config keys to cycle through, if the records are ConfigRecords.
     pub(crate) keys: Option<u32>,
-    /// Whether it is measured instead of told record by record.
+    /// Set to print one report instead of a line per record.
     pub(crate) measure: Option<Measure>,
 }
 
-/// How a workload is measured.
+/// The settings of a measured workload.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Measure {
-    /// For how long.
+    /// The length of the measurement.
     pub(crate) window: Duration,
-    /// For how long records are appended before that.
+    /// The time spent appending before the measurement.
     pub(crate) warm_up: Duration,
-    /// Records that one append may have, when so many are to be appended at the same time.
+    /// The maximum number of records in one append.
     pub(crate) batch: usize,
 }
 
-/// What one append may have unless told otherwise, in bytes of payloads; at least one of the largest fits.
+/// The default limit on the payload bytes of one append. The largest payload fits.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// The longest value of a ConfigRecord, in bytes.
@@ -118,7 +118,7 @@ impl FromStr for Workload {
         if keys.is_some() && size > MAX_VALUE {
             return Err(format!("size={size}: with keys a payload has {MAX_VALUE} bytes at most"));
         }
-        // At a rate nothing but the rate holds records back, unless told otherwise.
+        // By default, only the rate limits a workload that has one.
         let is_open = measure.is_some() && rate > 0;
         let most = if is_open { count_of(MAX_IN_FLIGHT) } else { 1 };
         Ok(Workload { in_flight: in_flight.unwrap_or(most), size, rate, keys, measure })
@@ -129,7 +129,7 @@ fn count_of(number: u32) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
 
-/// Names a record, once and for all: the node, its start, and a number that counts up.
+/// A unique record id: the node, its incarnation and a sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordId {
     node: i32,
@@ -148,7 +148,7 @@ impl fmt::Display for RecordId {
     }
 }
 
-/// Makes records, each with an id of its own.
+/// Generates records with unique ids.
 #[derive(Debug)]
 pub(crate) struct Records {
     next: RecordId,

@@ -1,4 +1,4 @@
-//! The configuration keys of Kafka 4.4 and our own, to tell a key without effect here from a misspelt one.
+//! The keys of Kafka 4.4 and of Quorate, used to tell an ignored key from a misspelt one.
 
 /// Every key of a broker or controller, one a line, sorted; from Kafka's documentation of its
 /// configuration. Most have no effect on a Quorate controller and are accepted silently.
@@ -12,7 +12,7 @@ fn known() -> impl Iterator<Item = &'static str> {
     KNOWN.lines().chain(OWN)
 }
 
-/// Keys that continue in a name of the operator's choice.
+/// Prefixes that are followed by a name of the operator's choice.
 const OPEN_PREFIXES: [&str; 4] = [
     "listener.name.",
     "config.providers.",

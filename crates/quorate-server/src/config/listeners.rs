@@ -1,6 +1,8 @@
-//! `listeners`, `advertised.listeners`, `controller.listener.names` and `listener.security.protocol.map`.
+//! `listeners`, `advertised.listeners`, `controller.listener.names` and
+//! `listener.security.protocol.map`.
 //!
-//! Names are compared in upper case. Only PLAINTEXT is spoken so far: `Config::check_can_run` says so.
+//! Names are compared in upper case. Only PLAINTEXT is spoken so far: `Config::check_can_run` says
+//! so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,7 +24,7 @@ pub(crate) struct Listener {
     pub(crate) port: u16,
 }
 
-/// How bytes travel on a listener.
+/// The security protocol of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Plaintext,
@@ -61,8 +63,7 @@ pub(crate) struct Listeners {
     pub(crate) names: Vec<ListenerName>,
     /// Where to listen: the entries of `listeners` under these names.
     pub(crate) bind: Vec<Listener>,
-    /// Where others find this node, one entry for each of these names in their order. An empty host
-    /// means this machine.
+    /// The advertised listeners, in the order of `names`. An empty host means this machine.
     pub(crate) advertised: Vec<Listener>,
     /// The protocol of each of these names.
     pub(crate) protocols: BTreeMap<ListenerName, Protocol>,
@@ -114,7 +115,7 @@ impl Listeners {
 }
 
 impl Listeners {
-    /// Where others find this node, with the name of this machine for a host that is not configured.
+    /// Returns the advertised endpoints. A missing host is replaced by this machine's name.
     pub(crate) fn endpoints(&self) -> Endpoints {
         let endpoint = |listener: &Listener| match listener.host.as_str() {
             "" => Endpoint::new(&host_name(), listener.port),
@@ -252,8 +253,8 @@ fn protocols(
     Ok(protocols)
 }
 
-/// From `advertised.listeners`; else from `listeners`. The first name, where that gives no host, takes this
-/// node's entry in the static voters.
+/// From `advertised.listeners`; else from `listeners`. The first name, where that gives no host,
+/// takes this node's entry in the static voters.
 fn advertised(
     properties: &Properties,
     names: &[ListenerName],

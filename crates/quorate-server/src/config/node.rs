@@ -9,13 +9,14 @@ use quorate_storage::{Options, RollLimits};
 
 use crate::{Config, Error, uuid};
 
-/// Kafka bounds neither connections nor the bytes of requests unless told to; these hold where it is not.
+/// Kafka bounds neither connections nor the bytes of requests unless told to; these hold where it
+/// is not.
 const MAX_CONNECTIONS: usize = 1024;
 const MAX_REQUEST_BYTES: usize = 128 << 20;
-const MAX_ANSWER_BYTES: usize = 256 << 20;
-/// How long a frame may take from its first byte to its last.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// Connections that are to stay open for ever stay so long.
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
+/// The time allowed between the first and last byte of a frame.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
+/// The idle timeout that stands for no timeout.
 const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Config {
@@ -48,7 +49,7 @@ impl Config {
             host: listener.host.clone(),
             port: listener.port,
             idle: network.max_idle.map_or(NEVER, |idle| idle.min(NEVER)),
-            patience: PATIENCE,
+            patience: FRAME_TIMEOUT,
             request_max_bytes,
         });
         let listener = self.default_listener().as_str();
@@ -59,7 +60,7 @@ impl Config {
                 connections(network.max_connections),
                 connections(network.max_connections_per_ip),
                 MAX_REQUEST_BYTES.max(request_max_bytes),
-                MAX_ANSWER_BYTES,
+                MAX_RESPONSE_BYTES,
             ),
             snapshots: SnapshotTriggers {
                 bytes_between: self.storage.bytes_between_snapshots,

@@ -1,5 +1,4 @@
-//! A Java properties file with typed access: every key that is read is checked, and named with its value
-//! and a next step when it is wrong.
+//! Typed, validated access to a Java properties file.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -27,8 +26,8 @@ impl Properties {
                 .next("give the path of a controller.properties with --config")
         })?;
         let mut values = BTreeMap::new();
-        // Java knows no byte order mark; our reader takes the first bytes for one, and panics where one is cut short.
-        // Blanks before a key do not count.
+        // Java ignores byte order marks, but the parser looks for one and panics if it is
+        // truncated. A leading blank prevents that and does not change the first key.
         let text = b" ".chain(BufReader::new(open));
         let parsed = java_properties::PropertiesIter::new(text).read_into(|key, value| {
             values.insert(key, value.trim().to_owned());
@@ -90,18 +89,19 @@ impl Properties {
         }
     }
 
-    /// Something is wrong with this file.
+    /// Creates an error about the file.
     pub(crate) fn failure(&self, what: impl Display) -> Error {
         Error::config(format!("{}: {what}", self.file.display()))
     }
 
-    /// Something is wrong with the value of this key.
+    /// Creates an error about the value of a key.
     pub(crate) fn bad(&self, key: &str, what: impl Display) -> Error {
         let value = self.values.get(key).map_or("", String::as_str);
         self.failure(format!("{key}={value} {what}"))
     }
 
-    /// One line that names every key that Kafka does not know, with a suggestion where a known one is near.
+    /// One line that names every key that Kafka does not know, with a suggestion where a known one
+    /// is near.
     pub(crate) fn unknown_keys(&self) -> Option<String> {
         let mut unknown = self.values.keys().filter(|key| !keys::is_known(key)).peekable();
         unknown.peek()?;

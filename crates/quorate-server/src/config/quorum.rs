@@ -52,7 +52,7 @@ pub(crate) fn voter_set(voters: &[(NodeId, Endpoint)], listener: &ListenerName) 
     VoterSet::new(voters).unwrap_or_default()
 }
 
-/// Where to look for the quorum.
+/// Reads the addresses at which to look for the quorum.
 pub(crate) fn bootstrap_servers(properties: &Properties) -> Result<Vec<Endpoint>, Error> {
     properties
         .list(BOOTSTRAP)

@@ -1,4 +1,4 @@
-//! What appends the workload's records while this node leads: record by record, or measured.
+//! Appends the workload's records while this node is the leader.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Epoch, NodeId};
-use quorate_node::{Handle, LeaderToken, NotAppended, Outcome as Fate, Pending};
+use quorate_node::{Handle, LeaderToken, NotAppended, Outcome, Pending};
 use tokio::sync::mpsc::Sender;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -15,25 +15,26 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{error, info};
 
 use super::measure::{self, Mark, Report};
-use super::outcomes::{Outcome, Outcomes};
+use super::outcomes::{Line, Outcomes};
 use super::{Measure, RecordId, Records, Workload};
 use crate::Error;
 use crate::uuid;
 
-/// How long the last lines may take to be read, once the node has stopped.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+/// The grace period for writing the last outcomes after the node has stopped.
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// How far a workload may fall behind its rate before it gives up catching up.
 const CATCH_UP: Duration = Duration::from_millis(500);
 
-/// A workload under way.
+/// A workload that has been started.
 #[derive(Debug)]
 pub struct RunningWorkload {
     task: JoinHandle<()>,
-    /// Unless it is measured.
+    /// `None` for a measured workload.
     outcomes: Option<Outcomes>,
 }
 
-/// Starts a workload; its outcomes go to stdout. `active` is the latest epoch in which the log has what it must begin with.
+/// Starts a workload that prints to stdout. `active` is the latest epoch in which this node's
+/// activation records were committed.
 pub fn start(
     workload: Workload,
     node: NodeId,
@@ -42,21 +43,21 @@ pub fn start(
 ) -> Result<RunningWorkload, Error> {
     let start = u32::from_be_bytes(uuid::random_bytes()?);
     let mut records = Records::new(node.0, start, workload.size, workload.keys);
-    let (told, outcomes) = match workload.measure {
+    let (output, outcomes) = match workload.measure {
         Some(measure) => {
             let record = records.make();
             let (_, value) = record
                 .map_err(|error| Error::internal(format!("a record does not encode: {error}")))?;
-            // Clones of static bytes count no references: all that is measured is what an append costs.
-            (Told::Measured { measure, value: Bytes::from_static(value.to_vec().leak()) }, None)
+            // Static bytes have no reference count, so cloning them does not distort the result.
+            (Output::Measured { measure, value: Bytes::from_static(value.to_vec().leak()) }, None)
         }
         None => {
             let outcomes = Outcomes::start(io::stdout())
                 .map_err(|error| Error::internal(format!("cannot start a thread: {error}")))?;
-            (Told::Lines { records, lines: outcomes.sender() }, Some(outcomes))
+            (Output::Lines { records, lines: outcomes.sender() }, Some(outcomes))
         }
     };
-    let driver = Driver { workload, handle, active, told };
+    let driver = Driver { workload, handle, active, output };
     let task = tokio::spawn(async move {
         let end = driver.run().await;
         info!(reason = end.0, "the workload has ended");
@@ -65,13 +66,13 @@ pub fn start(
 }
 
 impl RunningWorkload {
-    /// Waits until the fate of every record is written, unless nobody reads. The node has stopped.
+    /// Waits briefly for the last outcomes to be printed. Call this after the node has stopped.
     pub async fn finish(self) {
         let abort = self.task.abort_handle();
-        match timeout(LAST_WORDS, self.task).await {
+        match timeout(GRACE_PERIOD, self.task).await {
             Ok(_) => {
                 if let Some(outcomes) = self.outcomes {
-                    outcomes.finish(LAST_WORDS).await;
+                    outcomes.finish(GRACE_PERIOD).await;
                 }
             }
             Err(_) => abort.abort(),
@@ -83,18 +84,18 @@ struct Driver {
     workload: Workload,
     handle: Handle,
     active: watch::Receiver<Option<Epoch>>,
-    told: Told,
+    output: Output,
 }
 
-/// How the workload is told.
-enum Told {
+/// The output mode of the workload.
+enum Output {
     /// The outcome of each record, a line each.
-    Lines { records: Records, lines: Sender<(RecordId, Outcome)> },
-    /// One line for all.
+    Lines { records: Records, lines: Sender<(RecordId, Line)> },
+    /// One report at the end.
     Measured { measure: Measure, value: Bytes },
 }
 
-/// Why the workload is over.
+/// The reason that the workload ended.
 struct End(&'static str);
 
 impl Driver {
@@ -122,19 +123,20 @@ impl Driver {
         if !self.can_begin(token).await {
             return Ok(());
         }
-        let Driver { workload, handle, told, .. } = self;
-        match told {
-            Told::Lines { records, lines } => {
-                append_and_tell(workload, handle, token, records, lines).await
+        let Driver { workload, handle, output, .. } = self;
+        match output {
+            Output::Lines { records, lines } => {
+                append_and_print(workload, handle, token, records, lines).await
             }
-            Told::Measured { measure, value } => {
+            Output::Measured { measure, value } => {
                 measure_and_print(*workload, *measure, handle.clone(), token.clone(), value.clone())
                     .await
             }
         }
     }
 
-    /// A Java node must find metadata.version before any other record: waits until it is there. False if this epoch is lost.
+    /// Waits for activation, because Java nodes need metadata.version before any other record.
+    /// Returns false if leadership is lost first.
     async fn can_begin(&mut self, token: &LeaderToken) -> bool {
         let mut leadership = self.handle.leadership();
         tokio::select! {
@@ -144,13 +146,13 @@ impl Driver {
     }
 }
 
-/// Appends, and tells the outcome of each record, until this epoch is lost.
-async fn append_and_tell(
+/// Appends records and prints their outcomes until leadership is lost.
+async fn append_and_print(
     workload: &Workload,
     handle: &Handle,
     token: &LeaderToken,
     records: &mut Records,
-    lines: &Sender<(RecordId, Outcome)>,
+    lines: &Sender<(RecordId, Line)>,
 ) -> Result<(), End> {
     let mut in_flight: VecDeque<(RecordId, Pending)> = VecDeque::new();
     let mut due = Instant::now();
@@ -166,21 +168,21 @@ async fn append_and_tell(
         }
         let room = leads && in_flight.len() < workload.in_flight;
         // Outcomes come in the order of the appends: the first one is the next.
-        let fate = match in_flight.front_mut() {
+        let outcome = match in_flight.front_mut() {
             None => {
                 sleep_until(due).await;
                 continue;
             }
             Some((id, pending)) => tokio::select! {
-                fate = pending => (*id, fate),
+                outcome = pending => (*id, outcome),
                 () = sleep_until(due), if room => continue,
             },
         };
         in_flight.pop_front();
-        let (id, fate) = fate;
-        let full = matches!(fate, Fate::NotAppended(NotAppended::QueueFull));
-        leads &= full || matches!(fate, Fate::Committed { .. });
-        lines.send((id, line(&fate))).await.map_err(|_| End("nobody reads stdout"))?;
+        let (id, outcome) = outcome;
+        let full = matches!(outcome, Outcome::NotAppended(NotAppended::QueueFull));
+        leads &= full || matches!(outcome, Outcome::Committed { .. });
+        lines.send((id, line(&outcome))).await.map_err(|_| End("nobody reads stdout"))?;
         if full {
             sleep(Duration::from_millis(5)).await;
         }
@@ -188,7 +190,7 @@ async fn append_and_tell(
     Ok(())
 }
 
-/// When the record after the one that was due at this time is due.
+/// Returns the time at which the next record is due.
 fn after(due: Instant, rate: u32) -> Instant {
     match rate {
         0 => due,
@@ -200,7 +202,7 @@ fn after(due: Instant, rate: u32) -> Instant {
     }
 }
 
-/// Measures once, on a thread of its own: it waits for an outcome or the next record's time, to the microsecond.
+/// Measures once, on a separate thread that can sleep with microsecond precision.
 async fn measure_and_print(
     workload: Workload,
     measure: Measure,
@@ -213,7 +215,7 @@ async fn measure_and_print(
         let append = |records| handle.append(&token, records);
         let groups = || handle.durable_groups();
         let report = measure::run(&workload, &measure, &value, append, groups, |mark| {
-            // Whoever does not read it sees in the report how long the window was.
+            // The report also has the length of the window, so a lost mark is harmless.
             let _ = print(match mark {
                 Mark::Begins => "begins",
                 Mark::Ends => "ends",
@@ -234,13 +236,13 @@ fn print(line: &str) -> io::Result<()> {
     out.flush()
 }
 
-fn line(fate: &Fate) -> Outcome {
-    match fate {
-        Fate::Committed { offset, epoch } => Outcome::Ack { offset: offset.0, epoch: epoch.0 },
-        Fate::OutcomeUnknown { offset, epoch } => {
-            Outcome::Unknown { offset: offset.0, epoch: epoch.0 }
+fn line(outcome: &Outcome) -> Line {
+    match outcome {
+        Outcome::Committed { offset, epoch } => Line::Ack { offset: offset.0, epoch: epoch.0 },
+        Outcome::OutcomeUnknown { offset, epoch } => {
+            Line::Unknown { offset: offset.0, epoch: epoch.0 }
         }
-        Fate::NotAppended(reason) => Outcome::NotAppended {
+        Outcome::NotAppended(reason) => Line::NotAppended {
             reason: match reason {
                 NotAppended::NotLeader { .. } => "not-leader",
                 NotAppended::QueueFull => "queue-full",

@@ -1,8 +1,8 @@
-//! A workload measured from inside, on a thread of its own: how many records commit, and how long each takes.
+//! Measures the throughput and commit latency of a workload.
 //!
-//! At a rate a record's time counts from when it was due, not from when it was appended: one that had to wait for
-//! those before it is as late as its caller would find it, and one that finds no room is as late as the window is long.
-//! Without a rate as many are appended as have committed, in one append where the batch allows.
+//! With a rate, latency counts from the time a record was due, to avoid coordinated omission. A
+//! record that is rejected by a full queue counts as taking the whole window. Without a rate, each
+//! committed record is replaced by a new one, in one append where the batch limit allows.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -14,18 +14,18 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hdrhistogram::Histogram;
-use quorate_node::{NotAppended, Outcome as Fate};
+use quorate_node::{NotAppended, Outcome};
 use serde::Serialize;
 
 use super::{Measure, Workload};
 
-/// How long outcomes are waited for once the window is over. What has none by then is at least as late.
+/// The time to wait for outstanding outcomes after the window has ended.
 const DRAIN: Duration = Duration::from_secs(10);
 
-/// How long to wait after a record that found no room.
+/// The backoff after the append queue was full.
 const BACKOFF: Duration = Duration::from_millis(1);
 
-/// Where the measuring is.
+/// A boundary of the measurement window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark {
     /// The window begins.
@@ -34,21 +34,21 @@ pub(super) enum Mark {
     Ends,
 }
 
-/// What was measured.
+/// The result of a measurement.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Report {
     /// Committed within the window.
     records: u64,
     /// The append calls that those came in.
     appends: u64,
-    /// Of the window.
+    /// The length of the window.
     seconds: f64,
     records_per_second: f64,
-    /// Of every record that was due within the window; at a rate, also of those that found no room.
+    /// Covers every record due within the window; with a rate, also the rejected ones.
     latency_us: Latency,
-    /// Found no room.
+    /// Records that were rejected.
     not_appended: u64,
-    /// May commit or not.
+    /// Records whose outcome is unknown.
     unknown: u64,
     /// Had no outcome when the waiting ended.
     unfinished: u64,
@@ -71,7 +71,8 @@ pub(crate) struct Latency {
 
 /// Appends until the window is over, or an outcome says that this node leads no more.
 ///
-/// `append` appends one batch, and its outcomes come in the order of the calls; `groups` counts syncs.
+/// `append` appends one batch, and its outcomes come in the order of the calls; `groups` counts
+/// syncs.
 pub(super) fn run<F>(
     workload: &Workload,
     measure: &Measure,
@@ -81,7 +82,7 @@ pub(super) fn run<F>(
     mut on_mark: impl FnMut(Mark),
 ) -> Report
 where
-    F: Future<Output = Fate> + Unpin,
+    F: Future<Output = Outcome> + Unpin,
 {
     let start = Instant::now();
     let begin = start + measure.warm_up;
@@ -104,7 +105,7 @@ where
     let (mut begun, mut ended) = (None, None);
     loop {
         let now = Instant::now();
-        // An end in the warm-up is one too: whoever listens waits for both.
+        // Readers wait for both marks, even if the run ends during the warm-up.
         if begun.is_none() && now >= begin.min(load.tally.end) {
             begun = Some(groups());
             on_mark(Mark::Begins);
@@ -131,12 +132,12 @@ where
     load.tally.report(groups)
 }
 
-/// When records are due.
+/// The schedule of appends.
 #[derive(Clone, Copy, Debug)]
 enum Pace {
-    /// As soon as there is room.
+    /// As soon as the in-flight limit allows.
     Closed,
-    /// At a constant rate, whatever became of those before.
+    /// At a constant rate, regardless of earlier outcomes.
     Open { start: Instant, rate: u32 },
 }
 
@@ -180,13 +181,13 @@ struct Append<F> {
     /// The number of its first record.
     first: u64,
     count: usize,
-    fate: F,
+    outcome: F,
 }
 
 impl<A, F> Load<'_, A, F>
 where
     A: FnMut(Vec<Bytes>) -> F,
-    F: Future<Output = Fate> + Unpin,
+    F: Future<Output = Outcome> + Unpin,
 {
     fn append_what_is_due(&mut self, now: Instant) {
         let is_over = now >= self.tally.end;
@@ -202,53 +203,54 @@ where
             let count = left.min(self.batch);
             let records = vec![self.value.clone(); count];
             let at = Instant::now();
-            let fate = (self.append)(records);
-            self.waiting.push_back(Append { at, first: self.appended, count, fate });
+            let outcome = (self.append)(records);
+            self.waiting.push_back(Append { at, first: self.appended, count, outcome });
             self.appended += count as u64;
             self.outstanding += count;
             left -= count;
         }
     }
 
-    /// When the next record is due, unless it waits for room.
+    /// Returns when the next record is due, or `None` if none can be appended.
     fn next_due(&self) -> Option<Instant> {
         let can_append = self.outstanding < self.in_flight && self.tally.ended_early.is_none();
         if can_append { self.pace.due(self.appended) } else { None }
     }
 
-    /// Takes the outcomes that are there; false if there is none. The waker is called when the next one comes.
+    /// Takes the outcomes that are there; false if there is none. The waker is called when the next
+    /// one comes.
     fn take_outcomes(&mut self, waker: &Waker) -> bool {
         let mut taken = false;
         while let Some(first) = self.waiting.front_mut() {
-            let fate = Pin::new(&mut first.fate).poll(&mut Context::from_waker(waker));
-            let Poll::Ready(fate) = fate else { break };
+            let outcome = Pin::new(&mut first.outcome).poll(&mut Context::from_waker(waker));
+            let Poll::Ready(outcome) = outcome else { break };
             if let Some(append) = self.waiting.pop_front() {
                 self.outstanding -= append.count;
-                self.on_fate(&append, &fate);
+                self.on_outcome(&append, &outcome);
                 taken = true;
             }
         }
         taken
     }
 
-    fn on_fate(&mut self, append: &Append<F>, fate: &Fate) {
+    fn on_outcome(&mut self, append: &Append<F>, outcome: &Outcome) {
         let now = Instant::now();
         let count = append.count as u64;
-        match fate {
-            Fate::Committed { .. } => {
+        match outcome {
+            Outcome::Committed { .. } => {
                 self.tally.committed(now, count);
                 self.count_latencies(append.at, append.first, count, now);
             }
-            Fate::NotAppended(NotAppended::QueueFull) => {
+            Outcome::NotAppended(NotAppended::QueueFull) => {
                 self.tally.not_appended += count;
                 self.count_refused(append.first, count);
                 thread::sleep(BACKOFF);
             }
-            Fate::NotAppended(reason) => {
+            Outcome::NotAppended(reason) => {
                 self.tally.not_appended += count;
                 self.tally.end_early(now, reason_of(reason));
             }
-            Fate::OutcomeUnknown { .. } => {
+            Outcome::OutcomeUnknown { .. } => {
                 self.tally.unknown += count;
                 self.tally.end_early(now, "leadership was lost");
             }
@@ -265,14 +267,14 @@ where
         }
     }
 
-    /// A caller would have to come again, for as long as there is no room. Without a rate, the next append is that.
+    /// Counts rejected records as taking the whole window. Without a rate they are simply retried.
     fn count_refused(&mut self, first: u64, count: u64) {
         let (pace, window) = (self.pace, self.tally.window());
         let dues = (first..first + count).filter_map(|number| pace.due(number));
         dues.for_each(|due| self.tally.latency(due, due + window, 1));
     }
 
-    /// Counts what has no outcome as late as it is by now.
+    /// Counts unfinished records with their latency so far.
     fn give_up(&mut self, now: Instant) {
         while let Some(append) = self.waiting.pop_front() {
             let count = append.count as u64;
@@ -300,7 +302,7 @@ fn reason_of(reason: &NotAppended) -> &'static str {
     }
 }
 
-/// What is counted.
+/// The counters of a measurement.
 struct Tally {
     begin: Instant,
     end: Instant,
@@ -313,7 +315,7 @@ struct Tally {
     ended_early: Option<&'static str>,
 }
 
-/// The longest latency that is told apart from a longer one.
+/// The upper bound of the latency histogram.
 const LONGEST: Duration = Duration::from_secs(3600);
 
 impl Tally {
@@ -400,26 +402,28 @@ mod tests {
     use super::*;
 
     /// An outcome that comes after a while.
-    struct Later(oneshot::Receiver<Fate>);
+    struct Later(oneshot::Receiver<Outcome>);
 
     impl Future for Later {
-        type Output = Fate;
+        type Output = Outcome;
 
-        fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Fate> {
-            Pin::new(&mut self.0).poll(context).map(|fate| fate.expect("every append has one"))
+        fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
+            Pin::new(&mut self.0)
+                .poll(context)
+                .map(|outcome| outcome.expect("every append has one"))
         }
     }
 
-    const COMMITTED: Fate = Fate::Committed { offset: Offset(0), epoch: Epoch(1) };
+    const COMMITTED: Outcome = Outcome::Committed { offset: Offset(0), epoch: Epoch(1) };
 
-    /// A log that commits one append after another, each in this time; the outcome of the append with a number is
-    /// `fate`'s.
-    fn log(takes: Duration, fate: fn(u64) -> Fate) -> impl FnMut(Vec<Bytes>) -> Later {
-        let (sender, appends) = std::sync::mpsc::channel::<oneshot::Sender<Fate>>();
+    /// A log that commits one append after another, each in this time; the outcome of the append
+    /// with a number is given by `result`.
+    fn log(takes: Duration, result: fn(u64) -> Outcome) -> impl FnMut(Vec<Bytes>) -> Later {
+        let (sender, appends) = std::sync::mpsc::channel::<oneshot::Sender<Outcome>>();
         thread::spawn(move || {
             for (number, outcome) in appends.into_iter().enumerate() {
                 thread::sleep(takes);
-                let _ = outcome.send(fate(number as u64));
+                let _ = outcome.send(result(number as u64));
             }
         });
         move |_| {
@@ -463,7 +467,8 @@ mod tests {
 
     #[test]
     fn at_a_rate_a_record_counts_from_when_it_was_due() {
-        // 50 of the 200 records a second commit: the last ones are late by the time that all before them take.
+        // 50 of the 200 records a second commit: the last ones are late by the time that all before
+        // them take.
         let takes = Duration::from_millis(20);
         let (report, _) =
             measured("rate=200,inflight=1,seconds=0.5,batch=1", log(takes, |_| COMMITTED));
@@ -481,14 +486,14 @@ mod tests {
 
     #[test]
     fn no_room_counts_and_goes_on_and_a_lost_leadership_ends_it() {
-        let fate = |number| match number {
-            0 => Fate::NotAppended(NotAppended::QueueFull),
-            3 => Fate::OutcomeUnknown { offset: Offset(9), epoch: Epoch(1) },
+        let outcome = |number| match number {
+            0 => Outcome::NotAppended(NotAppended::QueueFull),
+            3 => Outcome::OutcomeUnknown { offset: Offset(9), epoch: Epoch(1) },
             _ => COMMITTED,
         };
         let start = Instant::now();
         let (report, marks) =
-            measured("inflight=4,seconds=30", log(Duration::from_millis(1), fate));
+            measured("inflight=4,seconds=30", log(Duration::from_millis(1), outcome));
         assert!(start.elapsed() < Duration::from_secs(20), "it ended early");
         assert_eq!((report.records, report.appends), (8, 2));
         assert_eq!((report.not_appended, report.unknown), (4, 4));
@@ -498,11 +503,11 @@ mod tests {
 
     #[test]
     fn at_a_rate_a_record_without_room_is_as_late_as_the_window_is_long() {
-        let fate = |number| match number {
-            0 => Fate::NotAppended(NotAppended::QueueFull),
+        let outcome = |number| match number {
+            0 => Outcome::NotAppended(NotAppended::QueueFull),
             _ => COMMITTED,
         };
-        let (report, _) = measured("rate=200,seconds=1,batch=1", log(Duration::ZERO, fate));
+        let (report, _) = measured("rate=200,seconds=1,batch=1", log(Duration::ZERO, outcome));
         assert_eq!((report.not_appended, report.ended_early), (1, None));
         assert!(report.latency_us.max >= 1_000_000.0, "{report:?}");
         assert!(report.latency_us.p50 < 1_000_000.0, "{report:?}");
@@ -510,7 +515,7 @@ mod tests {
 
     #[test]
     fn what_ends_in_the_warm_up_has_both_marks() {
-        let lost = |_| Fate::OutcomeUnknown { offset: Offset(9), epoch: Epoch(1) };
+        let lost = |_| Outcome::OutcomeUnknown { offset: Offset(9), epoch: Epoch(1) };
         let (report, marks) =
             measured("inflight=4,seconds=30,warmup=30", log(Duration::from_millis(1), lost));
         assert_eq!(marks, [Mark::Begins, Mark::Ends]);

@@ -1,7 +1,7 @@
-//! The fate of each record of the workload, one line each on stdout.
+//! Prints the outcome of each workload record on stdout.
 //!
-//! One thread writes, from a bounded queue: whoever reads slowly slows the workload down, and a line that
-//! was written is in the pipe. A record counts as acknowledged once its line was read.
+//! One thread writes from a bounded queue, so a slow reader slows the workload down. A record
+//! counts as acknowledged once its line has been read.
 
 use std::io::{self, BufWriter, Write};
 use std::thread::{self, JoinHandle};
@@ -15,9 +15,9 @@ use super::RecordId;
 /// Lines that may wait to be written.
 const QUEUE: usize = 4096;
 
-/// What became of a record.
+/// The outcome of appending a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum Line {
     /// `ack ID OFFSET EPOCH`: it is committed.
     Ack { offset: i64, epoch: i32 },
     /// `notappended ID REASON`: it is not in the log and never will be.
@@ -29,7 +29,7 @@ pub(crate) enum Outcome {
 /// The writing thread.
 #[derive(Debug)]
 pub(crate) struct Outcomes {
-    lines: Sender<(RecordId, Outcome)>,
+    lines: Sender<(RecordId, Line)>,
     thread: JoinHandle<()>,
 }
 
@@ -43,30 +43,29 @@ impl Outcomes {
         Ok(Outcomes { lines, thread })
     }
 
-    /// Where lines go in. Sending fails once nobody reads stdout any more.
-    pub(crate) fn sender(&self) -> Sender<(RecordId, Outcome)> {
+    /// Returns the sender of the queue. Sending fails once stdout is closed.
+    pub(crate) fn sender(&self) -> Sender<(RecordId, Line)> {
         self.lines.clone()
     }
 
-    /// Waits until all lines are written, or for so long: a reader that stands still holds nobody up. All other senders must be
-    /// gone.
-    pub(crate) async fn finish(self, patience: Duration) {
+    /// Waits until all lines are written or the timeout passes. Drop all other senders first.
+    pub(crate) async fn finish(self, timeout: Duration) {
         drop(self.lines);
         let start = Instant::now();
-        while !self.thread.is_finished() && start.elapsed() < patience {
+        while !self.thread.is_finished() && start.elapsed() < timeout {
             sleep(Duration::from_millis(1)).await;
         }
     }
 }
 
-fn write_all(mut queue: Receiver<(RecordId, Outcome)>, mut out: impl Write) {
+fn write_all(mut queue: Receiver<(RecordId, Line)>, mut out: impl Write) {
     while let Some(first) = queue.blocking_recv() {
         let mut next = Some(first);
         while let Some((id, outcome)) = next {
             let written = match outcome {
-                Outcome::Ack { offset, epoch } => writeln!(out, "ack {id} {offset} {epoch}"),
-                Outcome::NotAppended { reason } => writeln!(out, "notappended {id} {reason}"),
-                Outcome::Unknown { offset, epoch } => {
+                Line::Ack { offset, epoch } => writeln!(out, "ack {id} {offset} {epoch}"),
+                Line::NotAppended { reason } => writeln!(out, "notappended {id} {reason}"),
+                Line::Unknown { offset, epoch } => {
                     writeln!(out, "unknown {id} {offset} {epoch}")
                 }
             };
@@ -93,7 +92,7 @@ mod tests {
         let (id, _) = Records::new(1, 2, 64, None).make().expect("a record");
         // More than a pipe holds, and less than the queue.
         for _ in 0..4000 {
-            let line = (id, Outcome::Ack { offset: 4, epoch: 5 });
+            let line = (id, Line::Ack { offset: 4, epoch: 5 });
             outcomes.sender().try_send(line).expect("room");
         }
         outcomes.finish(Duration::from_millis(50)).await;
