@@ -29,6 +29,12 @@ impl Reader {
         Reader { bytes, position: 0, end, budget }
     }
 
+    /// Sets the memory that the array elements and unknown tags read from now on may take. The
+    /// default is 16 times the size of the input.
+    pub fn set_budget(&mut self, bytes: usize) {
+        self.budget = bytes;
+    }
+
     /// What has not been read.
     pub fn into_rest(mut self) -> Bytes {
         self.bytes.split_off(self.position)
@@ -119,7 +125,10 @@ impl Reader {
     }
 
     /// The length of an array, checked against the bytes left: no element is shorter than one.
-    pub(super) fn array_length(&mut self, ctx: Ctx) -> Result<Option<usize>, DecodeError> {
+    ///
+    /// # Errors
+    /// The length does not decode, or exceeds [`MAX_ARRAY_ELEMENTS`] or the bytes left.
+    pub fn array_length(&mut self, ctx: Ctx) -> Result<Option<usize>, DecodeError> {
         let Some(count) = self.length(ctx)? else { return Ok(None) };
         if count > MAX_ARRAY_ELEMENTS {
             return Err(self.error(DecodeErrorKind::TooManyElements { count }));

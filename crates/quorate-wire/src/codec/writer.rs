@@ -88,7 +88,7 @@ impl Writer {
     }
 
     /// Writes the length of an array or byte field, or null.
-    pub(super) fn length(&mut self, ctx: Ctx, len: Option<usize>) {
+    pub fn length(&mut self, ctx: Ctx, len: Option<usize>) {
         match (ctx.flexible, len) {
             (true, None) => self.uvarint(0),
             (true, Some(len)) => self.uvarint(fit(len) + 1),
