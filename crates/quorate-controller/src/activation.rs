@@ -1,0 +1,172 @@
+//! The steps from Raft leader to active controller.
+//!
+//! A new leader aborts a transaction that its predecessor left open (KIP-868). If the log has no
+//! `metadata.version`, it then appends the bootstrap records. It decides this after applying all
+//! earlier epochs, so the records take effect once. It becomes active when they are committed.
+//!
+//! A leader without a usable image fails requests, and resigns so that another voter can take over.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use quorate_core::{Instant, Offset};
+use quorate_driver::service::Ticket;
+use quorate_metadata::BootstrapRecords;
+use quorate_wire::metadata::{AbortTransactionRecord, MetadataRecord};
+use tracing::{error, info};
+
+use crate::ControllerConfig;
+use crate::active::Active;
+use crate::error::{ApiError, code};
+use crate::turn::Turn;
+
+const MIN_HANDOVER_DELAY: Duration = Duration::from_secs(1);
+const MAX_HANDOVER_DELAY: Duration = Duration::from_secs(300);
+
+/// The time without a handover after which the delay starts at its minimum again.
+const HANDOVER_MEMORY: Duration = Duration::from_secs(3600);
+
+/// The part that this node plays in the current epoch.
+pub(crate) enum Role {
+    Standby,
+    /// The leader waits for its activation records. `end` is known once they are in the log.
+    Activating {
+        last: Option<Ticket>,
+        end: Option<Offset>,
+    },
+    Active(Box<Active>),
+    /// The leader cannot act as the controller.
+    Unusable {
+        error: ApiError,
+        resign_at: Instant,
+    },
+}
+
+impl Role {
+    /// Returns the active controller, or the error for a request that needs it.
+    pub(crate) fn active(&mut self, turn: &Turn<'_, '_>) -> Result<&mut Active, ApiError> {
+        match self {
+            Role::Active(active) => Ok(active),
+            // After NOT_CONTROLLER, clients would retry here at once and never see the reason.
+            Role::Unusable { error, .. } => Err(error.clone()),
+            Role::Standby | Role::Activating { .. } => {
+                Err(ApiError::not_controller(turn.leader.filter(|id| *id != turn.config.node.0)))
+            }
+        }
+    }
+
+    /// Whether the role is `Activating` and its records end at or below `committed`.
+    pub(crate) fn can_finish_activation(&self, committed: Offset) -> bool {
+        matches!(self, Role::Activating { end: Some(end), .. } if *end <= committed)
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        match self {
+            Role::Active(active) => active.deadline(),
+            Role::Unusable { resign_at, .. } => Some(*resign_at),
+            Role::Standby | Role::Activating { .. } => None,
+        }
+    }
+
+    pub(crate) fn on_tick(&mut self, turn: &mut Turn<'_, '_>) {
+        match self {
+            Role::Active(active) => active.on_tick(turn),
+            Role::Unusable { resign_at, .. } if *resign_at <= turn.now() => turn.cx.resign(),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn on_appended(&mut self, ticket: Ticket, offsets: Range<Offset>) {
+        match self {
+            Role::Active(active) => active.on_appended(ticket, offsets),
+            Role::Activating { last, end } if *last == Some(ticket) => *end = Some(offsets.end),
+            _ => {}
+        }
+    }
+}
+
+/// The activation state that outlives an epoch.
+pub(crate) struct Activation {
+    /// The records for a log without a `metadata.version`, or the reason why there are none.
+    pub(crate) bootstrap: Result<BootstrapRecords, String>,
+    handover_delay: Duration,
+    last_handover: Instant,
+}
+
+impl Activation {
+    pub(crate) fn new() -> Activation {
+        Activation {
+            bootstrap: Err("the metadata directory has none".to_owned()),
+            handover_delay: Duration::ZERO,
+            last_handover: Instant::default(),
+        }
+    }
+
+    /// Appends the activation records of a new leader.
+    pub(crate) fn start(&mut self, turn: &mut Turn<'_, '_>) -> Role {
+        match self.append_records(turn) {
+            Ok(last) => Role::Activating { last, end: last.is_none().then_some(Offset::ZERO) },
+            Err(reason) => {
+                self.hand_over(turn.config, turn.now(), &format!("cannot bootstrap: {reason}"))
+            }
+        }
+    }
+
+    /// Returns the role of a leader whose activation records are committed.
+    pub(crate) fn finish(&mut self, turn: &mut Turn<'_, '_>) -> Role {
+        let reason = match (turn.image.failure(), turn.image.metadata_version(), &self.bootstrap) {
+            (Some(failure), ..) => format!("cannot replay {failure}"),
+            (_, None, Err(reason)) => {
+                format!("the log has no metadata.version and needs bootstrap records: {reason}")
+            }
+            _ if turn.latest().metadata_version().is_none() => {
+                "the log has no metadata.version that this release supports".to_owned()
+            }
+            _ => {
+                let version = turn.metadata_version().name();
+                info!(metadata.version = %version, "this node is the active controller");
+                return Role::Active(Box::new(Active::new(turn)));
+            }
+        };
+        self.hand_over(turn.config, turn.now(), &reason)
+    }
+
+    fn append_records(&self, turn: &mut Turn<'_, '_>) -> Result<Option<Ticket>, String> {
+        let batches = match &self.bootstrap {
+            _ if turn.image.failure().is_some() => Vec::new(),
+            // Half of the limit leaves space for an AbortTransactionRecord in the first batch.
+            Ok(records) => records
+                .activation_batches(turn.image, turn.cx.max_append_bytes() / 2)
+                .map_err(|error| error.to_string())?,
+            Err(_) if turn.image.transaction_start().is_some() => {
+                let reason = Some("Controller failover".to_owned());
+                let abort = AbortTransactionRecord { reason, ..Default::default() };
+                vec![vec![MetadataRecord::AbortTransaction(abort)]]
+            }
+            Err(_) => Vec::new(),
+        };
+        let mut last = None;
+        for batch in batches {
+            last = turn.append_atomic(batch).map_err(|error| error.message.unwrap_or_default())?;
+        }
+        Ok(last)
+    }
+
+    /// Schedules the resignation. The delay grows each time, because every voter may be in the same
+    /// state, and the quorum still needs a stable leader for replication and voter changes.
+    fn hand_over(&mut self, config: &ControllerConfig, now: Instant, reason: &str) -> Role {
+        let delay = match now.since(self.last_handover) < HANDOVER_MEMORY {
+            true => (self.handover_delay * 4).clamp(MIN_HANDOVER_DELAY, MAX_HANDOVER_DELAY),
+            false => MIN_HANDOVER_DELAY,
+        };
+        (self.handover_delay, self.last_handover) = (delay, now);
+        error!(?reason, ?delay, "this node leads but cannot act as the controller; it will resign");
+        Role::Unusable { error: unusable_error(config, reason), resign_at: now + delay }
+    }
+}
+
+/// The error for a request to a node without a usable image.
+pub(crate) fn unusable_error(config: &ControllerConfig, reason: &str) -> ApiError {
+    let message = format!("Node {} cannot act as a controller: {reason}", config.node.0);
+    ApiError::new(code::UNKNOWN_SERVER_ERROR, message)
+}

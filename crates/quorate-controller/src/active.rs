@@ -1,0 +1,48 @@
+//! The soft state and the timers of the active controller. Both end with the leadership.
+
+use std::ops::Range;
+
+use quorate_core::{Instant, Offset};
+use quorate_driver::service::Ticket;
+use quorate_metadata::Metadata;
+use quorate_wire::metadata::{MetadataRecord, NoOpRecord};
+use tracing::warn;
+
+use crate::turn::Turn;
+
+/// The state of the active controller that is not in the log.
+pub(crate) struct Active {
+    next_no_op: Option<Instant>,
+}
+
+impl Active {
+    pub(crate) fn new(turn: &mut Turn<'_, '_>) -> Active {
+        Active { next_no_op: next_no_op(turn) }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.next_no_op
+    }
+
+    pub(crate) fn on_tick(&mut self, turn: &mut Turn<'_, '_>) {
+        if self.next_no_op.is_some_and(|due| due <= turn.now()) {
+            // KIP-835: regular records let every node measure its metadata lag.
+            self.next_no_op = next_no_op(turn);
+            if let Err(error) = turn.append([MetadataRecord::NoOp(NoOpRecord::default())]) {
+                warn!(error = error.message, "cannot append a NoOpRecord");
+            }
+        }
+    }
+
+    pub(crate) fn on_appended(&mut self, _ticket: Ticket, _offsets: Range<Offset>) {}
+
+    /// Whether a broker can be in the ISR of a new partition.
+    pub(crate) fn is_active_broker(&self, latest: &Metadata, id: i32) -> bool {
+        latest.broker(id).is_some_and(|broker| broker.is_active())
+    }
+}
+
+fn next_no_op(turn: &Turn<'_, '_>) -> Option<Instant> {
+    let interval = turn.config.max_idle_interval;
+    (!interval.is_zero()).then(|| turn.now() + interval)
+}

@@ -1,0 +1,177 @@
+//! The table of APIs, which routes each request to its handler.
+
+mod error_responses;
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use quorate_driver::service::{ApiSpec, ReplyId, ResponseFormat, ServiceRequest};
+use quorate_wire::message::*;
+
+use crate::activation::Role;
+use crate::active::Active;
+use crate::error::{ApiError, code};
+use crate::request::{Api, Reply, Responder};
+use crate::turn::Turn;
+use crate::{controllers, envelope, features, quorum, topics};
+
+/// The APIs of a Java controller's listener, by key, except those that only the Raft layer sees.
+/// Unimplemented APIs are advertised too, because a broker hides an API from its clients unless the
+/// controller lists it.
+static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
+    vec![
+        not_built_with::<SaslHandshakeRequest>(code::ILLEGAL_SASL_STATE),
+        deferred(topics::create).forwardable(),
+        deferred(topics::delete).forwardable(),
+        not_built::<DescribeAclsRequest>(),
+        not_built::<CreateAclsRequest>().forwardable(),
+        not_built::<DeleteAclsRequest>().forwardable(),
+        not_built::<DescribeConfigsRequest>(),
+        not_built::<AlterConfigsRequest>().forwardable(),
+        not_built_with::<SaslAuthenticateRequest>(code::ILLEGAL_SASL_STATE),
+        not_built::<CreatePartitionsRequest>().forwardable(),
+        not_built::<CreateDelegationTokenRequest>().forwardable(),
+        not_built::<RenewDelegationTokenRequest>().forwardable(),
+        not_built::<ExpireDelegationTokenRequest>().forwardable(),
+        not_built::<DescribeDelegationTokenRequest>(),
+        not_built::<ElectLeadersRequest>().forwardable(),
+        not_built::<IncrementalAlterConfigsRequest>().forwardable(),
+        not_built::<AlterPartitionReassignmentsRequest>().forwardable(),
+        not_built::<ListPartitionReassignmentsRequest>().forwardable(),
+        not_built::<AlterClientQuotasRequest>().forwardable(),
+        not_built::<DescribeUserScramCredentialsRequest>(),
+        not_built::<AlterUserScramCredentialsRequest>().forwardable(),
+        raft::<DescribeQuorumRequest>(),
+        not_built::<AlterPartitionRequest>(),
+        any_node(features::update).forwardable(),
+        Route::new(envelope::open),
+        any_node(controllers::describe_cluster),
+        not_built::<BrokerRegistrationRequest>(),
+        not_built::<BrokerHeartbeatRequest>().priority(),
+        not_built::<UnregisterBrokerRequest>().forwardable(),
+        not_built::<AllocateProducerIdsRequest>().forwardable(),
+        active(controllers::register),
+        not_built::<AssignReplicasToDirsRequest>(),
+        raft::<AddRaftVoterRequest>(),
+        raft::<RemoveRaftVoterRequest>(),
+        not_built::<UnregisterControllerRequest>().forwardable(),
+    ]
+});
+
+/// Lists the APIs that the controller advertises but only responds to with an error, by key.
+pub fn unimplemented_apis() -> Vec<ApiKey> {
+    ROUTES.iter().filter(|route| !route.is_built).map(|route| route.spec.api).collect()
+}
+
+/// Lists the APIs that the listener routes to the controller.
+pub(crate) fn specs() -> Vec<ApiSpec> {
+    ROUTES.iter().filter(|route| route.is_direct).map(|route| route.spec.clone()).collect()
+}
+
+/// Runs the handler of a request. If there is none, it returns the error code for an Envelope.
+pub(crate) fn dispatch(
+    role: &mut Role,
+    turn: &mut Turn<'_, '_>,
+    id: ReplyId,
+    request: ServiceRequest,
+    envelope: Option<ResponseFormat>,
+) -> Result<(), i16> {
+    let route = ROUTES
+        .iter()
+        .find(|route| route.spec.api == request.api())
+        .filter(|route| if envelope.is_some() { route.is_forwardable } else { route.is_direct })
+        .ok_or(code::INVALID_REQUEST)?;
+    if !route.spec.versions.contains(&request.version()) {
+        return Err(code::UNSUPPORTED_VERSION);
+    }
+    (route.handle)(role, turn, Reply { id, request, envelope, encode_error: route.encode_error });
+    Ok(())
+}
+
+type Handler = Box<dyn Fn(&mut Role, &mut Turn<'_, '_>, Reply) + Send + Sync>;
+
+struct Route {
+    spec: ApiSpec,
+    handle: Handler,
+    encode_error: fn(&ServiceRequest, &ApiError) -> Option<Bytes>,
+    is_built: bool,
+    is_direct: bool,
+    is_forwardable: bool,
+}
+
+impl Route {
+    fn new<R: Api>(
+        handle: impl Fn(&mut Role, &mut Turn<'_, '_>, Responder<R>) + Send + Sync + 'static,
+    ) -> Route {
+        Route {
+            spec: ApiSpec::new(R::API),
+            handle: Box::new(move |role, turn, reply| {
+                if let Some(responder) = reply.decode(turn) {
+                    handle(role, turn, responder);
+                }
+            }),
+            encode_error: R::encode_error,
+            is_built: true,
+            is_direct: true,
+            is_forwardable: false,
+        }
+    }
+
+    /// Also accepts the API inside an Envelope.
+    fn forwardable(self) -> Route {
+        Route { is_forwardable: true, ..self }
+    }
+
+    /// Lets the API's requests overtake others.
+    fn priority(self) -> Route {
+        Route { spec: self.spec.priority(), ..self }
+    }
+}
+
+/// An API of the active controller. The result is sent once all appends so far are committed.
+fn active<R: Api, F>(handle: F) -> Route
+where
+    F: Fn(&mut Active, &mut Turn<'_, '_>, &R) -> Result<R::Response, ApiError>,
+    F: Send + Sync + 'static,
+{
+    deferred(move |active, turn, responder| {
+        let result = handle(active, turn, responder.request());
+        responder.respond(turn, result);
+    })
+}
+
+/// An API of the active controller whose handler responds by itself, possibly in a later event.
+fn deferred<R: Api>(
+    handle: impl Fn(&mut Active, &mut Turn<'_, '_>, Responder<R>) + Send + Sync + 'static,
+) -> Route {
+    Route::new(move |role, turn, responder: Responder<R>| match role.active(turn) {
+        Ok(active) => {
+            turn.requests.open.insert(responder.reply.id, responder.reply.clone());
+            handle(active, turn, responder);
+        }
+        Err(error) => responder.respond_now(turn, Err(error)),
+    })
+}
+
+/// An API that standby controllers serve too.
+fn any_node<R: Api>(handle: fn(&mut Turn<'_, '_>, Responder<R>)) -> Route {
+    Route::new(move |_, turn, responder| handle(turn, responder))
+}
+
+/// An API of the Raft layer, which reaches the controller only inside an Envelope.
+fn raft<R: Api>() -> Route {
+    Route { is_direct: false, ..any_node(quorum::call::<R>).forwardable() }
+}
+
+/// An API that is not implemented yet. Clients do not retry INVALID_REQUEST, and Kafka's tools
+/// print its message. For UNSUPPORTED_VERSION, some print advice about old releases instead.
+fn not_built<R: Api>() -> Route {
+    not_built_with::<R>(code::INVALID_REQUEST)
+}
+
+fn not_built_with<R: Api>(code: i16) -> Route {
+    let route = Route::new(move |_, turn, responder: Responder<R>| {
+        responder.reply.fail_unimplemented(turn, code, R::API.name());
+    });
+    Route { is_built: false, ..route }
+}

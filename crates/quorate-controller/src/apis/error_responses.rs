@@ -1,0 +1,201 @@
+//! The response of each API when a whole request fails, with the error where clients look for it.
+//!
+//! These are built from the encoded request, one entry at a time, so that a request that is too
+//! large to decode still gets an error code for each entry.
+
+use bytes::{Bytes, BytesMut};
+use quorate_driver::service::ServiceRequest;
+use quorate_wire::codec::{Ctx, Reader, Wire, Writer};
+use quorate_wire::message::*;
+
+use crate::error::ApiError;
+use crate::request::{Api, decode};
+
+/// Entries beyond this count get the code without the message, to keep the size of the response in
+/// proportion to the request.
+const MAX_MESSAGES: usize = 20_000;
+
+/// The memory limit for the arrays inside one entry.
+const MAX_ENTRY_BYTES: usize = 64 << 20;
+
+/// Implements [`Api`] for responses with a top-level error code and, optionally, a message.
+macro_rules! top_level {
+    ($($request:ident => $response:ident $(with $message:ident)? $(up to $limit:expr)?;)*) => {$(
+        impl Api for $request {
+            $(const MAX_DECODED_BYTES: usize = $limit;)?
+
+            fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option<Bytes> {
+                let response = $response {
+                    error_code: error.code,
+                    $($message: error.message.clone(),)?
+                    ..Default::default()
+                };
+                request.response_format().encode(&response).ok()
+            }
+        }
+    )*};
+}
+
+top_level! {
+    SaslHandshakeRequest => SaslHandshakeResponse;
+    DescribeAclsRequest => DescribeAclsResponse with error_message;
+    SaslAuthenticateRequest => SaslAuthenticateResponse with error_message;
+    CreateDelegationTokenRequest => CreateDelegationTokenResponse;
+    RenewDelegationTokenRequest => RenewDelegationTokenResponse;
+    ExpireDelegationTokenRequest => ExpireDelegationTokenResponse;
+    DescribeDelegationTokenRequest => DescribeDelegationTokenResponse;
+    AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse with error_message;
+    // `kafka-topics --describe` names every topic of the cluster.
+    ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse with error_message
+        up to 128 << 20;
+    DescribeUserScramCredentialsRequest => DescribeUserScramCredentialsResponse with error_message;
+    DescribeQuorumRequest => DescribeQuorumResponse with error_message;
+    // A broker sends all its pending changes in one request, and never splits it.
+    AlterPartitionRequest => AlterPartitionResponse up to 128 << 20;
+    UpdateFeaturesRequest => UpdateFeaturesResponse with error_message;
+    EnvelopeRequest => EnvelopeResponse;
+    DescribeClusterRequest => DescribeClusterResponse with error_message;
+    BrokerRegistrationRequest => BrokerRegistrationResponse up to 64 << 10;
+    BrokerHeartbeatRequest => BrokerHeartbeatResponse up to 64 << 10;
+    UnregisterBrokerRequest => UnregisterBrokerResponse with error_message;
+    AllocateProducerIdsRequest => AllocateProducerIdsResponse;
+    ControllerRegistrationRequest => ControllerRegistrationResponse with error_message
+        up to 64 << 10;
+    AssignReplicasToDirsRequest => AssignReplicasToDirsResponse;
+    AddRaftVoterRequest => AddRaftVoterResponse with error_message;
+    RemoveRaftVoterRequest => RemoveRaftVoterResponse with error_message;
+    UnregisterControllerRequest => UnregisterControllerResponse with error_message;
+}
+
+/// Implements [`Api`] for requests that start with arrays of entries. Each result has the error and
+/// the listed fields of its entry.
+macro_rules! per_entry {
+    ($($request:ident: $($entry:ident => $result:ident { $($to:ident: $from:ident),* }),+;)*) => {$(
+        impl Api for $request {
+            fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option<Bytes> {
+                let mut results = Results::new::<Self>(request, error);
+                $(results.add(|$entry { $($from,)* .. }, error_code, error_message| $result {
+                    $($to: $from,)*
+                    error_code,
+                    error_message,
+                    ..Default::default()
+                })?;)+
+                results.finish::<Self>(request)
+            }
+        }
+    )*};
+}
+
+per_entry! {
+    CreateTopicsRequest: CreatableTopic => CreatableTopicResult { name: name };
+    CreateAclsRequest: AclCreation => AclCreationResult {};
+    DeleteAclsRequest: DeleteAclsFilter => DeleteAclsFilterResult {};
+    DescribeConfigsRequest: DescribeConfigsResource => DescribeConfigsResult {
+        resource_type: resource_type, resource_name: resource_name
+    };
+    AlterConfigsRequest: AlterConfigsResource => AlterConfigsResourceResponse {
+        resource_type: resource_type, resource_name: resource_name
+    };
+    CreatePartitionsRequest: CreatePartitionsTopic => CreatePartitionsTopicResult { name: name };
+    IncrementalAlterConfigsRequest:
+        IncrementalAlterConfigsResource => AlterConfigsResourceResponse {
+            resource_type: resource_type, resource_name: resource_name
+        };
+    AlterClientQuotasRequest: QuotaAlteration => QuotaAlterationResult { entity: entity };
+    AlterUserScramCredentialsRequest:
+        ScramCredentialDeletion => AlterUserScramCredentialsResult { user: name },
+        ScramCredentialUpsertion => AlterUserScramCredentialsResult { user: name };
+}
+
+impl Api for DeleteTopicsRequest {
+    fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option<Bytes> {
+        let result = |DeleteTopicState { name, topic_id, .. }, error_code, error_message| {
+            DeletableTopicResult { name, topic_id, error_code, error_message, ..Default::default() }
+        };
+        let named = |name| DeleteTopicState { name: Some(name), ..Default::default() };
+        let mut results = Results::new::<Self>(request, error);
+        match request.version() {
+            6.. => results.add(result)?,
+            _ => results.add(|name, code, message| result(named(name), code, message))?,
+        }
+        results.finish::<Self>(request)
+    }
+}
+
+impl Api for ElectLeadersRequest {
+    /// A partition takes 4 bytes in the request and 40 in the response.
+    const MAX_DECODED_BYTES: usize = 4 << 20;
+
+    /// Only partitions have a message, and clients skip them after a top-level error. So the
+    /// top-level code is set only if there are no partitions.
+    fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option<Bytes> {
+        let topics = decode::<Self>(request).ok().and_then(|request| request.topic_partitions);
+        let mut response = ElectLeadersResponse::default();
+        let mut count = 0;
+        for ElectLeadersTopic { topic, partitions, .. } in topics.into_iter().flatten() {
+            let results = partitions.into_iter().map(|partition_id| PartitionElectionResult {
+                partition_id,
+                error_code: error.code,
+                error_message: next_message(error, &mut count),
+                ..Default::default()
+            });
+            let partition_result = results.collect();
+            let result = ReplicaElectionResult { topic, partition_result, ..Default::default() };
+            response.replica_election_results.push(result);
+        }
+        if count == 0 {
+            // Version 0 has no such field. It does not encode, and the connection is closed.
+            response.error_code = error.code;
+        }
+        request.response_format().encode(&response).ok()
+    }
+}
+
+fn next_message(error: &ApiError, count: &mut usize) -> Option<String> {
+    *count += 1;
+    error.message.as_ref().filter(|_| *count <= MAX_MESSAGES).cloned()
+}
+
+/// The encoded results of a response whose last field is the array of results.
+struct Results<'a> {
+    ctx: Ctx,
+    error: &'a ApiError,
+    entries: Reader,
+    results: Writer,
+    count: usize,
+}
+
+impl<'a> Results<'a> {
+    fn new<R: Request>(request: &ServiceRequest, error: &'a ApiError) -> Results<'a> {
+        Results {
+            ctx: R::ctx(request.version()),
+            error,
+            entries: Reader::new(request.body().clone()),
+            results: Writer::contiguous(BytesMut::new()),
+            count: 0,
+        }
+    }
+
+    /// Reads the next array of the request, and adds a result for each entry.
+    fn add<E: Wire, T: Wire>(&mut self, map: impl Fn(E, i16, Option<String>) -> T) -> Option<()> {
+        for _ in 0..self.entries.array_length(self.ctx).ok()?? {
+            self.entries.set_budget(MAX_ENTRY_BYTES);
+            let entry = E::read(self.ctx, &mut self.entries).ok()?;
+            let result = map(entry, self.error.code, next_message(self.error, &mut self.count));
+            result.wire_len(self.ctx).ok()?;
+            result.write(self.ctx, &mut self.results);
+        }
+        Some(())
+    }
+
+    /// Puts the results in place of the empty array of a default response.
+    fn finish<R: Request>(self, request: &ServiceRequest) -> Option<Bytes> {
+        let empty = request.response_format().encode(&R::Response::default()).ok()?;
+        let (length_bytes, tag_bytes) = if self.ctx.flexible { (1, 1) } else { (4, 0) };
+        let (head, tail) = empty.split_at(empty.len() - length_bytes - tag_bytes);
+        let mut head = Writer::contiguous(BytesMut::from(head));
+        head.length(self.ctx, Some(self.count));
+        let (head, results) = (head.into_buf(), self.results.into_buf());
+        Some([&head, &results, &tail[length_bytes..]].concat().into())
+    }
+}

@@ -1,0 +1,164 @@
+//! The controller's own settings, with the keys and defaults of Kafka's properties file.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_core::{Endpoints, NodeId};
+
+use crate::configs::schema;
+use crate::configs::values::{parse_bool, parse_int};
+
+/// The settings of a [`Controller`](crate::Controller).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ControllerConfig {
+    /// `node.id`.
+    pub node: NodeId,
+    /// The cluster id in `meta.properties`.
+    pub cluster_id: String,
+    /// The advertised controller listeners. Kafka's tools connect to these addresses.
+    pub endpoints: Endpoints,
+    /// `broker.session.timeout.ms`: the time without a heartbeat after which a broker is fenced.
+    pub broker_session_timeout: Duration,
+    /// `broker.heartbeat.interval.ms`: the expected time between the heartbeats of a broker.
+    pub broker_heartbeat_interval: Duration,
+    /// `metadata.max.idle.interval.ms`: the time between NoOpRecords. Zero turns them off.
+    pub max_idle_interval: Duration,
+    /// `num.partitions`: the partition count of a topic that is created without one.
+    pub num_partitions: i32,
+    /// `default.replication.factor`: the replication factor of a topic that is created without one.
+    pub default_replication_factor: i16,
+    /// `delete.topic.enable`.
+    pub delete_topic_enable: bool,
+    /// `remote.log.storage.system.enable`: whether topics may use tiered storage.
+    pub remote_storage_enable: bool,
+    /// `auto.leader.rebalance.enable`: whether leaderships return to the preferred replicas.
+    pub auto_leader_rebalance_enable: bool,
+    /// `leader.imbalance.check.interval.seconds`: the time between such rebalances.
+    pub leader_imbalance_check_interval: Duration,
+    /// `unclean.leader.election.interval.ms`: the time between attempts to elect leaders for offline
+    /// partitions that allow unclean elections.
+    pub unclean_election_interval: Duration,
+    /// The number of partitions in one step of a long operation, such as fencing a broker. Other
+    /// requests are handled between steps, so larger steps delay them for longer.
+    pub step_partitions: usize,
+    /// The static defaults of topic configs, by their broker-level key.
+    pub(crate) topic_defaults: BTreeMap<&'static str, String>,
+}
+
+/// A property with an invalid value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid value {value:?} for {key}: {reason}")]
+pub struct ConfigError {
+    key: String,
+    value: String,
+    reason: String,
+}
+
+type Setter = fn(&mut ControllerConfig, &str) -> Result<(), String>;
+
+const SETTERS: &[(&str, Setter)] = &[
+    ("broker.session.timeout.ms", |config, text| {
+        millis(text, 1).map(|value| config.broker_session_timeout = value)
+    }),
+    ("broker.heartbeat.interval.ms", |config, text| {
+        millis(text, 1).map(|value| config.broker_heartbeat_interval = value)
+    }),
+    ("metadata.max.idle.interval.ms", |config, text| {
+        millis(text, 0).map(|value| config.max_idle_interval = value)
+    }),
+    ("num.partitions", |config, text| {
+        number(text, 1, i32::MAX).map(|value| config.num_partitions = value)
+    }),
+    ("default.replication.factor", |config, text| {
+        number(text, 1, i16::MAX.into()).map(|value| config.default_replication_factor = value)
+    }),
+    ("delete.topic.enable", |config, text| {
+        boolean(text).map(|value| config.delete_topic_enable = value)
+    }),
+    ("remote.log.storage.system.enable", |config, text| {
+        boolean(text).map(|value| config.remote_storage_enable = value)
+    }),
+    ("auto.leader.rebalance.enable", |config, text| {
+        boolean(text).map(|value| config.auto_leader_rebalance_enable = value)
+    }),
+    ("leader.imbalance.check.interval.seconds", |config, text| {
+        let interval = number(text, 1, i32::MAX).map(Duration::from_secs);
+        interval.map(|value| config.leader_imbalance_check_interval = value)
+    }),
+    ("unclean.leader.election.interval.ms", |config, text| {
+        millis(text, 1).map(|value| config.unclean_election_interval = value)
+    }),
+    ("create.topic.policy.class.name", |_, text| no_policy(text)),
+    ("alter.config.policy.class.name", |_, text| no_policy(text)),
+];
+
+impl ControllerConfig {
+    /// Creates a configuration with Kafka's defaults.
+    pub fn new(node: NodeId, cluster_id: &str, endpoints: Endpoints) -> ControllerConfig {
+        ControllerConfig {
+            node,
+            cluster_id: cluster_id.to_owned(),
+            endpoints,
+            broker_session_timeout: Duration::from_secs(9),
+            broker_heartbeat_interval: Duration::from_secs(2),
+            max_idle_interval: Duration::from_millis(500),
+            num_partitions: 1,
+            default_replication_factor: 1,
+            delete_topic_enable: true,
+            remote_storage_enable: false,
+            auto_leader_rebalance_enable: true,
+            leader_imbalance_check_interval: Duration::from_secs(300),
+            unclean_election_interval: Duration::from_secs(300),
+            step_partitions: 1000,
+            topic_defaults: BTreeMap::new(),
+        }
+    }
+
+    /// Lists the keys that [`set`](ControllerConfig::set) reads. They include the broker-level
+    /// defaults of topic configs, such as `min.insync.replicas` and `log.retention.hours`.
+    pub fn keys() -> impl Iterator<Item = &'static str> {
+        SETTERS.iter().map(|(key, _)| *key).chain(schema::synonyms().map(|(key, _)| key))
+    }
+
+    /// Applies one property. Returns `false`, and changes nothing, for a key that it does not read.
+    ///
+    /// # Errors
+    /// The value is invalid, or names a Java policy class.
+    pub fn set(&mut self, key: &str, value: &str) -> Result<bool, ConfigError> {
+        let error = |reason| ConfigError { key: key.to_owned(), value: value.to_owned(), reason };
+        if let Some((_, set)) = SETTERS.iter().find(|(name, _)| *name == key) {
+            set(self, value).map_err(error)?;
+        } else if let Some((key, definition)) = schema::synonyms().find(|(name, _)| *name == key) {
+            definition.check_static(value).map_err(error)?;
+            self.topic_defaults.insert(key, value.trim().to_owned());
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+}
+
+fn number<T: TryFrom<i64>>(text: &str, min: i32, max: i32) -> Result<T, String> {
+    let value = parse_int(text).filter(|value| (i64::from(min)..=max.into()).contains(value));
+    let value = value.and_then(|value| value.try_into().ok());
+    value.ok_or_else(|| format!("expected a number from {min} to {max}"))
+}
+
+fn millis(text: &str, min: i32) -> Result<Duration, String> {
+    number(text, min, i32::MAX).map(Duration::from_millis)
+}
+
+fn boolean(text: &str) -> Result<bool, String> {
+    parse_bool(text).ok_or_else(|| "expected true or false".to_owned())
+}
+
+/// Ignoring a policy would allow the requests that the operator has forbidden.
+fn no_policy(text: &str) -> Result<(), String> {
+    match text.trim() {
+        "" => Ok(()),
+        _ => {
+            Err("Quorate cannot load Java classes; remove the key to run without the policy".into())
+        }
+    }
+}

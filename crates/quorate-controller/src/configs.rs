@@ -1,0 +1,77 @@
+//! Topic configs: their definitions, their validation and their effective values.
+//!
+//! The effective value is the first of: the topic's own config, the dynamic config of this node,
+//! the dynamic cluster default, this node's properties file, and Kafka's default.
+
+pub(crate) mod schema;
+mod validation;
+pub(crate) mod values;
+
+use std::borrow::Cow;
+
+use quorate_metadata::{BROKER_RESOURCE, TOPIC_RESOURCE};
+
+use self::schema::{Definition, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};
+pub(crate) use self::validation::{TopicConfigs, check_topic_configs};
+use self::values::{parse_bool, parse_int};
+use crate::ControllerConfig;
+use crate::turn::Turn;
+
+/// The origin of an effective value, with its number in the protocol (KIP-226).
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Source {
+    Topic = 1,
+    DynamicBroker = 2,
+    DynamicDefaultBroker = 3,
+    StaticBroker = 4,
+    Default = 5,
+}
+
+/// The effective `min.insync.replicas` of a topic. It can exceed the replication factor.
+pub(crate) fn min_insync_replicas(turn: &Turn<'_, '_>, topic: &str) -> usize {
+    // A Java controller does not validate broker-level values, so the log can hold any text.
+    let value = parse_int(&effective(turn, topic, &MIN_INSYNC_REPLICAS));
+    value.and_then(|value| usize::try_from(value).ok()).unwrap_or(1).max(1)
+}
+
+/// The effective `unclean.leader.election.enable` of a topic.
+pub(crate) fn unclean_election_enabled(turn: &Turn<'_, '_>, topic: &str) -> bool {
+    parse_bool(&effective(turn, topic, &UNCLEAN_LEADER_ELECTION)).unwrap_or(false)
+}
+
+/// The `min.insync.replicas` of the properties file.
+pub(crate) fn static_min_insync_replicas(config: &ControllerConfig) -> u32 {
+    let (value, _) = static_value(config, &MIN_INSYNC_REPLICAS);
+    parse_int(&value).and_then(|value| value.try_into().ok()).unwrap_or(1)
+}
+
+fn effective<'a>(turn: &'a Turn<'_, '_>, topic: &str, definition: &Definition) -> Cow<'a, str> {
+    match turn.latest().config(TOPIC_RESOURCE, topic, definition.name) {
+        Some(value) => value.into(),
+        None => inherited(turn, definition).0,
+    }
+}
+
+/// The effective value for a topic that does not set the config.
+pub(crate) fn inherited<'a>(
+    turn: &'a Turn<'_, '_>,
+    definition: &Definition,
+) -> (Cow<'a, str>, Source) {
+    let dynamic = |resource: &str, source| {
+        let value = definition.lookup(|key| turn.latest().config(BROKER_RESOURCE, resource, key));
+        value.map(|value| (value, source))
+    };
+    dynamic(&turn.config.node.0.to_string(), Source::DynamicBroker)
+        .or_else(|| dynamic("", Source::DynamicDefaultBroker))
+        .unwrap_or_else(|| static_value(turn.config, definition))
+}
+
+fn static_value<'a>(
+    config: &'a ControllerConfig,
+    definition: &Definition,
+) -> (Cow<'a, str>, Source) {
+    match definition.lookup(|key| config.topic_defaults.get(key).map(String::as_str)) {
+        Some(value) => (value, Source::StaticBroker),
+        None => (definition.default.into(), Source::Default),
+    }
+}

@@ -1,0 +1,278 @@
+//! The service: it applies the log to the image, and passes events to the domains.
+
+use bytes::Bytes;
+use quorate_core::{Epoch, Instant, Offset, OffsetAndEpoch};
+use quorate_driver::service::{ApiSpec, Context, Features, Service, ServiceEvent};
+use quorate_driver::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
+use quorate_metadata::features::LATEST_PRODUCTION;
+use quorate_metadata::{ApplyError, BootstrapRecords, MetadataImage};
+use tracing::{error, info};
+
+use crate::activation::{Activation, Role};
+use crate::controllers::Registrar;
+use crate::request::Requests;
+use crate::turn::Turn;
+use crate::{BootstrapError, ControllerConfig, apis, configs, features, quorum};
+
+/// The role of a controller, and counts of its committed metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Statistics {
+    /// Whether this node is the active controller.
+    pub is_active: bool,
+    /// Whether a record could not be replayed. All counts are then zero.
+    pub has_failed: bool,
+    /// The number of registered brokers that are not fenced.
+    pub active_brokers: usize,
+    /// The number of registered brokers that are fenced.
+    pub fenced_brokers: usize,
+    /// The number of topics.
+    pub topics: usize,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// The number of partitions without a leader.
+    pub offline_partitions: usize,
+}
+
+type StatisticsCallback = Box<dyn FnMut(&Statistics) + Send>;
+
+/// A KRaft controller. It is active while its node leads, and a standby otherwise.
+///
+/// A record that cannot be replayed does not stop the node. The node keeps replicating and voting,
+/// but takes no snapshots and does not become active.
+pub struct Controller {
+    config: ControllerConfig,
+    image: MetadataImage,
+    /// The end of the last applied batch or loaded snapshot.
+    applied: Option<OffsetAndEpoch>,
+    leadership: Leadership,
+    role: Role,
+    activation: Activation,
+    registrar: Registrar,
+    requests: Requests,
+    /// The offset of the feature levels that were last published.
+    features_offset: Option<Offset>,
+    reported: Statistics,
+    on_active: Box<dyn FnMut(Epoch) + Send>,
+    on_statistics: StatisticsCallback,
+}
+
+impl Controller {
+    /// Creates a standby controller with an empty image.
+    pub fn new(config: ControllerConfig) -> Controller {
+        Controller {
+            config,
+            image: MetadataImage::default(),
+            applied: None,
+            leadership: Leadership::default(),
+            role: Role::Standby,
+            activation: Activation::new(),
+            registrar: Registrar::default(),
+            requests: Requests::default(),
+            features_offset: None,
+            reported: Statistics::default(),
+            on_active: Box::new(|_| {}),
+            on_statistics: Box::new(|_| {}),
+        }
+    }
+
+    /// Sets the records to append if this node leads a log without a `metadata.version`. Without
+    /// records, the cluster starts at the latest production version, as in Kafka.
+    ///
+    /// [`StateMachine::bootstrap`] sets them too, but cannot report an error.
+    ///
+    /// # Errors
+    /// A record does not decode, or the `metadata.version` is missing or unknown.
+    pub fn set_bootstrap_records(&mut self, records: &[Bytes]) -> Result<(), BootstrapError> {
+        self.activation.bootstrap = Ok(match records {
+            [] => BootstrapRecords::of(LATEST_PRODUCTION),
+            _ => BootstrapRecords::new(records, configs::static_min_insync_replicas(&self.config))?,
+        });
+        Ok(())
+    }
+
+    /// Sets a callback that runs once in each epoch that this node leads, when its activation
+    /// records, if any, are committed. Others may append through the node's handle from then on.
+    /// It runs on the apply thread, also if the image has failed, and must not block.
+    pub fn on_active(&mut self, callback: impl FnMut(Epoch) + Send + 'static) {
+        self.on_active = Box::new(callback);
+    }
+
+    /// Sets a callback for changes of the statistics. It runs on the apply thread and must not block.
+    pub fn on_statistics(&mut self, callback: impl FnMut(&Statistics) + Send + 'static) {
+        self.on_statistics = Box::new(callback);
+    }
+
+    /// The metadata image.
+    pub fn image(&self) -> &MetadataImage {
+        &self.image
+    }
+
+    /// Returns the current statistics, in constant time.
+    pub fn statistics(&self) -> Statistics {
+        let committed = self.image.committed_summary();
+        let has_failed = self.image.failure().is_some();
+        Statistics {
+            is_active: matches!(self.role, Role::Active(_)) && !has_failed,
+            has_failed,
+            active_brokers: committed.broker_count() - committed.fenced_broker_count(),
+            fenced_brokers: committed.fenced_broker_count(),
+            topics: committed.topic_count(),
+            partitions: committed.partition_count(),
+            offline_partitions: committed.offline_partition_count(),
+        }
+    }
+
+    fn report_statistics(&mut self) {
+        let statistics = self.statistics();
+        if statistics != self.reported {
+            (self.on_statistics)(&statistics);
+            self.reported = statistics;
+        }
+    }
+
+    fn on_replayed(&mut self, end: OffsetAndEpoch, result: Result<(), ApplyError>) {
+        self.applied = Some(end);
+        if let Err(error) = result {
+            error!(
+                error = ?error.to_string(),
+                "cannot replay the metadata log; this node keeps replicating, but takes no \
+                 snapshots and cannot act as the controller; a newer release may know the record"
+            );
+        }
+        self.report_statistics();
+    }
+
+    fn committed_end(&self) -> Offset {
+        self.applied.map_or(Offset::ZERO, |end| end.offset)
+    }
+
+    fn has_failed_while_active(&self) -> bool {
+        matches!(self.role, Role::Active(_)) && self.image.failure().is_some()
+    }
+
+    fn has_new_features(&self) -> bool {
+        self.features_offset != self.image.committed_summary().features_offset()
+    }
+
+    fn registration_deadline(&self) -> Option<Instant> {
+        let is_following = self.leadership.leader.is_some_and(|leader| leader != self.config.node);
+        let deadline = self.registrar.deadline(self.config.node, self.image.latest());
+        deadline.filter(|_| is_following || matches!(self.role, Role::Active(_)))
+    }
+}
+
+impl StateMachine for Controller {
+    fn apply(&mut self, batch: &CommittedBatch) {
+        if self.image.failure().is_none() {
+            let end = OffsetAndEpoch::new(batch.end_offset(), batch.epoch());
+            let result = self.image.apply(end, batch.records());
+            self.on_replayed(end, result);
+        } else {
+            self.applied = Some(OffsetAndEpoch::new(batch.end_offset(), batch.epoch()));
+        }
+    }
+
+    fn load(&mut self, snapshot: &mut SnapshotReader<'_>) {
+        let id = snapshot.id();
+        let result = self.image.load(id, snapshot.map(Ok::<_, ApplyError>));
+        self.on_replayed(id, result);
+    }
+
+    fn snapshot(&mut self) -> Option<SnapshotRecords> {
+        // Inside a transaction, the image is behind the log.
+        if self.image.snapshot_id() != self.applied {
+            return None;
+        }
+        Some(Box::new(self.image.snapshot()?))
+    }
+
+    fn bootstrap(&mut self, records: &[Bytes]) {
+        // Invalid records matter only if the log turns out to have no `metadata.version`.
+        if let Err(error) = self.set_bootstrap_records(records) {
+            self.activation.bootstrap = Err(error.to_string());
+        }
+    }
+
+    fn leader_changed(&mut self, leadership: &Leadership) {
+        if let Role::Active(_) = std::mem::replace(&mut self.role, Role::Standby) {
+            info!("this node is now a standby controller");
+        }
+        self.leadership = leadership.clone();
+        self.image.rollback();
+        self.requests.abandon();
+        self.registrar.on_leader_changed();
+        self.report_statistics();
+    }
+}
+
+impl Service for Controller {
+    fn apis(&self) -> Vec<ApiSpec> {
+        apis::specs()
+    }
+
+    fn features(&self) -> Features {
+        features::published(self.image.committed_summary())
+    }
+
+    fn handle(&mut self, event: ServiceEvent, cx: &mut Context<'_>) {
+        if self.has_new_features() {
+            self.features_offset = self.image.committed_summary().features_offset();
+            cx.publish_features(self.features());
+        }
+        let (committed, has_failed) = (self.committed_end(), self.has_failed_while_active());
+        let should_register = self.registration_deadline().is_some_and(|due| due <= cx.now());
+        let Controller { config, image, requests, role, activation, registrar, .. } = self;
+        let leader = self.leadership.leader.map(|leader| leader.0);
+        let turn = &mut Turn { config, image, requests, cx, leader };
+
+        // Settle the role first. `apply` and `leader_changed` cannot, because they have no context.
+        if let ServiceEvent::Activated = event {
+            *role = activation.start(turn);
+        }
+        if role.can_finish_activation(committed) {
+            if let Role::Activating { last: Some(_), .. } = role {
+                info!(end = %committed, "the activation records are committed");
+            }
+            *role = activation.finish(turn);
+            (self.on_active)(self.leadership.epoch);
+        } else if has_failed {
+            *role = activation.finish(turn);
+            turn.requests.abandon();
+        }
+        turn.requests.fail_abandoned(turn.cx);
+
+        match event {
+            ServiceEvent::Request { id, request } => {
+                let result = apis::dispatch(role, turn, id, request, None);
+                result.unwrap_or_else(|_| turn.cx.close(id));
+            }
+            ServiceEvent::Appended { ticket, offsets } => role.on_appended(ticket, offsets),
+            ServiceEvent::Response { call, response } => {
+                match turn.requests.raft_calls.remove(&call) {
+                    Some(reply) => quorum::on_response(turn.cx, &reply, response),
+                    None => registrar.on_response(turn.now(), call, response),
+                }
+            }
+            ServiceEvent::Tick => {
+                if should_register {
+                    registrar.attempt(role.active(turn).ok(), turn);
+                }
+                role.on_tick(turn);
+            }
+            _ => {}
+        }
+        self.report_statistics();
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        if self.has_new_features()
+            || self.has_failed_while_active()
+            || self.role.can_finish_activation(self.committed_end())
+            || self.requests.has_abandoned()
+        {
+            return Some(Instant::default());
+        }
+        self.role.deadline().into_iter().chain(self.registration_deadline()).min()
+    }
+}

@@ -1,0 +1,56 @@
+//! Envelope (KIP-590): a client's request that a broker forwards to the active controller.
+
+use std::net::IpAddr;
+
+use bytes::{Buf, Bytes};
+use quorate_driver::service::{Principal, RequestContext, ResponseFormat, ServiceRequest};
+use quorate_wire::Message;
+use quorate_wire::message::{DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
+
+use crate::activation::Role;
+use crate::apis;
+use crate::error::{ApiError, code};
+use crate::request::Responder;
+use crate::turn::Turn;
+
+/// Handles the embedded request as if the client had sent it to this listener.
+pub(crate) fn open(role: &mut Role, turn: &mut Turn<'_, '_>, envelope: Responder<EnvelopeRequest>) {
+    let (id, outer) = (envelope.reply.id, &envelope.reply.request);
+    let result = embedded_request(envelope.request(), outer.context().clone())
+        .and_then(|request| apis::dispatch(role, turn, id, request, Some(outer.response_format())));
+    if let Err(code) = result {
+        envelope.respond_now(turn, Err(ApiError::bare(code)));
+    }
+}
+
+/// Encodes an Envelope response around an encoded response, or with an error code of its own.
+pub(crate) fn response(format: ResponseFormat, content: Result<Bytes, i16>) -> Option<Bytes> {
+    let response = match content {
+        Ok(data) => EnvelopeResponse { response_data: Some(data), ..Default::default() },
+        Err(error_code) => EnvelopeResponse { error_code, ..Default::default() },
+    };
+    format.encode(&response).ok()
+}
+
+fn embedded_request(
+    envelope: &EnvelopeRequest,
+    mut context: RequestContext,
+) -> Result<ServiceRequest, i16> {
+    context.principal = principal(envelope).ok_or(code::PRINCIPAL_DESERIALIZATION_FAILURE)?;
+    context.address = address(&envelope.client_host_address).ok_or(code::INVALID_REQUEST)?;
+    ServiceRequest::parse(envelope.request_data.clone(), context)
+        .map_err(|_| code::UNSUPPORTED_VERSION)
+}
+
+/// Reads the format of Kafka's default principal builder: a version, then the data.
+fn principal(envelope: &EnvelopeRequest) -> Option<Principal> {
+    let mut bytes = envelope.request_principal.clone()?;
+    let version = bytes.try_get_i16().ok()?;
+    let data = DefaultPrincipalData::decode(version, &mut bytes).ok()?;
+    Some(Principal::new(&data.kind, &data.name))
+}
+
+fn address(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+}

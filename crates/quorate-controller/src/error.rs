@@ -1,0 +1,73 @@
+//! The errors that requests fail with.
+
+/// The length limit of an error message. Messages quote values from the request, and must still
+/// fit into a protocol string.
+const MAX_MESSAGE_BYTES: usize = 1024;
+
+/// Kafka's error codes.
+pub(crate) mod code {
+    pub(crate) const UNKNOWN_SERVER_ERROR: i16 = -1;
+    pub(crate) const NONE: i16 = 0;
+    pub(crate) const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+    pub(crate) const NOT_LEADER_OR_FOLLOWER: i16 = 6;
+    pub(crate) const REQUEST_TIMED_OUT: i16 = 7;
+    pub(crate) const BROKER_NOT_AVAILABLE: i16 = 8;
+    pub(crate) const INVALID_TOPIC_EXCEPTION: i16 = 17;
+    pub(crate) const ILLEGAL_SASL_STATE: i16 = 34;
+    pub(crate) const UNSUPPORTED_VERSION: i16 = 35;
+    pub(crate) const TOPIC_ALREADY_EXISTS: i16 = 36;
+    pub(crate) const INVALID_PARTITIONS: i16 = 37;
+    pub(crate) const INVALID_REPLICATION_FACTOR: i16 = 38;
+    pub(crate) const INVALID_REPLICA_ASSIGNMENT: i16 = 39;
+    pub(crate) const INVALID_CONFIG: i16 = 40;
+    pub(crate) const NOT_CONTROLLER: i16 = 41;
+    pub(crate) const INVALID_REQUEST: i16 = 42;
+    pub(crate) const POLICY_VIOLATION: i16 = 44;
+    pub(crate) const TOPIC_DELETION_DISABLED: i16 = 73;
+    pub(crate) const INVALID_UPDATE_VERSION: i16 = 95;
+    pub(crate) const PRINCIPAL_DESERIALIZATION_FAILURE: i16 = 97;
+    pub(crate) const UNKNOWN_TOPIC_ID: i16 = 100;
+    pub(crate) const MISMATCHED_ENDPOINT_TYPE: i16 = 114;
+    pub(crate) const UNSUPPORTED_ENDPOINT_TYPE: i16 = 115;
+    pub(crate) const INVALID_REGISTRATION: i16 = 119;
+}
+
+/// The failure of a request, or of one of its entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ApiError {
+    pub(crate) code: i16,
+    pub(crate) message: Option<String>,
+}
+
+impl ApiError {
+    /// Creates an error. A long message loses its middle, where the quoted value is.
+    pub(crate) fn new(code: i16, message: impl Into<String>) -> ApiError {
+        let mut message = message.into();
+        if message.len() > MAX_MESSAGE_BYTES {
+            let kept = (MAX_MESSAGE_BYTES - "...".len()) / 2;
+            let head = &message[..message.floor_char_boundary(kept)];
+            let tail = &message[message.ceil_char_boundary(message.len() - kept)..];
+            message = format!("{head}...{tail}");
+        }
+        ApiError { code, message: Some(message) }
+    }
+
+    /// Creates an error without a message. Clients show the standard text of the code.
+    pub(crate) fn bare(code: i16) -> ApiError {
+        ApiError { code, message: None }
+    }
+
+    pub(crate) fn not_controller(leader: Option<i32>) -> ApiError {
+        let message = match leader {
+            Some(leader) => format!("The active controller appears to be node {leader}."),
+            None => "No controller appears to be active.".to_owned(),
+        };
+        ApiError::new(code::NOT_CONTROLLER, message)
+    }
+
+    /// Kafka's error for an operation that exceeds a batch, followed by the limit.
+    pub(crate) fn too_large(limit: usize, unit: &str) -> ApiError {
+        let text = "Unable to perform excessively large batch operation.";
+        ApiError::new(code::POLICY_VIOLATION, format!("{text} The limit is {limit} {unit}."))
+    }
+}

@@ -1,0 +1,36 @@
+//! Kafka's KRaft controller (KIP-631) as a [`Service`](quorate_driver::service::Service).
+//!
+//! Create a [`Controller`] from a [`ControllerConfig`], and run it on a node or in a
+//! [`ServiceHost`](quorate_driver::service::ServiceHost). It has no I/O, threads or clock: the same
+//! inputs and seed give the same records and responses.
+//!
+//! Every node replays committed records into a metadata image. The Raft leader becomes the active
+//! controller. It handles a request against the latest state, which includes its own uncommitted
+//! records, and holds the response until those records are committed. When it loses the
+//! leadership, it rolls them back and fails open requests with NOT_CONTROLLER.
+//!
+//! To add an API, write its handler in the module of its domain, and name the handler in the API's
+//! line of the table in `apis.rs`. `docs/reference/controller.md` lists the APIs, configuration
+//! keys, limits and differences from Kafka.
+
+mod activation;
+mod active;
+mod apis;
+mod config;
+mod configs;
+mod controller;
+mod controllers;
+mod envelope;
+mod error;
+mod features;
+mod placement;
+mod quorum;
+mod request;
+mod topics;
+mod turn;
+mod warnings;
+
+pub use apis::unimplemented_apis;
+pub use config::{ConfigError, ControllerConfig};
+pub use controller::{Controller, Statistics};
+pub use quorate_metadata::bootstrap::BootstrapError;

@@ -1,0 +1,161 @@
+//! Rack-aware placement of the replicas of new partitions (KIP-36).
+//!
+//! Active brokers take turns as the first replica, which is the preferred leader. The other
+//! replicas go to as many racks as possible; brokers without a rack form one rack. Within a rack,
+//! active brokers come before fenced ones. The followers are rotated by a random amount in each
+//! round of leaders, so that the partitions of a failed leader move to many brokers.
+
+use std::collections::BTreeMap;
+
+use quorate_metadata::{Broker, Metadata};
+use quorate_wire::Uuid;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{Rng, SeedableRng};
+
+/// The directory of a replica whose broker has yet to choose one (KIP-858).
+const UNASSIGNED_DIRECTORY: Uuid = Uuid(1u128.to_be_bytes());
+
+/// The directory of a replica on a broker that has not registered its directories.
+const MIGRATING_DIRECTORY: Uuid = Uuid::ZERO;
+
+/// Returns the log directory to record for a new replica.
+pub(crate) fn default_directory(latest: &Metadata, broker: i32) -> Uuid {
+    match latest.broker(broker).map(Broker::directories) {
+        Some([]) => MIGRATING_DIRECTORY,
+        Some([only]) => *only,
+        _ => UNASSIGNED_DIRECTORY,
+    }
+}
+
+/// Whether all log directories of a broker are closed to new replicas (KIP-1066).
+pub(crate) fn is_cordoned(broker: &Broker) -> bool {
+    let mut cordoned = broker.record().cordoned_log_dirs.clone().unwrap_or_default();
+    cordoned.sort_unstable();
+    let directories = broker.directories();
+    !directories.is_empty() && directories.iter().all(|id| cordoned.binary_search(id).is_ok())
+}
+
+/// A broker that can receive replicas.
+pub(crate) struct Candidate<'a> {
+    pub(crate) id: i32,
+    pub(crate) rack: Option<&'a str>,
+    pub(crate) is_active: bool,
+}
+
+#[derive(Default)]
+struct Rack {
+    active: Vec<i32>,
+    fenced: Vec<i32>,
+    /// The number of partitions so far with a follower here and their leader in another rack.
+    visits: usize,
+}
+
+impl Rack {
+    /// Returns the `nth` replica of a partition in this rack. `leader` is the index of the leader
+    /// in `active`, if the leader is in this rack.
+    fn replica(&self, nth: usize, leader: Option<usize>, shift: usize) -> Option<i32> {
+        let (active, fenced) = (self.active.len(), self.fenced.len());
+        let rotated = self.visits + shift + nth;
+        match leader {
+            _ if nth >= active + fenced => None,
+            _ if nth >= active => Some(self.fenced[(rotated + leader.unwrap_or(0)) % fenced]),
+            Some(leader) => Some(self.active[nth_index(leader, nth, shift, active)]),
+            None => Some(self.active[rotated % active]),
+        }
+    }
+}
+
+/// Returns the `nth` element of a permutation of `0..count` that starts with `first`.
+fn nth_index(first: usize, nth: usize, shift: usize, count: usize) -> usize {
+    if nth == 0 { first } else { (first + 1 + (shift + nth) % (count - 1)) % count }
+}
+
+/// Places partitions one after another, each in time proportional to its replication factor.
+pub(crate) struct Placer {
+    racks: Vec<Rack>,
+    /// Each active broker as its index within its rack and the index of the rack.
+    leaders: Vec<(usize, usize)>,
+    brokers: usize,
+    placed: usize,
+    rack_shift: usize,
+    broker_shift: usize,
+    random: SplitMix64,
+}
+
+impl Placer {
+    pub(crate) fn new<'a>(candidates: impl Iterator<Item = Candidate<'a>>, seed: u64) -> Placer {
+        let mut random = SplitMix64::seed_from_u64(seed);
+        let mut candidates: Vec<_> = candidates.collect();
+        candidates.sort_by_cached_key(|_| random.next_u64());
+        let mut racks = BTreeMap::<_, Rack>::new();
+        for candidate in &candidates {
+            let rack = racks.entry(candidate.rack).or_default();
+            if candidate.is_active { &mut rack.active } else { &mut rack.fenced }
+                .push(candidate.id);
+        }
+        let mut racks: Vec<_> = racks.into_values().collect();
+        racks.sort_by_cached_key(|_| random.next_u64());
+
+        // Consecutive leaders are in different racks where possible. Any broker can be the first.
+        let mut leaders = Vec::new();
+        for (index, rack) in racks.iter().enumerate() {
+            leaders.extend((0..rack.active.len()).map(|broker| (broker, index)));
+        }
+        leaders.sort_unstable();
+        let start = random_shift(&mut random) % leaders.len().max(1);
+        leaders.rotate_left(start);
+        let brokers = candidates.len();
+        Placer { racks, leaders, brokers, placed: 0, rack_shift: 0, broker_shift: 0, random }
+    }
+
+    /// Checks that there are enough brokers. The error is Kafka's message.
+    pub(crate) fn check(&self, replication_factor: usize) -> Result<(), String> {
+        if self.leaders.is_empty() {
+            let message =
+                "All brokers are currently fenced, or have all their log directories cordoned.";
+            return Err(message.to_owned());
+        }
+        if replication_factor > self.brokers {
+            return Err(format!(
+                "The target replication factor of {replication_factor} cannot be reached because \
+                 only {} broker(s) are registered or some brokers have all their log directories \
+                 cordoned.",
+                self.brokers
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the replicas of the next partition. [`Placer::check`] must have passed.
+    pub(crate) fn place(&mut self, replication_factor: usize) -> Vec<i32> {
+        let position = self.placed % self.leaders.len();
+        self.placed += 1;
+        if position == 0 {
+            self.rack_shift = random_shift(&mut self.random);
+            self.broker_shift = random_shift(&mut self.random);
+        }
+        let (leader, home) = self.leaders[position];
+        let count = self.racks.len();
+        let mut racks: Vec<usize> = (0..count.min(replication_factor))
+            .map(|nth| nth_index(home, nth, self.rack_shift + leader, count))
+            .collect();
+        racks.iter().skip(1).for_each(|rack| self.racks[*rack].visits += 1);
+
+        // Take one broker from each rack per pass, and drop the racks that have no more.
+        let mut replicas = Vec::with_capacity(replication_factor);
+        for nth in 0..replication_factor {
+            racks.retain(|&rack| {
+                let leader = (rack == home).then_some(leader);
+                let replica = self.racks[rack].replica(nth, leader, self.broker_shift);
+                let replica = replica.filter(|_| replicas.len() < replication_factor);
+                replicas.extend(replica);
+                replica.is_some()
+            });
+        }
+        replicas
+    }
+}
+
+fn random_shift(random: &mut SplitMix64) -> usize {
+    (random.next_u32() >> 8) as usize
+}

@@ -1,0 +1,67 @@
+//! Requests that the controller passes to the local Raft layer.
+
+use bytes::Bytes;
+use quorate_driver::service::{CallError, Context};
+use quorate_wire::Message;
+use quorate_wire::message::{
+    AddRaftVoterRequest, ApiKey, DescribeQuorumRequest, RemoveRaftVoterRequest, Request,
+    ResponseHeader, UpdateFeaturesRequest, response_header_version,
+};
+
+use crate::error::{ApiError, code};
+use crate::request::{Api, Reply, Responder};
+use crate::turn::Turn;
+
+/// Passes a request to the Raft layer. [`on_response`] relays the result.
+pub(crate) fn call<R: Api>(turn: &mut Turn<'_, '_>, responder: Responder<R>) {
+    let call = turn.cx.call_raft(responder.reply.request.clone());
+    turn.requests.raft_calls.insert(call, responder.reply);
+}
+
+pub(crate) fn on_response(cx: &mut Context<'_>, reply: &Reply, result: Result<Bytes, CallError>) {
+    match result {
+        // Differs from Kafka, which relays the error. A client that talks to a broker cannot look
+        // for the leader, so the broker must retry.
+        Ok(response) if reply.envelope.is_some() && is_not_leader(reply, &response) => {
+            reply.fail(cx, &ApiError::not_controller(None));
+        }
+        Ok(response) => reply.send_encoded(cx, response),
+        Err(CallError::Invalid(reason)) => {
+            reply.fail(cx, &ApiError::new(code::INVALID_REQUEST, reason));
+        }
+        Err(_) => reply.fail(cx, &ApiError::not_controller(None)),
+    }
+}
+
+/// Decodes a response header and body.
+pub(crate) fn decode_response<R: Request>(version: i16, frame: &Bytes) -> Option<R::Response> {
+    let mut frame = frame.clone();
+    ResponseHeader::decode(response_header_version(R::API, version), &mut frame).ok()?;
+    R::Response::decode(version, &mut frame).ok()
+}
+
+/// Whether the response says that this node does not lead, or is shutting down.
+fn is_not_leader(reply: &Reply, response: &Bytes) -> bool {
+    let code = error_code(reply.request.api(), reply.request.version(), response);
+    matches!(code, Some(code::NOT_LEADER_OR_FOLLOWER | code::BROKER_NOT_AVAILABLE))
+}
+
+fn error_code(api: ApiKey, version: i16, frame: &Bytes) -> Option<i16> {
+    Some(match api {
+        ApiKey::AddRaftVoter => decode_response::<AddRaftVoterRequest>(version, frame)?.error_code,
+        ApiKey::RemoveRaftVoter => {
+            decode_response::<RemoveRaftVoterRequest>(version, frame)?.error_code
+        }
+        ApiKey::UpdateFeatures => {
+            decode_response::<UpdateFeaturesRequest>(version, frame)?.error_code
+        }
+        ApiKey::DescribeQuorum => {
+            let response = decode_response::<DescribeQuorumRequest>(version, frame)?;
+            match response.error_code {
+                code::NONE => response.topics.first()?.partitions.first()?.error_code,
+                code => code,
+            }
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,157 @@
+//! A handler's access to the metadata and the log during one event.
+
+use bytes::Bytes;
+use quorate_core::{Instant, Offset};
+use quorate_driver::service::{Context, Ticket};
+use quorate_metadata::{Metadata, MetadataImage, MetadataVersion, encode_record, features};
+use quorate_wire::Uuid;
+use quorate_wire::metadata::MetadataRecord;
+use tracing::error;
+
+use crate::ControllerConfig;
+use crate::error::{ApiError, code};
+use crate::request::Requests;
+
+/// The record limit of one append, and so of an atomic operation.
+pub(crate) const MAX_BATCH_RECORDS: usize = 10_000;
+
+/// The event being handled.
+pub(crate) struct Turn<'a, 'c> {
+    pub(crate) config: &'a ControllerConfig,
+    pub(crate) image: &'a mut MetadataImage,
+    pub(crate) requests: &'a mut Requests,
+    pub(crate) cx: &'a mut Context<'c>,
+    /// The node id of the Raft leader.
+    pub(crate) leader: Option<i32>,
+}
+
+type Batch = Vec<(MetadataRecord, Bytes)>;
+
+impl<'a> Turn<'a, '_> {
+    pub(crate) fn config(&self) -> &'a ControllerConfig {
+        self.config
+    }
+
+    /// The committed metadata, with this controller's uncommitted records replayed on top.
+    pub(crate) fn latest(&self) -> &Metadata {
+        self.image.latest()
+    }
+
+    /// The cluster's `metadata.version`. It is known except while the bootstrap records are
+    /// written, and their encoding is the same at all levels.
+    pub(crate) fn metadata_version(&self) -> MetadataVersion {
+        self.latest().metadata_version().unwrap_or(features::LATEST_PRODUCTION)
+    }
+
+    pub(crate) fn kraft_version(&self) -> i16 {
+        self.cx.kraft_version().0
+    }
+
+    pub(crate) fn now(&self) -> Instant {
+        self.cx.now()
+    }
+
+    pub(crate) fn random(&mut self) -> u64 {
+        self.cx.random()
+    }
+
+    /// Returns a version 4 UUID. As in Kafka, its text never starts with a dash, which tools would
+    /// read as an option. The version bits rule out the reserved ids.
+    pub(crate) fn random_uuid(&mut self) -> Uuid {
+        const BASE64_DASH: u8 = 62;
+        loop {
+            let bits = u128::from(self.random()) << 64 | u128::from(self.random());
+            let mut bytes = bits.to_be_bytes();
+            bytes[6] = bytes[6] & 0x0f | 0x40;
+            bytes[8] = bytes[8] & 0x3f | 0x80;
+            if bytes[0] >> 2 != BASE64_DASH {
+                return Uuid(bytes);
+            }
+        }
+    }
+
+    /// A lower bound of the offset of the next record.
+    pub(crate) fn next_offset(&self) -> Offset {
+        self.cx.next_offset().unwrap_or(Offset::ZERO)
+    }
+
+    /// Replays the records into the latest state and appends them in one batch. After an error,
+    /// nothing has changed.
+    pub(crate) fn append_atomic(
+        &mut self,
+        records: impl Into<Vec<MetadataRecord>>,
+    ) -> Result<Option<Ticket>, ApiError> {
+        let batch = self.encode_atomic(records.into())?;
+        batch.map(|batch| self.write(batch)).transpose()
+    }
+
+    /// Checks that the records fit into one batch, without writing them.
+    pub(crate) fn check_atomic(&self, records: Vec<MetadataRecord>) -> Result<(), ApiError> {
+        self.encode_atomic(records).map(drop)
+    }
+
+    /// Replays and appends the records in as many batches as needed, and returns the last ticket.
+    /// After an error, either nothing has changed or the controller has resigned.
+    pub(crate) fn append(
+        &mut self,
+        records: impl Into<Vec<MetadataRecord>>,
+    ) -> Result<Option<Ticket>, ApiError> {
+        let mut last = None;
+        for batch in self.encode(records.into(), usize::MAX)? {
+            // The operation may be half done, so the soft state can no longer be trusted.
+            last = Some(self.write(batch).inspect_err(|_| self.cx.resign())?);
+        }
+        Ok(last)
+    }
+
+    fn encode_atomic(&self, records: Vec<MetadataRecord>) -> Result<Option<Batch>, ApiError> {
+        if records.len() > MAX_BATCH_RECORDS {
+            return Err(ApiError::too_large(MAX_BATCH_RECORDS, "records"));
+        }
+        Ok(self.encode(records, 1)?.pop())
+    }
+
+    fn encode(
+        &self,
+        records: Vec<MetadataRecord>,
+        max_batches: usize,
+    ) -> Result<Vec<Batch>, ApiError> {
+        let (version, limit) = (self.metadata_version(), self.cx.max_append_bytes());
+        let mut batches: Vec<Batch> = Vec::new();
+        let mut free = 0;
+        for record in records {
+            let value = encode_record(&record, version).map_err(internal_error)?;
+            let size = value.len() + Context::RECORD_OVERHEAD;
+            let is_last = batches.len() == max_batches;
+            match batches.last_mut() {
+                Some(batch) if size <= free && batch.len() < MAX_BATCH_RECORDS => {
+                    batch.push((record, value));
+                    free -= size;
+                }
+                _ if size > limit || is_last => return Err(ApiError::too_large(limit, "bytes")),
+                _ => {
+                    batches.push(vec![(record, value)]);
+                    free = limit - size;
+                }
+            }
+        }
+        Ok(batches)
+    }
+
+    /// Replays before appending: a record that does not replay would stop every controller.
+    fn write(&mut self, batch: Batch) -> Result<Ticket, ApiError> {
+        let first = self.cx.next_offset().ok_or_else(|| ApiError::not_controller(None))?;
+        let values = batch.iter().map(|(_, value)| value.clone()).collect();
+        self.image.stage_encoded(first, batch).map_err(internal_error)?;
+        self.cx.append(values).map_err(|error| {
+            self.image.unstage_last();
+            internal_error(error)
+        })
+    }
+}
+
+fn internal_error(error: impl std::error::Error) -> ApiError {
+    let error = error.to_string();
+    error!(?error, "the controller generated an invalid record and did not append it");
+    ApiError::new(code::UNKNOWN_SERVER_ERROR, format!("Unable to write the records: {error}"))
+}

@@ -1,0 +1,3 @@
+//! The controller in a service host, driven by encoded requests.
+
+mod harness;
