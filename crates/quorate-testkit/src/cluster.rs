@@ -1,5 +1,7 @@
 //! A cluster of child processes: starting, stopping and observing its nodes.
 
+mod brokers;
+mod failover;
 mod setup;
 
 use std::collections::BTreeMap;

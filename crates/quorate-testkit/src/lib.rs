@@ -7,24 +7,28 @@
 //! All nodes listen on 127.0.0.1, and no [`Process`] outlives the program that started it.
 
 mod cluster;
+mod fake_broker;
 pub mod frames;
 pub mod kafka;
 mod node;
 mod ports;
 mod probe;
 mod process;
+mod tools;
 pub mod usage;
 mod wait;
 
 use std::path::Path;
 
 pub use cluster::{ClusterBuilder, ProcessCluster};
+pub use fake_broker::FakeBroker;
 pub use kafka::Release;
 pub use node::{Implementation, NO_IDLE_WRITES, NO_SNAPSHOTS, Node, NodeSpec, SMALL_JVM};
 pub use ports::{free_port, free_ports};
 pub use probe::{Description, Probe};
 pub use process::{End, Process, complete_lines, matching_lines, run, stdout_of};
 pub use rustix::process::Signal;
+pub use tools::Tools;
 pub use wait::{TIMEOUT, wait_for};
 
 fn workspace_root() -> &'static Path {
