@@ -1,5 +1,8 @@
 //! One quorum with Apache Kafka: real Java controllers and brokers beside a Quorate voter.
 //!
+//! - [`brokers`]: brokers and clients keep working while controllers and brokers fail;
+//! - [`tools`]: Kafka's tools, and bad input, against a Quorate leader;
+//! - [`inherit`]: Quorate takes over a cluster from a Java controller, and hands it back;
 //! - [`follow`]: Quorate votes and follows, and either side opens what the other wrote;
 //! - [`lead`]: Quorate leads Java followers, and leadership goes to and fro;
 //! - [`mutations`]: a quorum of Quorate alone, and frames that are almost right;
@@ -11,12 +14,17 @@
 //! Whatever stops that was not told to fails the check, whatever the check was about.
 
 mod admin;
+mod audit;
+mod brokers;
 mod checkpoints;
 mod follow;
+pub(crate) mod history;
+mod inherit;
 mod lead;
 pub(crate) mod logs;
 mod mutations;
 mod snapshots;
+mod tools;
 mod voters;
 
 use std::collections::BTreeMap;
@@ -26,9 +34,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use quorate_testkit::ProcessCluster;
+use quorate_testkit::kafka::VERSIONS;
 
 use crate::binary;
 use crate::step::target;
+
+/// The newest and the oldest supported release.
+const BROKER_VERSIONS: [&str; 2] = [VERSIONS[0], VERSIONS[VERSIONS.len() - 1]];
 
 /// Flags of `cargo xtask interop`.
 #[derive(Args)]
@@ -39,6 +51,12 @@ pub(crate) struct Options {
 
 #[derive(Subcommand)]
 enum What {
+    /// Three brokers under load, while they are rolled and the active controller is killed.
+    Brokers(brokers::Options),
+    /// Kafka's command-line tools, and bad input, against a Quorate leader.
+    Tools(tools::Options),
+    /// Quorate takes over a cluster from a Java controller, and hands it back.
+    Inherit(inherit::Options),
     /// A Quorate voter that never campaigns among Java controllers, with a broker attached.
     Follow(follow::Options),
     /// A Quorate leader of Java followers, and leadership to and fro.
@@ -55,6 +73,9 @@ impl Options {
     /// The check's name in its last line.
     pub(crate) fn name(&self) -> String {
         match &self.what {
+            What::Brokers(_) => "interop brokers".to_owned(),
+            What::Tools(_) => "interop tools".to_owned(),
+            What::Inherit(_) => "interop inherit".to_owned(),
             What::Follow(_) => "interop follow".to_owned(),
             What::Lead(_) => "interop lead".to_owned(),
             What::Snapshots(_) => "interop snapshots".to_owned(),
@@ -66,18 +87,27 @@ impl Options {
 
 /// Builds, runs and cleans up if all is well.
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let check = options.name();
-    let binary = binary::release(&check)?;
+    in_work_dir(&options.name(), |binary, dir| match &options.what {
+        What::Brokers(options) => brokers::run(options, binary, dir),
+        What::Tools(options) => tools::run(options, binary, dir),
+        What::Inherit(options) => inherit::run(options, binary, dir),
+        What::Follow(options) => follow::run(options, binary, dir),
+        What::Lead(options) => lead::run(options, binary, dir),
+        What::Snapshots(options) => snapshots::run(options, binary, dir),
+        What::Voters(options) => voters::run(options, binary, dir),
+        What::Mutations(options) => mutations::run(options, binary, dir),
+    })
+}
+
+/// Builds the binary and calls `work` with it and a new directory, which is kept only on failure.
+pub(crate) fn in_work_dir(
+    check: &str,
+    work: impl FnOnce(&Path, &Path) -> Result<String>,
+) -> Result<String> {
+    let binary = binary::release(check)?;
     let dir = work_dir();
     println!("{check}: directories and logs in {}", dir.display());
-    let result = match &options.what {
-        What::Follow(options) => follow::run(options, &binary, &dir),
-        What::Lead(options) => lead::run(options, &binary, &dir),
-        What::Snapshots(options) => snapshots::run(options, &binary, &dir),
-        What::Voters(options) => voters::run(options, &binary, &dir),
-        What::Mutations(options) => mutations::run(options, &binary, &dir),
-    };
-    match result {
+    match work(&binary, &dir) {
         Ok(figures) => {
             std::fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
             Ok(figures)

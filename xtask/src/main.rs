@@ -6,6 +6,7 @@
 mod bench;
 mod binary;
 mod ci;
+mod demo;
 mod dirs;
 mod explore;
 mod fix;
@@ -14,6 +15,7 @@ mod idle;
 mod interop;
 mod kafka;
 mod kill_loop;
+mod partitions;
 mod planted;
 mod scratch;
 mod sim;
@@ -46,6 +48,10 @@ enum Check {
     Kafka(kafka::Options),
     /// One quorum with Apache Kafka: Quorate follows, Quorate leads, snapshots go both ways.
     Interop(interop::Options),
+    /// Runs a Kafka broker on three Quorate controllers, and kills the active one.
+    Demo(demo::Options),
+    /// Checks the memory of three controllers that hold a million partitions.
+    Partitions(partitions::Options),
     /// Voters come and go in quorums of real processes, which go on committing.
     Voters(voters::Options),
     /// Seeded clusters on a simulated clock, network and disk, checked after every event.
@@ -69,6 +75,8 @@ fn main() -> ExitCode {
         Check::KillLoop(options) => (options.name(), kill_loop::run(&options)),
         Check::Idle(options) => ("idle".to_owned(), idle::run(&options)),
         Check::Interop(options) => (options.name(), interop::run(&options)),
+        Check::Demo(options) => ("demo".to_owned(), demo::run(&options)),
+        Check::Partitions(options) => ("partitions".to_owned(), partitions::run(&options)),
         Check::Kafka(options) => ("kafka".to_owned(), kafka::run(&options)),
         Check::Voters(options) => (options.name(), voters::run(&options)),
         Check::Bench(options) => (options.name(), bench::run(&options)),

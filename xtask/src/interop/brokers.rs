@@ -1,0 +1,255 @@
+//! `cargo xtask interop brokers`: three Kafka brokers under load, while brokers and controllers fail.
+//!
+//! Controllers run with default settings. Their kills are spread over the shutdowns and starts of
+//! the brokers, so that a new leader finds controlled shutdowns and registrations under way.
+
+mod clients;
+mod ledger;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, Signal, TIMEOUT, wait_for};
+
+use self::clients::Clients;
+use super::history::{BrokerEvent, History};
+use super::{BROKER_VERSIONS, audit};
+use crate::step::step;
+
+const BROKERS: [i32; 3] = [11, 12, 13];
+
+/// Flags of `cargo xtask interop brokers`.
+#[derive(clap::Args)]
+pub(super) struct Options {
+    /// Releases of Apache Kafka, separated by commas.
+    #[arg(long, value_delimiter = ',', default_values = BROKER_VERSIONS)]
+    #[arg(default_value_if("quick", "true", BROKER_VERSIONS[0]))]
+    version: Vec<String>,
+    /// Quorums, as Quorate controllers + Java controllers, separated by commas.
+    #[arg(long, value_delimiter = ',', default_values = ["3+0", "1+2", "2+1"])]
+    #[arg(default_value_if("quick", "true", "3+0"))]
+    quorum: Vec<Quorum>,
+    /// Kills of the active controller in each run. A mixed quorum may need one more.
+    #[arg(long, default_value = "20", default_value_if("quick", "true", "4"))]
+    #[arg(value_parser = clap::value_parser!(u32).range(2..))]
+    kills: u32,
+    /// Roll only one broker, and default to the newest release, the quorum 3+0 and 4 kills.
+    #[arg(long)]
+    quick: bool,
+}
+
+/// The discriminant is the number of Quorate controllers.
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Quorum {
+    #[value(name = "3+0", alias = "3")]
+    Quorate = 3,
+    #[value(name = "1+2")]
+    JavaMajority = 1,
+    #[value(name = "2+1")]
+    QuorateMajority = 2,
+}
+
+pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
+    clients::require_kcat()?;
+    let releases = options.version.iter().map(|version| Release::installed(version));
+    let (mut names, mut messages, mut topics, mut kills) = (Vec::new(), 0, 0, 0);
+    for release in releases.collect::<Result<Vec<_>>>()? {
+        for &quorum in &options.quorum {
+            let ours = quorum as i32;
+            let name = format!("{} {ours}+{}", release.version(), 3 - ours);
+            let (check, start) = (format!("interop brokers {name}"), Instant::now());
+            println!("{check}: start the cluster ...");
+            let dir = dir.join(format!("run-{}", names.len() + 1));
+            let mut run = Run::start(&release, ours, binary, &dir).context(name.clone())?;
+            run.disrupt(&check, options).context(name.clone())?;
+            run.verify(&check).context(name.clone())?;
+            messages += run.clients.ledger.acknowledged.len();
+            topics += run.clients.ledger.created.len();
+            kills += run.kills;
+            drop(run.clients);
+            step(&check, "logs", || audit::finish(&check, &mut run.cluster, &release))
+                .context(name.clone())?;
+            println!("{check}: passed in {} s", start.elapsed().as_secs());
+            names.push(name);
+        }
+    }
+    Ok(format!(
+        "{}: {kills} controller kills, {messages} messages and {topics} topics, \
+         none lost or duplicated, no live broker fenced",
+        names.join(", ")
+    ))
+}
+
+struct Run {
+    cluster: ProcessCluster,
+    clients: Clients,
+    history: History,
+    /// Controllers 1 to `ours` run Quorate, and the rest run Java.
+    ours: i32,
+    stops: Vec<BrokerEvent>,
+    kills: u32,
+}
+
+impl Run {
+    fn start(release: &Release, ours: i32, binary: &Path, dir: &Path) -> Result<Run> {
+        let spec = |id| if id <= ours { NodeSpec::quorate() } else { NodeSpec::java(release) };
+        let builder = ProcessCluster::builder(binary, dir).release(release);
+        let mut cluster = builder.controllers((1..=3).map(spec)).format()?;
+        cluster.start_controllers()?;
+        cluster.launch_brokers(&BROKERS, &NodeSpec::broker(release, 3))?;
+        let mut clients = Clients::start(release, dir, &cluster.bootstrap_servers())?;
+        clients.execute("start")?;
+        clients.wait_for_traffic()?;
+        Ok(Run { cluster, clients, history: History::default(), ours, stops: Vec::new(), kills: 0 })
+    }
+
+    fn disrupt(&mut self, check: &str, options: &Options) -> Result<()> {
+        let rolled = if options.quick { &BROKERS[..1] } else { &BROKERS[..] };
+        // Each broker restart has two phases, and each phase gets its share of the kills.
+        let phases = 2 * (u32::try_from(rolled.len())? + 1);
+        let share = |phase| options.kills / phases + u32::from(phase < options.kills % phases);
+        for (phase, &id) in (0..).step_by(2).zip(rolled) {
+            step(check, &format!("roll broker {id}"), || {
+                self.shut_down_broker(id, share(phase))?;
+                self.restart_broker(id, share(phase + 1))
+            })?;
+        }
+        let id = BROKERS[1];
+        step(check, &format!("kill broker {id}"), || {
+            self.kill_broker(id, share(phases - 2))?;
+            self.restart_broker(id, share(phases - 1))
+        })
+    }
+
+    fn shut_down_broker(&mut self, id: i32, kills: u32) -> Result<()> {
+        self.record_stop(id)?;
+        let mut process = self.cluster.node_mut(id)?.take_process()?;
+        process.signal(Signal::TERM)?;
+        self.kill_controllers(kills)?;
+        let status = process.wait(TIMEOUT)?;
+        ensure!(status.code() == Some(128 + 15), "broker {id} ended with {status} after SIGTERM");
+        let fenced = self.history.update(&mut self.cluster)?.broker(id)?.fenced;
+        ensure!(fenced, "broker {id} exited without a controlled shutdown");
+        Ok(())
+    }
+
+    /// Every election restarts the broker sessions. Here a Quorate leader stays for a whole
+    /// session, so it has to tell the dead broker from the live ones.
+    fn kill_broker(&mut self, id: i32, kills: u32) -> Result<()> {
+        self.kill_controllers(kills)?;
+        if self.cluster.wait_for_voters()?.leader > self.ours {
+            self.kill_controller(true)?;
+        }
+        self.record_stop(id)?;
+        self.cluster.end(id, End::Kill)?;
+        self.history.wait(&mut self.cluster, "the killed broker to be fenced", |history| {
+            history.broker(id).is_ok_and(|broker| broker.fenced)
+        })
+    }
+
+    fn record_stop(&mut self, broker: i32) -> Result<()> {
+        let history = self.history.update(&mut self.cluster)?;
+        let epoch = history.broker(broker)?.epoch;
+        self.stops.push(BrokerEvent { broker, epoch, offset: history.end });
+        Ok(())
+    }
+
+    fn restart_broker(&mut self, id: i32, kills: u32) -> Result<String> {
+        let stale = self.history.partitions.values().find(|partition| partition.isr.contains(&id));
+        ensure!(stale.is_none(), "fenced broker {id} is still in the ISR of {stale:?}");
+        self.clients.wait_for_traffic()?;
+        self.cluster.start(id)?;
+        self.kill_controllers(kills)?;
+        self.cluster.wait_for_broker(id)?;
+        self.history.wait(&mut self.cluster, "all ISRs to return to 3", History::is_in_sync)?;
+        self.history.check_fencings(&self.stops)?;
+        self.clients.wait_for_traffic()?;
+        Ok(format!("{} controller kills so far", self.kills))
+    }
+
+    /// Two of every four kills hand a mixed quorum to the other implementation. The others are
+    /// followed by a free election.
+    fn kill_controllers(&mut self, count: u32) -> Result<()> {
+        (0..count).try_for_each(|_| self.kill_controller(self.kills % 4 < 2))
+    }
+
+    fn kill_controller(&mut self, change_implementation: bool) -> Result<()> {
+        let before = self.cluster.wait_for_voters()?;
+        let other = (1..=3).find(|&id| (id > self.ours) != (before.leader > self.ours));
+        self.cluster.fail_over(&before, other.filter(|_| change_implementation), || {
+            self.clients.burst()?;
+            // Varies how far the next CreateTopics request has come.
+            thread::sleep(Duration::from_millis((self.kills % 10).into()));
+            Ok(())
+        })?;
+        self.kills += 1;
+        Ok(())
+    }
+
+    fn verify(&mut self, check: &str) -> Result<()> {
+        step(check, "messages", || self.verify_messages())?;
+        step(check, "transaction", || self.verify_transaction())?;
+        step(check, "kcat", || {
+            clients::kcat(self.cluster.dir(), &self.cluster.bootstrap_servers())
+        })?;
+        step(check, "topics", || self.verify_topics())?;
+        step(check, "leaders", || self.verify_leaders())?;
+        self.history.update(&mut self.cluster)?.check_fencings(&self.stops)
+    }
+
+    fn verify_messages(&mut self) -> Result<String> {
+        self.clients.execute("stop")?;
+        self.clients.execute("read")?;
+        let caught_up = self.clients.wait("the group to consume every message", |ledger| {
+            ledger.consumed.len() >= ledger.acknowledged.len()
+        });
+        let ledger = &self.clients.ledger;
+        ledger.check_messages().and(caught_up)?;
+        let count = ledger.acknowledged.len();
+        Ok(format!("{count} stored once and consumed, {} redelivered", ledger.redelivered))
+    }
+
+    fn verify_transaction(&mut self) -> Result<String> {
+        self.clients.execute("transact")?;
+        // The coordinator writes the commit markers after its response.
+        let values = wait_for("the committed messages", TIMEOUT, || {
+            self.clients.execute("read-transactions")?;
+            let committed = self.clients.ledger.committed.iter();
+            let values: Vec<usize> = committed.map(|message| message.value).collect();
+            Ok((values.len() >= 6).then_some(values))
+        })?;
+        ensure!(values == [6, 7, 8, 9, 10, 11], "committed 6 to 11, but consumed {values:?}");
+        Ok("one aborted, one committed".to_owned())
+    }
+
+    fn verify_topics(&mut self) -> Result<String> {
+        let topics = &self.history.update(&mut self.cluster)?.topics;
+        wait_for("a broker to describe every topic with an ISR of 3", TIMEOUT, || {
+            self.clients.ledger.described.clear();
+            self.clients.execute("describe")?;
+            let described = &self.clients.ledger.described;
+            let sizes: BTreeSet<usize> = described.values().map(|&(_, isr)| isr).collect();
+            Ok((described.keys().eq(topics.keys()) && sizes == [3].into()).then_some(()))
+        })?;
+        let ledger = &self.clients.ledger;
+        ledger.check_topics(topics)?;
+        let retried = ledger.created.values().filter(|id| id.is_none()).count();
+        Ok(format!("{} exist once, {retried} lost their first response", ledger.created.len()))
+    }
+
+    fn verify_leaders(&self) -> Result<String> {
+        let is_java: Vec<bool> = self.history.leaders.iter().map(|&id| id > self.ours).collect();
+        let count = |change: [bool; 2]| is_java.windows(2).filter(|pair| *pair == change).count();
+        let (to_java, to_quorate) = (count([false, true]), count([true, false]));
+        let summary = format!(
+            "{} changes, {to_java} from Quorate to Java, {to_quorate} from Java to Quorate",
+            is_java.len() - 1
+        );
+        ensure!(is_java.len() > usize::try_from(self.kills)?, "{} kills, {summary}", self.kills);
+        ensure!(self.ours == 3 || to_java.min(to_quorate) > 0, "not in both directions: {summary}");
+        Ok(summary)
+    }
+}

@@ -1,0 +1,240 @@
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.stream.IntStream;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.ListTopicsOptions;
+import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.admin.TopicDescription;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.InvalidReplicationFactorException;
+import org.apache.kafka.common.errors.TopicExistsException;
+import org.apache.kafka.common.serialization.StringDeserializer;
+import org.apache.kafka.common.serialization.StringSerializer;
+
+/**
+ * A producer, a consumer group and a CreateTopics loop in one JVM.
+ *
+ * <p>Reads one command per line from stdin and prints "done" after each. Every observation is one
+ * line on stdout, which the caller checks. An unexpected exception ends the process.
+ */
+public final class Clients {
+    private static final String MESSAGES = "messages";
+    private static final String TRANSACTIONS = "transactions";
+    private static final List<Integer> BROKERS = List.of(11, 12, 13);
+    private static final int PARTITIONS = 6;
+    private static final int TIMEOUT_MS = 170_000;
+    private static final Duration POLL = Duration.ofMillis(200);
+
+    private final String bootstrap;
+    private final Admin admin;
+    /** Each permit lets the CreateTopics loop skip one pause. */
+    private final Semaphore burst = new Semaphore(0);
+    private volatile boolean writing = true;
+    private List<Thread> writers = List.of();
+
+    private Clients(String bootstrap) {
+        this.bootstrap = bootstrap;
+        admin = Admin.create(config(Map.of("default.api.timeout.ms", TIMEOUT_MS)));
+    }
+
+    public static void main(String[] args) {
+        spawn(() -> {
+            Clients clients = new Clients(args[0]);
+            var in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
+            for (String line = in.readLine(); line != null; line = in.readLine()) {
+                clients.execute(line);
+                System.out.println("done");
+            }
+            System.exit(0);
+        });
+    }
+
+    private void execute(String command) throws Exception {
+        switch (command) {
+            case "start" -> start();
+            case "burst" -> burst.release(4);
+            case "stop" -> stop();
+            case "read" -> read(MESSAGES, "stored");
+            case "transact" -> transact();
+            case "read-transactions" -> read(TRANSACTIONS, "committed");
+            case "describe" -> describe();
+            default -> throw new IllegalArgumentException("unknown command: " + command);
+        }
+    }
+
+    private void start() throws Exception {
+        for (String topic : List.of(MESSAGES, TRANSACTIONS, "kcat")) {
+            create(new NewTopic(topic, PARTITIONS, (short) 3));
+        }
+        writers = List.of(spawn(this::produce), spawn(this::createTopics));
+        spawn(this::consume);
+        spawn(this::consume);
+    }
+
+    private void stop() throws InterruptedException {
+        writing = false;
+        for (Thread writer : writers) {
+            writer.join();
+        }
+    }
+
+    private void produce() throws InterruptedException {
+        int sent = 0;
+        try (var producer = producer(Map.of())) {
+            while (writing) {
+                for (int i = 0; i < 5 * PARTITIONS; i++) {
+                    int value = sent++;
+                    producer.send(message(MESSAGES, value), (metadata, error) -> {
+                        if (error != null) {
+                            fail(error);
+                        }
+                        report("acknowledged", metadata.partition(), metadata.offset(), value);
+                    });
+                }
+                Thread.sleep(100);
+            }
+        }
+        System.out.println("sent " + sent);
+    }
+
+    private void consume() {
+        try (var consumer = consumer(Map.of("group.id", "group"))) {
+            consumer.subscribe(List.of(MESSAGES));
+            while (true) {
+                poll(consumer, "consumed");
+            }
+        }
+    }
+
+    private void createTopics() throws Exception {
+        for (int number = 0; writing; number++) {
+            String name = "topic-" + number;
+            try {
+                create(new NewTopic(name, 1, (short) 3));
+            } catch (InvalidReplicationFactorException error) {
+                // Automatic placement skips a broker in controlled shutdown, which leaves two.
+                create(new NewTopic(name, Map.of(0, BROKERS)));
+            }
+            burst.tryAcquire(1, TimeUnit.SECONDS);
+        }
+    }
+
+    private void create(NewTopic topic) throws Exception {
+        topic.configs(Map.of("min.insync.replicas", "2"));
+        try {
+            var id = admin.createTopics(List.of(topic)).topicId(topic.name()).get();
+            System.out.println("created " + topic.name() + " " + id);
+        } catch (ExecutionException error) {
+            if (!(error.getCause() instanceof TopicExistsException)) {
+                throw error.getCause() instanceof Exception cause ? cause : error;
+            }
+            // The request was retried after its response was lost.
+            System.out.println("exists " + topic.name());
+        }
+    }
+
+    /** Aborts the values 0 to 5, then commits the values 6 to 11. */
+    private void transact() {
+        try (var producer = producer(Map.of("transactional.id", "transaction"))) {
+            producer.initTransactions();
+            producer.beginTransaction();
+            IntStream.range(0, 6).forEach(value -> producer.send(message(TRANSACTIONS, value)));
+            producer.flush();
+            producer.abortTransaction();
+            producer.beginTransaction();
+            IntStream.range(6, 12).forEach(value -> producer.send(message(TRANSACTIONS, value)));
+            producer.commitTransaction();
+        }
+    }
+
+    /** Reads a topic from its beginning to its last stable offset. */
+    private void read(String topic, String event) {
+        List<TopicPartition> partitions =
+            IntStream.range(0, PARTITIONS).mapToObj(i -> new TopicPartition(topic, i)).toList();
+        try (var consumer = consumer(Map.of("isolation.level", "read_committed"))) {
+            consumer.assign(partitions);
+            Map<TopicPartition, Long> ends = consumer.endOffsets(partitions);
+            while (partitions.stream().anyMatch(p -> consumer.position(p) < ends.get(p))) {
+                poll(consumer, event);
+            }
+        }
+    }
+
+    /** Prints each topic with its id and the size of its smallest ISR. */
+    private void describe() throws Exception {
+        var options = new ListTopicsOptions().listInternal(true);
+        Set<String> names = admin.listTopics(options).names().get();
+        for (TopicDescription topic : admin.describeTopics(names).allTopicNames().get().values()) {
+            int isr = topic.partitions().stream().mapToInt(p -> p.isr().size()).min().orElse(0);
+            System.out.println("described " + topic.name() + " " + topic.topicId() + " " + isr);
+        }
+    }
+
+    private KafkaProducer<String, String> producer(Map<String, Object> extra) {
+        Map<String, Object> config = config(extra);
+        config.put("acks", "all");
+        config.put("enable.idempotence", true);
+        config.put("delivery.timeout.ms", TIMEOUT_MS);
+        return new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
+    }
+
+    private KafkaConsumer<String, String> consumer(Map<String, Object> extra) {
+        Map<String, Object> config = config(extra);
+        config.put("auto.offset.reset", "earliest");
+        return new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer());
+    }
+
+    private Map<String, Object> config(Map<String, Object> extra) {
+        Map<String, Object> config = new HashMap<>(extra);
+        config.put("bootstrap.servers", bootstrap);
+        return config;
+    }
+
+    private static ProducerRecord<String, String> message(String topic, int value) {
+        return new ProducerRecord<>(topic, value % PARTITIONS, null, Integer.toString(value));
+    }
+
+    private static void poll(KafkaConsumer<String, String> consumer, String event) {
+        for (ConsumerRecord<String, String> record : consumer.poll(POLL)) {
+            report(event, record.partition(), record.offset(), Integer.parseInt(record.value()));
+        }
+    }
+
+    private static void report(String event, int partition, long offset, int value) {
+        System.out.println(event + " " + partition + " " + offset + " " + value);
+    }
+
+    private interface Task {
+        void run() throws Exception;
+    }
+
+    private static Thread spawn(Task task) {
+        Thread thread = new Thread(() -> {
+            try {
+                task.run();
+            } catch (Throwable error) {
+                fail(error);
+            }
+        });
+        thread.start();
+        return thread;
+    }
+
+    private static void fail(Throwable error) {
+        error.printStackTrace();
+        Runtime.getRuntime().halt(1);
+    }
+}

@@ -1,0 +1,96 @@
+//! The clients of a run: one JVM with `Clients.java`, and kcat.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use quorate_testkit::{Process, Release, TIMEOUT, stdout_of};
+
+use super::ledger::Ledger;
+
+/// The running JVM and its output so far.
+pub(super) struct Clients {
+    process: Process,
+    lines: Receiver<String>,
+    pub(super) ledger: Ledger,
+}
+
+impl Clients {
+    /// Compiles and starts the program, which then waits for commands.
+    pub(super) fn start(release: &Release, dir: &Path, brokers: &str) -> Result<Clients> {
+        let source = dir.join("Clients.java");
+        fs::write(&source, include_str!("Clients.java"))
+            .with_context(|| source.display().to_string())?;
+        let mut javac = Command::new("javac");
+        javac.args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-cp"]);
+        javac.arg(release.libs().join(format!("kafka-clients-{}.jar", release.version())));
+        stdout_of(javac.arg(&source))?;
+
+        let mut java = release.jvm();
+        java.arg("-cp").arg(std::env::join_paths([&release.libs().join("*"), dir])?);
+        java.args(["Clients", brokers]);
+        let mut process = Process::start_piped("the clients", &mut java, &dir.join("clients.log"))?;
+        let lines = process.stdout_lines()?;
+        Ok(Clients { process, lines, ledger: Ledger::default() })
+    }
+
+    /// Sends a command and waits until it has finished.
+    pub(super) fn execute(&mut self, command: &str) -> Result<()> {
+        let done = self.ledger.done;
+        self.process.check()?;
+        self.process.send_line(command)?;
+        self.wait(&format!("the client command {command:?}"), |ledger| ledger.done > done)
+    }
+
+    /// Speeds up the CreateTopics loop, and returns when it is about to send another request.
+    pub(super) fn burst(&mut self) -> Result<()> {
+        self.execute("burst")?;
+        let created = self.ledger.created.len();
+        self.wait("a new topic", |ledger| ledger.created.len() > created)
+    }
+
+    /// Waits until the group consumes a message that has not been acknowledged yet.
+    pub(super) fn wait_for_traffic(&mut self) -> Result<()> {
+        self.lines.try_iter().try_for_each(|line| self.ledger.record(&line).context(line))?;
+        let acknowledged = self.ledger.acknowledged.len();
+        self.wait("new messages", |ledger| ledger.consumed.len() > acknowledged)
+    }
+
+    /// Reads output until a condition holds.
+    pub(super) fn wait(&mut self, what: &str, condition: impl Fn(&Ledger) -> bool) -> Result<()> {
+        let start = Instant::now();
+        while !condition(&self.ledger) {
+            ensure!(start.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting for {what}");
+            match self.lines.recv_timeout(Duration::from_millis(100)) {
+                Ok(line) => self.ledger.record(&line).context(line)?,
+                Err(_) => self.process.check()?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Fails if kcat is not installed.
+pub(super) fn require_kcat() -> Result<()> {
+    stdout_of(Command::new("kcat").arg("-V"))
+        .map(drop)
+        .context("this check needs kcat; install it with: apt-get install kcat")
+}
+
+/// Produces and consumes with kcat, which shares no code with the Java clients.
+pub(super) fn kcat(dir: &Path, brokers: &str) -> Result<String> {
+    let sent: Vec<String> = (0..100).map(|number| format!("{number:03}")).collect();
+    let input = dir.join("kcat.txt");
+    fs::write(&input, sent.join("\n") + "\n").with_context(|| input.display().to_string())?;
+    let topic = ["-b", brokers, "-t", "kcat"];
+    let produce = ["-P", "-X", "enable.idempotence=true", "-l"];
+    stdout_of(Command::new("kcat").args(topic).args(produce).arg(&input))?;
+    let output = stdout_of(Command::new("kcat").args(topic).args(["-C", "-o", "beginning", "-e"]))?;
+    let mut received: Vec<&str> = output.lines().collect();
+    received.sort_unstable();
+    ensure!(received == sent, "kcat produced 000 to 099, but consumed {received:?}");
+    Ok(format!("{} messages", received.len()))
+}

@@ -1,0 +1,139 @@
+//! The observations of the clients, and the rules that they must satisfy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result, bail, ensure};
+use quorate_wire::Uuid;
+
+/// A message and its position. Values count from 0 in the order of sending.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Message {
+    partition: i32,
+    offset: i64,
+    pub(super) value: usize,
+}
+
+/// The parsed output of `Clients.java`.
+#[derive(Default)]
+pub(super) struct Ledger {
+    /// The number of commands that have finished.
+    pub(super) done: usize,
+    sent: Option<usize>,
+    pub(super) acknowledged: BTreeSet<Message>,
+    /// The messages that the consumer group received.
+    pub(super) consumed: BTreeSet<Message>,
+    /// Repeated deliveries of one offset, which Kafka allows after a rebalance.
+    pub(super) redelivered: usize,
+    /// The content of the topic at the end of the run.
+    stored: BTreeSet<Message>,
+    /// The transactional messages that a `read_committed` consumer received.
+    pub(super) committed: BTreeSet<Message>,
+    /// Acknowledged topics. The id is unknown if a retry got TOPIC_ALREADY_EXISTS.
+    pub(super) created: BTreeMap<String, Option<Uuid>>,
+    /// Each topic's id and smallest ISR, according to a broker.
+    pub(super) described: BTreeMap<String, (Uuid, usize)>,
+}
+
+impl Ledger {
+    /// Records one line of output.
+    pub(super) fn record(&mut self, line: &str) -> Result<()> {
+        match line.split(' ').collect::<Vec<_>>()[..] {
+            ["done"] => self.done += 1,
+            ["sent", count] => self.sent = Some(count.parse()?),
+            ["created", name, id] => _ = self.created.insert(name.to_owned(), Some(id.parse()?)),
+            ["exists", name] => _ = self.created.insert(name.to_owned(), None),
+            ["described", name, id, isr] => {
+                self.described.insert(name.to_owned(), (id.parse()?, isr.parse()?));
+            }
+            [event, partition, offset, value] => {
+                let message = Message {
+                    partition: partition.parse()?,
+                    offset: offset.parse()?,
+                    value: value.parse()?,
+                };
+                match event {
+                    "acknowledged" => _ = self.acknowledged.insert(message),
+                    "consumed" => self.redelivered += usize::from(!self.consumed.insert(message)),
+                    "stored" => _ = self.stored.insert(message),
+                    "committed" => _ = self.committed.insert(message),
+                    _ => bail!("unknown event"),
+                }
+            }
+            _ => bail!("unknown event"),
+        }
+        Ok(())
+    }
+
+    /// Checks that the topic holds, and the group received, every message at its acknowledged
+    /// offset and nothing else, in the order of sending.
+    pub(super) fn check_messages(&self) -> Result<()> {
+        let sent = self.sent.filter(|&sent| sent > 0).context("the producer sent nothing")?;
+        let acknowledged = &self.acknowledged;
+        ensure!(acknowledged.len() == sent, "{} of {sent} acknowledged", acknowledged.len());
+        for (place, found) in [("topic", &self.stored), ("consumer group", &self.consumed)] {
+            if let Some(message) = acknowledged.difference(found).next() {
+                bail!("the {place} lost {message:?}");
+            }
+            if let Some(message) = found.difference(acknowledged).next() {
+                bail!("the {place} has a duplicate: {message:?}");
+            }
+        }
+        for (a, b) in acknowledged.iter().zip(acknowledged.iter().skip(1)) {
+            ensure!(a.partition != b.partition || a.value < b.value, "reordered: {a:?} and {b:?}");
+        }
+        Ok(())
+    }
+
+    /// Checks that the metadata log and the brokers have each topic with its acknowledged id.
+    pub(super) fn check_topics(&self, in_log: &BTreeMap<String, Uuid>) -> Result<()> {
+        for (name, acknowledged) in &self.created {
+            let id = *in_log.get(name).with_context(|| format!("topic {name} was lost"))?;
+            let described = self.described.get(name).map(|&(id, _)| id);
+            ensure!(
+                acknowledged.unwrap_or(id) == id && described == Some(id),
+                "topic {name} has the id {id}; acknowledged: {acknowledged:?}, on a broker: {described:?}"
+            );
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ledger(lines: &str) -> Ledger {
+        let mut ledger = Ledger::default();
+        lines.split(',').for_each(|line| ledger.record(line).expect("a valid line"));
+        ledger
+    }
+
+    #[test]
+    fn lost_duplicated_and_reordered_messages_are_found() {
+        let good = "sent 2,acknowledged 0 0 0,acknowledged 0 1 1,consumed 0 0 0,consumed 0 1 1,\
+                    stored 0 0 0,stored 0 1 1";
+        ledger(good).check_messages().expect("a correct run");
+        for (from, to, expected) in [
+            ("sent 2", "sent 3", "2 of 3"),
+            (",stored 0 1 1", "", "topic lost"),
+            (",consumed 0 1 1", "", "group lost"),
+            ("sent 2", "sent 2,stored 0 2 1", "topic has a duplicate"),
+            ("sent 2", "sent 2,consumed 0 2 1", "group has a duplicate"),
+            ("0 0 0", "0 2 0", "reordered"),
+        ] {
+            let error = ledger(&good.replace(from, to)).check_messages().expect_err(expected);
+            assert!(error.to_string().contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn lost_and_recreated_topics_are_found() {
+        let (id, other) = (Uuid([1; 16]), Uuid([2; 16]));
+        let log = BTreeMap::from([("a".to_owned(), id)]);
+        let passes = |lines: String| ledger(&lines).check_topics(&log).is_ok();
+        assert!(passes(format!("created a {id},described a {id} 3")));
+        assert!(!passes(format!("created a {other},described a {id} 3")));
+        assert!(!passes(format!("created a {id},described a {other} 3")));
+        assert!(!passes(format!("exists b,described b {id} 3")));
+    }
+}

@@ -1,0 +1,122 @@
+//! Invalid, oversized and unimplemented requests: each gets an error and writes nothing.
+
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+
+use anyhow::{Context, Result, bail, ensure};
+use quorate_admin::block_on;
+use quorate_testkit::{ProcessCluster, TIMEOUT, Tools, matching_lines};
+use quorate_wire::message::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use quorate_wire::metadata::MetadataRecord;
+
+use crate::interop::history::History;
+use crate::step::step;
+
+const INVALID_CONFIG: i16 = 40;
+const POLICY_VIOLATION: i16 = 44;
+
+/// Flags of `kafka-topics --create`, with the exception and the message that Kafka gives.
+const INVALID: [(&str, &str, &str); 5] = [
+    ("--topic a/b", "InvalidTopicException", "contains one or more characters other than"),
+    ("--topic t --replication-factor 2", "InvalidReplicationFactorException", "only 1 broker(s)"),
+    ("--topic t --partitions 10001", "PolicyViolationException", "large number of partitions"),
+    // The tool itself rejects most invalid configs. It cannot know whether tiered storage is on.
+    (
+        "--topic t --config remote.storage.enable=true",
+        "InvalidConfigurationException",
+        "Tiered Storage",
+    ),
+    ("--topic t --replica-assignment 99", "InvalidReplicaAssignmentException", "no such broker"),
+];
+
+pub(super) fn run(
+    check: &str,
+    cluster: &mut ProcessCluster,
+    forwarded: &Tools,
+    direct: &Tools,
+) -> Result<()> {
+    forwarded.succeeds("kafka-topics --create --topic existing", &[])?;
+    let mut history = History::default();
+    let before = history.update(cluster)?.entries.len();
+    step(check, "unimplemented APIs", || unimplemented(cluster, forwarded, direct))?;
+    step(check, "invalid topics", || invalid(cluster, forwarded))?;
+    step(check, "oversized requests", || oversized(cluster))?;
+    for entry in &history.update(cluster)?.entries[before..] {
+        let record = &entry.record;
+        ensure!(matches!(record, MetadataRecord::NoOp(_)), "a rejected request wrote {record:?}");
+    }
+    Ok(())
+}
+
+fn unimplemented(
+    cluster: &mut ProcessCluster,
+    forwarded: &Tools,
+    direct: &Tools,
+) -> Result<String> {
+    let cases = [
+        ("CreatePartitions", forwarded, "kafka-topics --alter --topic existing --partitions 2"),
+        (
+            "ElectLeaders",
+            forwarded,
+            "kafka-leader-election --election-type preferred --topic existing --partition 0",
+        ),
+        ("UpdateFeatures", direct, "kafka-features disable --feature group.version"),
+    ];
+    let leader = cluster.wait_for_leader(0)?.leader;
+    let log = cluster.node(leader)?.log();
+    for (api, tools, line) in cases {
+        // The second request must not cause a second warning.
+        tools.fails(line, &[api])?;
+        tools.fails(line, &[api])?;
+        let warnings = matching_lines(&log, |line| line.contains(" WARN ") && line.contains(api))?;
+        ensure!(warnings.len() == 1, "expected one warning about {api}, found {warnings:?}");
+    }
+    Ok(format!("{} APIs, one warning each", cases.len()))
+}
+
+fn invalid(cluster: &ProcessCluster, tools: &Tools) -> Result<String> {
+    for (flags, exception, message) in INVALID {
+        tools.fails(&format!("kafka-topics --create {flags}"), &[exception, message])?;
+    }
+    let configs = [("no.such.key", "1"), ("retention.ms", "soon"), ("min.insync.replicas", "0")];
+    let topics = configs.map(|(key, value)| {
+        let (name, value) = (key.to_owned(), Some(value.to_owned()));
+        let configs = vec![CreatableTopicConfig { name, value, ..Default::default() }];
+        CreatableTopic { configs, ..topic(key.to_owned()) }
+    });
+    expect_error(cluster, topics.into(), INVALID_CONFIG)?;
+    Ok(format!("{} rejected", INVALID.len() + configs.len()))
+}
+
+fn oversized(cluster: &mut ProcessCluster) -> Result<String> {
+    let topics = (0..42_000).map(|number| topic(format!("{number:0249}")));
+    expect_error(cluster, topics.collect(), POLICY_VIOLATION)?;
+
+    // Kafka closes the connection when a frame exceeds socket.request.max.bytes (100 MiB).
+    let leader = cluster.wait_for_leader(0)?.leader;
+    let mut stream = TcpStream::connect(cluster.node(leader)?.endpoint())?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    let (size, create_topics_v7) = ((100_u32 << 20) + 1, [0, 19, 0, 7]);
+    stream.write_all(&[size.to_be_bytes(), create_topics_v7].concat())?;
+    match stream.read(&mut [0]).map_err(|error| error.kind()) {
+        Ok(0) | Err(ErrorKind::ConnectionReset) => {}
+        other => bail!("a frame of {size} bytes did not close the connection: {other:?}"),
+    }
+    Ok("a request of 10 MiB and a frame above 100 MiB".to_owned())
+}
+
+fn topic(name: String) -> CreatableTopic {
+    CreatableTopic { name, num_partitions: 1, replication_factor: 1, ..Default::default() }
+}
+
+fn expect_error(cluster: &ProcessCluster, topics: Vec<CreatableTopic>, code: i16) -> Result<()> {
+    let request = CreateTopicsRequest { topics, ..Default::default() };
+    let admin = cluster.admin().with_timeout(TIMEOUT);
+    let results = block_on(admin.send_to_controller(&request)).context("CreateTopics")?.topics;
+    let (sent, received) = (request.topics.len(), results.len());
+    ensure!(received == sent, "{received} results for {sent} topics");
+    for result in results {
+        ensure!(result.error_code == code, "expected error {code}: {result:?}");
+    }
+    Ok(())
+}
