@@ -4,12 +4,16 @@
 //! any mix. Its methods block, and must not be called from a tokio runtime. Each member is a
 //! [`Node`], which can also be used alone.
 //!
+//! With the feature `local`, `local::LocalCluster` runs nodes inside the test's own process.
+//!
 //! All nodes listen on 127.0.0.1, and no [`Process`] outlives the program that started it.
 
 mod cluster;
 mod fake_broker;
 pub mod frames;
 pub mod kafka;
+#[cfg(feature = "local")]
+pub mod local;
 mod node;
 mod ports;
 mod probe;

@@ -1,0 +1,377 @@
+//! Nodes on disks in memory: what memory has no more is read from disk, by followers and state machines; a disk that
+//! fails ends its node, and nothing that was promised is lost.
+
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{Epoch, NodeId, Offset};
+use quorate_node::{
+    CommittedBatch, Directory, LeaderToken, Leadership, Node, NotAppended, Outcome, StateMachine,
+    StopReason,
+};
+use quorate_storage::mem_fs::{Fault, MemFs, OperationKind};
+use quorate_storage::{LOG_DIR, Options, RollLimits, read_log};
+use quorate_testkit::local::{LocalCluster, run};
+
+const DIR: &str = "/disk";
+const SEGMENT_BYTES: u64 = 64 << 10;
+
+/// Leaders here resign, or have no peers; that a busy machine is slow should not make them lose their office.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// What a state machine was told, in order.
+#[derive(Clone, Debug, PartialEq)]
+enum Told {
+    Record { offset: Offset, epoch: Epoch, value: Bytes },
+    Leads(Epoch),
+}
+
+/// Keeps what it is told, and takes its time.
+#[derive(Clone, Default)]
+struct Machine {
+    told: Arc<Mutex<Vec<Told>>>,
+    /// How long a batch takes.
+    delay: Duration,
+    /// Nothing is applied before its sender is gone. Locked by whoever waits for that.
+    gate: Option<Arc<Mutex<Receiver<()>>>>,
+}
+
+impl StateMachine for Machine {
+    fn apply(&mut self, batch: &CommittedBatch) {
+        if let Some(gate) = self.gate.take() {
+            let _ = gate.lock().unwrap().recv();
+        }
+        std::thread::sleep(self.delay);
+        let epoch = batch.epoch();
+        let records = batch.records().map(|(offset, value)| {
+            let value = Bytes::copy_from_slice(value);
+            Told::Record { offset, epoch, value }
+        });
+        self.told.lock().unwrap().extend(records);
+    }
+
+    fn leader_changed(&mut self, leadership: &Leadership) {
+        if let Some(token) = &leadership.token {
+            self.told.lock().unwrap().push(Told::Leads(token.epoch()));
+        }
+    }
+}
+
+impl Machine {
+    fn values(&self) -> Vec<Bytes> {
+        let told = self.told.lock().unwrap();
+        told.iter()
+            .filter_map(|told| match told {
+                Told::Record { value, .. } => Some(value.clone()),
+                Told::Leads(_) => None,
+            })
+            .collect()
+    }
+
+    /// Offsets ascend, and no record comes after this node was told that it leads a later epoch.
+    fn assert_in_order(&self) {
+        let (mut next, mut leads) = (Offset(0), Epoch(0));
+        for told in self.told.lock().unwrap().iter() {
+            match told {
+                Told::Record { offset, epoch, .. } => {
+                    assert!(*offset >= next, "{offset} after {next}");
+                    assert!(*epoch >= leads, "{offset}@{epoch} after it was told to lead {leads}");
+                    next = offset.plus(1);
+                }
+                Told::Leads(epoch) => {
+                    assert!(*epoch > leads, "{epoch} after {leads}");
+                    leads = *epoch;
+                }
+            }
+        }
+    }
+}
+
+type Cluster = LocalCluster<Machine, MemFs>;
+
+fn limits(segment_bytes: u64) -> RollLimits {
+    RollLimits { segment_bytes, ..RollLimits::default() }
+}
+
+fn cluster(count: i32) -> Cluster {
+    let cluster = LocalCluster::on_disks(count, |_| (MemFs::new([DIR]), DIR.into()));
+    cluster.limits(limits(SEGMENT_BYTES)).configure(|config| {
+        config.core.election_timeout = Duration::from_millis(200);
+        config.core.fetch_timeout = FETCH_TIMEOUT;
+    })
+}
+
+/// Returns a state machine that takes `ms` milliseconds per batch.
+fn slow(ms: u64) -> Machine {
+    Machine { delay: Duration::from_millis(ms), ..Machine::default() }
+}
+
+/// Appends these values and waits until all are committed.
+async fn commit(cluster: &Cluster, id: i32, token: &LeaderToken, values: &[Bytes]) {
+    let append = |value: &Bytes| cluster.node(id).handle().append(token, vec![value.clone()]);
+    let pending: Vec<_> = values.iter().map(append).collect();
+    for outcome in pending {
+        let outcome = outcome.await;
+        if !matches!(outcome, Outcome::Committed { .. }) {
+            let stopped = tokio::time::timeout(Duration::from_secs(2), cluster.node(id).stopped());
+            panic!("node {id}: {outcome:?}, stopped: {:?}", stopped.await);
+        }
+    }
+}
+
+async fn applied(cluster: &Cluster, id: i32, values: &[Bytes]) {
+    let machine = cluster.machine(id);
+    while machine.values().len() < values.len() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    assert!(machine.values() == values, "node {id} applied all, once, in order");
+    machine.assert_in_order();
+}
+
+fn value(i: usize) -> Bytes {
+    Bytes::from(format!("value {i:06} {}", "x".repeat(200)))
+}
+
+fn values(count: usize) -> Vec<Bytes> {
+    (0..count).map(value).collect()
+}
+
+/// How often segments were read since the record began.
+fn reads(fs: &MemFs) -> usize {
+    let is_read = |op: &&quorate_storage::mem_fs::Operation| {
+        op.kind == OperationKind::Read && op.path.extension().is_some_and(|e| e == "log")
+    };
+    fs.record().iter().filter(is_read).count()
+}
+
+fn log(fs: &MemFs) -> Vec<Bytes> {
+    let found = read_log(fs, &Path::new(DIR).join(LOG_DIR)).unwrap();
+    found.map(|found| found.unwrap().batch.bytes().clone()).collect()
+}
+
+#[test]
+fn a_node_that_was_away_catches_up_from_its_leaders_disk() {
+    run(async {
+        let mut cluster = cluster(3).configure(|config| config.tail_bytes = 0).started();
+        let (leader, token) = cluster.leader().await;
+        let away = leader % 3 + 1;
+        cluster.stop(away).await;
+        let values = values(600);
+        for values in values.chunks(10) {
+            commit(&cluster, leader, &token, values).await;
+        }
+        applied(&cluster, leader, &values).await;
+        cluster.fs(leader).start_record();
+        cluster.start(away);
+        applied(&cluster, away, &values).await;
+        assert!(reads(cluster.fs(leader)) > 0, "memory had nothing of it");
+        let away = log(cluster.fs(away));
+        assert!(log(cluster.fs(leader)).starts_with(&away) && away.len() >= 60);
+    });
+}
+
+#[test]
+fn a_slow_state_machine_reads_from_disk_what_it_fell_behind_on() {
+    // Far more than waits in memory for it, whatever the log itself keeps there.
+    let values: Vec<Bytes> = (0..28).map(|i| Bytes::from(vec![i; 1 << 20])).collect();
+    for (tail_bytes, waiting) in [(1 << 20, 1), (1 << 20, 4), (64 << 20, 4)] {
+        run(async {
+            let mut cluster = cluster(1)
+                .limits(limits(8 << 20))
+                .configure(move |config| config.tail_bytes = tail_bytes);
+            let (open_gate, gate) = std::sync::mpsc::channel();
+            let gate = Arc::new(Mutex::new(gate));
+            cluster.start_machine(1, Machine { gate: Some(gate.clone()), ..Machine::default() });
+            let (_, token) = cluster.leader().await;
+            let (before, after) = values.split_at(24);
+            // The first holds the state machine, others wait in memory for it, if any; then come more at once than a
+            // small memory keeps.
+            for value in &before[..waiting] {
+                commit(&cluster, 1, &token, std::slice::from_ref(value)).await;
+                // Before it is held it could take more at once, all of which memory would have.
+                while gate.try_lock().is_ok() {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+            }
+            commit(&cluster, 1, &token, &before[waiting..14]).await;
+            for value in &before[14..] {
+                commit(&cluster, 1, &token, std::slice::from_ref(value)).await;
+            }
+            assert!(cluster.machine(1).values().is_empty());
+            // The driver is done with all of it. Whatever it is told next would have it hand over what memory still has.
+            cluster.node(1).handle().describe().await.expect("it runs");
+            cluster.fs(1).start_record();
+            drop(open_gate);
+            applied(&cluster, 1, before).await;
+            assert!(reads(cluster.fs(1)) > 0, "more than waits in memory was read from disk");
+            commit(&cluster, 1, &token, after).await;
+            applied(&cluster, 1, &values).await;
+        });
+    }
+}
+
+#[test]
+fn a_state_machine_learns_that_it_leads_when_it_has_applied_all_that_is_older() {
+    run(async {
+        // A node that has to apply its whole log first.
+        let mut cluster = cluster(1);
+        cluster.start_machine(1, slow(2));
+        let (_, token) = cluster.leader().await;
+        let values = values(100);
+        for value in &values {
+            commit(&cluster, 1, &token, std::slice::from_ref(value)).await;
+        }
+        cluster.stop(1).await;
+        cluster.start_machine(1, slow(2));
+        let (_, token) = cluster.leader().await;
+        let told = cluster.machine(1).told.lock().unwrap().clone();
+        assert_eq!(told.len(), values.len() + 1);
+        assert_eq!(told.last(), Some(&Told::Leads(token.epoch())));
+        applied(&cluster, 1, &values).await;
+    });
+    run(async {
+        // A follower that is far behind when its leader goes.
+        let mut cluster = cluster(3);
+        (1..=3).for_each(|id| cluster.start_machine(id, slow(4)));
+        let (leader, token) = cluster.leader().await;
+        let values = values(100);
+        for value in &values {
+            commit(&cluster, leader, &token, std::slice::from_ref(value)).await;
+        }
+        cluster.stop(leader).await;
+        let (next, next_token) = cluster.leader().await;
+        assert!(next_token.epoch() > token.epoch());
+        let told = cluster.machine(next).told.lock().unwrap().clone();
+        assert_eq!(told.len(), values.len() + 1);
+        assert_eq!(told.last(), Some(&Told::Leads(next_token.epoch())));
+        applied(&cluster, next, &values).await;
+    });
+}
+
+/// What became of appends, one after another without waiting, until the node takes none any more.
+async fn append_until_it_ends(node: &Node, token: &LeaderToken) -> Vec<Outcome> {
+    let mut pending = Vec::new();
+    for i in 0.. {
+        pending.push(node.handle().append(token, vec![value(i)]));
+        tokio::time::sleep(Duration::from_micros(200)).await;
+        // The last ones find a node that has stopped.
+        if tokio::time::timeout(Duration::ZERO, node.stopped()).await.is_ok() {
+            break;
+        }
+    }
+    let mut outcomes = Vec::new();
+    for outcome in pending {
+        outcomes.push(outcome.await);
+    }
+    outcomes
+}
+
+/// Those that are committed come first; returns their offsets.
+fn committed(outcomes: &[Outcome], what: &str) -> Vec<Offset> {
+    let mut offsets = Vec::new();
+    for (i, outcome) in outcomes.iter().enumerate() {
+        match outcome {
+            Outcome::Committed { offset, .. } => {
+                assert_eq!(offsets.len(), i, "{what}: committed after the failure: {outcome:?}");
+                offsets.push(*offset);
+            }
+            Outcome::OutcomeUnknown { offset, .. } => assert!(offset.0 >= 0, "{what}: a place"),
+            Outcome::NotAppended(_) => {}
+        }
+    }
+    let resigned =
+        |outcome: &Outcome| matches!(outcome, Outcome::NotAppended(NotAppended::NotLeader { .. }));
+    assert!(outcomes.iter().any(resigned), "{what}: it resigned before it stopped");
+    offsets
+}
+
+/// Whether a log in batches has these values at these offsets: those that were committed, by number.
+fn assert_holds(log: Vec<Bytes>, offsets: &[Offset], what: &str) {
+    let mut records = std::collections::BTreeMap::new();
+    for bytes in log {
+        for batch in quorate_wire::batch::batches(bytes).map(Result::unwrap) {
+            if let Some(batch) = CommittedBatch::new(batch) {
+                records.extend(batch.records().map(|(at, value)| (at, value.to_vec())));
+            }
+        }
+    }
+    for (i, offset) in offsets.iter().enumerate() {
+        assert!(records.get(offset).is_some_and(|found| *found == value(i)), "{what}: {offset}");
+    }
+}
+
+#[test]
+fn a_failing_disk_ends_a_node_and_nothing_that_it_committed_is_lost() {
+    use std::io::ErrorKind::StorageFull;
+    let mut cases = Vec::new();
+    for n in [0, 1, 2, 3, 10, 41] {
+        for fault in [Fault::Once(StorageFull), Fault::Forever(StorageFull)] {
+            cases.push(std::thread::spawn(move || {
+                let what = format!("{fault:?} at {n}");
+                run(async {
+                    let cluster = cluster(1).started();
+                    let (_, token) = cluster.leader().await;
+                    let fs = cluster.fs(1);
+                    fs.fail_at(n, fault);
+                    let outcomes = append_until_it_ends(cluster.node(1), &token).await;
+                    let reason = cluster.node(1).stopped().await;
+                    assert!(matches!(reason, StopReason::StorageFailed(_)), "{what}: {reason:?}");
+                    let offsets = committed(&outcomes, &what);
+                    for seed in 0..10 {
+                        assert_holds(sound(&fs.crash(seed)), &offsets, &what);
+                    }
+                });
+            }));
+        }
+    }
+    for case in cases {
+        case.join().unwrap();
+    }
+}
+
+/// The log as the next start finds it.
+fn sound(fs: &MemFs) -> Vec<Bytes> {
+    let limits = limits(SEGMENT_BYTES);
+    let options = Options { dir: PathBuf::from(DIR), node: NodeId(1), limits };
+    drop(Directory::open(fs.clone(), options).unwrap());
+    log(fs)
+}
+
+#[test]
+fn a_leader_whose_disk_fails_makes_way_and_the_others_have_what_it_committed() {
+    run(async {
+        let mut cluster = cluster(3).started();
+        let (leader, token) = cluster.leader().await;
+        cluster.fs(leader).fail_at(40, Fault::Forever(std::io::ErrorKind::Other));
+        let outcomes = append_until_it_ends(cluster.node(leader), &token).await;
+        let reason = cluster.node(leader).stopped().await;
+        assert!(matches!(reason, StopReason::StorageFailed(_)), "{reason:?}");
+        drop(cluster.take(leader));
+        let offsets = committed(&outcomes, "three voters");
+        assert!(!offsets.is_empty(), "the disk worked at first");
+
+        // Long before anybody would miss a leader that is silent.
+        let next = tokio::time::timeout(FETCH_TIMEOUT / 2, cluster.leader()).await;
+        let (next, next_token) = next.expect("it told the others");
+        commit(&cluster, next, &next_token, &[Bytes::from_static(b"it goes on")]).await;
+        assert_holds(log(cluster.fs(next)), &offsets, "the next leader");
+        cluster.machine(next).assert_in_order();
+    });
+}
+
+#[test]
+fn a_node_that_has_stopped_has_let_go_of_its_address() {
+    run(async {
+        let mut cluster = cluster(1).started();
+        for _ in 0..20 {
+            cluster.stop(1).await;
+            let free = std::net::TcpListener::bind(("127.0.0.1", cluster.port(1)));
+            assert!(free.is_ok(), "{free:?}");
+            drop(free);
+            cluster.start(1);
+        }
+    });
+}

@@ -1,0 +1,9 @@
+//! Tests of running nodes. They share one binary, which is faster to build than one per file.
+
+mod disks;
+mod hazards;
+mod quorum;
+mod slow_and_foreign;
+mod slow_link;
+mod snapshots;
+mod wishes;

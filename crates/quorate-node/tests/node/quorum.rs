@@ -1,0 +1,145 @@
+//! Three nodes in one process, on real sockets and real directories.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::Offset;
+use quorate_node::{CommittedBatch, Leadership, NotAppended, Outcome, StateMachine, StopReason};
+use quorate_storage::RollLimits;
+use quorate_testkit::local::{LocalCluster, run, until};
+
+/// An offset, and the value of the record there.
+type Record = (Offset, Vec<u8>);
+
+/// Keeps what was applied.
+#[derive(Clone, Default)]
+struct Applied(Arc<Mutex<Vec<Record>>>);
+
+impl StateMachine for Applied {
+    fn apply(&mut self, batch: &CommittedBatch) {
+        let mut applied = self.0.lock().unwrap();
+        applied.extend(batch.records().map(|(offset, value)| (offset, value.to_vec())));
+    }
+
+    fn leader_changed(&mut self, _: &Leadership) {}
+}
+
+fn cluster(count: i32) -> LocalCluster<Applied> {
+    let limits = RollLimits { segment_bytes: 64 << 10, ..RollLimits::default() };
+    LocalCluster::new(count).limits(limits).configure(|config| {
+        config.core.election_timeout = Duration::from_millis(200);
+        config.core.fetch_timeout = Duration::from_millis(400);
+    })
+}
+
+fn record(i: usize) -> Bytes {
+    Bytes::from(format!("record {i:06} {}", "x".repeat(100)))
+}
+
+#[test]
+fn appends_are_committed_and_applied_everywhere_in_order() {
+    run(async {
+        let mut cluster = cluster(3).started();
+        let (leader, token) = cluster.leader().await;
+        // Enough for several segments, which are 64 KiB here.
+        let pending: Vec<_> = (0..2000)
+            .map(|i| {
+                cluster.node(leader).handle().append(&token, vec![record(2 * i), record(2 * i + 1)])
+            })
+            .collect();
+        let mut last = Offset(-1);
+        for append in pending {
+            let Outcome::Committed { offset, epoch } = append.await else {
+                panic!("not committed")
+            };
+            assert!(offset > last && epoch == token.epoch());
+            last = offset;
+        }
+        for id in 1..=3 {
+            let applied = cluster.machine(id);
+            until(|| applied.0.lock().unwrap().len() == 4000).await;
+            let applied = applied.0.lock().unwrap();
+            assert!((0..4000).all(|i| applied[i].1 == record(i)), "node {id} applied all in order");
+        }
+        // A node that was away reads from its own disk, and from its leader's what the leader's memory has no more.
+        let follower = (1..=3).find(|id| *id != leader).unwrap();
+        assert!(matches!(cluster.node(follower).shutdown().await, StopReason::ShutDown));
+        cluster.start(follower);
+        let applied = cluster.machine(follower);
+        until(|| applied.0.lock().unwrap().len() == 4000).await;
+        assert!((0..4000).all(|i| applied.0.lock().unwrap()[i].1 == record(i)));
+    });
+}
+
+#[test]
+fn a_clean_shutdown_of_the_leader_hands_over() {
+    run(async {
+        let mut cluster = cluster(3).started();
+        let (leader, token) = cluster.leader().await;
+        let committed = cluster.node(leader).handle().append(&token, vec![record(1)]).await;
+        assert!(matches!(committed, Outcome::Committed { .. }));
+        let node = cluster.take(leader);
+        assert!(matches!(node.shutdown().await, StopReason::ShutDown));
+        let refused = node.handle().append(&token, vec![record(2)]).await;
+        assert_eq!(refused, Outcome::NotAppended(NotAppended::Stopped));
+        let (next, next_token) = cluster.leader().await;
+        assert!(
+            next != leader && next_token.epoch() == quorate_core::Epoch(token.epoch().0 + 1),
+            "in one epoch"
+        );
+        let refused = cluster.node(next).handle().append(&token, vec![record(2)]).await;
+        assert!(
+            matches!(refused, Outcome::NotAppended(NotAppended::NotLeader { .. })),
+            "an old token is worth nothing"
+        );
+        cluster.start(leader);
+        let committed = cluster.node(next).handle().append(&next_token, vec![record(3)]).await;
+        assert!(matches!(committed, Outcome::Committed { .. }));
+        let applied = cluster.machine(leader);
+        until(|| applied.0.lock().unwrap().len() == 2).await;
+    });
+}
+
+#[test]
+fn a_single_voter_leads_and_keeps_what_it_committed() {
+    run(async {
+        let mut cluster = cluster(1).started();
+        for round in 0..3usize {
+            let (_, token) = cluster.leader().await;
+            let outcome = cluster.node(1).handle().append(&token, vec![record(round)]).await;
+            assert!(matches!(outcome, Outcome::Committed { .. }));
+            let applied = cluster.machine(1);
+            until(|| applied.0.lock().unwrap().len() == round + 1).await;
+            let node = cluster.take(1);
+            assert!(matches!(node.shutdown().await, StopReason::ShutDown));
+            cluster.start(1);
+        }
+    });
+}
+
+#[test]
+fn observers_get_what_only_the_disk_has_and_what_comes_next() {
+    const RECORDS: usize = 3000;
+    run(async {
+        // What is durable is in no node's memory any more.
+        let mut cluster = cluster(5).voters(1).configure(|config| config.tail_bytes = 0);
+        cluster.start(1);
+        cluster.start(2);
+        let (_, token) = cluster.leader().await;
+        for i in 0..RECORDS {
+            if i == RECORDS / 2 {
+                // These begin with the first segment, while the leader is busy.
+                (3..=5).for_each(|id| cluster.start(id));
+            }
+            let outcome = cluster.node(1).handle().append(&token, vec![record(i)]).await;
+            assert!(matches!(outcome, Outcome::Committed { .. }), "{i}: {outcome:?}");
+        }
+        for id in 2..=5 {
+            let applied = cluster.machine(id);
+            until(|| applied.0.lock().unwrap().len() == RECORDS).await;
+            let applied = applied.0.lock().unwrap();
+            assert!((0..RECORDS).all(|i| applied[i].1 == record(i)), "node {id} has all in order");
+        }
+    });
+}

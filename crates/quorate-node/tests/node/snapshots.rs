@@ -1,0 +1,553 @@
+//! Snapshots on real disks and sockets: a node starts from one, a follower without a log gets one, and the log stays small.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{Offset, OffsetAndEpoch};
+use quorate_network::Client;
+use quorate_node::{
+    CommittedBatch, LeaderToken, Leadership, NotTaken, Outcome, Retention, SnapshotReader,
+    SnapshotRecords, SnapshotTriggers, StateMachine, conformance,
+};
+use quorate_storage::{LOG_DIR, RealFs, RollLimits, SnapshotContent, Snapshots, checkpoint};
+use quorate_testkit::free_port;
+use quorate_testkit::local::{LocalCluster, run};
+use quorate_wire::message::{
+    FetchSnapshotId, FetchSnapshotRequest, FetchSnapshotRequestPartition, FetchSnapshotRequestTopic,
+};
+
+type Map = BTreeMap<Bytes, Bytes>;
+
+/// What a state machine was told, and what it has.
+#[derive(Default)]
+struct State {
+    map: Map,
+    loaded: Vec<OffsetAndEpoch>,
+    /// The first batch that was applied since the start or the last load.
+    applied_from: Option<Offset>,
+    bootstrap: Vec<Bytes>,
+    leads: bool,
+    /// How often a snapshot was asked for.
+    asked: usize,
+    /// The threads on which snapshots were given back.
+    given_back_on: Vec<Option<String>>,
+}
+
+/// Values by key. A record is `key=value`.
+#[derive(Clone, Default)]
+struct Table {
+    state: Arc<Mutex<State>>,
+    has_none: Arc<AtomicBool>,
+    /// Its snapshots have a record that no log takes.
+    is_bad: Arc<AtomicBool>,
+    /// While this is so, no snapshot begins.
+    is_held: Arc<AtomicBool>,
+    /// While this is so, its snapshots go on.
+    is_endless: Arc<AtomicBool>,
+}
+
+/// In the records of a snapshot.
+struct GivenBack(Arc<Mutex<State>>);
+
+impl Drop for GivenBack {
+    fn drop(&mut self) {
+        let thread = std::thread::current().name().map(str::to_owned);
+        self.0.lock().unwrap().given_back_on.push(thread);
+    }
+}
+
+fn split(record: &[u8]) -> (Bytes, Bytes) {
+    let at = record.iter().position(|byte| *byte == b'=').expect("key=value");
+    (Bytes::copy_from_slice(&record[..at]), Bytes::copy_from_slice(&record[at + 1..]))
+}
+
+impl StateMachine for Table {
+    fn apply(&mut self, batch: &CommittedBatch) {
+        let mut state = self.state.lock().unwrap();
+        state.applied_from.get_or_insert(batch.base_offset());
+        state.map.extend(batch.records().map(|(_, record)| split(record)));
+    }
+
+    fn leader_changed(&mut self, leadership: &Leadership) {
+        self.state.lock().unwrap().leads = leadership.token.is_some();
+    }
+
+    fn load(&mut self, snapshot: &mut SnapshotReader<'_>) {
+        let mut state = self.state.lock().unwrap();
+        assert!(!state.leads, "a leader loads nothing");
+        state.loaded.push(snapshot.id());
+        state.applied_from = None;
+        state.map = snapshot.map(|record| split(&record)).collect();
+    }
+
+    fn snapshot(&mut self) -> Option<SnapshotRecords> {
+        let mut state = self.state.lock().unwrap();
+        state.asked += 1;
+        let map = state.map.clone();
+        drop(state);
+        while self.is_held.load(Ordering::Relaxed) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        let given_back = GivenBack(self.state.clone());
+        let records = map
+            .into_iter()
+            .inspect(move |_| _ = &given_back)
+            .map(|(key, value)| Bytes::from([&key[..], &b"="[..], &value[..]].concat()));
+        let bad = self.is_bad.load(Ordering::Relaxed).then(Bytes::new);
+        let is_endless = self.is_endless.clone();
+        let more = std::iter::from_fn(move || {
+            std::thread::sleep(Duration::from_millis(1));
+            is_endless.load(Ordering::Relaxed).then(|| Bytes::from(vec![b'='; 10_000]))
+        });
+        let more = self.is_endless.load(Ordering::Relaxed).then_some(more);
+        let records = records.chain(bad).chain(more.into_iter().flatten());
+        (!self.has_none.load(Ordering::Relaxed)).then(|| Box::new(records) as SnapshotRecords)
+    }
+
+    fn bootstrap(&mut self, records: &[Bytes]) {
+        let mut state = self.state.lock().unwrap();
+        assert!(state.applied_from.is_none() && state.bootstrap.is_empty(), "first, and once");
+        state.bootstrap = records.to_vec();
+    }
+}
+
+impl Table {
+    fn map(&self) -> Map {
+        self.state.lock().unwrap().map.clone()
+    }
+
+    fn loaded(&self) -> Vec<OffsetAndEpoch> {
+        self.state.lock().unwrap().loaded.clone()
+    }
+
+    async fn has(&self, what: &str, wanted: &Map) {
+        for _ in 0..4000 {
+            if self.map() == *wanted {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        let (found, wanted) = (self.map().len(), wanted.len());
+        panic!("{what}: {found} keys, or other values, where {wanted} are wanted");
+    }
+}
+
+type Cluster = LocalCluster<Table>;
+
+/// No snapshot comes of itself.
+const BY_HAND: SnapshotTriggers = SnapshotTriggers { bytes_between: u64::MAX, interval: None };
+const KEEP_ALL: Retention = Retention { bytes: None, age: None };
+
+fn cluster(count: i32, triggers: SnapshotTriggers, retention: Retention) -> Cluster {
+    let limits =
+        RollLimits { segment_bytes: 64 << 10, preallocate_bytes: 0, ..RollLimits::default() };
+    LocalCluster::new(count).limits(limits).configure(move |config| {
+        config.core.election_timeout = Duration::from_millis(300);
+        config.core.fetch_timeout = Duration::from_secs(4);
+        // A snapshot takes many chunks.
+        config.core.fetch_snapshot_max_bytes = 5000;
+        config.tail_bytes = 0;
+        config.snapshots = triggers;
+        config.retention = retention;
+    })
+}
+
+/// Commits these records, `key(i)=i…`, and gives what they add up to.
+async fn commit(
+    cluster: &Cluster,
+    on: &(i32, LeaderToken),
+    range: std::ops::Range<usize>,
+    map: &mut Map,
+) {
+    let (id, token) = on;
+    let pending: Vec<_> = range
+        .map(|i| {
+            let record = record(i);
+            map.extend([split(&record)]);
+            cluster.node(*id).handle().append(token, vec![record])
+        })
+        .collect();
+    for outcome in pending {
+        let outcome = outcome.await;
+        assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
+    }
+}
+
+/// Commits more, and makes snapshots until the log begins after all that was there. Gives the latest.
+async fn leave_behind(cluster: &Cluster, on: &(i32, LeaderToken), map: &mut Map) -> OffsetAndEpoch {
+    let mut made = Vec::new();
+    for round in 1..4 {
+        commit(cluster, on, round * 1000..round * 1000 + 900, map).await;
+        cluster.machine(on.0).has("the leader", map).await;
+        made.push(cluster.node(on.0).handle().snapshot().await.unwrap().id);
+    }
+    while cluster.describe(on.0).await.log_start != made[1].offset {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    assert_eq!(cluster.describe(on.0).await.log_start, made[1].offset, "the latest is new");
+    made[2]
+}
+
+fn files(cluster: &Cluster, id: i32, ext: &str) -> Vec<(String, u64)> {
+    let entries = std::fs::read_dir(cluster.path(id).join(LOG_DIR)).unwrap();
+    let mut files: Vec<_> = entries
+        .map(Result::unwrap)
+        .filter(|entry| entry.path().extension().is_some_and(|found| found == ext))
+        .map(|entry| {
+            let size = entry.metadata().map_or(0, |metadata| metadata.len());
+            (entry.file_name().into_string().unwrap(), size)
+        })
+        .collect();
+    files.sort();
+    files
+}
+
+fn record(i: usize) -> Bytes {
+    Bytes::from(format!("key {:03}={i} {}", i % 500, "x".repeat(100)))
+}
+
+#[test]
+fn the_table_of_these_tests_keeps_to_the_contract() {
+    let batches: Vec<Vec<Bytes>> =
+        (0..10).map(|batch| (0..30).map(|i| record(batch * 77 + i)).collect()).collect();
+    conformance::check(Table::default, Table::map, &batches).unwrap();
+}
+
+#[test]
+fn a_node_starts_from_its_snapshot_and_goes_on_from_there() {
+    run(async {
+        let mut cluster = cluster(1, BY_HAND, KEEP_ALL);
+        cluster.start(1);
+        let leader = cluster.leader().await;
+        let mut map = Map::new();
+        commit(&cluster, &leader, 0..900, &mut map).await;
+        cluster.machine(1).has("before", &map).await;
+        let handle = cluster.node(1).handle();
+        let snapshot = handle.snapshot().await.unwrap();
+        assert_eq!(snapshot.id.epoch, leader.1.epoch());
+        assert_eq!(cluster.describe(1).await.latest_snapshot, Some(snapshot));
+        assert_eq!(handle.snapshot().await, Ok(snapshot), "nothing new");
+        let name = checkpoint::file_name(snapshot.id);
+        assert_eq!(files(&cluster, 1, "checkpoint"), [(name, snapshot.size)]);
+        commit(&cluster, &leader, 900..1000, &mut map).await;
+        cluster.stop(1).await;
+        for _ in 0..2 {
+            cluster.start(1);
+            let leader = cluster.leader().await;
+            let table = cluster.machine(1);
+            assert_eq!((table.loaded(), table.map()), (vec![snapshot.id], map.clone()));
+            let first = table.state.lock().unwrap().applied_from;
+            assert_eq!(first, Some(snapshot.id.offset), "what is below was not read again");
+            commit(&cluster, &leader, 1000..1001, &mut map).await;
+            cluster.stop(1).await;
+        }
+    });
+}
+
+#[test]
+fn a_follower_without_a_log_gets_the_leaders_snapshot_and_what_came_since() {
+    run(async {
+        let mut cluster = cluster(3, BY_HAND, KEEP_ALL);
+        (1..=3).for_each(|id| cluster.start(id));
+        let leader = cluster.leader().await;
+        let wiped = if leader.0 == 1 { 2 } else { 1 };
+        let mut map = Map::new();
+        commit(&cluster, &leader, 0..1000, &mut map).await;
+        cluster.stop(wiped).await;
+        cluster.machine(leader.0).has("the leader", &map).await;
+        let snapshot = cluster.node(leader.0).handle().snapshot().await.unwrap();
+        assert!(snapshot.size > 50_000, "ten slices and more: {}", snapshot.size);
+        cluster.wipe(wiped);
+        cluster.start(wiped);
+        // Records are committed meanwhile.
+        for i in 0..200 {
+            commit(&cluster, &leader, 1000 + i..1001 + i, &mut map).await;
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        for id in 1..=3 {
+            cluster.machine(id).has(&format!("node {id}"), &map).await;
+        }
+        let table = cluster.machine(wiped);
+        assert_eq!(table.loaded(), [snapshot.id], "once");
+        let first = table.state.lock().unwrap().applied_from;
+        assert!(first >= Some(snapshot.id.offset), "{first:?}");
+        let description = cluster.describe(wiped).await;
+        assert_eq!(description.log_start, snapshot.id.offset);
+        assert_eq!(description.latest_snapshot, Some(snapshot));
+        assert_eq!(description.download, None);
+        assert_eq!(description.epoch, leader.1.epoch(), "no election");
+        let name = checkpoint::file_name(snapshot.id);
+        let read = |id: i32| std::fs::read(cluster.path(id).join(LOG_DIR).join(&name)).unwrap();
+        assert!(read(wiped) == read(leader.0), "the same bytes");
+        assert!(files(&cluster, wiped, "part").is_empty());
+        // And it starts on what it got.
+        cluster.stop(wiped).await;
+        cluster.start(wiped);
+        cluster.machine(wiped).has("again", &map).await;
+        assert_eq!(cluster.machine(wiped).loaded(), [snapshot.id]);
+        assert!(cluster.machine(leader.0).loaded().is_empty(), "a leader loads nothing");
+    });
+}
+
+#[test]
+fn a_follower_whose_log_ends_below_the_leaders_start_loads_while_it_runs() {
+    run(async {
+        // Cleaned as far as can be, which is to the snapshot before the latest.
+        let retention = Retention { bytes: Some(0), age: None };
+        let mut cluster = cluster(3, BY_HAND, retention);
+        (1..=3).for_each(|id| cluster.start(id));
+        let leader = cluster.leader().await;
+        let away = if leader.0 == 1 { 2 } else { 1 };
+        let mut map = Map::new();
+        commit(&cluster, &leader, 0..100, &mut map).await;
+        cluster.machine(away).has("before it went", &map).await;
+        cluster.stop(away).await;
+        let last = leave_behind(&cluster, &leader, &mut map).await;
+        cluster.start(away);
+        cluster.machine(away).has("the one that was away", &map).await;
+        assert_eq!(cluster.machine(away).loaded(), [last]);
+        assert_eq!(cluster.describe(away).await.log_start, last.offset);
+        assert_eq!(files(&cluster, away, "checkpoint").len(), 1);
+    });
+}
+
+/// A log is replaced by what the leader sends, while the state machine is about to begin a snapshot or in the middle of it.
+async fn overtake(is_begun: bool) {
+    let mut cluster = cluster(2, BY_HAND, Retention { bytes: Some(0), age: None }).voters(1);
+    (1..=2).for_each(|id| cluster.start(id));
+    let leader = cluster.leader().await;
+    let mut map = Map::new();
+    commit(&cluster, &leader, 0..100, &mut map).await;
+    let table = cluster.machine(2).clone();
+    table.has("the observer", &map).await;
+    let goes_on = if is_begun { &table.is_endless } else { &table.is_held };
+    goes_on.store(true, Ordering::Relaxed);
+    let handle = cluster.node(2).handle().clone();
+    let own = tokio::spawn(async move { handle.snapshot().await });
+    while table.state.lock().unwrap().asked == 0
+        || files(&cluster, 2, "part").is_empty() == is_begun
+    {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    // The leader is where the observer does not find it.
+    let port = cluster.port(1);
+    cluster.set_port(1, free_port().unwrap());
+    cluster.stop(1).await;
+    cluster.start(1);
+    let leader = cluster.leader().await;
+    let last = leave_behind(&cluster, &leader, &mut map).await;
+    cluster.stop(1).await;
+    cluster.set_port(1, port);
+    cluster.start(1);
+    while cluster.describe(2).await.latest_snapshot.is_none_or(|latest| latest.id != last) {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    assert!(!own.is_finished());
+    goes_on.store(false, Ordering::Relaxed);
+    assert_eq!(own.await.unwrap(), Err(NotTaken::Overtaken));
+    let thread = Some("quorate-snapshot".to_owned());
+    assert_eq!(table.state.lock().unwrap().given_back_on, [thread], "what that takes is its own");
+    let mut found = Vec::new();
+    for _ in 0..1000 {
+        found = files(&cluster, 2, "checkpoint").into_iter().map(|(name, _)| name).collect();
+        if found.len() == 1 {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    assert_eq!(found, [checkpoint::file_name(last)]);
+    assert!(files(&cluster, 2, "part").is_empty());
+    table.has("what the leader has sent", &map).await;
+    assert_eq!(table.loaded(), [last]);
+    // The next one is as good as if nothing had been.
+    let leader = cluster.leader().await;
+    commit(&cluster, &leader, 5000..5001, &mut map).await;
+    table.has("one more", &map).await;
+    let next = cluster.node(2).handle().snapshot().await.unwrap();
+    assert!(next.id > last, "{next:?}");
+}
+
+#[test]
+fn a_snapshot_that_is_overtaken_while_it_is_written_leaves_no_file() {
+    run(overtake(true));
+}
+
+#[test]
+fn a_snapshot_that_is_overtaken_before_it_is_begun_is_given_back() {
+    run(overtake(false));
+}
+
+#[test]
+fn observers_get_a_snapshot_while_records_are_committed() {
+    run(async {
+        let mut cluster = cluster(4, BY_HAND, KEEP_ALL).voters(1);
+        cluster.start(1);
+        let leader = cluster.leader().await;
+        let mut map = Map::new();
+        commit(&cluster, &leader, 0..1000, &mut map).await;
+        cluster.machine(1).has("the leader", &map).await;
+        let snapshot = cluster.node(1).handle().snapshot().await.unwrap();
+        (2..=4).for_each(|id| cluster.start(id));
+        for i in 0..300 {
+            commit(&cluster, &leader, 1000 + i..1001 + i, &mut map).await;
+        }
+        for id in 2..=4 {
+            cluster.machine(id).has(&format!("observer {id}"), &map).await;
+            assert_eq!(cluster.machine(id).loaded(), [snapshot.id]);
+        }
+    });
+}
+
+#[test]
+fn a_snapshot_that_is_being_fetched_outlasts_cleaning() {
+    run(async {
+        let retention = Retention { bytes: None, age: Some(Duration::ZERO) };
+        let mut cluster = cluster(1, BY_HAND, retention);
+        cluster.start(1);
+        let leader = cluster.leader().await;
+        let endpoint = cluster.endpoint(1);
+        let mut client = Client::connect(&endpoint, "test", Duration::from_secs(9)).await.unwrap();
+        let mut map = Map::new();
+        let mut fetched = None;
+        for round in 0..4 {
+            commit(&cluster, &leader, round * 900..round * 900 + 900, &mut map).await;
+            cluster.machine(1).has("the leader", &map).await;
+            let made = cluster.node(1).handle().snapshot().await.unwrap().id;
+            let id = *fetched.get_or_insert(made);
+            let partition = FetchSnapshotRequestPartition {
+                current_leader_epoch: leader.1.epoch().0,
+                snapshot_id: FetchSnapshotId {
+                    end_offset: id.offset.0,
+                    epoch: id.epoch.0,
+                    ..Default::default()
+                },
+                position: i64::try_from(round).unwrap() * 1000,
+                ..Default::default()
+            };
+            let request = FetchSnapshotRequest {
+                max_bytes: 1000,
+                topics: vec![FetchSnapshotRequestTopic {
+                    name: "__cluster_metadata".to_owned(),
+                    partitions: vec![partition],
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            let (response, _) = client.call(&request).await.unwrap();
+            assert_eq!(response.topics[0].partitions[0].error_code, 0, "slice {round} of {id}");
+            // What is cleaned is cleaned when one is frozen.
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    });
+}
+
+#[test]
+fn the_log_stays_small_and_nothing_is_lost() {
+    run(async {
+        let triggers = SnapshotTriggers { bytes_between: 100_000, interval: None };
+        let retention = Retention { bytes: Some(400_000), age: None };
+        let mut cluster = cluster(1, triggers, retention);
+        cluster.start(1);
+        let leader = cluster.leader().await;
+        let mut map = Map::new();
+        let mut largest = 0;
+        let mut last_start = Offset(0);
+        for round in 0..200 {
+            commit(&cluster, &leader, round * 100..round * 100 + 100, &mut map).await;
+            let sizes =
+                files(&cluster, 1, "log").into_iter().chain(files(&cluster, 1, "checkpoint"));
+            largest = sizes.map(|(_, size)| size).sum::<u64>().max(largest);
+            let start = cluster.describe(1).await.log_start;
+            assert!(start >= last_start, "{start} after {last_start}");
+            last_start = start;
+        }
+        // 20,000 records are 2.5 MB. What comes while a snapshot is written and cleaned is beyond the bound.
+        assert!(largest < 1_500_000, "{largest} bytes");
+        assert!(last_start > Offset(10_000), "{last_start}");
+        cluster.machine(1).has("all", &map).await;
+        cluster.stop(1).await;
+        assert!(files(&cluster, 1, "part").is_empty());
+        cluster.start(1);
+        cluster.leader().await;
+        let table = cluster.machine(1);
+        assert_eq!(table.map(), map);
+        let list = Snapshots::new(RealFs, cluster.path(1).join(LOG_DIR)).list().unwrap();
+        let known: Vec<_> = list.snapshots.iter().map(|snapshot| snapshot.id).collect();
+        assert!(known.contains(&table.loaded()[0]), "{:?} of {known:?}", table.loaded());
+    });
+}
+
+#[test]
+fn who_has_no_snapshot_to_give_or_a_bad_one_says_so() {
+    run(async {
+        let triggers = SnapshotTriggers { bytes_between: 1, interval: None };
+        let mut cluster = cluster(1, triggers, KEEP_ALL);
+        cluster.start(1);
+        let table = cluster.machine(1).clone();
+        table.has_none.store(true, Ordering::Relaxed);
+        let leader = cluster.leader().await;
+        let mut map = Map::new();
+        commit(&cluster, &leader, 0..50, &mut map).await;
+        table.has("all", &map).await;
+        let handle = cluster.node(1).handle().clone();
+        assert_eq!(handle.snapshot().await, Err(NotTaken::NotNow));
+        table.is_bad.store(true, Ordering::Relaxed);
+        table.has_none.store(false, Ordering::Relaxed);
+        let failed = handle.snapshot().await;
+        assert!(
+            matches!(&failed, Err(NotTaken::Failed(why)) if why.contains("empty")),
+            "{failed:?}"
+        );
+        assert!(files(&cluster, 1, "part").is_empty());
+        // The node lives, and the next one is as good as if nothing had been.
+        table.is_bad.store(false, Ordering::Relaxed);
+        let snapshot = handle.snapshot().await.unwrap();
+        assert!(snapshot.id.offset > Offset(50));
+        cluster.stop(1).await;
+        assert_eq!(handle.snapshot().await, Err(NotTaken::Stopped));
+    });
+}
+
+#[test]
+fn a_formatters_records_reach_the_state_machine_first_and_once_there_is_a_snapshot_no_more() {
+    run(async {
+        let mut cluster = cluster(1, BY_HAND, KEEP_ALL);
+        let record = Bytes::from("formatted=so");
+        let content = SnapshotContent {
+            id: checkpoint::BOOTSTRAP,
+            last_contained_log_timestamp: 0,
+            control: Vec::new(),
+        };
+        let batches: Vec<Bytes> =
+            content.batches([record.clone()], || 0).map(Result::unwrap).collect();
+        let log_dir = cluster.path(1).join(LOG_DIR);
+        std::fs::create_dir(&log_dir).unwrap();
+        let path = log_dir.join(checkpoint::file_name(checkpoint::BOOTSTRAP));
+        std::fs::write(&path, batches.concat()).unwrap();
+        let mut map = Map::new();
+        for _ in 0..2 {
+            cluster.start(1);
+            let leader = cluster.leader().await;
+            assert_eq!(
+                cluster.machine(1).state.lock().unwrap().bootstrap,
+                std::slice::from_ref(&record)
+            );
+            commit(&cluster, &leader, 0..10, &mut map).await;
+            cluster.machine(1).has("its own records alone", &map).await;
+            assert!(cluster.machine(1).loaded().is_empty(), "it is no snapshot");
+            cluster.stop(1).await;
+        }
+        cluster.start(1);
+        cluster.leader().await;
+        cluster.node(1).handle().snapshot().await.unwrap();
+        cluster.stop(1).await;
+        cluster.start(1);
+        cluster.leader().await;
+        assert!(cluster.machine(1).state.lock().unwrap().bootstrap.is_empty());
+        assert_eq!(cluster.machine(1).map(), map);
+    });
+}

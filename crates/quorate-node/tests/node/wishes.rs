@@ -1,0 +1,196 @@
+//! Tools that want a snapshot, on a node that runs: they hear how far it is, there is one at a time, and what is kept is bounded.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::OffsetAndEpoch;
+use quorate_network::Client;
+use quorate_node::{
+    CommittedBatch, LeaderToken, Leadership, Outcome, Retention, SnapshotReader, SnapshotRecords,
+    SnapshotTriggers, StateMachine,
+};
+use quorate_rpc::create_snapshot::{
+    SnapshotAnswer, SnapshotOutcome, SnapshotWish, answer_in, wish_out,
+};
+use quorate_storage::{LOG_DIR, checkpoint};
+use quorate_testkit::local::{LocalCluster, run};
+
+/// Longer than anything takes.
+const LONG: Duration = Duration::from_secs(20);
+
+/// A state of two records and one more, which is not handed over before the gate is open.
+#[derive(Clone, Default)]
+struct Gated {
+    is_open: Arc<(Mutex<bool>, Condvar)>,
+    has_none: Arc<AtomicBool>,
+    /// One of its records is none that a log takes.
+    is_bad: Arc<AtomicBool>,
+    /// It takes its time to begin one.
+    is_slow: Arc<AtomicBool>,
+}
+
+impl Gated {
+    fn set_open(&self, is_open: bool) {
+        *self.is_open.0.lock().unwrap() = is_open;
+        self.is_open.1.notify_all();
+    }
+}
+
+impl StateMachine for Gated {
+    fn apply(&mut self, _: &CommittedBatch) {}
+
+    fn leader_changed(&mut self, _: &Leadership) {}
+
+    fn load(&mut self, _: &mut SnapshotReader<'_>) {}
+
+    fn snapshot(&mut self) -> Option<SnapshotRecords> {
+        if self.is_slow.load(Ordering::Relaxed) {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        let gate = self.is_open.clone();
+        let last = if self.is_bad.load(Ordering::Relaxed) { "" } else { "third" };
+        let third = std::iter::once_with(move || {
+            let open = gate.0.lock().unwrap();
+            drop(gate.1.wait_while(open, |open| !*open).unwrap());
+            Bytes::from_static(last.as_bytes())
+        });
+        let first = ["first", "second"].map(|record| Bytes::from_static(record.as_bytes()));
+        let records = Box::new(first.into_iter().chain(third));
+        (!self.has_none.load(Ordering::Relaxed)).then_some(records as SnapshotRecords)
+    }
+}
+
+struct Alone {
+    cluster: LocalCluster<Gated>,
+    token: LeaderToken,
+    state: Gated,
+}
+
+impl Alone {
+    async fn start() -> Alone {
+        let mut cluster = LocalCluster::new(1).configure(|config| {
+            config.snapshots = SnapshotTriggers { bytes_between: u64::MAX, interval: None };
+            config.retention = Retention { bytes: None, age: None };
+        });
+        let state = Gated::default();
+        cluster.start_machine(1, state.clone());
+        let (_, token) = cluster.leader().await;
+        Alone { cluster, token, state }
+    }
+
+    async fn append(&self) {
+        let records = vec![Bytes::from_static(b"a record")];
+        let outcome = self.cluster.node(1).handle().append(&self.token, records).await;
+        assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
+    }
+
+    async fn client(&self) -> Client {
+        Client::connect(&self.cluster.endpoint(1), "test", LONG).await.unwrap()
+    }
+
+    fn size(&self, id: OffsetAndEpoch) -> u64 {
+        let path = self.cluster.path(1).join(LOG_DIR).join(checkpoint::file_name(id));
+        std::fs::metadata(path).unwrap().len()
+    }
+}
+
+async fn ask(client: &mut Client, awaited: Option<OffsetAndEpoch>, ms: u64) -> SnapshotAnswer {
+    let wish = SnapshotWish { max_wait: Duration::from_millis(ms), awaited };
+    let (answer, _) = client.call(&wish_out(&wish)).await.unwrap();
+    answer_in(&answer).unwrap()
+}
+
+/// The answer once what was committed has been applied as well.
+async fn ask_for_news(client: &mut Client) -> SnapshotAnswer {
+    loop {
+        let answer = ask(client, None, 20_000).await;
+        if answer.outcome != SnapshotOutcome::NothingNew {
+            return answer;
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+#[test]
+fn a_tool_hears_how_far_its_snapshot_is_and_others_wait_for_the_end() {
+    run(async {
+        let mut alone = Alone::start().await;
+        alone.append().await;
+        let (mut tool, mut other) = (alone.client().await, alone.client().await);
+        // Two records come at once, and nothing more.
+        let writing = ask(&mut tool, None, 300).await;
+        assert_eq!(writing.outcome, SnapshotOutcome::Writing);
+        assert_eq!((writing.records, writing.bytes), (Some(2), 11));
+        let under_way = ask(&mut other, None, 20_000).await;
+        assert_eq!((under_way.outcome, under_way.id), (SnapshotOutcome::UnderWay, writing.id));
+        // Records commit meanwhile.
+        alone.append().await;
+        alone.state.set_open(true);
+        let made = ask(&mut tool, writing.id, 20_000).await;
+        assert_eq!((&made.outcome, made.id), (&SnapshotOutcome::Made, writing.id));
+        assert_eq!((made.records, made.bytes), (Some(3), alone.size(made.id.unwrap())));
+        assert_eq!(ask(&mut other, made.id, 0).await, made, "whoever asks later hears the same");
+        alone.cluster.stop(1).await;
+    });
+}
+
+#[test]
+fn a_tool_hears_why_there_is_none() {
+    run(async {
+        let mut alone = Alone::start().await;
+        alone.state.set_open(true);
+        alone.append().await;
+        let mut tool = alone.client().await;
+        alone.state.has_none.store(true, Ordering::Relaxed);
+        assert_eq!(ask(&mut tool, None, 20_000).await.outcome, SnapshotOutcome::NoneToGive);
+        alone.state.has_none.store(false, Ordering::Relaxed);
+        alone.state.is_bad.store(true, Ordering::Relaxed);
+        let failed = ask(&mut tool, None, 20_000).await;
+        let SnapshotOutcome::Failed(reason) = &failed.outcome else { panic!("{failed:?}") };
+        assert!(reason.contains("is empty"), "{reason}");
+        alone.state.is_bad.store(false, Ordering::Relaxed);
+        let made = ask(&mut tool, None, 20_000).await;
+        assert_eq!(made.outcome, SnapshotOutcome::Made);
+        let nothing = ask(&mut tool, None, 20_000).await;
+        assert_eq!((nothing.outcome, nothing.id), (SnapshotOutcome::NothingNew, made.id));
+        // What retention does not clean cannot be made without end.
+        for _ in 1..8 {
+            alone.append().await;
+            assert_eq!(ask_for_news(&mut tool).await.outcome, SnapshotOutcome::Made);
+        }
+        alone.append().await;
+        assert_eq!(ask(&mut tool, None, 20_000).await.outcome, SnapshotOutcome::TooMany);
+        assert!(
+            alone.cluster.node(1).handle().snapshot().await.is_ok(),
+            "an embedder knows what it does"
+        );
+        alone.cluster.stop(1).await;
+        let gone = Client::connect(&alone.cluster.endpoint(1), "test", LONG).await;
+        assert!(gone.is_err());
+    });
+}
+
+#[test]
+fn tools_that_do_not_wait_fill_no_disk() {
+    run(async {
+        let mut alone = Alone::start().await;
+        alone.state.set_open(true);
+        alone.state.is_slow.store(true, Ordering::Relaxed);
+        let mut tool = alone.client().await;
+        let mut outcomes = Vec::new();
+        for _ in 0..30 {
+            alone.append().await;
+            outcomes.push(ask(&mut tool, None, 0).await.outcome);
+            tokio::time::sleep(Duration::from_millis(30)).await;
+        }
+        assert!(outcomes.contains(&SnapshotOutcome::Waiting), "{outcomes:?}");
+        let files = std::fs::read_dir(alone.cluster.path(1).join(LOG_DIR)).unwrap();
+        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+        let count = names.filter(|name| checkpoint::parse_file_name(name).is_some()).count();
+        assert!(count <= 8, "{count} files: {outcomes:?}");
+        assert_eq!(outcomes.last(), Some(&SnapshotOutcome::TooMany), "{outcomes:?}");
+        alone.cluster.stop(1).await;
+    });
+}

@@ -1,0 +1,9 @@
+//! Tests of the `quorate` command. They share one binary, which is faster to build than several.
+
+mod disk_failure;
+mod format;
+mod log;
+mod run;
+mod snapshot;
+mod support;
+mod voters;

@@ -1,0 +1,238 @@
+//! `quorate run`, `quorum describe` and `dev` as scripts meet them: exit codes, lines, and what stops what.
+
+mod bootstrap;
+
+use std::fs;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Instant;
+
+use rustix::process::Pid;
+use serde_json::Value;
+
+use crate::support::{BINARY, Home, LEADER, TIMEOUT, quorate, stdout, text, wait_until};
+use quorate_testkit::{End, Process, free_port};
+
+#[test]
+fn a_controller_leads_acknowledges_and_hands_over() {
+    let mut home = Home::formatted("");
+    let mut last_epoch = 0;
+    for _ in 1..=2 {
+        let lines = stdout(home.start(&["--workload", "inflight=8,size=100,rate=200"]));
+        home.wait_for(LEADER);
+        let log = home.log();
+        let epoch = log.split_once(LEADER).and_then(|(_, rest)| rest.lines().next()).expect("it");
+        let acks: Vec<String> = lines.take(20).collect();
+        let mut ids = Vec::new();
+        let mut offsets = Vec::new();
+        for ack in &acks {
+            let words: Vec<&str> = ack.split(' ').collect();
+            let ["ack", id, offset, acknowledged_in] = words[..] else { panic!("{ack}") };
+            assert_eq!((id.len(), acknowledged_in), (32, epoch), "{ack}");
+            ids.push(id.to_owned());
+            offsets.push(offset.parse::<i64>().expect("an offset"));
+        }
+        assert!(offsets.is_sorted_by(|a, b| a < b), "{offsets:?}");
+        assert!(ids.is_sorted_by(|a, b| a < b), "{ids:?}");
+
+        let output = quorate(["quorum", "describe", "--bootstrap-controller", &home.endpoint()]);
+        assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
+        let status = text(&output.stdout);
+        assert!(
+            status.starts_with("ClusterId:              cluster\nLeaderId:               1\n"),
+            "{status}"
+        );
+        home.stop();
+        let epoch = epoch.parse().expect("a number");
+        assert!(epoch > last_epoch, "{epoch} after {last_epoch}");
+        last_epoch = epoch;
+    }
+}
+
+#[test]
+fn a_workload_without_a_reader_ends_and_the_node_goes_on() {
+    let mut home = Home::formatted("");
+    let node = home.start(&["--workload", "inflight=8,rate=0"]);
+    drop(stdout(node));
+    home.wait_for("nobody reads stdout");
+    home.stop();
+}
+
+#[test]
+fn a_measured_workload_prints_its_marks_and_one_report_and_the_node_goes_on() {
+    let mut home = Home::formatted("");
+    let node = home.start(&["--workload", "inflight=4,size=100,seconds=0.3,warmup=0.1"]);
+    let lines = stdout(node);
+    let lines: Vec<String> = lines.take(3).collect();
+    let [begins, ends, report] = &lines[..] else { panic!("{lines:?}") };
+    assert_eq!((begins.as_str(), ends.as_str()), ("begins", "ends"));
+    let report: Value = serde_json::from_str(report).expect("JSON");
+    let count = |name: &str| report[name].as_u64().unwrap_or_else(|| panic!("{name} in {report}"));
+    assert!(count("records") >= 4 && count("records") == 4 * count("appends"), "{report}");
+    // Each append was synced before it was committed: there is one voter.
+    assert!(count("durable_groups").abs_diff(count("appends")) <= 2, "{report}");
+    assert_eq!(["not_appended", "unknown", "unfinished"].map(count), [0; 3], "{report}");
+    let latency = |name: &str| report["latency_us"][name].as_f64().expect(name);
+    assert!(latency("p50") > 0.0 && latency("p50") <= latency("max"), "{report}");
+    home.wait_for("it was measured");
+    let output = quorate(["quorum", "describe", "--bootstrap-controller", &home.endpoint()]);
+    assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
+    home.stop();
+}
+
+#[test]
+fn a_directory_that_is_not_this_nodes_is_refused_with_its_own_code() {
+    let unformatted = Home::new("");
+    let (code, message) = unformatted.refused();
+    assert!(code == Some(2) && message.contains("is not formatted"), "{code:?} {message}");
+
+    let mut home = Home::formatted("");
+    home.start(&[]);
+    home.wait_for(LEADER);
+    let (code, message) = home.refused();
+    assert!(code == Some(2) && message.contains("is locked"), "{code:?} {message}");
+    home.stop();
+
+    let properties = fs::read_to_string(home.config()).expect("readable");
+    fs::write(home.config(), properties.replace("node.id=1", "node.id=2")).expect("written");
+    let (code, message) = home.refused();
+    assert!(
+        code == Some(2) && message.contains("node.id is 1, but 2 is expected"),
+        "{code:?} {message}"
+    );
+    fs::write(home.config(), properties).expect("written");
+
+    let state = home.data().join("__cluster_metadata-0/quorum-state");
+    fs::write(&state, "{").expect("written");
+    let (code, message) = home.refused();
+    assert!(code == Some(2) && message.contains("quorum-state"), "{code:?} {message}");
+    assert_eq!(
+        fs::read_to_string(&state).expect("readable"),
+        "{",
+        "a damaged file is not replaced"
+    );
+}
+
+#[test]
+fn a_bad_configuration_is_refused_as_such() {
+    for (more, expected) in [
+        ("process.roles=broker,controller", "Quorate is a controller alone"),
+        ("listener.security.protocol.map=CONTROLLER:SSL", "does not speak"),
+        (
+            "controller.quorum.fetch.timeout.ms=2s",
+            "controller.quorum.fetch.timeout.ms=2s is not a whole number",
+        ),
+    ] {
+        let home = Home::new(more);
+        let (code, message) = home.refused();
+        assert!(code == Some(1) && message.contains(expected), "{more}: {code:?} {message}");
+        assert!(!home.data().exists());
+    }
+    let home = Home::formatted("");
+    let _taken =
+        TcpListener::bind((Ipv4Addr::LOCALHOST, home.node.port())).expect("free until now");
+    let (code, message) = home.refused();
+    assert!(code == Some(1) && message.contains(&home.endpoint()), "{code:?} {message}");
+    assert_eq!(
+        quorate(["run", "-c", &home.config(), "--workload", "speed=1"]).status.code(),
+        Some(1)
+    );
+}
+
+#[test]
+fn without_a_leader_the_nodes_say_why() {
+    let mut home = Home::new("controller.quorum.election.timeout.ms=100");
+    let silent = free_port().unwrap();
+    let voters = format!(
+        "1@127.0.0.1:{}:QuorateDirOfNode001AAA,2@127.0.0.1:{silent}:QuorateDirOfNode002AAA",
+        home.node.port()
+    );
+    home.format(&["-I", &voters]);
+    home.start(&[]);
+    home.wait_for("election round");
+    let describe = ["quorum", "describe", "--timeout", "0", "--bootstrap-controller"];
+    let output = quorate(describe.iter().copied().chain([home.endpoint().as_str()]));
+    assert_eq!(output.status.code(), Some(1));
+    let (out, err) = (text(&output.stdout), text(&output.stderr));
+    assert!(err.starts_with("there is no leader"), "{err}");
+    for expected in [
+        "There is no leader: 1 of 2 voters can be reached, and 2 are needed.\n".to_owned(),
+        format!("node 1 ({}): ", home.endpoint()),
+        "node 2 could not be asked: connection-refused\n".to_owned(),
+        format!("\nnode 2 (127.0.0.1:{silent}): Connection refused"),
+    ] {
+        assert!(out.contains(&expected), "no {expected:?} in\n{out}");
+    }
+    let output = quorate(describe.iter().copied().chain([home.endpoint().as_str(), "--json"]));
+    let json: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert_eq!((output.status.code(), &json["leaderId"]), (Some(1), &Value::from(-1)));
+    assert_eq!(json["replicas"][0]["lastRound"]["answers"][0]["kind"], "connection-refused");
+    home.stop();
+
+    let nobody = quorate(describe.iter().copied().chain([home.endpoint().as_str()]));
+    assert_eq!(nobody.status.code(), Some(1));
+    assert!(text(&nobody.stderr).starts_with("no controller answers: "));
+}
+
+/// `dev --json` in a directory, until it has a leader.
+fn dev(dir: &Path) -> (Process, Vec<Value>) {
+    let mut command = Command::new(BINARY);
+    command.args(["dev", "--json", "--dir"]).arg(dir).stdin(Stdio::null());
+    let mut dev = Process::spawn("quorate dev", command.stdout(Stdio::piped())).unwrap();
+    let mut seen = Vec::new();
+    let start = Instant::now();
+    for line in stdout(&mut dev) {
+        let value: Value = serde_json::from_str(&line).expect("JSON");
+        let leads = value["leaderId"].as_i64().is_some_and(|id| id > 0);
+        seen.push(value);
+        if leads {
+            break;
+        }
+        assert!(start.elapsed() < TIMEOUT, "no leader: {seen:?}");
+    }
+    (dev, seen)
+}
+
+/// The processes that run with a configuration in this directory.
+fn nodes_in(dir: &Path) -> Vec<Pid> {
+    let dir = dir.display().to_string();
+    let entries = fs::read_dir("/proc").expect("/proc").flatten();
+    entries
+        .filter_map(|entry| {
+            let pid = entry.file_name().to_str()?.parse().ok()?;
+            let command = fs::read(entry.path().join("cmdline")).ok()?;
+            let command = String::from_utf8_lossy(&command).into_owned();
+            (command.contains("\0run\0") && command.contains(&dir)).then(|| Pid::from_raw(pid))?
+        })
+        .collect()
+}
+
+/// Whether a process is gone, or a zombie, whose files are closed: its command line is gone before its locks are. It shows as a
+/// zombie already while another of its threads is in a sync, and holds them.
+fn has_ended(pid: Pid) -> bool {
+    let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
+    let state = stat.ok().and_then(|stat| stat.rsplit(") ").next()?.chars().next());
+    let threads =
+        fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).map_or(0, Iterator::count);
+    threads <= 1 && state.is_none_or(|state| matches!(state, 'Z' | 'X'))
+}
+
+#[test]
+fn dev_has_a_leader_goes_on_in_its_directory_and_leaves_no_orphans() {
+    let place = tempfile::tempdir().expect("a directory");
+    let dir = place.path().canonicalize().expect("it exists").join("quorum");
+    let (first, seen) = dev(&dir);
+    assert_eq!(seen[0]["bootstrapControllers"].as_array().map(Vec::len), Some(3));
+    let nodes = nodes_in(&dir);
+    assert_eq!(nodes.len(), 3);
+    first.end(End::Kill).unwrap();
+    wait_until("no orphans", || nodes.iter().all(|pid| has_ended(*pid)));
+
+    let (second, again) = dev(&dir);
+    assert_eq!(again[0], seen[0], "the same addresses");
+    let epoch = |seen: &[Value]| seen.last().and_then(|last| last["leaderEpoch"].as_i64());
+    assert!(epoch(&again) > epoch(&seen), "a new epoch of the same log");
+    assert_eq!(second.end(End::Terminate).unwrap().code(), Some(0));
+    assert_eq!(nodes_in(&dir), []);
+}

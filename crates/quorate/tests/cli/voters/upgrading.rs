@@ -1,0 +1,71 @@
+//! From static voters to recorded ones.
+
+use quorate_testkit::{End, ProcessCluster};
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::{TIMEOUTS, done, object, quorum, refused};
+use crate::support::{three_controllers, wait_until};
+
+const NOBODY: &str = "AAAAAAAAAAAAAAAAAAAAAA";
+
+fn static_quorum(dir: &TempDir, properties: &str) -> ProcessCluster {
+    let builder = three_controllers(dir).static_voters(true).properties(TIMEOUTS);
+    let mut cluster = builder.properties(properties).format().unwrap();
+    cluster.start_controllers().unwrap();
+    cluster
+}
+
+#[test]
+fn static_voters_are_recorded_while_they_run_and_stay_so() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = static_quorum(&dir, "");
+    let all = cluster.bootstrap();
+    wait_until("there is a leader", || quorum("describe", &all).0 == Some(0));
+    let directories = || {
+        let described = object("describe", &all);
+        let voters = described["currentVoters"].as_array().expect("voters").clone();
+        voters.iter().map(|voter| voter["replicaDirectoryId"].clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(directories(), [NOBODY; 3]);
+    let said = refused("remove 3", &all);
+    assert!(said.contains("kraft.version is 0") && said.contains("quorum upgrade"), "{said}");
+
+    // Who is down cannot say what it supports.
+    cluster.end(3, End::Kill).unwrap();
+    let said = refused("upgrade --timeout 1", &all);
+    let obstacle = "kraft.version is not raised: voter 3 has not told this leader its directory";
+    assert!(said.contains(obstacle), "{said}");
+    cluster.start(3).unwrap();
+    let would = done("upgrade --dry-run", &all);
+    assert_eq!(would, "kraft.version can be raised to 1\ndry run: nothing was changed\n");
+    assert_eq!(directories(), [NOBODY; 3]);
+    let said = done("upgrade", &all);
+    assert!(
+        said.starts_with("kraft.version is 1 now, with the voters\n  1 with directory "),
+        "{said}"
+    );
+    let recorded = directories();
+    assert!(recorded.iter().all(|id| *id != json!(NOBODY)), "{recorded:?}");
+    assert_eq!(object("upgrade", &all)["changed"], json!(false));
+
+    for id in 1..=3 {
+        cluster.end(id, End::Terminate).unwrap();
+        cluster.start(id).unwrap();
+    }
+    wait_until("there is a leader again", || quorum("describe", &all).0 == Some(0));
+    assert_eq!(directories(), recorded);
+    assert_eq!(object("remove 3", &all)["after"]["voters"], json!([1, 2]));
+}
+
+#[test]
+fn a_voter_that_has_just_died_is_not_recorded_however_patient_the_leader_is() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = static_quorum(&dir, "controller.quorum.fetch.timeout.ms=10000\n");
+    let all = cluster.bootstrap();
+    done("upgrade --dry-run", &all);
+    let follower = 1 + i32::from(object("describe", &all)["leaderId"] == 1);
+    cluster.end(follower, End::Kill).unwrap();
+    let said = refused("upgrade --timeout 0", &all);
+    assert!(said.contains(&format!("voter {follower} has not fetched")), "{said}");
+}
