@@ -3,6 +3,7 @@
 mod disks;
 mod hazards;
 mod quorum;
+mod service;
 mod slow_and_foreign;
 mod slow_link;
 mod snapshots;
