@@ -3,6 +3,7 @@
 //! An error names the file, key, value and next step. Keys that Kafka knows and a Quorate
 //! controller does not need are accepted silently. Unknown keys are listed in one warning.
 
+mod controller;
 mod keys;
 pub(crate) mod listeners;
 mod node;
@@ -53,8 +54,8 @@ pub struct Config {
     pub(crate) storage: StorageSettings,
     /// `socket.*`, `max.connections*`.
     pub(crate) network: NetworkSettings,
-    /// `min.insync.replicas`, which a new cluster's log gets.
-    pub min_insync_replicas: u32,
+    /// The keys and values for the controller service, not validated yet.
+    controller_settings: Vec<(&'static str, String)>,
     /// `unstable.feature.versions.enable`: levels that are not for production may be formatted.
     pub unstable_features: bool,
     /// Warnings about unknown keys and questionable values, one line each.
@@ -110,7 +111,7 @@ pub(crate) struct NetworkSettings {
 }
 
 /// The largest `int` of Java, for keys without a bound of their own.
-const INT_MAX: u32 = i32::MAX as u32;
+pub(crate) const INT_MAX: u32 = i32::MAX as u32;
 
 impl Config {
     /// Reads and checks a file.
@@ -125,6 +126,7 @@ impl Config {
         let listeners = Listeners::read(&properties, controller, broker, own)?;
         let (metadata_dir, directories) = directories(&properties)?;
         let quorum = quorum_settings(&properties)?;
+        properties.number("min.insync.replicas", 1, 1..=INT_MAX)?;
         let mut warnings: Vec<String> = properties.unknown_keys().into_iter().collect();
         warnings.extend(odd_values(&quorum));
         Ok(Config {
@@ -142,7 +144,7 @@ impl Config {
             quorum,
             storage: storage_settings(&properties)?,
             network: network_settings(&properties)?,
-            min_insync_replicas: properties.number("min.insync.replicas", 1, 1..=INT_MAX)?,
+            controller_settings: controller::settings(&properties),
             unstable_features: properties.flag("unstable.feature.versions.enable", false)?,
             warnings,
         })
@@ -166,7 +168,8 @@ impl Config {
                 .next(format!("use {name}:PLAINTEXT on a network that you trust")));
             }
         }
-        Ok(())
+        // The cluster id plays no part in validation.
+        self.controller_config("").map(drop)
     }
 
     /// Returns the listener that the controllers use among themselves.

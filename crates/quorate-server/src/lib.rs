@@ -1,12 +1,30 @@
-//! The parts of a Quorate controller process: its configuration and its test workload.
+//! A Kafka controller: a Raft node that runs the controller service, configured from Kafka's
+//! `controller.properties`.
+//!
+//! Load a [`Config`] and pass it to [`Server::start`]. The caller handles signals and logging.
+//!
+//! ```no_run
+//! use quorate_server::{Config, Server};
+//!
+//! # async fn run() -> Result<(), quorate_server::Error> {
+//! let config = Config::load("controller.properties".as_ref())?;
+//! let server = Server::start(&config, quorate_storage::RealFs)?;
+//! server.node().stopped().await;
+//! # Ok(())
+//! # }
+//! ```
 
 mod config;
+mod connections;
 mod error;
+mod server;
 pub mod uuid;
 mod workload;
 
 pub use config::Config;
 pub use config::listeners::split_host_port;
 pub use error::{Error, ErrorKind};
+pub use quorate_controller::Statistics;
+pub use server::Server;
 pub use workload::Workload;
-pub use workload::drive::{RunningWorkload, start as start_workload};
+pub use workload::drive::RunningWorkload;

@@ -8,7 +8,6 @@ mod clock;
 mod commands;
 mod directories;
 mod failure;
-mod features;
 mod units;
 
 use std::io::{self, Write};

@@ -9,9 +9,7 @@ use quorate_storage::{Options, RollLimits};
 
 use crate::{Config, Error, uuid};
 
-/// Kafka bounds neither connections nor the bytes of requests unless told to; these hold where it
-/// is not.
-const MAX_CONNECTIONS: usize = 1024;
+/// The buffer budgets of all connections together. Kafka has none by default.
 const MAX_REQUEST_BYTES: usize = 128 << 20;
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// The time allowed between the first and last byte of a frame.
@@ -21,7 +19,7 @@ const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Config {
     /// Returns the options for opening the metadata log directory.
-    pub fn storage_options(&self) -> Options {
+    pub(crate) fn storage_options(&self) -> Options {
         Options {
             dir: self.metadata_dir.clone(),
             node: self.node,
@@ -34,15 +32,14 @@ impl Config {
     }
 
     /// Returns the settings of the Raft node.
-    pub fn node_config(&self, directory: DirectoryId) -> Result<NodeConfig, Error> {
+    pub(crate) fn node_config(
+        &self,
+        directory: DirectoryId,
+        max_connections: usize,
+    ) -> Result<NodeConfig, Error> {
         let seed = u64::from_be_bytes(uuid::random_bytes()?);
         let network = &self.network;
         let bytes = |bytes: u32| usize::try_from(bytes).unwrap_or(usize::MAX);
-        // Differs from Kafka: its default is no bound at all.
-        let connections = |limit: u32| match i32::try_from(limit) {
-            Ok(i32::MAX) | Err(_) => MAX_CONNECTIONS,
-            Ok(_) => bytes(limit),
-        };
         let request_max_bytes = bytes(network.request_max_bytes);
         let listeners = self.listeners.bind.iter().map(|listener| ListenerConfig {
             name: listener.name.clone(),
@@ -57,8 +54,8 @@ impl Config {
             core: self.core(directory, seed),
             listeners: listeners.collect(),
             limits: Limits::new(
-                connections(network.max_connections),
-                connections(network.max_connections_per_ip),
+                max_connections,
+                bytes(network.max_connections_per_ip),
                 MAX_REQUEST_BYTES.max(request_max_bytes),
                 MAX_RESPONSE_BYTES,
             ),

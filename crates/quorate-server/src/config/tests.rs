@@ -196,12 +196,18 @@ fn what_cannot_run_is_refused_only_by_run() {
         (broker, "Quorate is a controller alone"),
         ("listener.security.protocol.map=CONTROLLER:SASL_SSL", "CONTROLLER the protocol SASL_SSL"),
         ("controller.listener.names=SSL\nlisteners=SSL://h:1", "SSL the protocol SSL"),
+        ("authorizer.class.name=a.B", "authorizer.class.name=a.B is not supported"),
+        ("create.topic.policy.class.name=a.B", "create.topic.policy.class.name"),
+        ("alter.config.policy.class.name=a.B", "alter.config.policy.class.name"),
+        ("broker.session.timeout.ms=9s", "broker.session.timeout.ms"),
+        ("num.partitions=0", "num.partitions"),
+        ("log.cleanup.policy=shred", "log.cleanup.policy"),
     ] {
         let config = with(lines).expect("can be formatted");
         let failure = config.check_can_run().expect_err(lines);
         assert!(failure.message.contains(expected), "{}", failure.message);
     }
-    with("").expect("good").check_can_run().expect("can run");
+    with("authorizer.class.name=").expect("good").check_can_run().expect("can run");
 }
 
 #[test]
@@ -222,4 +228,14 @@ fn the_advertised_endpoint_follows_kafkas_rules() {
     );
     assert_eq!(endpoint(voters), "127.0.0.1:9093");
     assert!(endpoint("listeners=CONTROLLER://:9093").ends_with(":9093"));
+}
+
+#[test]
+fn the_controller_gets_its_settings() {
+    let unknown = quorate_controller::ControllerConfig::keys().find(|key| !keys::is_known(key));
+    assert_eq!(unknown, None);
+    let lines = "broker.session.timeout.ms=4000\nmetadata.max.idle.interval.ms=0\nnum.partitions=3";
+    let config = with(lines).expect("good").controller_config("id").expect("valid");
+    assert_eq!(config.broker_session_timeout, Duration::from_secs(4));
+    assert_eq!((config.max_idle_interval, config.num_partitions), (Duration::ZERO, 3));
 }

@@ -35,7 +35,7 @@ pub struct RunningWorkload {
 
 /// Starts a workload that prints to stdout. `active` is the latest epoch in which this node's
 /// activation records were committed.
-pub fn start(
+pub(crate) fn start(
     workload: Workload,
     node: NodeId,
     handle: Handle,

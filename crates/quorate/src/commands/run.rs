@@ -1,21 +1,15 @@
 //! `quorate run`: a controller, from its configuration until it is told to stop.
 
-mod activation;
 mod logging;
-mod metadata;
 
 use std::path::PathBuf;
 
-use quorate_node::{Directory, Node, StartError, StopReason};
-use quorate_server::{Config, Workload, start_workload};
-use quorate_storage::fs::FileSystem;
+use quorate_node::StopReason;
+use quorate_server::{Config, Server, Workload};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{info, warn};
 
-use self::activation::FirstRecords;
-use self::metadata::MetadataLog;
 use crate::failure::{Exit, Failure};
-use crate::features::LATEST_PRODUCTION;
 
 /// Runs a controller until SIGTERM or SIGINT.
 ///
@@ -26,7 +20,11 @@ use crate::features::LATEST_PRODUCTION;
 Examples:
   quorate run --config controller.properties
   quorate run -c controller.properties --log debug --log-format json
-  quorate run -c controller.properties --workload inflight=64,size=256,seconds=3,warmup=1
+
+Kafka brokers find the quorum through controller.quorum.bootstrap.servers.
+Listeners must be PLAINTEXT. There is no authorizer and there are no Java
+plugins, so a configuration that sets authorizer.class.name,
+create.topic.policy.class.name or alter.config.policy.class.name is refused.
 
 Exit codes:
   0  stopped by SIGTERM or SIGINT, after it handed its leadership over
@@ -44,16 +42,22 @@ pub(crate) struct Args {
     /// How log lines look.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     log_format: logging::Format,
-    /// For tests: while this node leads it appends records itself, inflight=N,size=BYTES,rate=PER-SECOND,
-    /// and prints `ack ID OFFSET EPOCH`, `notappended ID REASON` or `unknown ID OFFSET EPOCH` of each. With keys=N
-    /// they are configurations under N names in turn, which snapshots keep the last of, instead of nothing at all.
+    /// Append test records to the real metadata log. Never use this in production.
     ///
-    /// With seconds=S it measures instead, once: it appends for warmup=S, prints `begins`, goes on for S seconds, prints
-    /// `ends`, and then a line of JSON: records committed, latencies in microseconds, syncs, and what failed. Without a
-    /// rate, inflight=N records are always on their way (1 unless told), and as many as have committed go into one
-    /// append of at most batch=N records (a MiB of them unless told). At a rate a record's latency counts from when it
-    /// was due, and inflight=N (100,000 unless told) is only a bound.
-    #[arg(long, value_name = "SPEC")]
+    /// SPEC is inflight=N,size=BYTES,rate=PER-SECOND. While this node is the active
+    /// controller it appends NoOp records, and prints `ack ID OFFSET EPOCH`,
+    /// `notappended ID REASON` or `unknown ID OFFSET EPOCH` for each. With keys=N it
+    /// appends config records for N keys in turn; snapshots keep the last of each.
+    ///
+    /// With seconds=S it measures once instead: it appends for warmup=S, prints
+    /// `begins`, continues for S seconds, and prints `ends` and a line of JSON with
+    /// the records committed, latencies in microseconds, syncs and failures.
+    /// Without a rate, inflight=N records (default 1) are always in flight, in
+    /// appends of at most batch=N records (default 1 MiB). With a rate, latency counts
+    /// from when a record was due, and inflight=N (default 100,000) is only a limit.
+    ///
+    /// Example: --workload inflight=64,size=256,seconds=3,warmup=1
+    #[arg(long, value_name = "SPEC", help_heading = "Testing", verbatim_doc_comment)]
     workload: Option<Workload>,
     /// Die when this process is gone; for `quorate dev`.
     #[arg(long, value_name = "PID", hide = true)]
@@ -92,26 +96,9 @@ async fn serve(args: &Args, config: &Config) -> Result<StopReason, Failure> {
     let catch =
         |kind| signal(kind).map_err(|error| internal(format!("cannot catch signals: {error}")));
     let mut stop_signals = (catch(SignalKind::terminate())?, catch(SignalKind::interrupt())?);
-    let options = config.storage_options();
-    let directory = Directory::open(disk(), options)
-        .map_err(|error| Failure::new(error.to_string()).exit(Exit::Directory))?;
-    for note in directory.notes() {
-        warn!("{note}");
-    }
-    let node_config = config.node_config(directory.id())?;
-    info!(node = config.node.0, directory = %directory.id(), cluster = directory.cluster_id(), "starting");
-    let beginning = first_records(&directory, config)?;
-    let state_machine = MetadataLog::new(beginning, config.min_insync_replicas);
-    let activations = state_machine.activations();
-    // Room for what goes before the first record.
-    let max_batch_bytes = node_config.core.max_batch_bytes / 2;
-    let node = Node::start(directory, node_config, state_machine).map_err(start_failure)?;
-    info!(node = config.node.0, "started");
-    let active = activation::start(node.handle().clone(), activations, max_batch_bytes);
-    let work = args
-        .workload
-        .map(|workload| start_workload(workload, config.node, node.handle().clone(), active));
-    let work = work.transpose()?;
+    let server = Server::start(config, disk())?;
+    let work = args.workload.map(|workload| server.start_workload(workload)).transpose()?;
+    let node = server.node();
     let reason = tokio::select! {
         name = first(&mut stop_signals) => {
             info!(signal = name, "stopping");
@@ -123,30 +110,6 @@ async fn serve(args: &Args, config: &Config) -> Result<StopReason, Failure> {
         work.finish().await;
     }
     Ok(reason)
-}
-
-/// What a log without a `metadata.version` begins with if the directory does not say, as in Kafka. None once the log has
-/// records: it has begun with something else.
-fn first_records<F: FileSystem>(
-    directory: &Directory<F>,
-    config: &Config,
-) -> Result<Option<FirstRecords>, Failure> {
-    if directory.has_data_records() {
-        return Ok(None);
-    }
-    let records = directory.bootstrap_records();
-    let first = match records.is_empty() {
-        true => FirstRecords::of(LATEST_PRODUCTION),
-        false => FirstRecords::new(records, config.min_insync_replicas),
-    };
-    first.map(Some).map_err(|reason| {
-        Failure::new(format!(
-            "{}: what this directory was formatted with is of no use: {reason}",
-            config.metadata_dir.display()
-        ))
-        .exit(Exit::Directory)
-        .next("the log has nothing yet, so nothing is lost: format an empty directory with `quorate format`")
-    })
 }
 
 async fn first(signals: &mut (Signal, Signal)) -> &'static str {
@@ -167,19 +130,6 @@ fn disk() -> quorate_storage::RealFs {
 fn disk() -> quorate_storage::power_cut::PowerCutFs {
     warn!("this is a test build: what is not synced is lost when this process is killed");
     quorate_storage::power_cut::PowerCutFs::from_env()
-}
-
-fn start_failure(error: StartError) -> Failure {
-    use quorate_core::StartError as Replica;
-    let exit = match &error {
-        StartError::Listen { .. } => Exit::Refused,
-        StartError::Replica(Replica::NoPeers | Replica::NotAStaticVoter(_)) => Exit::Refused,
-        StartError::Replica(_) | StartError::OtherNode { .. } | StartError::Storage(_) => {
-            Exit::Directory
-        }
-        StartError::Thread(_) => Exit::Internal,
-    };
-    Failure::new(error.to_string()).exit(exit)
 }
 
 fn internal(message: String) -> Failure {

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_metadata::bootstrap::{self, BootstrapError};
+use quorate_metadata::features::{
+    KRAFT_VERSION, LATEST_PRODUCTION, METADATA_VERSION, MetadataVersion, SCRAM_SINCE, V4_0_IV3,
+};
 use quorate_wire::EncodeError;
-use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
+use quorate_wire::metadata::UserScramCredentialRecord;
 
 use super::scram;
 use crate::failure::Failure;
-use crate::features::{
-    self, ELIGIBLE_LEADER_REPLICAS, KRAFT_VERSION, LATEST_PRODUCTION, METADATA_VERSION,
-    MetadataVersion, SCRAM_SINCE, V4_0_IV3,
-};
 
 /// How a directory is laid out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -78,34 +78,9 @@ impl Bootstrap {
             ))
             .next(format!("the latest for production is {}", LATEST_PRODUCTION.name())));
         }
-        let mut levels = vec![(METADATA_VERSION.to_owned(), metadata_version.level())];
         let kraft_version = asked.get(KRAFT_VERSION).copied();
-        for (name, level) in &asked {
-            let Some((_, highest)) = features::supported().find(|(known, _)| known == name) else {
-                let known: Vec<&str> = features::supported().map(|(name, _)| name).collect();
-                return Err(Failure::new(format!(
-                    "Unsupported feature: {name}. Supported features are: {}",
-                    known.join(", ")
-                )));
-            };
-            if !(0..=highest).contains(level) {
-                return Err(Failure::new(format!("No feature:{name} with feature level {level}"))
-                    .next(format!("give a level from 0 to {highest}")));
-            }
-        }
-        for (name, _) in features::supported().filter(|(name, _)| *name != KRAFT_VERSION) {
-            let default = metadata_version.default_level(name);
-            let level = asked.get(name).copied().unwrap_or(default);
-            if name == ELIGIBLE_LEADER_REPLICAS && level > 0 && metadata_version.level() < 23 {
-                return Err(Failure::new(format!(
-                    "{name} could not be set to {level} because it depends on {METADATA_VERSION} level 23"
-                ))
-                .next("give --release-version 4.0 or later, or leave the feature out"));
-            }
-            if level > 0 {
-                levels.push((name.to_owned(), level));
-            }
-        }
+        let levels =
+            bootstrap::feature_levels(metadata_version, &asked).map_err(feature_failure)?;
         let scram = wanted.scram.iter().map(|argument| scram::credential(argument));
         let scram = scram.collect::<Result<Vec<_>, _>>()?;
         if !scram.is_empty() && metadata_version < SCRAM_SINCE {
@@ -120,10 +95,7 @@ impl Bootstrap {
 
     /// The values of the records, in their order.
     pub(crate) fn values(&self) -> Result<Vec<Bytes>, EncodeError> {
-        let levels = self.levels.iter().map(|(name, level)| feature_level(name, *level));
-        let scram = self.scram.iter().cloned();
-        let scram = scram.map(|record| MetadataRecord::UserScramCredential(record).encode(0));
-        levels.chain(scram).collect()
+        bootstrap::values(&self.levels, &self.scram)
     }
 
     /// The line that the storage tool prints, as Java shows these records.
@@ -154,11 +126,17 @@ impl Bootstrap {
     }
 }
 
-/// The value of a FeatureLevelRecord.
-pub(crate) fn feature_level(name: &str, level: i16) -> Result<Bytes, EncodeError> {
-    let record =
-        FeatureLevelRecord { name: name.to_owned(), feature_level: level, ..Default::default() };
-    MetadataRecord::FeatureLevel(record).encode(0)
+fn feature_failure(error: BootstrapError) -> Failure {
+    let failure = Failure::new(error.to_string());
+    match error {
+        BootstrapError::UnsupportedLevel { highest, .. } => {
+            failure.next(format!("give a level from 0 to {highest}"))
+        }
+        BootstrapError::Dependency { .. } => {
+            failure.next("give --release-version 4.0 or later, or leave the feature out")
+        }
+        _ => failure,
+    }
 }
 
 /// Java's bytes.

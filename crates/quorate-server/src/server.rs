@@ -1,0 +1,109 @@
+//! Assembles the Raft node and the controller.
+
+use quorate_controller::{Controller, Statistics};
+use quorate_core::{Epoch, NodeId};
+use quorate_node::{Directory, Node, StartError};
+use quorate_storage::fs::FileSystem;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use crate::workload::drive;
+use crate::{Config, Error, ErrorKind, RunningWorkload, Workload, connections};
+
+/// A running controller.
+#[derive(Debug)]
+pub struct Server {
+    id: NodeId,
+    node: Node,
+    /// The latest epoch in which this node became the active controller.
+    active: watch::Receiver<Option<Epoch>>,
+    statistics: watch::Receiver<Statistics>,
+}
+
+impl Server {
+    /// Opens the metadata log directory, binds the listeners and starts the controller's threads.
+    ///
+    /// Like the JVM, this raises the process's soft limit on open files to the hard limit.
+    pub fn start(config: &Config, disk: impl FileSystem) -> Result<Server, Error> {
+        config.check_can_run()?;
+        let max_connections = connections::limit(config.network.max_connections);
+        let directory = Directory::open(disk, config.storage_options())
+            .map_err(|error| Error::new(ErrorKind::Directory, error))?;
+        for note in directory.notes() {
+            warn!("{note}");
+        }
+        let node_config = config.node_config(directory.id(), max_connections)?;
+        let (id, cluster) = (config.node, directory.cluster_id());
+        info!(node = id.0, directory = %directory.id(), cluster, max_connections, "starting");
+
+        let mut controller = controller(config, &directory)?;
+        let (sender, active) = watch::channel(None);
+        controller.on_active(move |epoch| {
+            sender.send_replace(Some(epoch));
+        });
+        let (sender, statistics) = watch::channel(controller.statistics());
+        controller.on_statistics(move |statistics| {
+            sender.send_replace(statistics.clone());
+        });
+
+        let node = Node::builder(directory, node_config).start_service(controller);
+        let node = node.map_err(start_error)?;
+        info!(node = id.0, "started");
+        Ok(Server { id, node, active, statistics })
+    }
+
+    /// Returns the Raft node, to shut it down or wait for it to stop.
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Subscribes to the counts of brokers, topics and partitions in the committed metadata.
+    pub fn statistics(&self) -> watch::Receiver<Statistics> {
+        self.statistics.clone()
+    }
+
+    /// Appends test records to the real metadata log whenever this node is the active controller,
+    /// and prints their outcomes on stdout.
+    ///
+    /// # Panics
+    /// If called outside a tokio runtime.
+    pub fn start_workload(&self, workload: Workload) -> Result<RunningWorkload, Error> {
+        warn!(
+            "--workload writes test records to the real metadata log; do not use it in production"
+        );
+        drive::start(workload, self.id, self.node.handle().clone(), self.active.clone())
+    }
+}
+
+fn controller(
+    config: &Config,
+    directory: &Directory<impl FileSystem>,
+) -> Result<Controller, Error> {
+    let mut controller = Controller::new(config.controller_config(directory.cluster_id())?);
+    // Unusable bootstrap records do no harm once the log has records of its own.
+    if !directory.has_data_records()
+        && let Err(reason) = controller.set_bootstrap_records(directory.bootstrap_records())
+    {
+        let path = config.metadata_dir.display();
+        let message =
+            format!("{path}: what this directory was formatted with is of no use: {reason}");
+        return Err(Error::new(ErrorKind::Directory, message).next(
+            "the log has nothing yet, so nothing is lost: format an empty directory with \
+             `quorate format`",
+        ));
+    }
+    Ok(controller)
+}
+
+fn start_error(error: StartError) -> Error {
+    use quorate_core::StartError as Replica;
+    let kind = match &error {
+        StartError::Listen { .. }
+        | StartError::Replica(Replica::NoPeers | Replica::NotAStaticVoter(_)) => ErrorKind::Config,
+        StartError::Replica(_) | StartError::OtherNode { .. } | StartError::Storage(_) => {
+            ErrorKind::Directory
+        }
+        StartError::Thread(_) => ErrorKind::Internal,
+    };
+    Error::new(kind, error)
+}
