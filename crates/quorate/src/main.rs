@@ -6,6 +6,7 @@
 mod client;
 mod clock;
 mod commands;
+mod counts;
 mod directories;
 mod failure;
 mod units;
@@ -19,12 +20,12 @@ use quorate_server::uuid;
 use crate::commands::{dev, format, info, log, quorum, run, snapshot};
 use crate::failure::{Exit, Failure};
 
-/// Apache Kafka's KRaft quorum: controllers that replicate the metadata log.
+/// A KRaft controller for Apache Kafka brokers.
 #[derive(Debug, Parser)]
 #[command(
     version,
     after_help = "\
-A quorum on this machine, to look at:   quorate dev
+A local quorum to try with a broker:    quorate dev
 From nothing to a running controller:   quorate format --help, then quorate run --help
 
 Exit codes: 0 done; 1 wrong arguments or configuration, or the command could not do its work;
@@ -37,7 +38,7 @@ struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Runs three voters on this machine, with a steady trickle of records, and shows what they do.
+    /// Runs three local controllers and shows how to attach a Kafka broker.
     Dev(dev::Args),
     /// Formats the directories of a node, as kafka-storage does.
     Format(format::Args),
@@ -48,12 +49,12 @@ enum Command {
     Log(log::Command),
     /// Prints a random uuid, for a cluster id or a directory id.
     RandomUuid,
-    /// Runs a controller until SIGTERM or SIGINT.
+    /// Runs a Kafka controller until SIGTERM or SIGINT.
     Run(run::Args),
-    /// Asks a running quorum, and changes who votes in it.
+    /// Describes a running quorum and changes its voters.
     #[command(subcommand)]
     Quorum(quorum::Command),
-    /// Makes snapshots of the metadata log, and looks at those that there are.
+    /// Creates, lists, verifies and dumps metadata snapshots.
     #[command(subcommand)]
     Snapshot(snapshot::Command),
 }

@@ -3,9 +3,12 @@
 //! The children are `quorate run`, each with a directory and a configuration of its own. They end with this
 //! process, however it ends.
 
+mod broker;
 mod cluster;
+mod escape;
 mod screen;
 mod snapshot;
+mod table;
 
 use std::io::{self, IsTerminal as _, Write};
 use std::path::PathBuf;
@@ -20,19 +23,26 @@ use self::snapshot::{Observer, Snapshot};
 use crate::failure::{Exit, Failure};
 use crate::say;
 
-/// Runs three voters on this machine, with a steady trickle of records, and shows what they do.
+/// Runs three local controllers and shows how to attach a Kafka broker.
 ///
 /// On a terminal: a live table; the keys 1, 2 and 3 kill that node with SIGKILL, or start it again; q quits.
 /// Elsewhere: a line a second, and one at each change of leader.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
+It writes a broker.properties for Apache Kafka 4.0 or later, and prints the
+commands that start the broker. The broker's port is 9092 if that is free.
+The active controller appends 20 NoOp records a second, which brokers ignore.
+
+On a terminal it shows a live table: the keys 1, 2 and 3 kill or restart that
+node, and q quits. Otherwise it prints a line every second.
+
 Examples:
   quorate dev
   quorate dev --dir ./quorum            keep the directory, and go on from it the next time
   quorate dev --json | jq .leaderId
 
 While it runs, any node can be asked: quorate quorum describe --bootstrap-controller HOST:PORT,
-with an address from the first line.
+with an address from the table or the first line.
 
 Exit codes: 0 ended by q, SIGINT or SIGTERM; 1 the directory or the nodes could not be set up.")]
 pub(crate) struct Args {
@@ -91,7 +101,10 @@ async fn show(args: &Args, cluster: &mut Cluster, out: &mut dyn Write) -> Result
     let mut hang_up = signal(SignalKind::hangup()).map_err(internal)?;
     cluster.start_all()?;
     let live = io::stdout().is_terminal() && io::stdin().is_terminal() && !args.json;
-    let mut screen = if live { Some(Screen::open()?) } else { None };
+    let mut screen = if live { Some(Screen::open(cluster.broker.instructions())?) } else { None };
+    if !live && !args.json {
+        say(out, &cluster.broker.instructions())?;
+    }
     let mut observer = Observer::new(cluster);
     let mut ticks = interval(POLL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -109,7 +122,7 @@ async fn show(args: &Args, cluster: &mut Cluster, out: &mut dyn Write) -> Result
         let snapshot = observer.look(cluster).await;
         match &mut screen {
             Some(screen) => {
-                screen.draw(cluster, &snapshot)?;
+                screen.draw(&snapshot)?;
                 match screen.key()? {
                     Some(Key::Quit) => return Ok(()),
                     Some(Key::Node(index)) => cluster.toggle(index)?,

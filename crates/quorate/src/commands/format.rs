@@ -119,17 +119,21 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     format(&plan, out)
 }
 
-/// A plan with the features of the latest release, for `dev`.
-pub(crate) fn plan_latest<'a>(
+/// A plan with the features of a release, for `dev`.
+pub(crate) fn plan_release<'a>(
     config: &'a Config,
     cluster: &'a str,
     list: &str,
+    release: &str,
 ) -> Result<Plan<'a>, Failure> {
     Ok(Plan {
         config,
         cluster,
         voters: Some(voters::parse(list, config.default_listener())?),
-        bootstrap: Bootstrap::new(&Wanted::default())?,
+        bootstrap: Bootstrap::new(&Wanted {
+            release: Some(release.to_owned()),
+            ..Wanted::default()
+        })?,
         layout: Layout::default(),
         ignore_formatted: true,
     })

@@ -9,6 +9,7 @@ use quorate_server::{Config, Server, Workload};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{info, warn};
 
+use crate::counts;
 use crate::failure::{Exit, Failure};
 
 /// Runs a controller until SIGTERM or SIGINT.
@@ -62,6 +63,9 @@ pub(crate) struct Args {
     /// Die when this process is gone; for `quorate dev`.
     #[arg(long, value_name = "PID", hide = true)]
     die_with_parent: Option<i32>,
+    /// Keep the broker and partition counts in this file; for `quorate dev`.
+    #[arg(long, value_name = "FILE", hide = true)]
+    counts_file: Option<PathBuf>,
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
@@ -97,6 +101,9 @@ async fn serve(args: &Args, config: &Config) -> Result<StopReason, Failure> {
         |kind| signal(kind).map_err(|error| internal(format!("cannot catch signals: {error}")));
     let mut stop_signals = (catch(SignalKind::terminate())?, catch(SignalKind::interrupt())?);
     let server = Server::start(config, disk())?;
+    if let Some(file) = &args.counts_file {
+        tokio::spawn(counts::publish(file.clone(), server.statistics()));
+    }
     let work = args.workload.map(|workload| server.start_workload(workload)).transpose()?;
     let node = server.node();
     let reason = tokio::select! {

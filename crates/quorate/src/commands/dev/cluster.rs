@@ -12,12 +12,18 @@ use quorate_core::Endpoint;
 use quorate_server::{Config, uuid};
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::broker::Broker;
+use super::escape;
 use crate::commands::format;
 use crate::failure::{Exit, Failure};
 
 /// How many voters there are.
 pub(super) const NODES: usize = 3;
-/// What the leader appends.
+/// The release whose features a new quorum gets: the oldest that a broker may run.
+const RELEASE: &str = "4.0";
+/// Kafka's usual port, which the broker gets if it is free.
+const BROKER_PORT: u16 = 9092;
+/// The leader's test workload. It appends NoOp records, which brokers ignore.
 const WORKLOAD: &str = "inflight=16,size=64,rate=20";
 /// How long nodes may take to stop before they are killed. All of them stop at once, so the leader waits in
 /// vain for a successor.
@@ -30,6 +36,7 @@ pub(super) struct Cluster {
     dir: PathBuf,
     /// The nodes, by id from 1.
     pub(super) nodes: Vec<Node>,
+    pub(super) broker: Broker,
 }
 
 /// One node.
@@ -38,6 +45,7 @@ pub(super) struct Node {
     pub(super) endpoint: Endpoint,
     config: PathBuf,
     log: PathBuf,
+    pub(super) counts_file: PathBuf,
     child: Option<Child>,
     /// How it ended by itself, if it did.
     pub(super) ended: Option<String>,
@@ -56,6 +64,10 @@ struct Quorum {
     cluster_id: String,
     ports: Vec<u16>,
     directory_ids: Vec<String>,
+    /// Missing in older files.
+    broker_port: Option<u16>,
+    /// Missing in older files, whose quorums were formatted for Kafka 4.4.
+    release: Option<String>,
 }
 
 impl Cluster {
@@ -67,7 +79,12 @@ impl Cluster {
         };
         fs::create_dir_all(dir).map_err(|error| cannot("be made", error))?;
         let dir = dir.canonicalize().map_err(|error| cannot("be found", error))?;
+        if dir.to_str().is_none_or(|path| path.contains(|c: char| c == ',' || c.is_control())) {
+            return Err(Failure::new(format!("{dir:?} cannot be used in log.dirs"))
+                .next("give --dir a UTF-8 path without commas or control characters"));
+        }
         let quorum = Quorum::load_or_make(&dir)?;
+        let release = quorum.release.unwrap_or_else(|| "4.4".to_owned());
         let voters: Vec<String> = (1..)
             .zip(&quorum.ports)
             .zip(&quorum.directory_ids)
@@ -88,28 +105,43 @@ impl Cluster {
                  listeners=CONTROLLER://127.0.0.1:{port}\ncontroller.quorum.bootstrap.servers={}\n\
                  log.dirs={}\n",
                 servers.join(","),
-                home.join("data").display()
+                escape::property(&home.join("data"))
             );
             fs::write(&config, text).map_err(|error| cannot("be written", error))?;
             let loaded = Config::load(&config)?;
-            let plan = format::plan_latest(&loaded, &quorum.cluster_id, &voters)?;
+            let plan = format::plan_release(&loaded, &quorum.cluster_id, &voters, &release)?;
             format::format(&plan, &mut io::sink())?;
             nodes.push(Node {
                 id,
                 endpoint: Endpoint::new("127.0.0.1", *port),
                 config,
                 log: home.join("log"),
+                counts_file: home.join("counts.json"),
                 child: None,
                 ended: None,
             });
         }
-        Ok(Cluster { dir, nodes })
+        let broker = Broker {
+            config: dir.join("broker.properties"),
+            address: format!("127.0.0.1:{}", quorum.broker_port.unwrap_or(BROKER_PORT)),
+            cluster_id: quorum.cluster_id,
+            release,
+        };
+        let written = broker.write_config(&servers.join(","), &dir.join("broker"));
+        written.map_err(|error| cannot("be written", error))?;
+        Ok(Cluster { dir, nodes, broker })
     }
 
     pub(super) fn first_line(&self) -> FirstLine {
         let endpoints: Vec<String> =
             self.nodes.iter().map(|node| node.endpoint.to_string()).collect();
-        let json = serde_json::json!({ "directory": self.dir, "bootstrapControllers": endpoints });
+        let json = serde_json::json!({
+            "directory": self.dir,
+            "bootstrapControllers": endpoints,
+            "clusterId": self.broker.cluster_id,
+            "brokerConfig": self.broker.config,
+            "bootstrapServer": self.broker.address,
+        });
         FirstLine {
             text: format!(
                 "quorate dev: three voters at {}, in {}",
@@ -118,11 +150,6 @@ impl Cluster {
             ),
             json: json.to_string(),
         }
-    }
-
-    /// The directory.
-    pub(super) fn dir(&self) -> &Path {
-        &self.dir
     }
 
     /// Starts all nodes.
@@ -171,6 +198,8 @@ impl Node {
             .arg("--config")
             .arg(&self.config)
             .args(["--workload", WORKLOAD, "--die-with-parent", &std::process::id().to_string()])
+            .arg("--counts-file")
+            .arg(&self.counts_file)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
@@ -236,9 +265,14 @@ impl Quorum {
                 }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let id = |_| uuid::random().map(|id| id.to_string());
+                let mut ports = free_ports(NODES + 1)?;
+                let spare = ports.pop();
+                let is_free = TcpListener::bind((Ipv4Addr::LOCALHOST, BROKER_PORT)).is_ok();
                 let quorum = Quorum {
                     cluster_id: uuid::random()?.to_string(),
-                    ports: free_ports()?,
+                    ports,
+                    broker_port: if is_free { Some(BROKER_PORT) } else { spare },
+                    release: Some(RELEASE.to_owned()),
                     directory_ids: (0..NODES).map(id).collect::<Result<_, _>>()?,
                 };
                 let text = serde_json::to_vec_pretty(&quorum).unwrap_or_default();
@@ -256,10 +290,10 @@ impl Quorum {
 }
 
 /// Ports that nobody listens on at this moment.
-fn free_ports() -> Result<Vec<u16>, Failure> {
+fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
     let cannot = |error: io::Error| Failure::new(format!("no port on 127.0.0.1 is free: {error}"));
     // All at once, or they could be the same.
-    let listeners: Vec<TcpListener> = (0..NODES)
+    let listeners: Vec<TcpListener> = (0..count)
         .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
         .collect::<Result<_, _>>()
         .map_err(cannot)?;

@@ -7,14 +7,19 @@ use crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use crossterm::terminal::{
     Clear, ClearType, EnterAlternateScreen, LeaveAlternateScreen, disable_raw_mode, enable_raw_mode,
 };
-use crossterm::{cursor, execute, queue, style};
+use crossterm::{cursor, execute, queue, style, terminal};
 
-use super::cluster::Cluster;
-use super::snapshot::{Row, Snapshot};
+use super::snapshot::Snapshot;
+use super::table;
 use crate::failure::{Exit, Failure};
 
 /// The terminal, until this is dropped.
-pub(super) struct Screen(Stdout);
+pub(super) struct Screen {
+    out: Stdout,
+    instructions: String,
+    /// The terminal's columns and rows when the instructions were drawn.
+    size: Option<(u16, u16)>,
+}
 
 /// What was pressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,10 +30,10 @@ pub(super) enum Key {
 }
 
 impl Screen {
-    pub(super) fn open() -> Result<Screen, Failure> {
+    pub(super) fn open(instructions: String) -> Result<Screen, Failure> {
         enable_raw_mode().map_err(broken)?;
-        let mut screen = Screen(io::stdout());
-        execute!(screen.0, EnterAlternateScreen, cursor::Hide).map_err(broken)?;
+        let mut screen = Screen { out: io::stdout(), instructions, size: None };
+        execute!(screen.out, EnterAlternateScreen, cursor::Hide).map_err(broken)?;
         Ok(screen)
     }
 
@@ -53,64 +58,43 @@ impl Screen {
         Ok(None)
     }
 
-    pub(super) fn draw(&mut self, cluster: &Cluster, snapshot: &Snapshot) -> Result<(), Failure> {
-        let out = &mut self.0;
-        for (row, line) in (0u16..).zip(lines(cluster, snapshot)) {
-            queue!(out, cursor::MoveTo(0, row), style::Print(line), Clear(ClearType::UntilNewLine))
-                .map_err(broken)?;
+    pub(super) fn draw(&mut self, snapshot: &Snapshot) -> Result<(), Failure> {
+        let size = terminal::size().ok().filter(|(columns, rows)| *columns > 0 && *rows > 0);
+        let (columns, rows) = size.unwrap_or((80, 24));
+        let mut lines = table::lines(snapshot, columns.into());
+        // Redrawing the commands would clear the selection of a user who is copying them.
+        if self.size.replace((columns, rows)) != Some((columns, rows)) {
+            queue!(self.out, Clear(ClearType::All)).map_err(broken)?;
+            lines.push(String::new());
+            lines.extend(self.instructions.lines().map(str::to_owned));
         }
-        queue!(out, Clear(ClearType::FromCursorDown)).map_err(broken)?;
-        out.flush().map_err(broken)
+        let mut row = 0u16;
+        for line in lines {
+            // A command with a long path wraps, so that it can still be copied.
+            let height = line.len().div_ceil(columns.into()).max(1);
+            let next = row.saturating_add(u16::try_from(height).unwrap_or(u16::MAX));
+            if next > rows {
+                break;
+            }
+            queue!(
+                self.out,
+                cursor::MoveTo(0, row),
+                Clear(ClearType::CurrentLine),
+                style::Print(line)
+            )
+            .map_err(broken)?;
+            row = next;
+        }
+        self.out.flush().map_err(broken)
     }
 }
 
 impl Drop for Screen {
     fn drop(&mut self) {
         // Nobody is left to tell.
-        let _ = execute!(self.0, LeaveAlternateScreen, cursor::Show);
+        let _ = execute!(self.out, LeaveAlternateScreen, cursor::Show);
         let _ = disable_raw_mode();
     }
-}
-
-fn lines(cluster: &Cluster, snapshot: &Snapshot) -> Vec<String> {
-    let state = match (snapshot.leader, snapshot.leaderless) {
-        (Some((leader, epoch)), _) => format!("node {leader} leads epoch {epoch}"),
-        (None, Some(since)) => format!("no leader for {:.1} s", since.as_secs_f64()),
-        (None, None) => "no leader".to_owned(),
-    };
-    let last = snapshot.last_leaderless.as_secs_f64();
-    let longest = snapshot.max_leaderless.as_secs_f64();
-    let mut lines = vec![
-        format!("quorate dev   {}", cluster.dir().display()),
-        format!("{state}   (last time without: {last:.1} s, longest: {longest:.1} s)"),
-        String::new(),
-        format!(
-            "{:<4} {:<16} {:<12} {:>6} {:>10} {:>14} {:>6} {:>12}",
-            "node", "address", "role", "epoch", "log end", "high watermark", "lag", "leaderless"
-        ),
-    ];
-    for (node, row) in cluster.nodes.iter().zip(&snapshot.nodes) {
-        lines.push(line(&node.endpoint.to_string(), row));
-    }
-    lines.push(String::new());
-    lines.push("1, 2, 3: kill -9 that node, or start it again   q: quit".to_owned());
-    lines
-}
-
-fn line(address: &str, row: &Row) -> String {
-    let number = |n: Option<i64>| n.map_or_else(|| "-".to_owned(), |n| n.to_string());
-    let ended = row.ended.as_deref().map_or_else(String::new, |ended| format!("  {ended}"));
-    format!(
-        "{:<4} {:<16} {:<12} {:>6} {:>10} {:>14} {:>6} {:>12}{ended}",
-        row.node_id,
-        address,
-        row.role,
-        number(row.epoch.map(i64::from)),
-        number(row.log_end_offset),
-        number(row.high_watermark),
-        number(row.lag),
-        row.leaderless_ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms")),
-    )
 }
 
 fn broken(error: io::Error) -> Failure {

@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::cluster::Cluster;
+use crate::counts::Counts;
 
 /// How long a node may take to answer.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -39,6 +40,8 @@ pub(super) struct Snapshot {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Row {
     pub(super) node_id: i32,
+    #[serde(skip)]
+    pub(super) port: u16,
     /// The role, or `silent` for a process that gives no answer, or `down`.
     pub(super) role: String,
     pub(super) epoch: Option<i32>,
@@ -51,6 +54,8 @@ pub(super) struct Row {
     pub(super) leaderless_ms: Option<i64>,
     /// How its process ended.
     pub(super) ended: Option<String>,
+    /// The size of its committed metadata, if it responds.
+    pub(super) counts: Option<Counts>,
 }
 
 /// A snapshot as `--json` prints it.
@@ -61,6 +66,7 @@ pub(super) struct Json<'a> {
     leader_epoch: i32,
     leaderless_ms: u128,
     max_leaderless_ms: u128,
+    counts: Option<Counts>,
     nodes: &'a [Row],
 }
 
@@ -80,7 +86,7 @@ impl Observer {
         let mut rows = Vec::new();
         for (index, node) in cluster.nodes.iter_mut().enumerate() {
             let running = node.is_running();
-            rows.push(Row::silent(node.id, running, node.ended.clone()));
+            rows.push(Row::silent(node.id, node.endpoint.port, running, node.ended.clone()));
             if running {
                 let endpoint = node.endpoint.clone();
                 answers.spawn(async move {
@@ -94,6 +100,7 @@ impl Observer {
                 && let Some(row) = rows.get_mut(index)
             {
                 row.fill(&view);
+                row.counts = Counts::read(&cluster.nodes[index].counts_file);
             }
         }
         let leader = rows.iter().filter(|row| row.role == "leader").max_by_key(|row| row.epoch);
@@ -130,7 +137,7 @@ impl Observer {
 }
 
 impl Row {
-    fn silent(node_id: i32, running: bool, ended: Option<String>) -> Row {
+    pub(super) fn silent(node_id: i32, port: u16, running: bool, ended: Option<String>) -> Row {
         Row {
             node_id,
             role: if running { "silent" } else { "down" }.to_owned(),
@@ -141,6 +148,8 @@ impl Row {
             lag: None,
             leaderless_ms: None,
             ended,
+            port,
+            counts: None,
         }
     }
 
@@ -156,6 +165,12 @@ impl Row {
 }
 
 impl Snapshot {
+    /// Returns the leader's counts.
+    pub(super) fn counts(&self) -> Option<Counts> {
+        let (leader, _) = self.leader?;
+        self.nodes.iter().find(|row| row.node_id == leader)?.counts
+    }
+
     /// For `--json`.
     pub(super) fn json(&self) -> Json<'_> {
         let (leader_id, leader_epoch) = self.leader.unwrap_or((-1, -1));
@@ -164,6 +179,7 @@ impl Snapshot {
             leader_epoch,
             leaderless_ms: self.leaderless.unwrap_or_default().as_millis(),
             max_leaderless_ms: self.max_leaderless.as_millis(),
+            counts: self.counts(),
             nodes: &self.nodes,
         }
     }
@@ -174,6 +190,9 @@ impl Snapshot {
             self.nodes.iter().map(|row| format!("node{}={}", row.node_id, row.summary())).collect();
         if let Some(since) = self.leaderless {
             words.push(format!("leaderless={:.1}s", since.as_secs_f64()));
+        }
+        if let Some(Counts { brokers, partitions, .. }) = self.counts() {
+            words.push(format!("brokers={brokers} partitions={partitions}"));
         }
         words.join(" ")
     }
