@@ -8,23 +8,26 @@ use quorate_metadata::Metadata;
 use quorate_wire::metadata::{MetadataRecord, NoOpRecord};
 use tracing::warn;
 
+use crate::brokers::Brokers;
 use crate::turn::Turn;
 
 /// The state of the active controller that is not in the log.
 pub(crate) struct Active {
+    pub(crate) brokers: Brokers,
     next_no_op: Option<Instant>,
 }
 
 impl Active {
     pub(crate) fn new(turn: &mut Turn<'_, '_>) -> Active {
-        Active { next_no_op: next_no_op(turn) }
+        Active { brokers: Brokers::new(turn), next_no_op: next_no_op(turn) }
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.next_no_op
+        self.next_no_op.into_iter().chain(self.brokers.deadline()).min()
     }
 
     pub(crate) fn on_tick(&mut self, turn: &mut Turn<'_, '_>) {
+        self.brokers.on_tick(turn);
         if self.next_no_op.is_some_and(|due| due <= turn.now()) {
             // KIP-835: regular records let every node measure its metadata lag.
             self.next_no_op = next_no_op(turn);
@@ -34,11 +37,13 @@ impl Active {
         }
     }
 
-    pub(crate) fn on_appended(&mut self, _ticket: Ticket, _offsets: Range<Offset>) {}
+    pub(crate) fn on_appended(&mut self, ticket: Ticket, offsets: Range<Offset>) {
+        self.brokers.on_appended(ticket, offsets);
+    }
 
     /// Whether a broker can be in the ISR of a new partition.
     pub(crate) fn is_active_broker(&self, latest: &Metadata, id: i32) -> bool {
-        latest.broker(id).is_some_and(|broker| broker.is_active())
+        self.brokers.is_active(latest, id)
     }
 }
 

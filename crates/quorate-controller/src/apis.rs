@@ -13,7 +13,7 @@ use crate::active::Active;
 use crate::error::{ApiError, code};
 use crate::request::{Api, Reply, Responder};
 use crate::turn::Turn;
-use crate::{controllers, envelope, features, quorum, topics};
+use crate::{brokers, controllers, envelope, features, partitions, producer_ids, quorum, topics};
 
 /// The APIs of a Java controller's listener, by key, except those that only the Raft layer sees.
 /// Unimplemented APIs are advertised too, because a broker hides an API from its clients unless the
@@ -37,21 +37,21 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         not_built::<ElectLeadersRequest>().forwardable(),
         not_built::<IncrementalAlterConfigsRequest>().forwardable(),
         not_built::<AlterPartitionReassignmentsRequest>().forwardable(),
-        not_built::<ListPartitionReassignmentsRequest>().forwardable(),
+        active(partitions::list_reassignments).forwardable(),
         not_built::<AlterClientQuotasRequest>().forwardable(),
         not_built::<DescribeUserScramCredentialsRequest>(),
         not_built::<AlterUserScramCredentialsRequest>().forwardable(),
         raft::<DescribeQuorumRequest>(),
-        not_built::<AlterPartitionRequest>(),
+        deferred(partitions::alter_partition),
         any_node(features::update).forwardable(),
         Route::new(envelope::open),
         any_node(controllers::describe_cluster),
-        not_built::<BrokerRegistrationRequest>(),
-        not_built::<BrokerHeartbeatRequest>().priority(),
+        deferred(brokers::register),
+        active(brokers::heartbeat).priority(),
         not_built::<UnregisterBrokerRequest>().forwardable(),
-        not_built::<AllocateProducerIdsRequest>().forwardable(),
+        active(producer_ids::allocate).forwardable(),
         active(controllers::register),
-        not_built::<AssignReplicasToDirsRequest>(),
+        active(partitions::assign_directories),
         raft::<AddRaftVoterRequest>(),
         raft::<RemoveRaftVoterRequest>(),
         not_built::<UnregisterControllerRequest>().forwardable(),

@@ -24,9 +24,16 @@ pub(crate) mod code {
     pub(crate) const INVALID_REQUEST: i16 = 42;
     pub(crate) const POLICY_VIOLATION: i16 = 44;
     pub(crate) const TOPIC_DELETION_DISABLED: i16 = 73;
+    pub(crate) const FENCED_LEADER_EPOCH: i16 = 74;
+    pub(crate) const STALE_BROKER_EPOCH: i16 = 77;
     pub(crate) const INVALID_UPDATE_VERSION: i16 = 95;
     pub(crate) const PRINCIPAL_DESERIALIZATION_FAILURE: i16 = 97;
     pub(crate) const UNKNOWN_TOPIC_ID: i16 = 100;
+    pub(crate) const DUPLICATE_BROKER_REGISTRATION: i16 = 101;
+    pub(crate) const BROKER_ID_NOT_REGISTERED: i16 = 102;
+    pub(crate) const INCONSISTENT_CLUSTER_ID: i16 = 104;
+    pub(crate) const INELIGIBLE_REPLICA: i16 = 107;
+    pub(crate) const NEW_LEADER_ELECTED: i16 = 108;
     pub(crate) const MISMATCHED_ENDPOINT_TYPE: i16 = 114;
     pub(crate) const UNSUPPORTED_ENDPOINT_TYPE: i16 = 115;
     pub(crate) const INVALID_REGISTRATION: i16 = 119;

@@ -16,6 +16,7 @@
 mod activation;
 mod active;
 mod apis;
+mod brokers;
 mod config;
 mod configs;
 mod controller;
@@ -23,7 +24,9 @@ mod controllers;
 mod envelope;
 mod error;
 mod features;
+mod partitions;
 mod placement;
+mod producer_ids;
 mod quorum;
 mod request;
 mod topics;

@@ -13,7 +13,7 @@ use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 /// The directory of a replica whose broker has yet to choose one (KIP-858).
-const UNASSIGNED_DIRECTORY: Uuid = Uuid(1u128.to_be_bytes());
+pub(crate) const UNASSIGNED_DIRECTORY: Uuid = Uuid(1u128.to_be_bytes());
 
 /// The directory of a replica on a broker that has not registered its directories.
 const MIGRATING_DIRECTORY: Uuid = Uuid::ZERO;

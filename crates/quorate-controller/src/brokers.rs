@@ -1,0 +1,176 @@
+//! The broker life cycle: registration, heartbeats, fencing and controlled shutdown (KIP-631).
+//!
+//! [`Brokers`] holds the active controller's soft state and schedules the work that takes several
+//! steps. A new leader needs none of that state: it reads the log, and brokers repeat their
+//! requests until they see the result.
+
+mod heartbeat;
+mod offsets;
+mod registration;
+mod removal;
+mod sessions;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+use quorate_core::{Instant, Offset};
+use quorate_driver::service::Ticket;
+use quorate_metadata::{Broker, Metadata};
+use quorate_wire::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
+use tracing::error;
+
+pub(crate) use self::heartbeat::heartbeat;
+use self::offsets::Offsets;
+pub(crate) use self::registration::register;
+use self::removal::FenceReason;
+pub(crate) use self::removal::Removals;
+use self::sessions::Sessions;
+use crate::error::{ApiError, code};
+use crate::partitions::{PendingAlteration, Sweeps};
+use crate::turn::Turn;
+use crate::warnings::RateLimit;
+
+/// The pause after a step whose records could not be appended.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+/// The soft state of brokers and their partitions.
+pub(crate) struct Brokers {
+    sessions: Sessions,
+    offsets: Offsets,
+    removals: Removals,
+    sweeps: Sweeps,
+    alterations: VecDeque<PendingAlteration>,
+    /// The kinds of work, starting with the one that has waited longest.
+    rotation: [Work; 3],
+    paused_until: Instant,
+    /// Limits the warnings about rejected registrations, by error code.
+    rejections: BTreeMap<i16, RateLimit>,
+}
+
+#[derive(Clone, Copy)]
+enum Work {
+    Removal,
+    Sweep,
+    Alteration,
+}
+
+impl Brokers {
+    /// Starts a session for each unfenced broker and resumes the previous leader's work.
+    pub(crate) fn new(turn: &mut Turn<'_, '_>) -> Brokers {
+        Brokers {
+            sessions: Sessions::new(turn),
+            offsets: Offsets::new(turn.next_offset()),
+            removals: Removals::new(turn.latest()),
+            sweeps: Sweeps::new(turn),
+            alterations: VecDeque::new(),
+            rotation: [Work::Removal, Work::Sweep, Work::Alteration],
+            paused_until: Instant::default(),
+            rejections: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        let work = self.rotation.iter().filter_map(|&work| self.due(work));
+        work.chain([self.sessions.deadline()]).min()
+    }
+
+    /// Starts fencing the brokers whose sessions have expired, then runs one step.
+    pub(crate) fn on_tick(&mut self, turn: &mut Turn<'_, '_>) {
+        let now = turn.now();
+        for id in self.sessions.expire(now) {
+            if turn.latest().broker(id).is_some_and(|broker| !broker.is_fenced()) {
+                self.removals.fence(id, FenceReason::SessionExpired);
+            }
+        }
+        let is_due = |&work: &Work| self.due(work).is_some_and(|due| due <= now);
+        let Some(index) = self.rotation.iter().position(is_due) else { return };
+        let work = self.rotation[index];
+        self.rotation[index..].rotate_left(1);
+        if let Err(error) = self.step(turn, work) {
+            error!(code = error.code, reason = ?error.message, "cannot append partition changes");
+            self.paused_until = now + RETRY_BACKOFF;
+        }
+    }
+
+    pub(crate) fn on_appended(&mut self, ticket: Ticket, offsets: Range<Offset>) {
+        self.offsets.on_appended(ticket, offsets.end);
+    }
+
+    /// Whether a broker may lead partitions and join ISRs.
+    pub(crate) fn is_active(&self, latest: &Metadata, id: i32) -> bool {
+        self.removals.is_active(latest, id)
+    }
+
+    /// Returns the registration of a request's sender, unless a new incarnation replaces it.
+    pub(crate) fn check_epoch<'a>(
+        &self,
+        latest: &'a Metadata,
+        id: i32,
+        epoch: i64,
+    ) -> Result<&'a Broker, ApiError> {
+        latest
+            .broker(id)
+            .filter(|broker| broker.epoch() == epoch && self.removals.registration(id).is_none())
+            .ok_or(ApiError::bare(code::STALE_BROKER_EPOCH))
+    }
+
+    pub(crate) fn removals(&self) -> &Removals {
+        &self.removals
+    }
+
+    /// Appends records and tracks their offset. All partition changes go through this method,
+    /// because any of them can move a leadership for which a controlled shutdown must wait.
+    pub(crate) fn append(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        records: Vec<MetadataRecord>,
+    ) -> Result<(), ApiError> {
+        if let Some(ticket) = turn.append(records)? {
+            self.offsets.on_append(ticket);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn continue_later(&mut self, alteration: PendingAlteration) {
+        self.alterations.push_back(alteration);
+    }
+
+    fn due(&self, work: Work) -> Option<Instant> {
+        match work {
+            Work::Removal => (!self.removals.is_empty()).then_some(self.paused_until),
+            Work::Sweep => self.sweeps.deadline().map(|due| due.max(self.paused_until)),
+            Work::Alteration => (!self.alterations.is_empty()).then_some(Instant::default()),
+        }
+    }
+
+    fn step(&mut self, turn: &mut Turn<'_, '_>, work: Work) -> Result<(), ApiError> {
+        match work {
+            Work::Removal => self.step_removal(turn),
+            Work::Sweep => {
+                let records = self.sweeps.step(turn, &self.removals);
+                self.append(turn, records)
+            }
+            Work::Alteration => {
+                if let Some(alteration) = self.alterations.pop_front() {
+                    alteration.step(self, turn);
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Builds a record that changes the fields of a registration that `set` fills in.
+fn registration_change(
+    broker: &Broker,
+    set: impl FnOnce(&mut BrokerRegistrationChangeRecord),
+) -> MetadataRecord {
+    let mut record = BrokerRegistrationChangeRecord {
+        broker_id: broker.id(),
+        broker_epoch: broker.epoch(),
+        ..Default::default()
+    };
+    set(&mut record);
+    MetadataRecord::BrokerRegistrationChange(record)
+}

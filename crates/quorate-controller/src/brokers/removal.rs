@@ -1,0 +1,226 @@
+//! Takes a broker out of its ISRs in bounded steps: for fencing, controlled shutdown, a failed
+//! directory or a restart.
+//!
+//! - From the start of a removal, the affected replicas cannot lead or join an ISR, and those of an
+//!   unclean restart cannot join an ELR. One pass therefore finds them all.
+//! - A broker has at most one removal. A further cause joins it and restarts the pass.
+//! - The record that fences the broker, drops the directory or registers the new incarnation comes
+//!   last. After a failover without it, the cause recurs at the next leader, Java or Quorate.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use quorate_metadata::{Broker, Metadata, PartitionId, PartitionSet};
+use quorate_wire::Uuid;
+use quorate_wire::message::BrokerRegistrationRequest;
+use quorate_wire::metadata::MetadataRecord;
+use tracing::{info, warn};
+
+use super::offsets::Mark;
+use super::{Brokers, registration_change};
+use crate::error::ApiError;
+use crate::partitions::Planner;
+use crate::request::Responder;
+use crate::turn::Turn;
+
+const FENCE: i8 = 1;
+
+#[derive(Clone, Copy)]
+pub(super) enum FenceReason {
+    SessionExpired,
+    Requested,
+    Shutdown,
+    NoDirectories,
+}
+
+/// The removals in progress.
+#[derive(Default)]
+pub(crate) struct Removals {
+    by_broker: BTreeMap<i32, Removal>,
+    /// The brokers in the order of their next steps. They take turns.
+    queue: VecDeque<i32>,
+    started: u64,
+}
+
+#[derive(Default)]
+struct Removal {
+    order: u64,
+    failed_directories: BTreeSet<Uuid>,
+    fence: Option<FenceReason>,
+    /// The request of a new incarnation.
+    registration: Option<Responder<BrokerRegistrationRequest>>,
+    /// The previous incarnation did not shut down cleanly, so the broker may have lost messages.
+    is_unclean: bool,
+    /// The set being visited and the last partition visited in it. `None` before the first step.
+    cursor: Option<(PartitionSet, Option<PartitionId>)>,
+}
+
+impl Removals {
+    /// Starts removals for inactive brokers that the previous leader may not have finished with.
+    pub(super) fn new(latest: &Metadata) -> Removals {
+        let mut removals = Removals::default();
+        for broker in latest.brokers().filter(|broker| !broker.is_active()) {
+            let mut in_isr = latest.partitions_in(PartitionSet::Isr(broker.id()), None);
+            if !broker.is_fenced() || in_isr.next().is_some() {
+                removals.start(broker.id());
+            }
+        }
+        removals
+    }
+
+    /// Whether a broker is unfenced, not in controlled shutdown, and not being fenced or replaced.
+    pub(crate) fn is_active(&self, latest: &Metadata, broker: i32) -> bool {
+        let stays = |removal: &Removal| removal.fence.is_none() && removal.registration.is_none();
+        latest.broker(broker).is_some_and(Broker::is_active)
+            && self.by_broker.get(&broker).is_none_or(stays)
+    }
+
+    /// Whether a directory has failed but is still in the broker's registration.
+    pub(crate) fn has_failed(&self, broker: i32, directory: Uuid) -> bool {
+        self.by_broker.get(&broker).is_some_and(|it| it.failed_directories.contains(&directory))
+    }
+
+    /// Whether a broker is registering after an unclean shutdown.
+    pub(crate) fn is_unclean(&self, broker: i32) -> bool {
+        self.by_broker.get(&broker).is_some_and(|removal| removal.is_unclean)
+    }
+
+    /// A key that sorts brokers by the start of their removals.
+    pub(crate) fn order(&self, broker: i32) -> Option<u64> {
+        self.by_broker.get(&broker).map(|removal| removal.order)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    pub(super) fn contains(&self, broker: i32) -> bool {
+        self.by_broker.contains_key(&broker)
+    }
+
+    pub(super) fn registration(&self, broker: i32) -> Option<&BrokerRegistrationRequest> {
+        self.by_broker.get(&broker)?.registration.as_ref().map(Responder::request)
+    }
+
+    pub(super) fn fence(&mut self, broker: i32, reason: FenceReason) {
+        if self.by_broker.get(&broker).is_none_or(|removal| removal.fence.is_none()) {
+            self.start(broker).fence = Some(reason);
+        }
+    }
+
+    /// Starts the removal of a broker whose controlled shutdown is in the log.
+    pub(super) fn shut_down(&mut self, broker: i32) {
+        self.start(broker);
+    }
+
+    pub(super) fn fail_directory(&mut self, broker: i32, directory: Uuid) {
+        if !self.has_failed(broker, directory) {
+            warn!(broker, %directory, "broker reported a failed log directory");
+            self.start(broker).failed_directories.insert(directory);
+        }
+    }
+
+    /// Holds a registration until the previous incarnation is removed. A resent request keeps the
+    /// progress so far; the request that it replaces is returned.
+    pub(super) fn register(
+        &mut self,
+        responder: Responder<BrokerRegistrationRequest>,
+        is_unclean: bool,
+    ) -> Option<Responder<BrokerRegistrationRequest>> {
+        let broker = responder.request().broker_id;
+        let removal = match self.by_broker.get_mut(&broker) {
+            Some(removal) if removal.registration.is_some() => removal,
+            _ => self.start(broker),
+        };
+        removal.is_unclean |= is_unclean;
+        removal.registration.replace(responder)
+    }
+
+    fn start(&mut self, broker: i32) -> &mut Removal {
+        let removal = self.by_broker.entry(broker).or_insert_with(|| {
+            self.started += 1;
+            self.queue.push_back(broker);
+            Removal { order: self.started, ..Removal::default() }
+        });
+        removal.cursor = None;
+        removal
+    }
+}
+
+impl Brokers {
+    /// Runs the first step of a broker's removal now, unless other removals are waiting. A small
+    /// removal then ends within the heartbeat that caused it.
+    pub(super) fn step_new_removal(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        broker: i32,
+    ) -> Result<(), ApiError> {
+        if self.removals.queue == [broker] && self.removals.by_broker[&broker].cursor.is_none() {
+            self.step_removal(turn)?;
+        }
+        Ok(())
+    }
+
+    /// Runs one step of the next removal. After an error, the same step is tried again later.
+    pub(super) fn step_removal(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), ApiError> {
+        let Some(&id) = self.removals.queue.front() else { return Ok(()) };
+        self.removals.queue.rotate_left(1);
+        let removal = &self.removals.by_broker[&id];
+        let (set, after) = removal.cursor.unwrap_or((PartitionSet::Isr(id), None));
+        let mut planner = Planner::new(turn, &self.removals);
+        let elr = PartitionSet::Elr(id);
+        let cursor = match planner.update(turn.latest().partitions_in(set, after)) {
+            Some(last) => Some((set, Some(last))),
+            None if removal.is_unclean && set != elr => Some((elr, None)),
+            None => None,
+        };
+        let mut records = planner.into_records();
+        if let (None, Some(broker)) = (cursor, turn.latest().broker(id)) {
+            records.extend(removal.final_records(broker));
+        }
+        self.append(turn, records)?;
+
+        if cursor.is_some() {
+            self.removals.by_broker.entry(id).and_modify(|removal| removal.cursor = cursor);
+        } else if let Some(removal) = self.removals.by_broker.remove(&id) {
+            self.removals.queue.pop_back();
+            self.finish_removal(turn, id, removal);
+        }
+        Ok(())
+    }
+
+    fn finish_removal(&mut self, turn: &mut Turn<'_, '_>, broker: i32, removal: Removal) {
+        match removal.fence {
+            Some(FenceReason::SessionExpired) => {
+                let timeout = turn.config().broker_session_timeout;
+                warn!(broker, ?timeout, "fenced broker: no heartbeat within the session timeout");
+            }
+            Some(FenceReason::NoDirectories) => {
+                warn!(broker, "fenced broker: all its log directories have failed");
+            }
+            Some(FenceReason::Requested) => info!(broker, "fenced broker at its request"),
+            Some(FenceReason::Shutdown) => info!(broker, "fenced broker: it can now shut down"),
+            None => {}
+        }
+        if let Some(responder) = removal.registration {
+            let result = self.append_registration(turn, responder.request());
+            responder.respond(turn, result);
+        } else if turn.latest().broker(broker).is_some_and(Broker::in_controlled_shutdown) {
+            self.offsets.set(Mark::HandedOver(broker));
+        }
+    }
+}
+
+impl Removal {
+    fn final_records(&self, broker: &Broker) -> Vec<MetadataRecord> {
+        let mut records = Vec::new();
+        let mut online = broker.directories().to_vec();
+        online.retain(|directory| !self.failed_directories.contains(directory));
+        if !online.is_empty() && online.len() < broker.directories().len() {
+            records.push(registration_change(broker, |record| record.log_dirs = online));
+        }
+        if self.fence.is_some() {
+            records.push(registration_change(broker, |record| record.fenced = FENCE));
+        }
+        records
+    }
+}

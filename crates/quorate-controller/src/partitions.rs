@@ -1,0 +1,18 @@
+//! Changes of existing partitions: leaders, ISRs, eligible leader replicas and directories.
+//!
+//! Every change comes from a [`Planner`], which takes all unavailable brokers out of the ISR,
+//! whichever operation asked for the change. Operations can therefore overlap and visit
+//! partitions in any order.
+
+mod alter;
+mod change;
+mod directories;
+mod planner;
+mod reassignments;
+mod sweeps;
+
+pub(crate) use self::alter::{PendingAlteration, alter_partition};
+pub(crate) use self::directories::assign_directories;
+pub(crate) use self::planner::Planner;
+pub(crate) use self::reassignments::list_reassignments;
+pub(crate) use self::sweeps::Sweeps;

@@ -1,0 +1,161 @@
+//! The next state of one partition: ISR, eligible leader replicas (ELR, KIP-966) and leader.
+//!
+//! A leader does not advance its high watermark while the ISR is below `min.insync.replicas`. A
+//! replica that leaves the ISR at that point keeps every committed message, so it enters the ELR.
+//! It stays there until the ISR reaches the minimum again or its broker restarts uncleanly.
+
+use quorate_metadata::{MetadataVersion, NO_LEADER, Partition};
+use quorate_wire::metadata::PartitionChangeRecord;
+
+use super::reassignments;
+
+/// The leader recovery states of KIP-704.
+pub(super) const RECOVERED: i8 = 0;
+pub(super) const RECOVERING: i8 = 1;
+
+/// The settings that apply to the partitions of one topic.
+#[derive(Clone, Copy)]
+pub(super) struct Rules {
+    pub min_isr: usize,
+    pub elr_enabled: bool,
+    pub allows_unclean: bool,
+}
+
+/// A partition and its next state. Call the methods in the order of their definition.
+pub(super) struct Change<'a> {
+    current: Partition<'a>,
+    rules: Rules,
+    pub replicas: Vec<i32>,
+    pub isr: Vec<i32>,
+    pub elr: Vec<i32>,
+    pub leader: i32,
+    pub recovery_state: i8,
+    /// The new leader may lack committed messages.
+    pub is_unclean: bool,
+    completes_reassignment: bool,
+}
+
+impl<'a> Change<'a> {
+    pub(super) fn new(current: Partition<'a>, rules: Rules) -> Change<'a> {
+        Change {
+            current,
+            rules,
+            replicas: current.replicas().to_vec(),
+            isr: current.isr().to_vec(),
+            elr: current.elr().to_vec(),
+            leader: current.leader(),
+            recovery_state: current.leader_recovery_state(),
+            is_unclean: false,
+            completes_reassignment: false,
+        }
+    }
+
+    /// Replaces the ISR and updates the ELR to match.
+    pub(super) fn set_isr(&mut self, isr: Vec<i32>) {
+        let previous = std::mem::replace(&mut self.isr, isr);
+        // Differs from Kafka: the cap is this partition's replica count, not that of partition 0.
+        // The partition's leader uses this count for its high watermark.
+        let min_isr = self.rules.min_isr.min(self.replicas.len());
+        // If the feature was disabled while the ISR was empty, the ELR is all that is left.
+        if self.isr.len() >= if self.rules.elr_enabled { min_isr } else { 1 } {
+            self.elr.clear();
+            return;
+        }
+        for replica in previous {
+            if !self.elr.contains(&replica) {
+                self.elr.insert(self.elr.partition_point(|&other| other < replica), replica);
+            }
+        }
+        self.elr.retain(|replica| !self.isr.contains(replica) && self.replicas.contains(replica));
+    }
+
+    /// Takes a replica out of the ISR. Without the ELR feature, the last member stays.
+    pub(super) fn remove_from_isr(&mut self, replica: i32) {
+        if self.rules.elr_enabled || self.isr.len() > 1 {
+            self.set_isr(self.isr.iter().copied().filter(|&other| other != replica).collect());
+        }
+    }
+
+    /// Completes a reassignment if the ISR allows it.
+    pub(super) fn complete_reassignment(&mut self) {
+        if let Some((replicas, isr)) = reassignments::completed(self.current, &self.isr) {
+            self.completes_reassignment = true;
+            self.replicas = replicas;
+            self.set_isr(isr);
+        }
+    }
+
+    /// Keeps the leader or elects another. With `prefers_first`, the first replica takes over.
+    pub(super) fn elect(&mut self, prefers_first: bool, can_lead: impl Fn(i32) -> bool) {
+        let can_lead = |replica: &i32| self.replicas.contains(replica) && can_lead(*replica);
+        let complete = if self.isr.is_empty() { &self.elr } else { &self.isr };
+        let preferred = self.replicas.first().filter(|_| prefers_first);
+        let mut candidates = preferred.into_iter().chain(Some(&self.leader)).chain(&self.replicas);
+        if let Some(&leader) = candidates.find(|id| complete.contains(id) && can_lead(id)) {
+            self.leader = leader;
+            if self.isr.is_empty() {
+                self.set_isr(vec![leader]);
+            }
+            return;
+        }
+        let last_known = match self.current.last_known_elr() {
+            [leader] if complete.is_empty() => Some(leader),
+            _ => None,
+        };
+        let others = self.replicas.iter().filter(|_| self.rules.allows_unclean);
+        let Some(leader) = last_known.into_iter().chain(others).copied().find(can_lead) else {
+            self.leader = NO_LEADER;
+            return;
+        };
+        self.leader = leader;
+        self.isr = vec![leader];
+        self.elr.clear();
+        self.recovery_state = RECOVERING;
+        self.is_unclean = true;
+    }
+
+    /// Returns a record with the changed fields, without the partition's id and directories.
+    pub(super) fn to_record(&self, version: MetadataVersion) -> PartitionChangeRecord {
+        let current = self.current;
+        let changed = |next: &[i32], current: &[i32]| (next != current).then(|| next.to_vec());
+        let mut record = PartitionChangeRecord {
+            isr: changed(&self.isr, current.isr()),
+            replicas: changed(&self.replicas, current.replicas()),
+            eligible_leader_replicas: changed(&self.elr, current.elr()),
+            last_known_elr: changed(&self.last_known_leader(), current.last_known_elr()),
+            ..Default::default()
+        };
+        // The leader field raises the leader epoch, even if it names the same leader.
+        if self.leader != current.leader()
+            || self.is_unclean
+            || record.replicas.is_some()
+            || (version.bumps_leader_epoch_on_isr_shrink()
+                && current.isr().iter().any(|replica| !self.isr.contains(replica)))
+        {
+            record.leader = self.leader;
+        }
+        if self.recovery_state != current.leader_recovery_state() {
+            record.leader_recovery_state = self.recovery_state;
+        }
+        if self.completes_reassignment {
+            record.adding_replicas = changed(&[], current.adding_replicas());
+            record.removing_replicas = changed(&[], current.removing_replicas());
+        }
+        record
+    }
+
+    /// The next value of `LastKnownElr`, in which Kafka stores the last leader.
+    fn last_known_leader(&self) -> Vec<i32> {
+        let current = self.current;
+        if self.leader != NO_LEADER {
+            Vec::new()
+        } else if self.rules.elr_enabled && current.leader() != NO_LEADER {
+            vec![current.leader()]
+        } else if self.isr.is_empty() && current.last_known_elr().is_empty() {
+            // The partition lost its leader before the feature was enabled.
+            current.isr().iter().copied().take(1).collect()
+        } else {
+            current.last_known_elr().to_vec()
+        }
+    }
+}

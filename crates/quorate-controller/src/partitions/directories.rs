@@ -1,0 +1,94 @@
+//! AssignReplicasToDirs: the log directory of each replica (KIP-858).
+
+use std::collections::BTreeMap;
+
+use quorate_metadata::{Broker, PartitionId};
+use quorate_wire::Uuid;
+use quorate_wire::message::{
+    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
+    AssignReplicasToDirsResponseDirectory, AssignReplicasToDirsResponsePartition,
+    AssignReplicasToDirsResponseTopic,
+};
+
+use super::planner::{Planner, Target};
+use crate::active::Active;
+use crate::error::{ApiError, code};
+use crate::placement::UNASSIGNED_DIRECTORY;
+use crate::turn::Turn;
+
+const MIGRATING: Uuid = Uuid::ZERO;
+const LOST: Uuid = Uuid(2u128.to_be_bytes());
+
+/// The limit of one request, which is handled in one event. Brokers send at most 2,250.
+const MAX_ASSIGNMENTS: usize = 10_000;
+
+/// Whether a directory is online according to the broker's registration.
+pub(super) fn is_online(broker: &Broker, directory: Uuid) -> bool {
+    match directory {
+        MIGRATING | UNASSIGNED_DIRECTORY => true,
+        LOST => false,
+        _ => broker.directories().is_empty() || broker.directories().contains(&directory),
+    }
+}
+
+/// Records the assignments. A replica that is assigned to an offline directory leaves the ISR.
+pub(crate) fn assign_directories(
+    active: &mut Active,
+    turn: &mut Turn<'_, '_>,
+    request: &AssignReplicasToDirsRequest,
+) -> Result<AssignReplicasToDirsResponse, ApiError> {
+    if !turn.metadata_version().supports_directories() {
+        return Err(ApiError::bare(code::UNSUPPORTED_VERSION));
+    }
+    let (latest, broker) = (turn.latest(), request.broker_id);
+    active.brokers.check_epoch(latest, broker, request.broker_epoch)?;
+    let topics = request.directories.iter().flat_map(|directory| &directory.topics);
+    let count: usize = topics.map(|topic| topic.partitions.len().max(1)).sum();
+    if count.max(request.directories.len()) > MAX_ASSIGNMENTS {
+        return Err(ApiError::bare(code::POLICY_VIOLATION));
+    }
+
+    // The last assignment of a partition wins.
+    let mut assignments = BTreeMap::new();
+    let mut assign = |id: PartitionId, directory| match latest.partition(id) {
+        None if latest.topic(id.topic).is_none() => code::UNKNOWN_TOPIC_ID,
+        None => code::UNKNOWN_TOPIC_OR_PARTITION,
+        Some(partition) if !partition.replicas().contains(&broker) => code::NOT_LEADER_OR_FOLLOWER,
+        Some(partition) => {
+            assignments.insert(id, (partition, directory));
+            code::NONE
+        }
+    };
+    let mut response = AssignReplicasToDirsResponse::default();
+    for directory in &request.directories {
+        let topics = directory.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|partition| {
+                let id = PartitionId::new(topic.topic_id, partition.partition_index);
+                AssignReplicasToDirsResponsePartition {
+                    partition_index: id.index,
+                    error_code: assign(id, directory.id),
+                    ..Default::default()
+                }
+            });
+            AssignReplicasToDirsResponseTopic {
+                topic_id: topic.topic_id,
+                partitions: partitions.collect(),
+                ..Default::default()
+            }
+        });
+        response.directories.push(AssignReplicasToDirsResponseDirectory {
+            id: directory.id,
+            topics: topics.collect(),
+            ..Default::default()
+        });
+    }
+
+    let mut planner = Planner::new(turn, active.brokers.removals());
+    for (partition, directory) in assignments.into_values() {
+        let target = Target { directory: Some((broker, directory)), ..Target::default() };
+        planner.change(partition, target);
+    }
+    let records = planner.into_records();
+    active.brokers.append(turn, records)?;
+    Ok(response)
+}

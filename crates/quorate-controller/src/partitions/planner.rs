@@ -1,0 +1,169 @@
+//! Builds partition change records from the latest state and the broker removals in progress.
+
+use quorate_metadata::{Broker, Partition, PartitionId};
+use quorate_wire::Uuid;
+use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord};
+use tracing::warn;
+
+use super::change::{Change, Rules};
+use super::directories::is_online;
+use crate::brokers::Removals;
+use crate::configs;
+use crate::turn::Turn;
+
+/// The changes that an operation requests, beyond those that broker availability requires.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Target<'a> {
+    pub isr: Option<&'a [i32]>,
+    pub recovery_state: Option<i8>,
+    /// A replica and its new directory.
+    pub directory: Option<(i32, Uuid)>,
+    pub elects_preferred: bool,
+}
+
+/// Collects the records of one step. They are not replayed yet, so change each partition once.
+pub(crate) struct Planner<'t, 'a, 'b> {
+    turn: &'t Turn<'a, 'b>,
+    removals: &'t Removals,
+    /// A broker whose unfencing record will precede these records.
+    unfenced: Option<i32>,
+    /// The rules of the most recent topic.
+    rules: Option<(Uuid, Rules)>,
+    records: Vec<MetadataRecord>,
+}
+
+impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
+    pub(crate) fn new(turn: &'t Turn<'a, 'b>, removals: &'t Removals) -> Self {
+        Planner { turn, removals, unfenced: None, rules: None, records: Vec::new() }
+    }
+
+    pub(super) fn with_unfenced(self, broker: i32) -> Self {
+        Planner { unfenced: Some(broker), ..self }
+    }
+
+    pub(crate) fn into_records(self) -> Vec<MetadataRecord> {
+        self.records
+    }
+
+    /// Updates the ISR, ELR and leader of one step's worth of partitions. Returns the last one
+    /// visited if more remain.
+    pub(crate) fn update<'p>(
+        &mut self,
+        partitions: impl Iterator<Item = Partition<'p>>,
+    ) -> Option<PartitionId> {
+        self.visit(partitions, |_| Some(Target::default()))
+    }
+
+    /// Like [`update`](Self::update), with a target for each partition. `None` skips it.
+    pub(super) fn visit<'p>(
+        &mut self,
+        mut partitions: impl Iterator<Item = Partition<'p>>,
+        target: impl Fn(Partition<'p>) -> Option<Target<'p>>,
+    ) -> Option<PartitionId> {
+        let mut last = None;
+        for partition in partitions.by_ref().take(self.turn.config().step_partitions.max(1)) {
+            if let Some(target) = target(partition) {
+                self.change(partition, target);
+            }
+            last = Some(partition.id());
+        }
+        partitions.next().and(last)
+    }
+
+    /// Adds and returns the record that moves a partition to the target, if anything changes.
+    pub(super) fn change(
+        &mut self,
+        partition: Partition<'_>,
+        target: Target<'_>,
+    ) -> Option<&PartitionChangeRecord> {
+        let id = partition.id();
+        let mut change = Change::new(partition, self.rules(id.topic));
+        let directory = |replica| match target.directory {
+            Some((moved, directory)) if moved == replica => directory,
+            _ => partition.directory_of(replica).unwrap_or_default(),
+        };
+        let is_online = |id| self.broker(id).is_some_and(|it| is_online(it, directory(id)));
+        let is_available = |replica| self.is_available(replica, directory(replica));
+        let moved_offline = target.directory.map(|(id, _)| id).filter(|&id| !is_online(id));
+
+        change.set_isr(target.isr.unwrap_or(partition.isr()).to_vec());
+        change.recovery_state = target.recovery_state.unwrap_or(change.recovery_state);
+
+        // The last replicas to leave stay electable, so those that may have lost data go first.
+        // They leave one by one: a Java leader relies on an ELR of at most one replica when the
+        // minimum ISR size is one.
+        let mut leaving = change.isr.clone();
+        leaving.retain(|&replica| !is_available(replica) || moved_offline == Some(replica));
+        leaving.sort_by_key(|&replica| {
+            let has_its_log = is_online(replica)
+                && !self.removals.has_failed(replica, directory(replica))
+                && !self.removals.is_unclean(replica);
+            (has_its_log, self.removals.order(replica))
+        });
+        for &replica in &leaving {
+            change.remove_from_isr(replica);
+        }
+        change.elr.retain(|&replica| !self.removals.is_unclean(replica));
+        if !change.isr.iter().any(|replica| leaving.contains(replica)) {
+            change.complete_reassignment();
+        }
+        change.elect(target.elects_preferred, |id| is_available(id) && is_online(id));
+
+        let version = self.turn.metadata_version();
+        let mut record = change.to_record(version);
+        if version.supports_directories()
+            && (record.replicas.is_some() || target.directory.is_some())
+        {
+            let directories = change.replicas.iter().map(|&replica| directory(replica));
+            if directories.clone().ne(partition.directories()) {
+                record.directories = Some(directories.collect());
+            }
+        }
+        if record == PartitionChangeRecord::default() {
+            return None;
+        }
+        if change.is_unclean {
+            warn!(
+                topic = ?self.topic_name(id.topic),
+                partition = id.index,
+                leader = change.leader,
+                "unclean leader election: the new leader may lack acknowledged messages"
+            );
+        }
+        (record.topic_id, record.partition_id) = (id.topic, id.index);
+        self.records.push(MetadataRecord::PartitionChange(record));
+        match self.records.last() {
+            Some(MetadataRecord::PartitionChange(record)) => Some(record),
+            _ => None,
+        }
+    }
+
+    /// Whether a broker's replica in this directory may be in an ISR.
+    pub(super) fn is_available(&self, broker: i32, directory: Uuid) -> bool {
+        (self.unfenced == Some(broker) || self.removals.is_active(self.turn.latest(), broker))
+            && !self.removals.has_failed(broker, directory)
+    }
+
+    pub(super) fn broker(&self, id: i32) -> Option<&'t Broker> {
+        self.turn.latest().broker(id)
+    }
+
+    fn rules(&mut self, topic: Uuid) -> Rules {
+        if let Some((_, rules)) = self.rules.filter(|(cached, _)| *cached == topic) {
+            return rules;
+        }
+        let name = self.topic_name(topic);
+        let rules = Rules {
+            min_isr: configs::min_insync_replicas(self.turn, name),
+            elr_enabled: self.turn.latest().elr_enabled()
+                && self.turn.metadata_version().supports_elr(),
+            allows_unclean: configs::unclean_election_enabled(self.turn, name),
+        };
+        self.rules = Some((topic, rules));
+        rules
+    }
+
+    fn topic_name(&self, topic: Uuid) -> &'t str {
+        self.turn.latest().topic(topic).map_or("", |topic| topic.name())
+    }
+}

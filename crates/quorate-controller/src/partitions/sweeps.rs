@@ -1,0 +1,111 @@
+//! Passes over many partitions that elect leaders and complete reassignments, in bounded steps.
+
+use std::time::Duration;
+
+use quorate_core::Instant;
+use quorate_metadata::{PartitionId, PartitionSet};
+use quorate_wire::metadata::MetadataRecord;
+
+use super::planner::{Planner, Target};
+use crate::brokers::Removals;
+use crate::turn::Turn;
+
+/// The pause after a step that moved leaders to their preferred replicas, to spare the brokers.
+const REBALANCE_PAUSE: Duration = Duration::from_millis(10);
+
+/// The schedule and progress of all passes.
+pub(crate) struct Sweeps {
+    /// Runs at activation, after an unfencing, and periodically for topics that have enabled
+    /// unclean elections since they lost a leader.
+    leaderless: Sweep,
+    /// Runs at activation.
+    reassigning: Sweep,
+    /// Runs periodically with `auto.leader.rebalance.enable`.
+    preferred: Sweep,
+}
+
+#[derive(Default)]
+struct Sweep {
+    /// The time of the next step.
+    due: Option<Instant>,
+    /// The last partition visited, while a pass is in progress.
+    cursor: Option<PartitionId>,
+    /// Another pass follows at once. Restarting instead could starve the last partitions.
+    repeats: bool,
+}
+
+impl Sweeps {
+    /// Schedules the periodic passes, and those that finish the previous leader's work.
+    pub(crate) fn new(turn: &Turn<'_, '_>) -> Sweeps {
+        let (now, config) = (turn.now(), turn.config());
+        let at = |due| Sweep { due, ..Sweep::default() };
+        let rebalance = now + config.leader_imbalance_check_interval;
+        Sweeps {
+            leaderless: at(Some(now)),
+            reassigning: at(Some(now)),
+            preferred: at(config.auto_leader_rebalance_enable.then_some(rebalance)),
+        }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        [self.leaderless.due, self.reassigning.due, self.preferred.due].into_iter().flatten().min()
+    }
+
+    /// Starts the elections that unfencing a broker allows. Append the returned records together
+    /// with the unfencing record, after it.
+    pub(crate) fn on_unfence(
+        &mut self,
+        turn: &Turn<'_, '_>,
+        removals: &Removals,
+        broker: i32,
+    ) -> Vec<MetadataRecord> {
+        let mut planner = Planner::new(turn, removals).with_unfenced(broker);
+        if self.leaderless.cursor.is_some() {
+            self.leaderless.repeats = true;
+        } else {
+            self.elect_leaderless(turn, &mut planner);
+        }
+        planner.into_records()
+    }
+
+    /// Runs one step of the most urgent pass that is due, and returns the records to append.
+    pub(crate) fn step(&mut self, turn: &Turn<'_, '_>, removals: &Removals) -> Vec<MetadataRecord> {
+        let (now, latest) = (turn.now(), turn.latest());
+        let mut planner = Planner::new(turn, removals);
+        if self.leaderless.is_due(now) {
+            self.elect_leaderless(turn, &mut planner);
+        } else if self.reassigning.is_due(now) {
+            let rest = latest.partitions_in(PartitionSet::Reassigning, self.reassigning.cursor);
+            self.reassigning.advance(planner.update(rest), now, None);
+        } else if self.preferred.is_due(now) {
+            let cursor = planner.visit(latest.partitions(self.preferred.cursor), |partition| {
+                (partition.replicas().first() != Some(&partition.leader()))
+                    .then_some(Target { elects_preferred: true, ..Target::default() })
+            });
+            let records = planner.into_records();
+            let next_step = if records.is_empty() { now } else { now + REBALANCE_PAUSE };
+            let next_pass = now + turn.config().leader_imbalance_check_interval;
+            self.preferred.advance(cursor, next_step, Some(next_pass));
+            return records;
+        }
+        planner.into_records()
+    }
+
+    fn elect_leaderless(&mut self, turn: &Turn<'_, '_>, planner: &mut Planner<'_, '_, '_>) {
+        let rest = turn.latest().partitions_in(PartitionSet::Leaderless, self.leaderless.cursor);
+        let next_pass = turn.now() + turn.config().unclean_election_interval;
+        self.leaderless.advance(planner.update(rest), turn.now(), Some(next_pass));
+    }
+}
+
+impl Sweep {
+    fn is_due(&self, now: Instant) -> bool {
+        self.due.is_some_and(|due| due <= now)
+    }
+
+    fn advance(&mut self, cursor: Option<PartitionId>, step: Instant, pass: Option<Instant>) {
+        self.cursor = cursor;
+        let continues = cursor.is_some() || std::mem::take(&mut self.repeats);
+        self.due = if continues { Some(step) } else { pass };
+    }
+}

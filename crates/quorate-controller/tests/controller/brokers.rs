@@ -1,0 +1,11 @@
+//! Brokers, partition changes and producer ids.
+
+mod alter_partition;
+mod cluster;
+mod directories;
+mod elections;
+mod heartbeats;
+mod producer_ids;
+mod reassignments;
+mod registration;
+mod steps;
