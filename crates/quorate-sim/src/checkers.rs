@@ -11,15 +11,18 @@ mod flush_before_promise;
 mod high_watermark;
 mod leader_completeness;
 mod leader_once;
+mod leader_order;
 mod linearizability;
 mod log_matching;
 mod majority;
+mod observers;
 mod one_fetch;
 mod one_vote;
 mod outcomes;
 mod own_epoch;
 mod persist_before_act;
 mod recovery;
+mod retention;
 mod roles;
 mod single_step;
 mod snapshots;
@@ -28,6 +31,7 @@ mod stays_out;
 mod transitions;
 mod truncation;
 mod voter_set;
+mod writes;
 
 use crate::facts::{Facts, Seen};
 pub(crate) use outcomes::PRELOADED;
@@ -72,6 +76,10 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(outcomes::Outcomes::default()),
         Box::new(linearizability::Linearizability::default()),
         Box::new(state_machine::InOrderOnce::default()),
+        Box::new(leader_order::LeaderOrder::default()),
+        Box::new(retention::Retention::default()),
+        Box::new(observers::Observers::default()),
+        Box::new(writes::Writes::default()),
     ]
 }
 

@@ -1,25 +1,26 @@
 //! How often everything occurred that a run is there to provoke.
 
 macro_rules! counters {
-    ($($name:ident $text:literal;)*) => {
+    ($vis:vis enum $type:ident; $($name:ident $text:literal;)*) => {
         /// Something worth provoking.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[allow(missing_docs)] // Their names are printed.
-        pub enum Count { $($name,)* }
+        $vis enum $type { $($name,)* }
 
-        impl Count {
+        impl $type {
             /// All of them.
-            pub const ALL: &[Count] = &[$(Count::$name,)*];
+            $vis const ALL: &[$type] = &[$($type::$name,)*];
 
             /// As it is printed.
-            pub fn name(self) -> &'static str {
-                match self { $(Count::$name => $text,)* }
+            $vis fn name(self) -> &'static str {
+                match self { $($type::$name => $text,)* }
             }
         }
     };
 }
 
 counters! {
+    pub enum Count;
     Lost "network: message lost";
     Doubled "network: request doubled";
     Late "network: message very late";
@@ -116,6 +117,25 @@ counters! {
     LeaderRemoved "voters: the leader was removed";
 }
 
+// `Count` is public and exhaustive, so new counters go here.
+counters! {
+    pub(crate) enum Extra;
+    ResponseDoubled "network: response doubled";
+    Bootstrapped "apply: bootstrap records";
+    ApplyStalled "apply: state machine stalled";
+    AppliedFromDisk "apply: batches read from disk";
+    ObserverThrottled "observer: response delayed";
+    ObserverRead "observer: response read from disk";
+    SnapshotRequested "snapshot: created on request";
+    SnapshotRefused "snapshot: request beyond a limit";
+    SnapshotOvertaken "snapshot: overtaken by the leader's";
+}
+
+/// The names of all counters, in the order of [`Counters::values`].
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    Count::ALL.iter().map(|count| count.name()).chain(Extra::ALL.iter().map(|extra| extra.name()))
+}
+
 impl Count {
     /// A move between roles, if it is one of the table in the core's `role.rs`.
     pub fn of_move(from: &str, to: &str) -> Option<Count> {
@@ -130,7 +150,7 @@ pub struct Counters(Vec<u64>);
 
 impl Default for Counters {
     fn default() -> Counters {
-        Counters(vec![0; Count::ALL.len()])
+        Counters(vec![0; names().count()])
     }
 }
 
@@ -140,6 +160,14 @@ impl Counters {
         if let Some(n) = self.0.get_mut(count as usize) {
             *n += 1;
         }
+    }
+
+    pub(crate) fn hit_extra(&mut self, extra: Extra) {
+        self.0[Count::ALL.len() + extra as usize] += 1;
+    }
+
+    pub(crate) fn values(&self) -> &[u64] {
+        &self.0
     }
 
     /// How often.

@@ -2,21 +2,25 @@
 //! committed. Checkers compare with this, never with what a replica says of itself.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::config::Recovered;
-use quorate_core::io::{CorrelationId, ElectionState, Event, Message, WriteId};
+use quorate_core::io::{CorrelationId, ElectionState, Event, Message, Snapshot, WriteId};
 use quorate_core::message::{ControlRecord, ReplicaDescription, Request};
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
-use quorate_driver::{CommittedBatch, Outcome};
+use quorate_driver::driver::Step;
+use quorate_driver::{CommittedBatch, Leadership, Outcome};
 use quorate_rpc::records;
 use quorate_storage::{EncodedBatch, StoreWrite};
 use quorate_wire::batch::BatchHeader;
 
 use crate::clock::Micros;
 use crate::disk::SimFs;
+use crate::process::Reply;
 use crate::random::Digest;
+use crate::tuning::Tuning;
 
 /// A batch in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -240,6 +244,7 @@ pub(crate) struct Facts {
     pub(crate) now: Micros,
     /// Counts the steps of all replicas.
     pub(crate) step: u64,
+    pub(crate) tuning: Tuning,
     pub(crate) nodes: Vec<NodeFacts>,
     /// What is committed, and the epoch of the leader that committed it.
     pub(crate) committed: Vec<(Entry, Epoch)>,
@@ -335,9 +340,6 @@ impl Facts {
                 }
                 _ => {}
             },
-            Seen::Woke { node, description, .. } => {
-                self.nodes[*node].described = Some((*description).clone());
-            }
             Seen::Crashed { node } => {
                 self.nodes[*node].is_up = false;
                 self.nodes[*node].role = "down";
@@ -375,10 +377,26 @@ pub(crate) enum Seen<'a> {
         node: usize,
         description: &'a ReplicaDescription,
         now: Instant,
-        deadline: Option<(Instant, quorate_core::io::Timeout)>,
         inputs: usize,
         messages: usize,
+        is_retention_due: bool,
     },
+    /// A replica took a step. Its writes, events and messages follow one by one.
+    Stepped { node: usize, step: &'a Step },
+    /// A driver sends a response with these batches.
+    Responded { node: usize, reply: &'a Reply, records: &'a [Bytes] },
+    /// A driver served a round of observers, and sent records to `responses` of them.
+    ObserverRound { node: usize, now: Instant, responses: usize, is_committing: bool },
+    /// A driver goes to sleep with unsent responses. `is_reading`: a read for an observer is in flight.
+    Holding { node: usize, held: &'a [Reply], sleep: Duration, is_reading: bool },
+    /// A driver starts a retention check over these snapshots.
+    RetentionStarted { node: usize, now: Instant, known: &'a [Snapshot] },
+    /// Its oldest unfinished check found `bytes` in the directory and chose this log start.
+    RetentionEnded { node: usize, bytes: u64, to: Option<OffsetAndEpoch> },
+    /// A client gets the snapshot that it requested after it saw `applied` in the state machine.
+    SnapshotReturned { node: usize, id: OffsetAndEpoch, applied: Offset },
+    /// A state machine at this position learns of a leader change.
+    LeaderChanged { node: usize, leadership: &'a Leadership, position: Offset },
     /// A process is gone.
     Crashed { node: usize },
     /// A client proposes to a node.

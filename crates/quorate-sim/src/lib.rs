@@ -7,8 +7,9 @@
 //! # How it hangs together
 //!
 //! `world.rs` is the event loop. A [`Plan`](plan::Plan) holds the cluster, its rates and its schedule of
-//! [`Action`](plan::Action)s; `world/drive.rs` is the node's driver loop over `quorate-driver`,
-//! `world/storage.rs` its commit thread, `world/network.rs` the wire. `facts.rs` keeps what is true beside the
+//! [`Action`](plan::Action)s; `world/drive.rs` and `world/apply.rs` schedule the node's own driver
+//! and applier from `quorate-driver`, and `tuning.rs` draws their limits and stalls.
+//! `world/storage.rs` is the commit thread, `world/network.rs` the wire. `facts.rs` keeps what is true beside the
 //! replicas (what each disk holds, what is committed), and every checker compares what it sees with that.
 //!
 //! - A **fault**: a variant of [`Action`](plan::Action), an arm in `world/faults.rs`, a
@@ -70,9 +71,9 @@ pub mod counters;
 mod disk;
 mod facts;
 pub mod history;
-mod lane;
 mod machine;
 pub mod plan;
+mod process;
 pub mod random;
 pub mod run;
 pub mod runner;
@@ -82,6 +83,7 @@ mod shrink;
 pub mod statistics;
 pub mod story;
 mod trace;
+mod tuning;
 pub mod workload;
 mod world;
 

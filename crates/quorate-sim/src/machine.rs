@@ -1,30 +1,24 @@
 //! A machine: its disk and clocks, which outlive processes, and the process that runs on it.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::config::Config;
-use quorate_core::io::{CorrelationId, Event, Input, Message, Output, RequestId, WriteId};
-use quorate_core::message::ControlRecord;
-use quorate_core::message::{KRaftVersion, LogRange, Received, Request, Response, Unreachable};
+use quorate_core::io::CorrelationId;
+use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::voters::{Voter, VoterSet};
-use quorate_core::{
-    DirectoryId, Endpoint, Endpoints, Epoch, ListenerName, NodeId, Offset, Replica, ReplicaKey,
-};
-use quorate_driver::{LeaderToken, Leadership, Log, Proposals};
+use quorate_core::{DirectoryId, Endpoint, Endpoints, ListenerName, NodeId, ReplicaKey};
 use quorate_rpc::ApiKey;
 use quorate_rpc::records;
-use quorate_rpc::server::{AnswerFormat, ServerContext};
 use quorate_storage::mem_fs::MemFs;
-use quorate_storage::{LOG_DIR, LogReader, Options, RollLimits, Store, StoreWrite, checkpoint};
-use quorate_wire::batch::encode_control;
+use quorate_storage::{LOG_DIR, Options, RollLimits, checkpoint};
+use quorate_wire::batch::{encode_control, encode_data};
 
 use crate::clock::{Clock, Micros};
 use crate::disk::SimFs;
-use crate::lane::Lane;
 use crate::plan::{Generation, Plan};
+use crate::process::Process;
 
 pub(crate) const CLUSTER: &str = "QuorateSimulatedClustA";
 const DIR: &str = "/disk/meta";
@@ -39,7 +33,7 @@ pub(crate) struct Machine<M> {
     pub(crate) past_disks: u8,
     /// Counts processes.
     pub(crate) boot: u64,
-    pub(crate) process: Option<Process<M>>,
+    pub(crate) process: Option<Box<Process<M>>>,
     pub(crate) paused_until: Micros,
     pub(crate) stuck_until: Micros,
     /// It accepts no connections until then.
@@ -65,86 +59,6 @@ pub(crate) struct Doom {
     pub(crate) down: Micros,
 }
 
-/// What a process holds in memory.
-pub(crate) struct Process<M> {
-    pub(crate) replica: Replica,
-    pub(crate) output: Output,
-    /// What steps asked for and is not done yet.
-    pub(crate) messages: Vec<Message>,
-    pub(crate) events: Vec<Event>,
-    pub(crate) log: Log,
-    pub(crate) store: Store<SimFs>,
-    pub(crate) reader: LogReader<SimFs>,
-    pub(crate) context: ServerContext,
-    /// The local time at its start.
-    pub(crate) started: Micros,
-    pub(crate) inbox: VecDeque<Inbound>,
-    /// A wake-up is due.
-    pub(crate) is_woken: bool,
-    /// Only the newest timer counts.
-    pub(crate) timer: u64,
-    pub(crate) timer_at: Option<Micros>,
-    pub(crate) replies: BTreeMap<RequestId, Reply>,
-    pub(crate) last_request: u64,
-    pub(crate) proposals: Proposals<u64>,
-    pub(crate) committed: Offset,
-    pub(crate) durable: WriteId,
-    /// Submitted, and not taken by the commit loop.
-    pub(crate) waiting: Vec<(WriteId, StoreWrite)>,
-    /// Taken, and not done.
-    pub(crate) queue: VecDeque<(WriteId, StoreWrite)>,
-    pub(crate) is_committing: bool,
-    pub(crate) store_failed: bool,
-    pub(crate) lane: Lane,
-    pub(crate) state_machine: M,
-    pub(crate) applied: Offset,
-    pub(crate) leaders: VecDeque<(Offset, Leadership)>,
-    pub(crate) token: Option<LeaderToken>,
-    /// The last token, worth something or not.
-    pub(crate) old_token: Option<LeaderToken>,
-    pub(crate) is_stopping: bool,
-    /// The state machine has met what cannot be read, and stopped.
-    pub(crate) apply_failed: bool,
-    /// How long until it is started again, if it stops in good order.
-    pub(crate) down: Micros,
-}
-
-/// What has come in.
-pub(crate) enum Inbound {
-    Request {
-        frame: Bytes,
-        from: Asker,
-    },
-    Answer {
-        id: CorrelationId,
-        response: Result<Response<Received>, Unreachable>,
-    },
-    Durable(WriteId),
-    StoreFailed,
-    Propose {
-        proposal: u64,
-        token: LeaderToken,
-        values: Vec<Bytes>,
-    },
-    Resign(Epoch),
-    Shutdown,
-    Cold {
-        range: LogRange,
-        response: Response<LogRange>,
-        reply: Reply,
-        /// None if they cannot be read.
-        records: Option<Vec<Bytes>>,
-    },
-    Slice {
-        response: Response<LogRange>,
-        reply: Reply,
-        /// None if the snapshot is gone.
-        bytes: Option<Bytes>,
-    },
-    /// From the lane of snapshots, or whoever cleans.
-    Lane(Input),
-}
-
 /// Who waits for an answer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Asker {
@@ -153,14 +67,6 @@ pub(crate) struct Asker {
     pub(crate) id: CorrelationId,
     pub(crate) api: ApiKey,
     pub(crate) version: i16,
-}
-
-/// How to answer.
-#[derive(Clone, Debug)]
-pub(crate) struct Reply {
-    pub(crate) to: Asker,
-    pub(crate) format: AnswerFormat,
-    pub(crate) request: Request,
 }
 
 pub(crate) fn node_id(index: usize) -> NodeId {
@@ -260,6 +166,7 @@ pub(crate) fn formatted(
     index: usize,
     directory: DirectoryId,
     voters: &VoterSet,
+    bootstrap: &[Bytes],
 ) -> SimFs {
     let log_dir = log_dir();
     let fs = MemFs::new([Path::new(DIR), &log_dir]);
@@ -284,6 +191,10 @@ pub(crate) fn formatted(
             encode_control(footer_at, 0, 0, &last).expect("no names"),
         ];
         checkpoint::write(&fs, &log_dir, checkpoint::BOOTSTRAP, &batches).expect("a good disk");
+    }
+    if !bootstrap.is_empty() {
+        let batch = encode_data(0, 0, 0, bootstrap);
+        checkpoint::write_bootstrap(&fs, Path::new(DIR), &[batch]).expect("a good disk");
     }
     SimFs::new(fs)
 }

@@ -89,7 +89,8 @@ pub struct Disk {
     pub sync: (Micros, Micros),
     /// How many groups in a thousand take long.
     pub slow: u64,
-    /// How long these take at most.
+    /// The longest extra delay of such a group. Above zero, the seed also draws low limits for the
+    /// event loop, snapshot requests, and stalls of the state machine of up to this length.
     pub slow_by: Micros,
     /// How long a read takes of what memory does not have.
     pub read: (Micros, Micros),

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use crate::clock::{Micros, SECOND};
-use crate::counters::Count;
+use crate::counters::names;
 use crate::run::Outcome;
 
 /// Sums over runs.
@@ -26,7 +26,7 @@ pub struct Statistics {
 
 impl Default for Statistics {
     fn default() -> Statistics {
-        let counts = vec![(0, 0); Count::ALL.len()];
+        let counts = vec![(0, 0); names().count()];
         Statistics { runs: 0, time: 0, events: 0, committed: 0, counts, digest: 0 }
     }
 }
@@ -39,8 +39,7 @@ impl Statistics {
         self.events += outcome.events;
         self.committed += u64::try_from(outcome.history.committed.0).unwrap_or(0);
         self.digest = self.digest.wrapping_add(outcome.digest);
-        for (count, sums) in Count::ALL.iter().zip(&mut self.counts) {
-            let n = outcome.counters.get(*count);
+        for (&n, sums) in outcome.counters.values().iter().zip(&mut self.counts) {
             sums.0 += n;
             sums.1 += u64::from(n > 0);
         }
@@ -62,13 +61,9 @@ impl Statistics {
     /// The table of what occurred, and in which share of the runs.
     pub fn table(&self) -> String {
         let mut table = String::new();
-        for (count, (times, runs)) in Count::ALL.iter().zip(&self.counts) {
+        for (name, (times, runs)) in names().zip(&self.counts) {
             let percent = percent(*runs, self.runs);
-            let _ = writeln!(
-                table,
-                "  {:<40} {times:>10} times, in {percent:>6} % of seeds",
-                count.name()
-            );
+            let _ = writeln!(table, "  {:<40} {times:>10} times, in {percent:>6} % of seeds", name);
         }
         table
     }
@@ -76,16 +71,13 @@ impl Statistics {
     /// What occurred in less than a hundredth of the runs, among what this scenario is there to provoke; with fewer than a
     /// hundred runs, what never did.
     pub fn rare(&self, scenario: &str) -> Vec<&'static str> {
-        let is_due = |count: &Count| match scenario {
-            "default" => !count.name().starts_with("voters:"),
-            "membership" => count.name().starts_with("voters:"),
+        let is_due = |name: &str| match scenario {
+            "default" => !name.starts_with("voters:"),
+            "membership" => name.starts_with("voters:"),
             _ => false,
         };
-        let counts = Count::ALL.iter().zip(&self.counts).filter(|(count, _)| is_due(count));
-        counts
-            .filter(|(_, (_, runs))| runs * 100 < self.runs)
-            .map(|(count, _)| count.name())
-            .collect()
+        let counts = names().zip(&self.counts).filter(|(name, _)| is_due(name));
+        counts.filter(|(_, (_, runs))| runs * 100 < self.runs).map(|(name, _)| name).collect()
     }
 
     /// Speed and size in a line.

@@ -22,6 +22,11 @@ pub trait Workload: Clone + Send + Sync + 'static {
 
     /// A digest of its state: equal where the same was applied. It is compared at the end of a run.
     fn digest(&self, machine: &Self::Machine) -> u64;
+
+    /// The records with which each directory is formatted, for [`StateMachine::bootstrap`].
+    fn bootstrap_records(&self) -> Vec<Bytes> {
+        Vec::new()
+    }
 }
 
 /// The workload of our own scenarios: a ledger of everything that was applied, as a digest and the latest records.
@@ -87,6 +92,10 @@ impl Workload for Ledger {
         let mut command = format!("p{n} ").into_bytes();
         command.resize(command.len() + size, b'.');
         Bytes::from(command)
+    }
+
+    fn bootstrap_records(&self) -> Vec<Bytes> {
+        vec![Bytes::from_static(b"ledger")]
     }
 
     fn digest(&self, machine: &LedgerMachine) -> u64 {

@@ -1,5 +1,6 @@
 //! A run: virtual time, what is due on it, and the machines. One seed decides everything.
 
+mod apply;
 mod clients;
 mod drive;
 mod faults;
@@ -8,25 +9,29 @@ mod network;
 mod quiet;
 mod snapshots;
 mod starting;
+mod steps;
 mod storage;
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BinaryHeap};
 
 use bytes::Bytes;
-use quorate_core::io::{CorrelationId, Input, WriteId};
-use quorate_core::message::{LogRange, Response, SnapshotRange, Unreachable};
+use quorate_core::io::{CorrelationId, WriteId};
+use quorate_core::message::Unreachable;
 use quorate_core::{Offset, OffsetAndEpoch};
+use quorate_driver::cold::ColdRead;
 
 use crate::checkers::{self, Checker};
 use crate::clock::Micros;
 use crate::counters::{Count, Counters};
 use crate::facts::{Facts, Seen};
 use crate::history::History;
-use crate::machine::{Asker, Inbound, Machine, Reply};
+use crate::machine::{Asker, Machine};
 use crate::plan::Plan;
+use crate::process::{Inbound, Reply};
 use crate::random::{Digest, Random, keyed};
 use crate::trace::{Trace, What};
+use crate::tuning::Tuning;
 use crate::workload::Workload;
 
 use network::Links;
@@ -48,6 +53,7 @@ pub struct Failure {
 pub(crate) struct World<'a, W: Workload> {
     pub(crate) plan: &'a Plan,
     seed: u64,
+    tuning: Tuning,
     workload: W,
     now: Micros,
     queue: BinaryHeap<Reverse<Due>>,
@@ -94,14 +100,13 @@ struct Due {
     what: Happening,
 }
 
-#[allow(clippy::large_enum_variant)] // Few of the large ones are under way at a time.
 enum Happening {
     /// An entry of the schedule.
     Act(usize),
     /// A process looks at its inbox.
     Wake { node: usize, boot: u64 },
     /// A process looks at its clock.
-    Timer { node: usize, boot: u64, timer: u64 },
+    Timer { node: usize, boot: u64 },
     /// A request arrives.
     Request { to: usize, frame: Bytes, from: Asker },
     /// An answer, or the news that there will be none.
@@ -109,29 +114,21 @@ enum Happening {
     /// Storage has had the time that a group of writes takes.
     Commit { node: usize, boot: u64 },
     /// The driver hears of it.
-    Stored { node: usize, boot: u64, through: Option<WriteId> },
+    Stored { node: usize, boot: u64, through: WriteId },
     /// Storage is idle.
     Tidy { node: usize, boot: u64 },
-    /// Batches were read from disk.
-    Cold { node: usize, boot: u64, range: LogRange, response: Response<LogRange>, reply: Reply },
-    /// A piece of a snapshot is read from disk.
-    Slice {
-        node: usize,
-        boot: u64,
-        range: SnapshotRange,
-        response: Response<LogRange>,
-        reply: Reply,
-    },
+    /// A disk read for a response ends.
+    Read { node: usize, boot: u64, read: Box<ColdRead<Reply>>, took: Micros },
+    /// The apply thread wakes up.
+    Apply { node: usize, boot: u64 },
     /// The lane of snapshots has had the time that a step takes.
     Lane { node: usize, boot: u64 },
-    /// The driver hears of it.
-    Told { node: usize, boot: u64, input: Input },
-    /// Old snapshots, and the log below them, may go.
-    Clean { node: usize, boot: u64 },
+    /// An input reaches the driver's inbox.
+    Deliver { node: usize, boot: u64, inbound: Box<Inbound> },
+    /// A client requests a snapshot.
+    RequestSnapshot,
     /// A process is started.
     Start { node: usize },
-    /// A process that was about to stop ends.
-    Exit { node: usize, boot: u64, in_order: bool },
     /// Nothing fits on a disk until now.
     Unfill { node: usize },
     /// Faults end.
@@ -171,15 +168,18 @@ pub(crate) enum Draw {
     Replica,
     Fault,
     Lane,
+    Apply,
 }
 
 impl<'a, W: Workload> World<'a, W> {
     /// A cluster at time 0.
     pub(crate) fn new(plan: &'a Plan, seed: u64, workload: W, is_traced: bool) -> World<'a, W> {
-        let (machines, nodes) = starting::machines(plan);
+        let (machines, nodes) = starting::machines(plan, &workload.bootstrap_records());
+        let tuning = Tuning::new(plan, seed);
         let facts = Facts {
             now: 0,
             step: 0,
+            tuning,
             nodes,
             committed: Vec::new(),
             voters: crate::machine::voters(plan),
@@ -191,6 +191,7 @@ impl<'a, W: Workload> World<'a, W> {
         let mut world = World {
             plan,
             seed,
+            tuning,
             workload,
             now: 0,
             queue: BinaryHeap::new(),
@@ -228,6 +229,7 @@ impl<'a, W: Workload> World<'a, W> {
             world.at(*at, Happening::Act(index));
         }
         world.at(plan.quiet_at, Happening::Quiet);
+        world.request_snapshot();
         world
     }
 
@@ -250,64 +252,32 @@ impl<'a, W: Workload> World<'a, W> {
     fn happen(&mut self, what: Happening) {
         match what {
             Happening::Act(index) => self.act(self.plan.schedule[index].1),
-            Happening::Wake { node, boot } => {
-                if self.machines[node].is_up(boot) {
-                    self.wake(node);
-                }
+            // These end with the process that scheduled them.
+            Happening::Wake { node, boot }
+            | Happening::Timer { node, boot }
+            | Happening::Commit { node, boot }
+            | Happening::Stored { node, boot, .. }
+            | Happening::Tidy { node, boot }
+            | Happening::Read { node, boot, .. }
+            | Happening::Apply { node, boot }
+            | Happening::Lane { node, boot }
+            | Happening::Deliver { node, boot, .. }
+                if !self.machines[node].is_up(boot) => {}
+            Happening::Wake { node, .. } => self.wake(node),
+            Happening::Timer { node, .. } => self.on_timer(node),
+            Happening::Commit { node, .. } => self.commit(node),
+            Happening::Stored { node, through, .. } => {
+                self.receive(node, Inbound::Durable(through))
             }
-            Happening::Timer { node, boot, timer } => {
-                if self.machines[node].is_up(boot) {
-                    self.on_timer(node, timer);
-                }
-            }
+            Happening::Tidy { node, .. } => self.tidy(node),
+            Happening::Read { node, read, took, .. } => self.read(node, read, took),
+            Happening::Apply { node, .. } => self.apply(node),
+            Happening::Lane { node, .. } => self.lane(node),
+            Happening::Deliver { node, inbound, .. } => self.receive(node, *inbound),
             Happening::Request { to, frame, from } => self.on_request(to, frame, from),
             Happening::Answer { to, from, frame } => self.on_answer(to, from, frame),
-            Happening::Commit { node, boot } => {
-                if self.machines[node].is_up(boot) {
-                    self.commit(node);
-                }
-            }
-            Happening::Stored { node, boot, through } => {
-                if self.machines[node].is_up(boot) {
-                    self.on_stored(node, through);
-                }
-            }
-            Happening::Tidy { node, boot } => {
-                if self.machines[node].is_up(boot) {
-                    self.tidy(node);
-                }
-            }
-            Happening::Cold { node, boot, range, response, reply } => {
-                if self.machines[node].is_up(boot) {
-                    self.on_cold(node, range, response, reply);
-                }
-            }
-            Happening::Slice { node, boot, range, response, reply } => {
-                if self.machines[node].is_up(boot) {
-                    self.on_slice(node, range, response, reply);
-                }
-            }
-            Happening::Lane { node, boot } => {
-                if self.machines[node].is_up(boot) {
-                    self.lane(node);
-                }
-            }
-            Happening::Told { node, boot, input } => {
-                if self.machines[node].is_up(boot) {
-                    self.receive(node, Inbound::Lane(input));
-                }
-            }
-            Happening::Clean { node, boot } => {
-                if self.machines[node].is_up(boot) {
-                    self.clean(node);
-                }
-            }
+            Happening::RequestSnapshot => self.request_snapshot(),
             Happening::Start { node } => self.start(node),
-            Happening::Exit { node, boot, in_order } => {
-                if self.machines[node].is_up(boot) {
-                    self.exit(node, in_order);
-                }
-            }
             Happening::Unfill { node } => self.machines[node].disk.fill(false),
             Happening::Quiet => self.begin_quiet(),
             Happening::Probe => self.probe(),

@@ -3,10 +3,12 @@
 
 use bytes::Bytes;
 use quorate_core::NodeId;
+use quorate_core::io::Write;
 use quorate_driver::{CommittedBatch, Leadership, StateMachine, conformance};
-use quorate_sim::plan::{Action, Target};
+use quorate_sim::clock::{MS, SECOND};
+use quorate_sim::plan::{Action, Plan, Target};
 use quorate_sim::random::Digest;
-use quorate_sim::run::{run, run_traced};
+use quorate_sim::run::{run, run_recorded, run_traced};
 use quorate_sim::runner::{Options, run_seeds};
 use quorate_sim::scenarios::{self, Scenario};
 use quorate_sim::story;
@@ -130,4 +132,65 @@ fn a_failure_becomes_a_short_story() {
     assert!(text.contains("loses its power"));
     assert!(diagram.starts_with("sequenceDiagram\n    participant n1\n"));
     assert!(diagram.contains("->>n"));
+}
+
+/// The winner writes its vote, its leadership and one batch. The other voter writes its vote, the
+/// leader and that batch, and one more state if it learns of the epoch before it is asked to vote.
+#[test]
+fn an_election_writes_two_states_and_a_batch() {
+    const SEEDS: u64 = 100;
+    // Whether a state has a vote, and whether it has a leader.
+    let (heard, vote, leads, follows) =
+        ((false, false), (true, false), (false, true), (true, true));
+    let mut ordinary = 0;
+    for seed in 0..SEEDS {
+        let mut plan = Plan::calm(3, 0, seed % 2 == 0, 9 * SECOND);
+        plan.network.silent = 0;
+        let (who, down, at) = (Target::Leader, 10 * MS, 8 * SECOND);
+        let crash = Action::Crash { who, power: false, mid_write: None, down };
+        plan.at(at, if seed % 4 < 2 { crash } else { Action::Shutdown { who, down } });
+        let (outcome, recordings) = run_recorded(&plan, seed, &Ledger);
+        assert_eq!(outcome.failure, None, "seed {seed}");
+        let old = outcome.history.leaders().filter(|leader| leader.at < at).last().unwrap();
+        let new = outcome.history.leaders().last().unwrap();
+        assert!(new.node != old.node && new.at < at + SECOND, "seed {seed}");
+        for (node, recording) in &recordings {
+            let (mut states, mut batches) = (Vec::new(), 0);
+            for (_, write) in recording.steps.iter().flat_map(|step| &step.writes) {
+                match write {
+                    Write::ElectionState(state) if state.epoch > old.epoch => {
+                        states.push((state.voted.is_some(), state.leader.is_some()))
+                    }
+                    Write::Append(batch) if batch.epoch > old.epoch => batches += 1,
+                    _ => {}
+                }
+            }
+            let what = format!("seed {seed}, node {node}: {states:?}");
+            if *node == old.node {
+                // Its recording starts at its restart.
+                assert!(states.len() <= 3 && batches <= 2, "{what}");
+                continue;
+            }
+            assert_eq!(batches, 2, "the election's and the quiet phase's; {what}");
+            if *node == new.node {
+                assert_eq!(states, [vote, leads], "{what}");
+            } else if states == [vote, follows] {
+                ordinary += 1;
+            } else {
+                assert_eq!(states, [heard, vote, follows], "{what}");
+            }
+        }
+    }
+    assert!(ordinary * 4 > SEEDS * 3, "{ordinary} of {SEEDS} followers write two states");
+}
+
+#[test]
+fn an_idle_quorum_takes_few_steps() {
+    for voters in [1, 2, 3, 5] {
+        let plan = Plan::calm(voters, 0, voters != 2, 30 * SECOND);
+        let (outcome, recordings) = run_recorded(&plan, 0, &Ledger);
+        assert_eq!(outcome.failure, None);
+        let steps: usize = recordings.values().map(|recording| recording.steps.len()).sum();
+        assert!(steps < 30 * 12 * voters, "{voters} voters take {steps} steps");
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::io::Timeout;
+use quorate_core::io::{Input, Timeout};
 
 use super::{Checker, ensure};
 use crate::clock::{Micros, SECOND};
@@ -28,11 +28,19 @@ impl Checker for BusyLoop {
     }
 
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
-        let Seen::Woke { node, now, deadline, inputs, messages, .. } = seen else { return Ok(()) };
+        if let Seen::Stepped { node, step } = seen
+            && let Some((at, why)) = step.output.deadline
+        {
+            // Only a tick seals a lingering batch.
+            let may_be_due = why == Timeout::Linger && !matches!(step.input, Some(Input::Tick));
+            return ensure(at > step.now || may_be_due, || {
+                format!("n{} is due again at once: {why:?} at {at}", node + 1)
+            });
+        }
+        let Seen::Woke { node, inputs, messages, is_retention_due, .. } = seen else {
+            return Ok(());
+        };
         let id = facts.nodes[*node].id;
-        ensure(deadline.is_none_or(|(at, why)| at > *now || why == Timeout::Linger), || {
-            format!("n{id} is due again at once: {deadline:?} at {now}")
-        })?;
         let second = facts.now / SECOND;
         let count = self.counts.entry(*node).or_default();
         if count.0 != second {
@@ -43,7 +51,8 @@ impl Checker for BusyLoop {
             format!("n{id} sends {} messages within a second", count.1)
         })?;
         let idle = self.idle.entry(*node).or_default();
-        *idle = if *inputs == 0 && *messages == 0 { *idle + 1 } else { 0 };
+        *idle =
+            if *inputs == 0 && *messages == 0 { *idle + usize::from(!is_retention_due) } else { 0 };
         ensure(*idle <= MAX_IDLE, || format!("n{id} wakes up {MAX_IDLE} times for nothing"))
     }
 }

@@ -23,6 +23,15 @@ impl Checker for OneVote {
 
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
+            Seen::Submitted { node, write: StoreWrite::ElectionState(new), .. } => {
+                let node = &facts.nodes[*node];
+                let old = node.view.election.as_ref().filter(|old| old.epoch == new.epoch);
+                let Some(voted) = old.and_then(|old| old.voted) else { return Ok(()) };
+                let is_kept = new.voted.is_some_and(|new| new.id == voted.id);
+                ensure(is_kept || new.leader == Some(node.id), || {
+                    format!("n{} drops its vote for {voted} in epoch {}", node.id, new.epoch)
+                })
+            }
             Seen::Persisted { node, write: StoreWrite::ElectionState(state) } => {
                 let key = facts.nodes[*node].key;
                 if state.leader == Some(key.id) {

@@ -40,7 +40,7 @@ impl Checker for PersistBeforeAct {
                 Request::EndQuorumEpoch(end) => end.epoch,
                 Request::Fetch(fetch) => fetch.epoch,
                 Request::FetchSnapshot(fetch) => fetch.epoch,
-                _ => Epoch(0),
+                _ => epoch,
             },
             Message::Response { response, .. } => match response {
                 Response::Vote(vote) => {
@@ -78,6 +78,10 @@ impl Checker for PersistBeforeAct {
                 _ => Epoch(0),
             },
         };
-        ensure(told <= epoch, || format!("n{id} tells of epoch {told}, durable is {epoch}"))
+        // A response can date from an earlier epoch, but a request cannot.
+        let is_response = matches!(message, Message::Response { .. });
+        ensure(told == epoch || is_response && told < epoch, || {
+            format!("n{id} tells of epoch {told}, durable is {epoch}")
+        })
     }
 }

@@ -21,6 +21,13 @@ impl Checker for Snapshots {
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Frozen { node, id } => is_committed(facts, &facts.nodes[*node], *id),
+            Seen::SnapshotReturned { node, id, applied } => {
+                let node = &facts.nodes[*node];
+                ensure(node.landed.contains(id), || format!("n{} never wrote {id}", node.id))?;
+                ensure(id.offset >= *applied, || {
+                    format!("n{} returns the snapshot {id}, requested at offset {applied}", node.id)
+                })
+            }
             Seen::Sent {
                 node,
                 message: Message::Response { response: Response::Fetch(answer), .. },

@@ -36,9 +36,12 @@ impl Checker for InOrderOnce {
                 };
                 Ok(())
             }
+            Seen::Event { node, event: Event::Installed { id, .. } } => {
+                let of = facts.nodes[*node].id;
+                ensure(!self.leading.contains(node), || format!("n{of} leads and installs {id}"))
+            }
             Seen::Loaded { node, id } => {
                 let of = facts.nodes[*node].id;
-                ensure(!self.leading.contains(node), || format!("n{of} leads and loads {id}"))?;
                 let Some(count) = facts.committed_below(*id) else {
                     return Err(format!("n{of} loads {id}, which is nothing committed"));
                 };

@@ -14,5 +14,9 @@ fn plan(random: &mut Random) -> Plan {
     let voters = random.pick(&[1, 2, 2, 4, 6, 7]);
     let is_dynamic = random.percent(60);
     let observers = if is_dynamic { random.index(4) } else { 0 };
-    default::drawn(random, voters, observers, is_dynamic)
+    let mut plan = default::drawn(random, voters, observers, is_dynamic);
+    if random.percent(40) {
+        plan.snapshots = Snapshots::drawn(random);
+    }
+    plan
 }

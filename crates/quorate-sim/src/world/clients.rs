@@ -7,7 +7,7 @@ use super::World;
 use crate::clock::Micros;
 use crate::counters::Count;
 use crate::facts::Seen;
-use crate::machine::Inbound;
+use crate::process::Inbound;
 use crate::workload::Workload;
 
 impl<W: Workload> World<'_, W> {
@@ -43,7 +43,24 @@ impl<W: Workload> World<'_, W> {
         Some(proposal)
     }
 
-    pub(super) fn on_outcome(&mut self, node: usize, proposal: u64, outcome: &Outcome) {
+    pub(super) fn tell_client(&mut self, node: usize, proposal: u64, outcome: &Outcome) {
+        let disks: Vec<_> = self
+            .machines
+            .iter()
+            .map(|machine| (!machine.is_rotten && !machine.is_lost).then(|| machine.disk.clone()))
+            .collect();
+        self.observe(&Seen::Outcome { proposal, outcome, disks: &disks });
+        self.note(node, || format!("proposal {proposal} ends: {outcome:?}"));
+        self.count(match outcome {
+            Outcome::Committed { .. } => Count::OutcomeCommitted,
+            Outcome::NotAppended(quorate_driver::NotAppended::QueueFull) => Count::QueueFull,
+            Outcome::NotAppended(_) => Count::OutcomeNotAppended,
+            Outcome::OutcomeUnknown { .. } => Count::OutcomeUnknown,
+        });
+        self.on_outcome(node, proposal, outcome);
+    }
+
+    fn on_outcome(&mut self, node: usize, proposal: u64, outcome: &Outcome) {
         let since: Option<Micros> = self.history.proposed.remove(&proposal);
         if let (Some(since), Outcome::Committed { .. }) = (since, outcome) {
             self.history.acknowledged.push((since, self.now, node));

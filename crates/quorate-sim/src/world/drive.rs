@@ -1,46 +1,41 @@
-//! A process at work: the loop of the node's driver, on virtual time.
+//! The driver's thread on virtual time: its wake-ups, its inputs and its actions.
 
-use quorate_core::io::{
-    Event, Input, Message, Output, RequestId, SnapshotWrite, StorageTrouble, Timeout,
-};
-use quorate_core::message::Via;
-use quorate_core::message::{LogRange, Request, Response};
-use quorate_core::{Epoch, Instant, Offset, OffsetAndEpoch};
-use quorate_driver::{
-    CommittedBatch, Filled, LeaderToken, Leadership, Outcome, StateMachine, unreadable,
-};
+use std::mem::take;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::Instant;
+use quorate_core::io::{Input, WriteId};
+use quorate_core::message::{ErrorCode, Request, Response, Via};
+use quorate_driver::cold::ColdRead;
+use quorate_driver::driver::StopReason;
 use quorate_rpc::ApiKey;
 use quorate_rpc::server::{Decoded, decode_request};
-use quorate_storage::{StoreWrite, TailRead};
-use quorate_wire::batch::batches;
+use quorate_storage::StorageError;
 
 use super::network::joined;
-use super::snapshots::ITS_DISK;
-use super::{Draw, Happening, World};
-use crate::clock::{Micros, SECOND, instant};
-use crate::counters::Count;
+use super::{Draw, Happening, World, micros};
+use crate::clock::{Micros, instant};
+use crate::counters::{Count, Extra};
 use crate::facts::Seen;
-use crate::history::RoleChange;
-use crate::machine::{Inbound, Process, Reply, listener};
+use crate::machine::{Asker, listener, node_id};
+use crate::process::{Inbound, Process, Reply};
 use crate::trace::{self, What};
 use crate::workload::Workload;
 
-/// How long a node whose disk failed goes on telling others.
-const LAST_WORDS: Micros = SECOND;
-
-/// How long answers may take to leave after a shutdown is complete.
-const FAREWELL: Micros = 50_000;
+/// The delay of a message between threads. It is constant, so messages keep their order.
+const CHANNEL_DELAY: Micros = 20;
 
 impl<W: Workload> World<'_, W> {
-    /// Something came in: the process will look at it soon. For a write that it does not wait for it may not be woken.
+    /// Queues an input and wakes the driver soon. A write that it does not wait for may not wake it.
     pub(super) fn receive(&mut self, node: usize, inbound: Inbound) {
-        let events = self.events;
-        let mut random = self.draw(Draw::Wake, node, events);
+        let mut random = self.draw(Draw::Wake, node, self.events);
         let machine = &mut self.machines[node];
         let boot = machine.boot;
         let Some(process) = &mut machine.process else { return };
         let is_withheld = matches!(inbound, Inbound::Durable(_))
-            && !process.replica.waits_for_disk()
+            && !process.driver.waits_for_disk()
             && random.percent(50);
         process.inbox.push_back(inbound);
         if !process.is_woken && !is_withheld {
@@ -50,543 +45,258 @@ impl<W: Workload> World<'_, W> {
         }
     }
 
-    fn local(&self, node: usize, started: Micros) -> Instant {
-        instant(self.machines[node].clock.local(self.now), started)
+    /// Sends the driver an input from another thread of its process.
+    pub(super) fn send_to_driver(&mut self, node: usize, inbound: Inbound) {
+        let (boot, inbound) = (self.machines[node].boot, Box::new(inbound));
+        self.after(CHANNEL_DELAY, Happening::Deliver { node, boot, inbound });
     }
 
-    pub(super) fn on_timer(&mut self, node: usize, timer: u64) {
+    /// The time on a process's clock.
+    pub(super) fn local(&self, node: usize, process: &Process<W::Machine>) -> Instant {
+        instant(self.machines[node].clock.local(self.now), process.started)
+    }
+
+    /// The first future time at which a process's clock has reached `at`.
+    pub(super) fn when(&self, node: usize, process: &Process<W::Machine>, at: Instant) -> Micros {
+        let local = process.started.saturating_add(micros(at.since_start()));
+        self.machines[node].clock.when(local).max(self.now + 1)
+    }
+
+    pub(super) fn on_timer(&mut self, node: usize) {
         let Some(process) = &mut self.machines[node].process else { return };
-        if process.timer == timer {
-            process.timer_at = None;
+        if process.timer_at.take_if(|at| *at == self.now).is_some() {
             self.wake(node);
         }
     }
 
-    /// Steps whatever has come in, a tick if one is due, and does what that asks for.
+    /// Runs one turn of the driver.
     pub(super) fn wake(&mut self, node: usize) {
-        let paused_until = self.machines[node].paused_until;
-        let boot = self.machines[node].boot;
+        let machine = &mut self.machines[node];
+        let (boot, clock, paused_until) = (machine.boot, machine.clock, machine.paused_until);
         if paused_until > self.now {
             return self.at(paused_until, Happening::Wake { node, boot });
         }
-        let Some(mut process) = self.machines[node].process.take() else { return };
+        let Some(mut process) = machine.process.take() else { return };
         process.is_woken = false;
-        let now = self.local(node, process.started);
-        self.facts.nodes[node].local = self.machines[node].clock.local(self.now);
-        let mut inputs = 0;
+        process.driver.set_wall_ms(clock.wall_ms(self.now));
+        self.facts.nodes[node].local = clock.local(self.now);
+        self.stepped = node;
+        let now = self.local(node, &process);
+        let inputs = process.inbox.len();
         while let Some(inbound) = process.inbox.pop_front() {
-            inputs += 1;
-            self.take_in(node, &mut process, inbound, now);
+            self.pass_in(node, &mut process, inbound, now);
+            self.check_steps(node, &mut process, None);
         }
-        while let Some((at, why)) = process.output.deadline
-            && at <= now
-        {
-            self.step(node, &mut process, Input::Tick, now);
-            if why != Timeout::Linger {
-                break;
+        process.driver.flush(now);
+        self.check_steps(node, &mut process, None);
+        let has_written =
+            !process.driver.actions().writes.is_empty() || !process.waiting.is_empty();
+        self.dispatch(node, &mut process);
+        if process.driver.can_feed() {
+            process.driver.feed(&mut process.apply_queue);
+            if process.apply_queue.has_work() {
+                self.notify_applier(node, &mut process);
             }
         }
-        self.flush(node, &mut process, now, inputs);
-        self.set_timer(node, &mut process, now);
-        if !self.machines[node].is_lost {
-            self.machines[node].process = Some(process);
+        let has_served = self.serve_observers(node, &mut process, now);
+        self.check_turn(node, &mut process, inputs + usize::from(has_written || has_served));
+        let at = self.when(node, &process, process.driver.deadline(now));
+        if process.timer_at.replace(at) != Some(at) {
+            self.at(at, Happening::Timer { node, boot });
+        }
+        match process.driver.stopped(now) {
+            _ if self.machines[node].is_lost => {}
+            Some(reason) => self.exit(node, process, &reason),
+            None => self.machines[node].process = Some(process),
         }
     }
 
-    fn set_timer(&mut self, node: usize, process: &mut Process<W::Machine>, now: Instant) {
-        let Some((deadline, _)) = process.output.deadline else { return };
-        let since = u64::try_from(deadline.since_start().as_micros()).unwrap_or(u64::MAX);
-        let boot = self.machines[node].boot;
-        let at = if deadline <= now {
-            self.now + 1
-        } else {
-            self.machines[node].clock.when(process.started.saturating_add(since))
-        };
-        if process.timer_at != Some(at) {
-            process.timer += 1;
-            process.timer_at = Some(at);
-            let timer = process.timer;
-            self.at(at, Happening::Timer { node, boot, timer });
-        }
-    }
-
-    fn take_in(
+    fn pass_in(
         &mut self,
         node: usize,
         process: &mut Process<W::Machine>,
         inbound: Inbound,
         now: Instant,
     ) {
-        let input = match inbound {
-            Inbound::Request { frame, from } => {
-                match decode_request(frame.clone(), &process.context) {
-                    Ok(Decoded::Request(request, format)) => {
-                        process.last_request += 1;
-                        let id = RequestId(process.last_request);
-                        self.digest.add_bytes(&frame);
-                        self.trace.tell(self.now, node, || What::Hears {
-                            from: from.node,
-                            text: trace::request(&request),
-                        });
-                        let reply = Reply { to: from, format, request: request.clone() };
-                        process.replies.insert(id, reply);
-                        Input::Request { id, via: Via(listener()), request }
-                    }
-                    // What a new voter supports.
-                    Ok(Decoded::Answer(slices)) if from.api == ApiKey::ApiVersions => {
-                        let text = || "api-versions-response".to_owned();
-                        return self.send_answer(node, from, joined(&slices), text);
-                    }
-                    Ok(Decoded::Answer(_) | Decoded::Snapshot(..)) => {
-                        return self.fail("codec", format!("n{} answers without state", node + 1));
-                    }
-                    Err(error) => return self.fail("codec", error.to_string()),
-                }
-            }
-            Inbound::Answer { id, response } => {
+        let driver = &mut process.driver;
+        match inbound {
+            Inbound::Request { frame, from } => self.pass_request(node, process, frame, from),
+            Inbound::Answer { from, id, response } => {
                 self.observe(&Seen::Ended { node, id });
-                Input::Response { id, response }
-            }
-            Inbound::Durable(through) => {
-                if through <= process.durable {
-                    return;
+                let is_valid = response.is_ok();
+                driver.on_response(now, node_id(from), id, response);
+                let input = driver.actions().steps.first().and_then(|step| step.input.as_ref());
+                if is_valid && matches!(input, Some(Input::Response { response: Err(_), .. })) {
+                    self.on_refused(node, Some(node_id(from)), "a truncation inside a batch");
                 }
-                process.durable = through;
-                process.log.on_durable(through);
-                Input::Durable { through }
             }
-            Inbound::StoreFailed => {
-                let boot = self.machines[node].boot;
-                if !process.is_stopping {
-                    process.is_stopping = true;
-                    self.after(LAST_WORDS, Happening::Exit { node, boot, in_order: false });
-                }
-                Input::Storage(StorageTrouble::Failed)
-            }
+            Inbound::Durable(through) => self.pass_durable(node, process, through),
+            Inbound::StoreFailed(error) => driver.on_storage_failed(now, error),
+            Inbound::ApplyFailed(error) => driver.stop_at(now, StopReason::StorageFailed(error)),
             Inbound::Propose { proposal, token, values } => {
-                let id = process.proposals.add(proposal);
-                Input::Propose { id, epoch: token.epoch(), records: values }
+                driver.on_append(now, token.epoch(), values, proposal)
             }
-            Inbound::Resign(epoch) => Input::Resign { epoch },
-            Inbound::Shutdown => Input::Shutdown,
-            Inbound::Cold { range, response, reply, records } => {
-                let Some(records) = records else {
-                    return self.respond(node, process, &reply, &unreadable(response), Vec::new());
-                };
-                let before = records.len();
-                let (response, records) = process.log.fill_cold(range, response, records);
-                if records.len() < before {
-                    self.count(Count::MovedOn);
-                }
-                return self.respond(node, process, &reply, &response, records);
-            }
-            Inbound::Slice { response, reply, bytes } => {
-                return match bytes {
-                    Some(bytes) => self.respond(node, process, &reply, &response, vec![bytes]),
-                    None => self.respond(node, process, &reply, &unreadable(response), Vec::new()),
-                };
-            }
-            Inbound::Lane(input) => input,
-        };
-        self.step(node, process, input, now);
-    }
-
-    fn step(&mut self, node: usize, process: &mut Process<W::Machine>, input: Input, now: Instant) {
-        self.stepped = node;
-        if self.trace.is_on
-            && let Some(recording) = self.trace.recordings.get_mut(&node)
-        {
-            recording.begin_step(now, &input);
-        }
-        let is_due = process.output.deadline.is_some_and(|(at, _)| at <= now);
-        let is_waited_for =
-            !matches!(input, Input::Durable { .. }) || is_due || process.replica.waits_for_disk();
-        self.facts.step += 1;
-        let outputs = |output: &Output| (output.messages.len(), output.events.len());
-        let before = outputs(&process.output);
-        process.replica.step(now, input, &mut process.output);
-        if !is_waited_for && outputs(&process.output) != before {
-            let what = format!("n{} waited for its disk and did not say so", node + 1);
-            self.fail("liveness", what);
-        }
-        self.record_output(node, process, now);
-        self.look(node, process);
-    }
-
-    pub(super) fn record_output(
-        &mut self,
-        node: usize,
-        process: &Process<W::Machine>,
-        now: Instant,
-    ) {
-        let recording = self.trace.recordings.get_mut(&node);
-        if let Some(step) = recording.and_then(|recording| recording.steps.last_mut()) {
-            step.writes.clone_from(&process.output.writes);
-            step.snapshot_writes.clone_from(&process.output.snapshot_writes);
-            step.events.clone_from(&process.output.events);
-            step.messages.clone_from(&process.output.messages);
-            step.leader = process.replica.describe(now).leader;
-        }
-    }
-
-    /// Shows the checkers what a step asks for; it is done when all inputs are stepped.
-    pub(super) fn look(&mut self, node: usize, process: &mut Process<W::Machine>) {
-        let wall = self.machines[node].clock.wall_ms(self.now);
-        for (id, write) in std::mem::take(&mut process.output.writes) {
-            let write = process.log.submit(id, write, wall);
-            self.trace.tell(self.now, node, || What::Write(trace::write(id.0, &write)));
-            if let StoreWrite::Truncate { to } = &write {
-                let view = &self.facts.nodes[node].view;
-                if view.voters_from(view.count_below(*to)).next().is_some() {
-                    self.count(Count::VotersTakenBack);
+            Inbound::Resign(epoch) => driver.on_resign(now, epoch),
+            Inbound::Shutdown => driver.on_shutdown(now),
+            Inbound::Read(read, took) => {
+                process.watch.observer_reads -= usize::from(read.reply().is_observer);
+                driver.on_read(now, *read, took);
+                match driver.actions().responses.last().map(|(_, response, _)| response) {
+                    Some(Response::Fetch(it)) if it.error == ErrorCode::NOT_LEADER_OR_FOLLOWER => {
+                        self.count(Count::MovedOn)
+                    }
+                    Some(Response::FetchSnapshot(it)) if it.slice.is_none() => {
+                        self.count(Count::SnapshotGone)
+                    }
+                    _ => {}
                 }
             }
-            self.observe(&Seen::Submitted { node, id, write: &write });
-            if !process.store_failed {
-                process.waiting.push((id, write));
+            Inbound::Taken(taken) => driver.on_taken(now, taken),
+            Inbound::Snapshot(event) => driver.on_snapshot_event(now, event),
+            Inbound::SnapshotRequest(applied) => {
+                process.watch.snapshot_requests += 1;
+                driver.on_snapshot_request(applied);
             }
-        }
-        for write in std::mem::take(&mut process.output.snapshot_writes) {
-            self.trace.tell(self.now, node, || What::Write(trace::snapshot_write(&write)));
-            match write {
-                SnapshotWrite::Begin { .. } => self.count(Count::SnapshotNeeded),
-                SnapshotWrite::Abandon { .. } => self.count(Count::SnapshotAbandoned),
-                SnapshotWrite::Append { .. } | SnapshotWrite::Finish { .. } => {}
+            Inbound::CreateSnapshot(request) => {
+                process.watch.snapshot_requests += 1;
+                driver.on_create_snapshot(now, request, ());
             }
-            process.lane.jobs.push_back(write);
-        }
-        for event in std::mem::take(&mut process.output.events) {
-            if let Event::Role { role, .. } = &event
-                && let Some(count) = Count::of_move(self.facts.nodes[node].role, role)
-            {
-                self.count(count);
-            }
-            self.trace.tell(self.now, node, || What::Event(trace::event(&event)));
-            self.observe(&Seen::Event { node, event: &event });
-            process.events.push(event);
-        }
-        for message in std::mem::take(&mut process.output.messages) {
-            let asked = match &message {
-                Message::Request { request: Request::AddVoter(_), .. } => {
-                    self.count(Count::Joins);
-                    None
-                }
-                Message::Request { .. } => None,
-                Message::Response { id, .. } => process.replies.get(id).map(|reply| &reply.request),
-            };
-            self.observe(&Seen::Sent { node, message: &message, asked });
-            process.messages.push(message);
         }
     }
 
-    fn flush(
+    fn pass_request(
         &mut self,
         node: usize,
         process: &mut Process<W::Machine>,
-        now: Instant,
-        inputs: usize,
+        frame: Bytes,
+        from: Asker,
     ) {
-        self.look(node, process);
-        let wrote = !process.waiting.is_empty();
-        process.context.kraft_version = process.replica.kraft_version();
+        self.digest.add_bytes(&frame);
+        let (request, format) = match decode_request(frame, &process.context) {
+            Ok(Decoded::Request(request, format)) => (request, format),
+            // A leader asks a new voter for its supported versions.
+            Ok(Decoded::Answer(slices)) if from.api == ApiKey::ApiVersions => {
+                let text = || "api-versions-response".to_owned();
+                return self.send_answer(node, from, joined(&slices), text);
+            }
+            Ok(_) => return self.fail("codec", format!("n{} answers without state", node + 1)),
+            Err(error) => return self.fail("codec", error.to_string()),
+        };
+        self.trace.tell(self.now, node, || What::Hears {
+            from: from.node,
+            text: trace::request(&request),
+        });
+        let voters = process.driver.replica().voters();
+        let is_observer = match &request {
+            Request::Fetch(fetch) => !voters.contains(&fetch.replica),
+            Request::FetchSnapshot(fetch) => !voters.contains(&fetch.replica),
+            _ => false,
+        };
+        process.watch.last_reply += 1;
+        let socket = Rc::downgrade(&self.links.of(from.node, node).socket);
+        let reply =
+            Reply { number: process.watch.last_reply, to: from, format, is_observer, socket };
+        let now = self.local(node, process);
+        process.driver.on_request(now, Via(listener()), request, reply.clone());
+        self.check_steps(node, process, Some(reply));
+    }
+
+    /// A write that the driver does not wait for must not release any message or event.
+    fn pass_durable(&mut self, node: usize, process: &mut Process<W::Machine>, through: WriteId) {
+        let now = self.local(node, process);
+        let driver = &mut process.driver;
+        let is_due = driver.replica_deadline().is_some_and(|(at, _)| at <= now);
+        let is_awaited = is_due || driver.waits_for_disk();
+        driver.on_durable(now, through);
+        let mut outputs = driver.actions().steps.iter().map(|step| &step.output);
+        if !is_awaited && outputs.any(|it| !it.messages.is_empty() || !it.events.is_empty()) {
+            self.fail("liveness", format!("n{} waited for its disk and did not say so", node + 1));
+        }
+    }
+
+    /// Carries out the driver's actions.
+    fn dispatch(&mut self, node: usize, process: &mut Process<W::Machine>) {
+        process.context.kraft_version = process.driver.replica().kraft_version();
+        let writes = process.driver.actions().writes.drain(..);
+        process.waiting.extend(writes.filter(|_| !process.store_failed));
         self.begin_commit(node, process);
-        let messages = std::mem::take(&mut process.messages);
-        let sent = messages.len();
-        for message in messages {
-            self.send(node, process, message);
+        for (to, id, request) in process.driver.actions().requests.drain(..) {
+            self.ask(node, &to, id, &request);
         }
-        let events = std::mem::take(&mut process.events);
-        for event in events {
-            self.notify(node, process, event);
-        }
-        self.apply(node, process);
-        self.begin_lane(node, process);
-        let description = process.replica.describe(now);
-        self.digest.add(self.now);
-        self.digest.add(u64::try_from(description.log_end.offset.0).unwrap_or(0));
-        self.digest.add(u64::try_from(description.epoch.0).unwrap_or(0));
-        self.watch_own_epoch(node);
-        self.observe(&Seen::Woke {
-            node,
-            description: &description,
-            now,
-            deadline: process.output.deadline,
-            inputs: inputs + usize::from(wrote),
-            messages: sent,
-        });
-    }
-
-    fn send(&mut self, node: usize, process: &mut Process<W::Machine>, message: Message) {
-        match message {
-            Message::Request { to, id, request } => self.ask(node, &to, id, &request),
-            Message::Response { id, response } => {
-                if let Some(reply) = process.replies.remove(&id) {
-                    self.fill(node, process, reply, response);
-                }
-            }
-        }
-    }
-
-    fn fill(
-        &mut self,
-        node: usize,
-        process: &mut Process<W::Machine>,
-        reply: Reply,
-        response: Response<LogRange>,
-    ) {
-        match process.log.fill(response) {
-            Filled::Ready(response, records) => {
-                self.respond(node, process, &reply, &response, records)
-            }
-            Filled::Cold(range, response) => {
-                self.count(Count::ColdRead);
-                let boot = self.machines[node].boot;
-                let (from, to) =
-                    if self.quiet.is_some() { (50, 1000) } else { self.plan.disk.read };
-                let wait = self.draw(Draw::Sync, node, self.events).within(from, to);
-                self.after(wait, Happening::Cold { node, boot, range, response, reply });
-            }
-            Filled::Slice(range, response) => {
-                let boot = self.machines[node].boot;
-                let (from, to) =
-                    if self.quiet.is_some() { (50, 1000) } else { self.plan.disk.read };
-                let wait = self.draw(Draw::Sync, node, self.events).within(from, to);
-                self.after(wait, Happening::Slice { node, boot, range, response, reply });
-            }
-        }
-    }
-
-    /// The reader thread reads; the driver hears of it.
-    pub(super) fn on_cold(
-        &mut self,
-        node: usize,
-        range: LogRange,
-        response: Response<LogRange>,
-        reply: Reply,
-    ) {
-        let Some(process) = &self.machines[node].process else { return };
-        let max_bytes = usize::try_from(range.max_bytes).unwrap_or(usize::MAX);
-        match process.reader.read(range.from, range.to, max_bytes) {
-            Ok(records) => {
-                let records = Some(records);
-                self.receive(node, Inbound::Cold { range, response, reply, records });
-            }
-            Err(error) if self.meets_rot(node) => {
-                self.trace.tell(self.now, node, || What::Disk(error.to_string()));
-                self.receive(node, Inbound::Cold { range, response, reply, records: None });
-            }
-            Err(error) => self.fail("cold-read", error.to_string()),
-        }
-    }
-
-    /// A read met what it should not; whether that is damage that we did.
-    fn meets_rot(&mut self, node: usize) -> bool {
-        let is_rotten = self.machines[node].is_rotten;
-        if is_rotten {
-            self.count(Count::RotRead);
-        }
-        is_rotten
-    }
-
-    fn notify(&mut self, node: usize, process: &mut Process<W::Machine>, event: Event) {
-        match event {
-            Event::HighWatermark(high_watermark) => {
-                process.committed = high_watermark;
-                self.history.high_watermarks.push((self.now, node, high_watermark));
-                for (proposal, outcome) in process.proposals.on_committed(high_watermark) {
-                    self.tell_client(node, proposal, &outcome);
-                }
-            }
-            Event::Leader { epoch, leader } => {
-                let is_me = leader == Some(process.replica.id());
-                if !is_me {
-                    for (proposal, outcome) in process.proposals.on_leadership_lost() {
-                        self.tell_client(node, proposal, &outcome);
-                    }
-                }
-                let token = is_me.then(|| LeaderToken::new(epoch));
-                let leadership = Leadership { epoch, leader, token };
-                process.leaders.push_back((process.committed, leadership));
-            }
-            Event::Appended { id, base, end, epoch } => {
-                process.proposals.on_appended(id, base, end, epoch);
-            }
-            Event::NotAppended { id, reason } => {
-                let ended = process.proposals.on_not_appended(id, reason.into());
-                if let Some((proposal, outcome)) = ended {
-                    self.tell_client(node, proposal, &outcome);
-                }
-            }
-            Event::Role { role, epoch, reason } => self.on_role(node, role, epoch, reason),
-            Event::Truncated { to, .. } => {
-                self.history.truncations.push((self.now, node, to));
-                self.count(Count::Truncation);
-            }
-            Event::Installed { id, .. } => {
-                self.count(Count::SnapshotInstalled);
-                self.history.installs.push((self.now, node, id.offset));
-                process.committed = id.offset;
-                self.load(node, process, id);
-            }
-            Event::LogStart(to) => {
-                self.count(Count::LogStartMoved);
-                self.history.log_starts.push((self.now, node, to.offset));
-            }
-            Event::Round(round) => {
-                if !round.pre_vote && round.won == Some(false) {
-                    self.count(Count::VoteLost);
-                }
-            }
-            Event::ShutDown => {
-                if !process.is_stopping {
-                    process.is_stopping = true;
-                    let boot = self.machines[node].boot;
-                    self.after(FAREWELL, Happening::Exit { node, boot, in_order: true });
-                }
-            }
-            Event::Refused { peer, what } => self.on_refused(node, peer, &what),
-            Event::IntegrityFault(_) => {}
-        }
-    }
-
-    fn on_refused(&mut self, node: usize, peer: Option<quorate_core::NodeId>, what: &str) {
-        // Replicas of ours never send what is refused as odd; but a wiped node's id stands for two, and the network makes
-        // things late.
-        let excused = self.has_lost_disks()
-            || what.contains(ITS_DISK)
-            || what.starts_with("its high watermark")
-            || what.contains("an old Fetch came late");
-        if !excused {
-            self.fail("nothing-odd", format!("n{} refuses what {peer:?} sent: {what}", node + 1));
-        }
-    }
-
-    fn on_role(
-        &mut self,
-        node: usize,
-        role: &'static str,
-        epoch: quorate_core::Epoch,
-        reason: &'static str,
-    ) {
-        self.history.roles.push(RoleChange { at: self.now, node, role, epoch, reason });
-        let path = match reason {
-            "no majority fetches" => Count::CheckQuorum,
-            "a voter has no pre-vote" => Count::NoPreVote,
-            "lost the pre-vote" | "pre-vote timeout" | "the leader lives" => Count::PreVoteLost,
-            "its oldest write is stuck" => Count::StuckResignation,
-            "storage failed" => Count::DiskResignation,
-            "its state machine resigned" => Count::StateMachineResigns,
-            "shutting down" => Count::HandOver,
-            "it was removed from the voters" => Count::LeaderRemoved,
-            _ => return,
-        };
-        self.count(path);
-    }
-
-    /// Gives the state machine what is committed, and who leads.
-    fn apply(&mut self, node: usize, process: &mut Process<W::Machine>) {
-        loop {
-            while let Some((_, leadership)) =
-                process.leaders.pop_front_if(|(at, _)| *at <= process.applied)
-            {
-                process.state_machine.leader_changed(&leadership);
-                if let Some(token) = process.token.take() {
-                    process.old_token = Some(token);
-                }
-                process.token = leadership.token;
-            }
-            if process.applied >= process.committed || process.apply_failed {
-                return;
-            }
-            let found = match process.log.tail().read(process.applied, process.committed, 64 << 10)
-            {
-                TailRead::Hot(found) => found,
-                TailRead::Nothing => return,
-                TailRead::Cold => {
-                    let readable = process.committed.min(process.replica.durable_end());
-                    match process.reader.read(process.applied, readable, 64 << 10) {
-                        Ok(found) if found.is_empty() => return,
-                        Ok(found) => found,
-                        Err(error) if self.meets_rot(node) => {
-                            // A node whose state machine has stopped ends.
-                            self.trace.tell(self.now, node, || What::Disk(error.to_string()));
-                            process.apply_failed = true;
-                            let boot = self.machines[node].boot;
-                            self.after(20, Happening::Exit { node, boot, in_order: false });
-                            return;
-                        }
-                        Err(error) => return self.fail("cold-read", error.to_string()),
-                    }
-                }
-            };
-            for bytes in found {
-                for batch in batches(bytes) {
-                    let batch = match batch {
-                        Ok(batch) => batch,
-                        Err(error) => return self.fail("cold-read", error.to_string()),
-                    };
-                    let (offset, epoch) = (Offset(batch.end_offset()), Epoch(batch.leader_epoch()));
-                    let (len, timestamp) = (batch.bytes().len(), batch.max_timestamp());
-                    process.applied = process.applied.max(offset);
-                    if let Some(batch) = CommittedBatch::new(batch) {
-                        self.observe(&Seen::Applied { node, batch: &batch });
-                        process.state_machine.apply(&batch);
-                    }
-                    let end = OffsetAndEpoch::new(offset, epoch);
-                    self.on_applied(node, process, end, len, timestamp);
-                }
-            }
-        }
-    }
-
-    /// Whether the rule of the own epoch is what keeps something from being committed.
-    fn watch_own_epoch(&mut self, node: usize) {
-        let facts = &self.facts.nodes[node];
-        if !facts.is_leader() {
-            return;
-        }
-        let committed = self.facts.committed.len();
-        let own = facts.view.log.partition_point(|entry| entry.epoch < facts.role_epoch);
-        if own <= committed
-            || facts.high_watermark.0 > 0 && facts.view.count_below(facts.high_watermark) > own
-        {
-            return;
-        }
-        let voters = facts.voters();
-        let holders = voters.ids().filter_map(|id| voters.key(id)).filter(|key| {
-            self.facts.disk_of(key).is_some_and(|disk| disk.has_prefix(&facts.view.log, own))
-        });
-        if holders.count() >= voters.majority() {
-            self.count(Count::OwnEpochHolds);
-        }
-    }
-
-    pub(super) fn tell_client(&mut self, node: usize, proposal: u64, outcome: &Outcome) {
-        let disks: Vec<_> = self
-            .machines
-            .iter()
-            .map(|machine| (!machine.is_rotten && !machine.is_lost).then(|| machine.disk.clone()))
-            .collect();
-        self.observe(&Seen::Outcome { proposal, outcome, disks: &disks });
-        self.note(node, || format!("proposal {proposal} ends: {outcome:?}"));
-        self.count(match outcome {
-            Outcome::Committed { .. } => Count::OutcomeCommitted,
-            Outcome::NotAppended(quorate_driver::NotAppended::QueueFull) => Count::QueueFull,
-            Outcome::NotAppended(_) => Count::OutcomeNotAppended,
-            Outcome::OutcomeUnknown { .. } => Count::OutcomeUnknown,
-        });
-        self.on_outcome(node, proposal, outcome);
-    }
-
-    /// A process that was about to stop ends, and somebody starts it again.
-    pub(super) fn exit(&mut self, node: usize, in_order: bool) {
-        let Some(process) = &mut self.machines[node].process else { return };
-        let down = process.down;
-        for (proposal, outcome) in process.proposals.on_stopped() {
+        self.dispatch_responses(node, process);
+        for (proposal, outcome) in process.driver.actions().outcomes.drain(..) {
             self.tell_client(node, proposal, &outcome);
         }
+        self.dispatch_snapshots(node, process);
+    }
+
+    fn dispatch_responses(&mut self, node: usize, process: &mut Process<W::Machine>) {
+        for (reply, response, records) in process.driver.actions().responses.drain(..) {
+            process.watch.held.retain(|held| held.number != reply.number);
+            self.observe(&Seen::Responded { node, reply: &reply, records: &records });
+            self.respond(node, &process.context, &reply, &response, records);
+        }
+        for read in take(&mut process.driver.actions().reads) {
+            process.watch.held.retain(|held| held.number != read.reply().number);
+            process.watch.observer_reads += usize::from(read.reply().is_observer);
+            self.count(Count::ColdRead);
+            let (from, to) = if self.quiet.is_some() { (50, 1000) } else { self.plan.disk.read };
+            let took = self.draw(Draw::Sync, node, self.events).within(from, to);
+            let (boot, read) = (self.machines[node].boot, Box::new(read));
+            self.after(took, Happening::Read { node, boot, read, took });
+        }
+    }
+
+    /// Returns whether the driver served or started to read for an observer.
+    fn serve_observers(
+        &mut self,
+        node: usize,
+        process: &mut Process<W::Machine>,
+        now: Instant,
+    ) -> bool {
+        let driver = &mut process.driver;
+        let has_round = driver.serve_observers(now);
+        if has_round {
+            driver.on_observers_served(now, now + self.tuning.observer_round);
+            let responses = driver.actions().responses.iter().filter(|it| !it.2.is_empty()).count();
+            let is_committing = driver.is_committing() && !driver.is_stopping();
+            self.observe(&Seen::ObserverRound { node, now, responses, is_committing });
+        }
+        let has_read = !driver.actions().reads.is_empty();
+        if has_read {
+            self.counters.hit_extra(Extra::ObserverRead);
+        }
+        self.dispatch_responses(node, process);
+        has_round || has_read
+    }
+
+    /// Carries out a disk read at the time at which it ends.
+    pub(super) fn read(&mut self, node: usize, mut read: Box<ColdRead<Reply>>, took: Micros) {
+        let local = self.machines[node].clock.local(self.now);
+        let Some(process) = &mut self.machines[node].process else { return };
+        if let Err(error) = process.reader.read(instant(local, process.started), &mut read) {
+            self.on_read_error(node, &error);
+        }
+        self.receive(node, Inbound::Read(read, Duration::from_micros(took)));
+    }
+
+    /// A read may fail only on a disk that the run has damaged.
+    pub(super) fn on_read_error(&mut self, node: usize, error: &StorageError) {
+        if !self.machines[node].is_rotten {
+            return self.fail("cold-read", error.to_string());
+        }
+        self.count(Count::RotRead);
+        self.trace.tell(self.now, node, || What::Disk(error.to_string()));
+    }
+
+    /// Ends a process whose driver has stopped, and schedules its restart.
+    fn exit(&mut self, node: usize, mut process: Box<Process<W::Machine>>, reason: &StopReason) {
+        process.driver.close();
+        self.dispatch(node, &mut process);
+        let down = process.down;
+        self.machines[node].process = Some(process);
         self.note(node, || "stops".to_owned());
-        if in_order {
+        if matches!(reason, StopReason::ShutDown) {
             self.close_store(node);
         }
         self.end_process(node, false, None);

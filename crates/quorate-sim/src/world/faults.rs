@@ -12,8 +12,9 @@ use super::{Draw, Happening, World};
 use crate::clock::Micros;
 use crate::counters::Count;
 use crate::facts::Image;
-use crate::machine::{self, Doom, Inbound, directory_id, log_dir};
+use crate::machine::{self, Doom, directory_id, log_dir};
 use crate::plan::{Action, Target};
+use crate::process::Inbound;
 use crate::random::Random;
 use crate::workload::Workload;
 
@@ -151,7 +152,7 @@ impl<W: Workload> World<'_, W> {
                     !process.store_failed
                         && process.queue.is_empty()
                         && process.waiting.is_empty()
-                        && !process.lane.has_work()
+                        && !process.snapshots.has_work()
                 });
                 match mid_write {
                     Some(operations) if is_idle && self.quiet.is_none() => {
@@ -290,7 +291,13 @@ impl<W: Workload> World<'_, W> {
         self.machines[node].past_disks += 1;
         let directory = directory_id(node, self.machines[node].past_disks);
         let nobody = VoterSet::default();
-        let fresh = machine::formatted(self.plan, node, directory, &nobody);
+        let fresh = machine::formatted(
+            self.plan,
+            node,
+            directory,
+            &nobody,
+            &self.workload.bootstrap_records(),
+        );
         self.machines[node].disk = fresh;
         self.machines[node].directory = directory;
         self.machines[node].is_rotten = false;

@@ -17,7 +17,8 @@ use super::network::joined;
 use super::{World, micros};
 use crate::clock::Micros;
 use crate::counters::Count;
-use crate::machine::{self, Asker, CLUSTER, Inbound, MAX_DISKS, directory_id, node_id};
+use crate::machine::{self, Asker, CLUSTER, MAX_DISKS, directory_id, node_id};
+use crate::process::Inbound;
 use crate::workload::Workload;
 
 /// From here on correlation ids are those of tools, each of which runs on the machine that it asks.

@@ -1,18 +1,21 @@
 //! The network: real bytes over links that delay, lose, double, reorder and cut.
 
+use std::rc::Rc;
+
 use bytes::{Bytes, BytesMut};
 use quorate_core::io::{CorrelationId, Destination};
 use quorate_core::message::{LogRange, Request, Response, Unreachable};
 use quorate_rpc::api_of;
 use quorate_rpc::client::{Origin, decode_response, encode_request};
-use quorate_rpc::server::encode_response;
+use quorate_rpc::server::{ServerContext, encode_response};
 use quorate_wire::frame::SIZE_LEN;
 
 use super::members::is_tool;
 use super::{Draw, Flight, Happening, World, micros};
 use crate::clock::Micros;
-use crate::counters::Count;
-use crate::machine::{Asker, CLUSTER, Inbound, Process, Reply, index_of};
+use crate::counters::{Count, Extra};
+use crate::machine::{Asker, CLUSTER, index_of};
+use crate::process::{Inbound, Reply};
 use crate::random::Random;
 use crate::trace::{self, What};
 use crate::workload::Workload;
@@ -25,7 +28,7 @@ pub(super) struct Links {
 }
 
 /// What one node's messages to another go through.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) cut_until: Micros,
     pub(super) slow_until: Micros,
@@ -34,6 +37,8 @@ pub(super) struct Link {
     pub(super) refused_until: Micros,
     /// Counts the connections that the first node opened to the second.
     pub(super) connection: u64,
+    /// Stands for the current connection. A reset replaces it.
+    pub(super) socket: Rc<()>,
     /// Counts messages.
     messages: u64,
     /// When the last of those that were sent so far arrives.
@@ -42,7 +47,7 @@ pub(super) struct Link {
 
 impl Links {
     pub(super) fn new(nodes: usize) -> Links {
-        Links { nodes, links: vec![Link::default(); nodes * nodes] }
+        Links { nodes, links: (0..nodes * nodes).map(|_| Link::default()).collect() }
     }
 
     pub(super) fn of(&mut self, from: usize, to: usize) -> &mut Link {
@@ -183,6 +188,7 @@ impl<W: Workload> World<'_, W> {
         self.count(Count::ResetConnection);
         let link = self.links.of(from, to);
         link.connection += 1;
+        link.socket = Rc::default();
         let connection = link.connection;
         let boot = self.machines[from].boot;
         let lost: Vec<CorrelationId> = self
@@ -230,14 +236,14 @@ impl<W: Workload> World<'_, W> {
     pub(super) fn respond(
         &mut self,
         node: usize,
-        process: &mut Process<W::Machine>,
+        context: &ServerContext,
         reply: &Reply,
         response: &Response<LogRange>,
         records: Vec<Bytes>,
     ) {
         let to = reply.to;
         let wall = self.machines[node].clock.wall_ms(self.now);
-        let encoded = encode_response(reply.format, response, records, &process.context, wall);
+        let encoded = encode_response(reply.format, response, records, context, wall);
         let slices = match encoded {
             Ok(slices) => slices,
             Err(error) => return self.fail("codec", error.to_string()),
@@ -303,7 +309,14 @@ impl<W: Workload> World<'_, W> {
             return self.fail("codec", format!("an answer to {:?} does not decode", to.api));
         }
         self.trace.tell(self.now, to.node, || What::Hears { from, text: trace::answer(&response) });
-        self.receive(to.node, Inbound::Answer { id: to.id, response });
+        let mut random = self.draw(Draw::Fault, to.node, self.events);
+        if self.quiet.is_none() && random.per_mille(self.plan.network.doubled) {
+            self.counters.hit_extra(Extra::ResponseDoubled);
+            let inbound = Box::new(Inbound::Answer { from, id: to.id, response: response.clone() });
+            let wait = random.below(self.plan.network.late_by);
+            self.after(wait, Happening::Deliver { node: to.node, boot: to.boot, inbound });
+        }
+        self.receive(to.node, Inbound::Answer { from, id: to.id, response });
     }
 }
 

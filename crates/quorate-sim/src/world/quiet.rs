@@ -53,7 +53,7 @@ impl<W: Workload> World<'_, W> {
                 machine.stuck_until = self.now;
                 self.at(self.now, Happening::Commit { node, boot });
                 let process = self.machines[node].process.as_ref();
-                if process.is_some_and(|process| process.lane.is_busy) {
+                if process.is_some_and(|process| process.snapshots.is_busy) {
                     self.at(self.now, Happening::Lane { node, boot });
                 }
             }
@@ -182,7 +182,14 @@ impl<W: Workload> World<'_, W> {
                 ));
             }
             let process = self.machines[*node].process.as_ref()?;
-            digests.push(self.workload.digest(&process.state_machine));
+            let applied = process.applier.position();
+            if applied != end {
+                return Some(format!("n{} has applied up to {applied}, not {end}", node + 1));
+            }
+            if process.watch.snapshot_requests > 0 {
+                return Some(format!("n{} has not responded to a snapshot request", node + 1));
+            }
+            digests.push(self.workload.digest(process.applier.state_machine()));
         }
         let first = digests.first().copied();
         if digests.iter().any(|digest| Some(*digest) != first) {

@@ -1,62 +1,94 @@
-//! Snapshots: when state machines give them, what the lane does with them, who serves and who loads them.
+//! The snapshot worker on virtual time, clients that request snapshots, and checks of the files.
+
+use std::time::Duration;
 
 use quorate_core::io::Input;
-use quorate_core::message::{LogRange, Response, SnapshotRange};
 use quorate_core::{Offset, OffsetAndEpoch};
-use quorate_driver::{CommittedBatch, OwnSnapshot, Retention, StateMachine, load_snapshot};
-use quorate_rpc::records::control_out;
-use quorate_storage::{SnapshotContent, StorageError};
+use quorate_driver::snapshot_worker::{SnapshotEvent, SnapshotJob};
+use quorate_driver::{CommittedBatch, StateMachine, load_snapshot};
+use quorate_rpc::create_snapshot::{SnapshotOutcome, SnapshotWish};
 use quorate_wire::batch::batches;
 
 use super::{Draw, Happening, World};
-use crate::clock::{MS, Micros};
-use crate::counters::Count;
+use crate::clock::MS;
+use crate::counters::{Count, Extra};
 use crate::facts::Seen;
-use crate::lane::Done;
-use crate::machine::{Inbound, Process, Reply, node_id};
+use crate::machine::node_id;
+use crate::process::{Inbound, Process};
 use crate::trace::{self, What};
 use crate::workload::Workload;
 
-/// How long the driver takes to hear of what the lane did. All of it takes the same way, and keeps its order.
-const HEARING: Micros = 20;
-
-/// What a replica is told of a snapshot that its own disk has spoilt begins with this.
+/// Marks the failure of a download that the receiver's own disk caused.
 pub(super) const ITS_DISK: &str = "its_disk:";
 
 impl<W: Workload> World<'_, W> {
-    /// A batch was applied that ends here: asks the state machine for a snapshot, if it is time.
-    pub(super) fn on_applied(
-        &mut self,
-        node: usize,
-        process: &mut Process<W::Machine>,
-        end: OffsetAndEpoch,
-        bytes: usize,
-        timestamp: i64,
-    ) {
-        let every = self.plan.snapshots.every;
-        if every == 0 {
+    /// Sends a snapshot request to a random node, and schedules the next one.
+    pub(super) fn request_snapshot(&mut self) {
+        let Some(gap) = self.tuning.snapshot_request_gap.filter(|_| self.quiet.is_none()) else {
             return;
-        }
-        process.lane.unsaved += u64::try_from(bytes).unwrap_or(0);
-        if process.lane.unsaved < every || process.lane.is_writing() {
-            return;
-        }
-        let Some(records) = process.state_machine.snapshot() else { return };
-        process.lane.unsaved = 0;
-        let control = process.replica.control_at(end.offset).iter().map(control_out).collect();
-        let last_contained_log_timestamp = timestamp;
-        let content = SnapshotContent { id: end, last_contained_log_timestamp, control };
-        self.note(node, || format!("its state machine gives the snapshot {end}"));
-        process.lane.own = Some(OwnSnapshot { content, records });
+        };
+        let mut random = self.draw(Draw::Lane, 0, self.events);
+        self.after(random.within(1, gap), Happening::RequestSnapshot);
+        let node = random.index(self.machines.len());
+        let Some(process) = &self.machines[node].process else { return };
+        let max_wait = Duration::from_millis(random.pick(&[20, 5000]));
+        let request = match random.percent(50) {
+            true => Inbound::SnapshotRequest(process.applier.position()),
+            false => Inbound::CreateSnapshot(SnapshotWish { max_wait, awaited: None }),
+        };
+        self.note(node, || "a client requests a snapshot".to_owned());
+        self.receive(node, request);
     }
 
-    /// Has the lane go on, if it is idle and there is something to do.
-    pub(super) fn begin_lane(&mut self, node: usize, process: &mut Process<W::Machine>) {
-        if process.lane.is_busy || !process.lane.has_work() {
+    /// Passes the driver's jobs to the worker, and checks its responses to snapshot requests.
+    pub(super) fn dispatch_snapshots(&mut self, node: usize, process: &mut Process<W::Machine>) {
+        let now = self.local(node, process);
+        let actions = process.driver.actions();
+        for job in actions.snapshot_jobs.drain(..) {
+            match &job {
+                SnapshotJob::Clean { known, .. } => {
+                    self.observe(&Seen::RetentionStarted { node, now, known })
+                }
+                SnapshotJob::Drop(_) | SnapshotJob::Discard(_) => {
+                    self.counters.hit_extra(Extra::SnapshotOvertaken)
+                }
+                _ => {}
+            }
+            process.snapshots.jobs.push_back(job);
+        }
+        process.watch.snapshot_requests -=
+            actions.snapshot_results.len() + actions.snapshot_responses.len();
+        for (applied, result) in actions.snapshot_results.drain(..) {
+            if let Ok(snapshot) = result {
+                self.observe(&Seen::SnapshotReturned { node, id: snapshot.id, applied });
+            }
+        }
+        for ((), response) in actions.snapshot_responses.drain(..) {
+            match (response.outcome, response.id) {
+                (SnapshotOutcome::Made, Some(id)) => {
+                    self.counters.hit_extra(Extra::SnapshotRequested);
+                    self.observe(&Seen::SnapshotReturned { node, id, applied: Offset::ZERO });
+                }
+                (SnapshotOutcome::Writing, awaited) => {
+                    let poll = SnapshotWish { max_wait: Duration::from_secs(1), awaited };
+                    self.send_to_driver(node, Inbound::CreateSnapshot(poll));
+                }
+                (SnapshotOutcome::TooMany | SnapshotOutcome::Busy, _) => {
+                    self.counters.hit_extra(Extra::SnapshotRefused)
+                }
+                _ => {}
+            }
+        }
+        self.begin_lane(node, process);
+    }
+
+    /// Schedules the worker's next step, if it is idle and has work.
+    fn begin_lane(&mut self, node: usize, process: &mut Process<W::Machine>) {
+        if process.snapshots.is_busy || !process.snapshots.has_work() {
             return;
         }
-        process.lane.is_busy = true;
-        let (from, to) = match self.quiet.is_some() {
+        process.snapshots.is_busy = true;
+        let (from, to) = match self.quiet.is_some() || process.snapshots.is_read_only() {
             true => (50, MS),
             false => self.plan.snapshots.write,
         };
@@ -65,7 +97,7 @@ impl<W: Workload> World<'_, W> {
         self.after(wait, Happening::Lane { node, boot });
     }
 
-    /// A step of the lane, at the moment at which it is done.
+    /// Runs a step of the worker at the time at which it ends.
     pub(super) fn lane(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         let boot = machine.boot;
@@ -74,66 +106,71 @@ impl<W: Workload> World<'_, W> {
             return self.at(until, Happening::Lane { node, boot });
         }
         // The end of a stuck disk may have come twice.
-        if machine.process.as_ref().is_none_or(|process| !process.lane.is_busy) {
+        let Some(process) = machine.process.as_ref().filter(|it| it.snapshots.is_busy) else {
             return;
-        }
-        if let Some(doom) = machine.doom.take() {
+        };
+        if let Some(doom) = machine.doom.take_if(|_| !process.snapshots.is_read_only()) {
             return self.crash(node, doom.power, Some(doom.operations), doom.down);
         }
         let wall = machine.clock.wall_ms(self.now);
         let Some(mut process) = machine.process.take() else { return };
-        process.lane.is_busy = false;
-        process.lane.set_wall_ms(wall);
-        if let Some(id) = process.lane.landing() {
+        process.snapshots.is_busy = false;
+        if let Some(id) = process.snapshots.landing() {
             self.observe(&Seen::Landing { node, id });
         }
-        let done = process.lane.step();
-        process.lane.has_failed |= self.count_disk_failures(node) > 0;
-        match done {
-            Ok(Done::Nothing) => {}
-            Ok(Done::Told(input)) => self.tell(node, &process, input),
-            Ok(Done::Failed(reason)) => {
-                self.count(Count::SnapshotFailed);
-                self.trace.tell(self.now, node, || What::Disk(format!("snapshot {reason}")));
-                if !process.lane.has_failed {
-                    self.fail("snapshots", format!("n{} writes none: {reason}", node + 1));
-                }
-            }
-            Err(error) => {
-                self.trace.tell(self.now, node, || What::Disk(error.to_string()));
-                process.store_failed = true;
-                self.after(HEARING, Happening::Stored { node, boot, through: None });
-            }
+        let checked_bytes: Option<u64> = match process.snapshots.jobs.front() {
+            Some(SnapshotJob::Clean { known, .. }) => Some(known.iter().map(|it| it.size).sum()),
+            _ => None,
+        };
+        let events = process.snapshots.step(wall);
+        process.snapshots.has_failed |= self.count_disk_failures(node) > 0;
+        if let Some(bytes) = checked_bytes {
+            let bytes = bytes + process.store.reader().size_from(Offset::ZERO);
+            let to = match events[..] {
+                [SnapshotEvent::Input(Input::MoveLogStart { to })] => Some(to),
+                _ => None,
+            };
+            self.observe(&Seen::RetentionEnded { node, bytes, to });
+        }
+        for mut event in events {
+            self.check_snapshot_event(node, &process, &mut event);
+            self.send_to_driver(node, Inbound::Snapshot(event));
         }
         self.begin_lane(node, &mut process);
         self.machines[node].process = Some(process);
     }
 
-    /// The lane has something to say to the replica.
-    fn tell(&mut self, node: usize, process: &Process<W::Machine>, mut input: Input) {
-        match &mut input {
-            Input::SnapshotFrozen { snapshot } => {
+    fn check_snapshot_event(
+        &mut self,
+        node: usize,
+        process: &Process<W::Machine>,
+        event: &mut SnapshotEvent,
+    ) {
+        match event {
+            SnapshotEvent::Input(Input::SnapshotFrozen { snapshot }) => {
                 self.count(Count::SnapshotMade);
                 self.history.snapshots.push((self.now, node));
                 self.look_into(node, process, snapshot.id);
             }
-            Input::SnapshotReceived { id, result: Ok(_) } => {
+            SnapshotEvent::Input(Input::SnapshotReceived { id, result: Ok(_) }) => {
                 self.count(Count::SnapshotReceived);
                 self.look_into(node, process, *id);
             }
-            Input::SnapshotReceived { id, result: Err(reason) } => {
-                if !process.lane.has_failed {
-                    let what = format!("n{} receives {id} in vain: {reason}", node + 1);
-                    return self.fail("snapshots", what);
+            SnapshotEvent::Input(Input::SnapshotReceived { id, result: Err(reason) })
+            | SnapshotEvent::Failed(id, reason) => {
+                if !process.snapshots.has_failed {
+                    self.fail("snapshots", format!("n{} cannot store {id}: {reason}", node + 1));
                 }
                 self.count(Count::SnapshotFailed);
                 *reason = format!("{ITS_DISK} {reason}").replace(' ', "_");
             }
+            SnapshotEvent::CleanFailed(error) => self.fail("cold-read", error.to_string()),
             _ => {}
         }
-        self.trace.tell(self.now, node, || What::Disk(trace::told(&input)));
-        let boot = self.machines[node].boot;
-        self.after(HEARING, Happening::Told { node, boot, input });
+        self.trace.tell(self.now, node, || match event {
+            SnapshotEvent::Input(input) => What::Disk(trace::told(input)),
+            other => What::Disk(format!("snapshot: {other:?}")),
+        });
     }
 
     /// Whether a snapshot that is durable has what the log had: a state machine that loads it is as one that has applied all.
@@ -149,7 +186,7 @@ impl<W: Workload> World<'_, W> {
             }
         };
         let mut machine = self.workload.machine(node_id(node));
-        let what = match load_snapshot(process.lane.snapshots(), id, &mut machine) {
+        let what = match load_snapshot(&process.store.snapshots(), id, &mut machine) {
             Ok(true) if self.workload.digest(&machine) == due => return,
             Ok(true) => "it has not what was applied".to_owned(),
             Ok(false) => "it is not there".to_owned(),
@@ -169,69 +206,5 @@ impl<W: Workload> World<'_, W> {
             }
         }
         self.workload.digest(&machine)
-    }
-
-    /// The state machine gets a snapshot.
-    pub(super) fn load(
-        &mut self,
-        node: usize,
-        process: &mut Process<W::Machine>,
-        id: OffsetAndEpoch,
-    ) {
-        self.observe(&Seen::Loaded { node, id });
-        match load_snapshot(process.lane.snapshots(), id, &mut process.state_machine) {
-            Ok(true) => {
-                process.applied = id.offset;
-                process.lane.unsaved = 0;
-            }
-            Ok(false) => {
-                self.fail("snapshots", format!("n{} has no snapshot {id} to load", node + 1));
-            }
-            Err(error) => self.fail("snapshots", error.to_string()),
-        }
-    }
-
-    /// The reader thread reads a slice; the driver hears of it.
-    pub(super) fn on_slice(
-        &mut self,
-        node: usize,
-        range: SnapshotRange,
-        response: Response<LogRange>,
-        reply: Reply,
-    ) {
-        let Some(process) = &self.machines[node].process else { return };
-        let len = usize::try_from(range.len).unwrap_or(usize::MAX);
-        let read = process.lane.snapshots().open(range.id).and_then(|file| match file {
-            Some(file) => file.read_at(range.position, len).map(Some),
-            None => Ok(None),
-        });
-        match read {
-            Ok(bytes) => {
-                if bytes.is_none() {
-                    self.count(Count::SnapshotGone);
-                }
-                self.receive(node, Inbound::Slice { response, reply, bytes });
-            }
-            Err(error) => self.fail("cold-read", error.to_string()),
-        }
-    }
-
-    /// Looks whether old snapshots may go, as a driver does from time to time.
-    pub(super) fn clean(&mut self, node: usize) {
-        let machine = &self.machines[node];
-        let (boot, wall) = (machine.boot, machine.clock.wall_ms(self.now));
-        let Some(process) = &machine.process else { return };
-        let retention = Retention { bytes: Some(self.plan.snapshots.retained), age: None };
-        let known = process.replica.snapshots();
-        // At once at the latest, where a driver waits: the hardest on fetchers.
-        let (snapshots, at_most) = (process.lane.snapshots(), Offset::MAX_START);
-        let to: Result<_, StorageError> =
-            retention.clean(snapshots, &process.reader, known, None, at_most, wall);
-        match to {
-            Ok(Some(to)) => self.receive(node, Inbound::Lane(Input::MoveLogStart { to })),
-            Ok(None) => {}
-            Err(error) => return self.fail("cold-read", error.to_string()),
-        }
-        self.after(self.plan.snapshots.clean_every, Happening::Clean { node, boot });
     }
 }

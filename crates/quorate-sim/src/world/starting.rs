@@ -1,14 +1,17 @@
 //! Machines, and processes that start on them.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quorate_core::Replica;
-use quorate_core::io::{ElectionState, Output, WriteId};
+use quorate_core::io::{ElectionState, WriteId};
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, Offset};
-use quorate_driver::{Directory, Log, Proposals};
+use quorate_driver::Directory;
+use quorate_driver::apply::Applier;
+use quorate_driver::cold::ColdReader;
+use quorate_driver::driver::{Driver, DriverConfig};
+use quorate_driver::snapshot_worker::SnapshotWorker;
 use quorate_rpc::records::control_out;
 use quorate_rpc::server::ServerContext;
 use quorate_storage::{EncodedBatch, Store, StoreWrite, read_log};
@@ -20,14 +23,14 @@ use crate::clock::{Clock, SECOND, instant};
 use crate::counters::Count;
 use crate::disk::SimFs;
 use crate::facts::{Image, NodeFacts, Seen, as_stored};
-use crate::lane::Lane;
-use crate::machine::{self, CLUSTER, Machine, Process, directory_id, log_dir, node_id};
+use crate::machine::{self, CLUSTER, Machine, directory_id, log_dir, node_id};
 use crate::plan::Plan;
+use crate::process::{ApplyThread, Process, SnapshotThread, Watch};
 use crate::script::Recording;
 use crate::workload::Workload;
 
 /// The machines of a plan, with their disks formatted, and what is true of them.
-pub(super) fn machines<M>(plan: &Plan) -> (Vec<Machine<M>>, Vec<NodeFacts>) {
+pub(super) fn machines<M>(plan: &Plan, bootstrap: &[Bytes]) -> (Vec<Machine<M>>, Vec<NodeFacts>) {
     let voters = machine::voters(plan);
     let mut machines = Vec::new();
     let mut facts = Vec::new();
@@ -35,7 +38,7 @@ pub(super) fn machines<M>(plan: &Plan) -> (Vec<Machine<M>>, Vec<NodeFacts>) {
         let directory = directory_id(index, 0);
         let is_voter = index < plan.voters;
         let first = if is_voter { voters.clone() } else { VoterSet::default() };
-        let disk = machine::formatted(plan, index, directory, &first);
+        let disk = machine::formatted(plan, index, directory, &first, bootstrap);
         let image = match plan.logs.get(index) {
             Some(log) if !log.is_empty() => preload(plan, index, &disk, log),
             _ => Image::default(),
@@ -182,6 +185,7 @@ impl<W: Workload> World<'_, W> {
             return self.fail("recovery", format!("n{} finds {note}", node_id(node)));
         }
         let id = directory.id();
+        let bootstrap = directory.bootstrap_records().to_vec();
         let (recovered, store) = directory.into_parts();
         let mut found = Image::of(recovered.election.as_ref().map(as_stored));
         // What the log has no more is in a snapshot, and was committed.
@@ -258,17 +262,19 @@ impl<W: Workload> World<'_, W> {
         if self.trace.is_on {
             self.trace.recordings.insert(node, Recording::of_start(&config, &recovered));
         }
-        let mut output = Output::default();
-        let start = Replica::start(config, recovered.clone(), instant(0, 0), &mut output);
-        let replica = match start {
-            Ok(replica) => replica,
+        let mut config = DriverConfig::new(config);
+        (config.limits, config.records_steps) = (self.tuning.limits, true);
+        let wall_ms = self.machines[node].clock.wall_ms(self.now);
+        let start = Driver::start(config, recovered.clone(), store.reader(), wall_ms);
+        let (driver, apply_queue) = match start {
+            Ok(started) => started,
             Err(error) => {
                 let what = format!("n{} does not start: {error}", node_id(node));
                 return self.fail("recovery", what);
             }
         };
         let local = self.machines[node].clock.local(self.now);
-        let description = replica.describe(instant(0, 0));
+        let description = driver.replica().describe(instant(0, 0));
         self.facts.nodes[node].local = local;
         self.note(node, || {
             format!(
@@ -286,50 +292,37 @@ impl<W: Workload> World<'_, W> {
             description: &description,
         });
         self.history.starts.push((self.now, node));
-        let reader = store.reader();
-        let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
-        let mut process = Process {
-            replica,
-            output,
-            messages: Vec::new(),
-            events: Vec::new(),
-            log: Log::new(recovered.log_end, self.plan.disk.tail_bytes),
-            lane: Lane::new(store.snapshots()),
-            store,
-            reader,
-            context,
+        let has_snapshot = !recovered.snapshots.is_empty();
+        if has_snapshot {
+            self.count(Count::SnapshotAtStart);
+        }
+        let expects_bootstrap = !has_snapshot && !self.workload.bootstrap_records().is_empty();
+        let (machine, triggers) = (self.workload.machine(node_id(node)), self.tuning.triggers);
+        let worker = SnapshotWorker::new(store.reader(), store.snapshots(), self.tuning.retention);
+        let mut process = Box::new(Process {
             started: local,
+            down: SECOND,
+            context,
+            driver,
             inbox: VecDeque::new(),
             is_woken: false,
-            timer: 0,
             timer_at: None,
-            replies: BTreeMap::new(),
-            last_request: 0,
-            proposals: Proposals::default(),
-            committed: latest.map_or(Offset::ZERO, |latest| latest.offset),
-            durable: WriteId(0),
+            watch: Watch::default(),
+            applier: Applier::new(machine, store.reader(), store.snapshots(), bootstrap, triggers),
+            apply_queue,
+            apply: ApplyThread { expects_bootstrap, ..ApplyThread::default() },
+            token: None,
+            old_token: None,
+            reader: ColdReader::new(store.reader(), store.snapshots()),
+            snapshots: SnapshotThread::new(worker),
+            store,
             waiting: Vec::new(),
             queue: VecDeque::new(),
             is_committing: false,
             store_failed: false,
-            state_machine: self.workload.machine(node_id(node)),
-            applied: recovered.log_start,
-            leaders: VecDeque::new(),
-            token: None,
-            old_token: None,
-            is_stopping: false,
-            apply_failed: false,
-            down: SECOND,
-        };
-        if let Some(latest) = latest {
-            self.count(Count::SnapshotAtStart);
-            self.load(node, &mut process, latest);
-        }
-        if self.plan.snapshots.every > 0 {
-            self.after(self.plan.snapshots.clean_every, Happening::Clean { node, boot });
-        }
-        self.record_output(node, &process, instant(0, 0));
-        self.look(node, &mut process);
+        });
+        self.check_steps(node, &mut process, None);
+        self.notify_applier(node, &mut process);
         self.machines[node].process = Some(process);
         self.wake(node);
     }

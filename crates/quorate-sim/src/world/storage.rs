@@ -1,6 +1,7 @@
 //! The commit thread of a machine, on virtual time, and the end of a process.
 
 use quorate_core::io::{Input, WriteId};
+use quorate_driver::snapshot_worker::SnapshotEvent;
 use quorate_storage::mem_fs::Fault;
 use quorate_storage::{FileSystem, StoreWrite, checkpoint};
 
@@ -9,8 +10,8 @@ use crate::clock::{Micros, SECOND};
 use crate::counters::Count;
 use crate::disk::{DiskFailure, DiskOperation};
 use crate::facts::Seen;
-use crate::lane::Done;
-use crate::machine::{Inbound, Process, log_dir};
+use crate::machine::log_dir;
+use crate::process::{Inbound, Process};
 use crate::trace::What;
 use crate::workload::Workload;
 
@@ -67,7 +68,7 @@ impl<W: Workload> World<'_, W> {
                 self.trace.tell(self.now, node, || What::Disk(format!("durable #{}", through.0)));
                 self.persisted(node, through);
                 let wait = self.draw(Draw::Wake, node, self.events).within(5, 60);
-                self.after(wait, Happening::Stored { node, boot, through: Some(through) });
+                self.after(wait, Happening::Stored { node, boot, through });
                 self.begin_commit(node, &mut process);
                 if !process.is_committing && process.store.committer().is_untidy() {
                     self.after(SECOND, Happening::Tidy { node, boot });
@@ -76,7 +77,7 @@ impl<W: Workload> World<'_, W> {
             Err(error) => {
                 self.trace.tell(self.now, node, || What::Disk(error.to_string()));
                 process.store_failed = true;
-                self.after(20, Happening::Stored { node, boot, through: None });
+                self.send_to_driver(node, Inbound::StoreFailed(error));
             }
         }
         self.machines[node].process = Some(process);
@@ -129,15 +130,7 @@ impl<W: Workload> World<'_, W> {
         }
     }
 
-    pub(super) fn on_stored(&mut self, node: usize, through: Option<WriteId>) {
-        match through {
-            Some(through) => self.receive(node, Inbound::Durable(through)),
-            None => self.receive(node, Inbound::StoreFailed),
-        }
-    }
-
     pub(super) fn tidy(&mut self, node: usize) {
-        let boot = self.machines[node].boot;
         let Some(process) = &mut self.machines[node].process else { return };
         if process.is_committing || process.store_failed {
             return;
@@ -145,7 +138,7 @@ impl<W: Workload> World<'_, W> {
         if let Err(error) = process.store.committer().tidy() {
             process.store_failed = true;
             self.trace.tell(self.now, node, || What::Disk(error.to_string()));
-            self.after(20, Happening::Stored { node, boot, through: None });
+            self.send_to_driver(node, Inbound::StoreFailed(error));
         }
         self.count_disk_failures(node);
     }
@@ -216,19 +209,18 @@ impl<W: Workload> World<'_, W> {
                         break;
                     }
                 }
-                while !is_torn && process.lane.has_work() {
-                    self.facts.nodes[node].landed.extend(process.lane.landing());
-                    is_torn = match process.lane.step() {
-                        Ok(Done::Nothing) => false,
-                        Ok(Done::Told(Input::SnapshotReceived { result, .. })) => result.is_err(),
-                        Ok(Done::Told(_)) => false,
-                        Ok(Done::Failed(_)) | Err(_) => true,
-                    };
+                while !is_torn && process.snapshots.has_work() {
+                    self.facts.nodes[node].landed.extend(process.snapshots.landing());
+                    is_torn = process
+                        .snapshots
+                        .step(machine.clock.wall_ms(self.now))
+                        .iter()
+                        .any(is_failure);
                     is_torn_snapshot = is_torn;
                 }
             }
             // What is dropped with it must not tidy up the disk that stays.
-            lane = Some(process.lane);
+            lane = Some(process.snapshots);
         }
         power |= machine.disk.is_aborted();
         let _ = machine.disk.take_failures();
@@ -262,5 +254,13 @@ impl<W: Workload> World<'_, W> {
         self.observe(&Seen::Crashed { node });
         let boot = self.machines[node].boot;
         self.flights.retain(|(from, of, _), _| *from != node || *of != boot);
+    }
+}
+
+fn is_failure(event: &SnapshotEvent) -> bool {
+    match event {
+        SnapshotEvent::Input(Input::SnapshotReceived { result, .. }) => result.is_err(),
+        SnapshotEvent::Failed(..) | SnapshotEvent::Broken(_) => true,
+        _ => false,
     }
 }
