@@ -41,7 +41,7 @@ enum Work {
     Bootstrap,
     Leader(Leadership),
     Load { id: OffsetAndEpoch, since: Instant },
-    Snapshot(Option<Requester>),
+    Snapshot { by: Option<Requester>, last_local: u64 },
     Apply(Bytes),
     Read { to: Offset, max_bytes: usize },
 }
@@ -64,7 +64,11 @@ pub enum Report {
 }
 
 /// The result of asking the state machine for a snapshot.
-pub struct Taken(pub(crate) Capture);
+pub struct Taken {
+    pub(crate) capture: Capture,
+    /// The number of the last local request that preceded the attempt.
+    pub(crate) last_local: u64,
+}
 
 pub(crate) enum Capture {
     Snapshot {
@@ -185,7 +189,10 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
                     "the state machine stops: its snapshot cannot be read"
                 );
             }),
-            Work::Snapshot(by) => Ok(self.take_snapshot(now, by).map(Taken).map(Report::Taken)),
+            Work::Snapshot { by, last_local } => {
+                let capture = self.take_snapshot(now, by);
+                Ok(capture.map(|capture| Report::Taken(Taken { capture, last_local })))
+            }
             Work::Apply(bytes) => Ok(self.apply(bytes).map(Report::Applied)),
             Work::Read { to, max_bytes } => self.read(now, to, max_bytes).inspect_err(|error| {
                 tracing::error!(
@@ -213,7 +220,10 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
         }
         let is_requested = queue.requester.is_some() && !self.trigger.is_writing();
         if is_requested || self.trigger.due(self.position).is_some_and(|due| due <= now) {
-            return Some(Work::Snapshot(queue.requester.take()));
+            return Some(Work::Snapshot {
+                by: queue.requester.take(),
+                last_local: queue.last_local,
+            });
         }
         if let Some(batch) = self.ready.pop_front() {
             return Some(Work::Apply(batch.bytes));

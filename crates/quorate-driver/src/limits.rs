@@ -21,7 +21,8 @@ pub struct Limits {
     pub observer_round_bytes: usize,
     /// Bytes of records in one response to an observer, unless a single batch is larger.
     pub observer_response_bytes: u32,
-    /// Observers that can wait for a disk read. Further ones get a retriable error.
+    /// Observers that can wait for a disk read. Further ones get a retriable error, unless they
+    /// are in the middle of a snapshot download.
     pub observer_cold_reads: usize,
     /// The interval between retention checks.
     pub retention_interval: Duration,

@@ -21,7 +21,7 @@ pub(crate) enum Notice {
     Install(OffsetAndEpoch),
     Service(ServiceInput),
     SnapshotRequested(Requester),
-    /// All snapshot requests so far have a result, or wait for a snapshot that is taken already.
+    /// Withdraws the snapshot requests so far. The driver repeats those that are still open.
     SnapshotRequestsServed,
     /// The snapshot that was taken last is no longer being written.
     SnapshotEnded {
@@ -32,7 +32,8 @@ pub(crate) enum Notice {
 /// The origin of a snapshot request. Of several, the greatest counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Requester {
-    Local,
+    /// The embedding program, with the number of its request.
+    Local(u64),
     Remote,
 }
 
@@ -70,6 +71,8 @@ pub struct ApplyQueue {
     service_inputs: Vec<ServiceInput>,
     pub(super) load: Option<OffsetAndEpoch>,
     pub(super) requester: Option<Requester>,
+    /// The number of the latest local snapshot request.
+    pub(super) last_local: u64,
     /// Whether the last snapshot failed, once it has ended.
     pub(super) snapshot_failed: Option<bool>,
 }
@@ -108,7 +111,12 @@ impl ApplyQueue {
             Notice::Leader { at, leadership } => self.leaders.push_back((at, leadership)),
             Notice::Service(input) => self.service_inputs.push(input),
             Notice::Install(id) => self.install(id),
-            Notice::SnapshotRequested(by) => self.requester = self.requester.max(Some(by)),
+            Notice::SnapshotRequested(by) => {
+                self.requester = self.requester.max(Some(by));
+                if let Requester::Local(number) = by {
+                    self.last_local = number;
+                }
+            }
             Notice::SnapshotRequestsServed => self.requester = None,
             Notice::SnapshotEnded { has_failed } => self.snapshot_failed = Some(has_failed),
         }

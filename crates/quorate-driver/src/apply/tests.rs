@@ -127,7 +127,9 @@ impl Fixture {
             && let Some(task) = self.applier.next_task(self.now, &mut self.queue)
         {
             let report = self.applier.run(self.now, task).unwrap();
-            if let Some(Report::Taken(Taken(Capture::Snapshot { id, .. }))) = report {
+            if let Some(Report::Taken(taken)) = report
+                && let Capture::Snapshot { id, .. } = taken.capture
+            {
                 calls.push(Snapshot(id.offset.0));
             }
             calls.append(&mut self.applier.state_machine_mut().0);

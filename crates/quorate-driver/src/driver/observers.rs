@@ -64,12 +64,18 @@ impl<R, C> Observers<R, C> {
         }
     }
 
-    /// Queues a disk read, or returns it if the queue is full.
-    pub(crate) fn push_cold(&mut self, job: C, is_gone: impl Fn(&C) -> bool) -> Option<C> {
+    /// Queues a disk read, or returns it if the queue is full. A download in progress is bounded
+    /// only by the open connections: an error restarts it, so under overload none would finish.
+    pub(crate) fn push_cold(
+        &mut self,
+        job: C,
+        is_in_progress: bool,
+        is_gone: impl Fn(&C) -> bool,
+    ) -> Option<C> {
         if self.cold.len() >= self.limits.observer_cold_reads {
             self.cold.retain(|job| !is_gone(job));
         }
-        if self.cold.len() >= self.limits.observer_cold_reads {
+        if self.cold.len() >= self.limits.observer_cold_reads && !is_in_progress {
             return Some(job);
         }
         self.cold.push_back(job);
@@ -245,7 +251,10 @@ mod tests {
     fn one_is_read_for_at_a_time_and_holds_up_no_other() {
         let (now, mut observers) = (Instant::default(), waiting(1));
         let stays = |_: &i32| false;
-        assert_eq!(observers.push_cold(7, stays).or(observers.push_cold(8, stays)), None);
+        assert_eq!(
+            observers.push_cold(7, false, stays).or(observers.push_cold(8, false, stays)),
+            None
+        );
         assert_eq!(observers.pop_cold(now, true, stays), Some(7));
         assert_eq!(observers.pop_cold(now, true, stays), None, "7 is still read for");
         assert!(observers.has_round(now, true), "those who need no disk go on");
@@ -262,10 +271,11 @@ mod tests {
         let (now, mut observers) = (Instant::default(), waiting(0));
         let stays = |_: &i32| false;
         let limit = i32::try_from(observers.limits.observer_cold_reads).expect("small");
-        assert!((0..limit).all(|number| observers.push_cold(number, stays).is_none()));
-        assert_eq!(observers.push_cold(limit, stays), Some(limit), "it asks again");
+        assert!((0..limit).all(|number| observers.push_cold(number, false, stays).is_none()));
+        assert_eq!(observers.push_cold(limit, false, stays), Some(limit), "it asks again");
+        assert_eq!(observers.push_cold(0, true, stays), None, "a download continues");
         let is_gone = |number: &i32| *number < limit - 1;
-        assert_eq!(observers.push_cold(limit, is_gone), None, "the others have left");
+        assert_eq!(observers.push_cold(limit, false, is_gone), None, "the others have left");
         assert_eq!(observers.pop_cold(now, true, |number| *number < limit), Some(limit));
     }
 

@@ -55,7 +55,7 @@ impl<R: Replies> Driver<R> {
             }
         }
         if let Some(read) = self.observers.pop_cold(now, is_busy, Self::is_abandoned) {
-            self.start_read(now, read);
+            self.start_read(read);
         }
         has_round
     }
@@ -120,21 +120,25 @@ impl<R: Replies> Driver<R> {
             }
         };
         let read = ColdRead { source, response, reply, is_observer, records: None };
+        let is_in_progress = matches!(source, Source::Snapshot(range) if range.position > 0);
         if !is_observer {
-            self.start_read(now, read);
-        } else if let Some(rejected) = self.observers.push_cold(read, Self::is_abandoned) {
+            self.start_read(read);
+        } else if let Some(rejected) =
+            self.observers.push_cold(read, is_in_progress, Self::is_abandoned)
+        {
             self.finish_read(rejected);
         }
         0
     }
 
-    fn start_read(&mut self, now: Instant, read: ColdRead<R::Request>) {
-        self.reads_in_flight += 1;
-        if self.reads_in_flight <= self.limits.cold_reads {
+    fn start_read(&mut self, read: ColdRead<R::Request>) {
+        // Observers have their own limit, and only one read in flight.
+        if read.is_observer || self.reads_in_flight < self.limits.cold_reads {
+            self.reads_in_flight += 1;
             self.actions.reads.push(read);
         } else {
-            // The read fails at once, and the fetcher retries after a backoff.
-            self.on_read(now, read, Duration::ZERO);
+            // The read fails, and the fetcher retries after a backoff.
+            self.finish_read(read);
         }
     }
 

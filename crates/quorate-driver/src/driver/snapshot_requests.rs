@@ -39,7 +39,8 @@ pub enum NotTaken {
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
 enum Waiter<R: Replies> {
-    Local(R::Snapshot),
+    /// A local request and its number.
+    Local(R::Snapshot, u64),
     /// A remote request and its deadline.
     Remote(R::CreateSnapshot, Instant),
 }
@@ -72,6 +73,8 @@ struct Writing<R: Replies> {
 
 pub(crate) struct SnapshotRequests<R: Replies> {
     limits: Limits,
+    /// The number of the latest local request.
+    pub(super) last_local: u64,
     /// Requests for a snapshot that has not been taken yet.
     waiting: Vec<Waiter<R>>,
     writing: Option<Writing<R>>,
@@ -85,6 +88,7 @@ impl<R: Replies> SnapshotRequests<R> {
     pub(crate) fn new(limits: Limits) -> Self {
         SnapshotRequests {
             limits,
+            last_local: 0,
             waiting: Vec::new(),
             writing: None,
             last: None,
@@ -104,8 +108,21 @@ impl<R: Replies> SnapshotRequests<R> {
             out.snapshot_results.push((reply, Err(NotTaken::Busy)));
             return false;
         }
-        self.waiting.push(Waiter::Local(reply));
+        self.last_local += 1;
+        self.waiting.push(Waiter::Local(reply, self.last_local));
         true
+    }
+
+    /// Removes the waiting local requests that came after the one with this number.
+    pub(crate) fn remove_after(&mut self, last_local: u64) -> Vec<R::Snapshot> {
+        let mut late = Vec::new();
+        for waiter in std::mem::take(&mut self.waiting) {
+            match waiter {
+                Waiter::Local(reply, number) if number > last_local => late.push(reply),
+                waiter => self.waiting.push(waiter),
+            }
+        }
+        late
     }
 
     /// Handles a CreateSnapshot request. `known` lists the snapshots in the directory. Returns
@@ -287,21 +304,21 @@ impl<R: Replies> Waiter<R> {
         response: impl FnOnce() -> SnapshotAnswer,
     ) {
         match self {
-            Waiter::Local(reply) => out.snapshot_results.push((reply, result)),
+            Waiter::Local(reply, _) => out.snapshot_results.push((reply, result)),
             Waiter::Remote(reply, _) => out.snapshot_responses.push((reply, response())),
         }
     }
 
     fn due(&self) -> Option<Instant> {
         match self {
-            Waiter::Local(_) => None,
+            Waiter::Local(..) => None,
             Waiter::Remote(_, due) => Some(*due),
         }
     }
 
     fn is_gone(&self) -> bool {
         match self {
-            Waiter::Local(reply) => R::is_snapshot_closed(reply),
+            Waiter::Local(reply, _) => R::is_snapshot_closed(reply),
             Waiter::Remote(reply, _) => R::is_create_snapshot_closed(reply),
         }
     }

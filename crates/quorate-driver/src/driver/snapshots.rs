@@ -57,7 +57,8 @@ impl<R: Replies> Driver<R> {
     /// Requests a snapshot for the embedding program.
     pub fn on_snapshot_request(&mut self, reply: R::Snapshot) {
         if self.snapshots.requests.on_local(&mut self.actions, reply) {
-            self.notices.push(Notice::SnapshotRequested(Requester::Local));
+            let by = Requester::Local(self.snapshots.requests.last_local);
+            self.notices.push(Notice::SnapshotRequested(by));
         }
     }
 
@@ -77,9 +78,18 @@ impl<R: Replies> Driver<R> {
     /// Passes in the applier's attempt to take a snapshot.
     pub fn on_taken(&mut self, now: Instant, taken: Taken) {
         self.notices.push(Notice::SnapshotRequestsServed);
+        // A later requester may have seen state that this snapshot lacks, so it gets the next one.
+        let late = self.snapshots.requests.remove_after(taken.last_local);
+        self.on_capture(now, taken.capture);
+        for reply in late {
+            self.on_snapshot_request(reply);
+        }
+    }
+
+    fn on_capture(&mut self, now: Instant, capture: Capture) {
         let latest = self.replica.snapshots().last().copied();
         let requests = &mut self.snapshots.requests;
-        match taken.0 {
+        match capture {
             Capture::NothingNew(at) => requests.on_nothing_new(&mut self.actions, at, latest),
             Capture::Declined => requests.on_declined(&mut self.actions),
             Capture::Snapshot { id, timestamp, records, is_remote } => {
