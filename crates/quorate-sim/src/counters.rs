@@ -128,7 +128,7 @@ counters! {
     ObserverRead "observer: response read from disk";
     SnapshotRequested "snapshot: created on request";
     SnapshotRefused "snapshot: request beyond a limit";
-    SnapshotOvertaken "snapshot: overtaken by the leader's";
+    SnapshotOvertaken "lag: snapshot overtaken by the leader's";
 }
 
 /// The names of all counters, in the order of [`Counters::values`].

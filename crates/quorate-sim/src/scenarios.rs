@@ -39,6 +39,7 @@ mod rolling_segments;
 mod second_voter;
 mod single_voter;
 mod sizes;
+mod slow_apply;
 mod slow_flushes;
 mod slow_start;
 mod snapshot_faults;
@@ -123,6 +124,7 @@ pub const ALL: &[Scenario] = &[
     rolling_segments::SCENARIO,
     second_voter::SCENARIO,
     single_voter::SCENARIO,
+    slow_apply::SCENARIO,
     slow_flushes::SCENARIO,
     slow_start::SCENARIO,
     snapshot_faults::SCENARIO,

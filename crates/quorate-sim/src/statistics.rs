@@ -72,7 +72,8 @@ impl Statistics {
     /// hundred runs, what never did.
     pub fn rare(&self, scenario: &str) -> Vec<&'static str> {
         let is_due = |name: &str| match scenario {
-            "default" => !name.starts_with("voters:"),
+            "default" => !name.starts_with("voters:") && !name.starts_with("lag:"),
+            "slow-apply" => name.starts_with("lag:"),
             "membership" => name.starts_with("voters:"),
             _ => false,
         };

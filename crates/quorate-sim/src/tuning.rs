@@ -56,7 +56,8 @@ impl Tuning {
         let (limits, ms) = (&mut self.limits, Duration::from_millis);
         limits.apply_queue_bytes = random.pick(&[200, 4 << 10, limits.apply_queue_bytes]);
         limits.apply_read_bytes = random.pick(&[500, 16 << 10]);
-        limits.cold_reads = random.pick(&[2, 16, limits.cold_reads]);
+        // As in a node, this covers one read for each lagging voter and one for the observers.
+        limits.cold_reads = random.pick(&[4, 16, limits.cold_reads]);
         limits.observer_round_responses = random.pick(&[1, limits.observer_round_responses]);
         limits.observer_round_bytes = random.pick(&[500, limits.observer_round_bytes]);
         limits.observer_response_bytes = random.pick(&[1 << 10, limits.observer_response_bytes]);

@@ -37,7 +37,11 @@ impl<W: Workload> World<'_, W> {
         let is_withheld = matches!(inbound, Inbound::Durable(_))
             && !process.driver.waits_for_disk()
             && random.percent(50);
-        process.inbox.push_back(inbound);
+        match inbound {
+            // A node drains its handle's channel before the applier's.
+            Inbound::SnapshotRequest(_) => process.inbox.push_front(inbound),
+            _ => process.inbox.push_back(inbound),
+        }
         if !process.is_woken && !is_withheld {
             process.is_woken = true;
             let (from, to) = self.plan.wake;
