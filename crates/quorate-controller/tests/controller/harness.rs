@@ -101,6 +101,7 @@ impl Harness {
 
     /// Hosts a controller with an empty log and no leader.
     pub(crate) fn start(controller: Controller, max_batch_bytes: usize) -> Harness {
+        crate::logs::capture();
         let mut host = HostConfig::new([7; 32]);
         host.max_batch_bytes = max_batch_bytes;
         Harness {

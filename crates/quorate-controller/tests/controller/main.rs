@@ -1,4 +1,14 @@
 //! The controller in a service host, driven by encoded requests.
 
+mod activation;
+mod bad_input;
 mod brokers;
+mod configs;
+mod controllers;
+mod fixtures;
+mod forwarding;
 mod harness;
+mod logs;
+mod placement;
+mod topics;
+mod unimplemented;

@@ -1,0 +1,132 @@
+//! Envelope, and the requests that are passed to the Raft layer.
+
+use bytes::Bytes;
+use quorate_driver::service::{CallError, ServiceAction, ServiceInput};
+use quorate_wire::Message;
+use quorate_wire::message::*;
+use quorate_wire::metadata::RegisterBrokerRecord;
+
+use crate::fixtures::*;
+use crate::harness::*;
+
+/// Sends a request, and responds in place of the Raft layer.
+fn relay<R: Request>(
+    h: &mut Harness,
+    outer: &R,
+    response: Result<impl Message, CallError>,
+) -> R::Response {
+    let sent = h.send(outer);
+    h.settle();
+    assert!(h.response(&sent).is_none());
+    let Some(ServiceAction::CallRaft { call, request }) = h.actions.pop() else {
+        panic!("no call")
+    };
+    let response = response.map(|body| request.response_format().encode(&body).unwrap());
+    h.host.push(ServiceInput::Response { call, response });
+    h.settle();
+    h.response(&sent).unwrap()
+}
+
+fn upgrade(feature: &str) -> UpdateFeaturesRequest {
+    let key =
+        FeatureUpdateKey { feature: feature.into(), max_version_level: 1, ..Default::default() };
+    UpdateFeaturesRequest { feature_updates: vec![key], ..Default::default() }
+}
+
+#[test]
+fn topics_are_created_and_deleted_through_an_envelope_at_every_version() {
+    let mut h = cluster();
+    for (create, delete) in (2..=7).zip(1..=6) {
+        assert_eq!(forward(&mut h, create, &creation([topic("t", 1, 3)])).topics[0].error_code, 0);
+        let request = match delete {
+            6 => deletion(&[(Some("t"), Default::default())]),
+            _ => DeleteTopicsRequest { topic_names: vec!["t".into()], ..deletion(&[]) },
+        };
+        assert_eq!(forward(&mut h, delete, &request).responses[0].error_code, 0);
+        assert_eq!(take_types(&mut h), ["Topic Partition", "RemoveTopic"]);
+    }
+}
+
+#[test]
+fn invalid_envelopes_get_kafkas_error_codes() {
+    let valid = envelope(&creation([topic("t", 1, 1)]));
+    let frame = &valid.request_data;
+    let principal = |bytes: Option<&'static [u8]>| EnvelopeRequest {
+        request_principal: bytes.map(Bytes::from_static),
+        ..valid.clone()
+    };
+    let mut h = cluster();
+    for (request, code) in [
+        (principal(None), 97),
+        (principal(Some(b"\0")), 97),
+        (principal(Some(b"\0\x01\x05User\x02A\0\0")), 97),
+        (EnvelopeRequest { client_host_address: vec![0; 5].into(), ..valid.clone() }, 42),
+        (envelope_of(frame.slice(..3)), 35),
+        (envelope_of(frame.slice(..frame.len() - 3)), 35),
+        (envelope_of([&[0, 19, 0, 99], &frame[4..]].concat().into()), 35),
+        (envelope(&valid), 42),
+        (envelope(&VoteRequest::default()), 42),
+        (envelope(&BrokerHeartbeatRequest::default()), 42),
+    ] {
+        let response = h.call(&request);
+        assert_eq!((response.error_code, response.response_data), (code, None), "{request:?}");
+    }
+    assert_eq!(h.take_records(), []);
+    let ipv6 = EnvelopeRequest { client_host_address: vec![0; 16].into(), ..valid };
+    assert_eq!(h.call(&ipv6).error_code, 0);
+}
+
+#[test]
+fn raft_responses_are_relayed_unless_the_broker_must_find_the_leader() {
+    fn check<R: Request>(request: R, response: impl Fn(i16) -> R::Response)
+    where
+        R::Response: PartialEq + std::fmt::Debug,
+    {
+        let (mut h, request) = (Harness::new(), envelope(&request));
+        for code in [0, 127] {
+            let data = relay(&mut h, &request, Ok(response(code))).response_data.unwrap();
+            assert_eq!(decode_response::<R>(*R::VERSIONS.end(), data), response(code));
+        }
+        for result in [Ok(response(6)), Ok(response(8)), Err(CallError::NoLeader)] {
+            assert_eq!(relay(&mut h, &request, result).error_code, 41);
+        }
+    }
+    check(AddRaftVoterRequest::default(), |error_code| AddRaftVoterResponse {
+        error_code,
+        ..Default::default()
+    });
+    check(RemoveRaftVoterRequest::default(), |error_code| RemoveRaftVoterResponse {
+        error_code,
+        ..Default::default()
+    });
+    check(upgrade("kraft.version"), |error_code| UpdateFeaturesResponse {
+        error_code,
+        ..Default::default()
+    });
+    check(DescribeQuorumRequest::default(), |error_code| {
+        let partitions = vec![DescribeQuorumResponsePartition { error_code, ..Default::default() }];
+        let topics = vec![DescribeQuorumResponseTopic { partitions, ..Default::default() }];
+        DescribeQuorumResponse { topics, ..Default::default() }
+    });
+}
+
+#[test]
+fn a_kraft_version_upgrade_needs_the_support_of_every_broker() {
+    let name = "kraft.version".to_owned();
+    let features = vec![RegisteredFeature { name, max_supported_version: 1, ..Default::default() }];
+    let mut h = Harness::new();
+    add_brokers(&mut h, [RegisterBrokerRecord { features, ..broker(1) }]);
+    for error_code in [0, 6] {
+        let response = UpdateFeaturesResponse { error_code, ..Default::default() };
+        assert_eq!(relay(&mut h, &upgrade("kraft.version"), Ok(response.clone())), response);
+    }
+    add_brokers(&mut h, [broker(2)]);
+    let response = h.call(&upgrade("kraft.version"));
+    assert_eq!(response.error_code, 95);
+    assert!(response.error_message.unwrap().ends_with("Broker 2 does not support this feature."));
+
+    let response = h.call(&upgrade("group.version"));
+    assert_eq!(response.error_code, 42);
+    assert!(response.error_message.unwrap().contains("not implemented yet"));
+    assert_eq!(h.take_records(), []);
+}
