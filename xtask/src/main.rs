@@ -15,6 +15,7 @@ mod idle;
 mod interop;
 mod kafka;
 mod kill_loop;
+mod nightly;
 mod partitions;
 mod planted;
 mod scratch;
@@ -34,6 +35,8 @@ use clap::Parser;
 enum Check {
     /// What CI runs: formatting, file lengths, licences, duplicate dependencies, clippy, tests, docs.
     Ci(ci::Options),
+    /// The full form of every check that CI runs in a short form.
+    Nightly(nightly::Options),
     /// Formats the tree and applies clippy's suggestions.
     Fix,
     /// The codec against golden vectors: bytes written by Kafka.
@@ -69,6 +72,7 @@ enum Check {
 fn main() -> ExitCode {
     let (name, result) = match Check::parse() {
         Check::Ci(options) => ("ci".to_owned(), ci::run(&options)),
+        Check::Nightly(options) => ("nightly".to_owned(), nightly::run(&options)),
         Check::Fix => ("fix".to_owned(), fix::run()),
         Check::Vectors(options) => ("vectors".to_owned(), vectors::run(&options)),
         Check::Dirs(options) => ("dirs".to_owned(), dirs::run(&options)),

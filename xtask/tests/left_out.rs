@@ -2,7 +2,11 @@
 
 use std::process::Command;
 
-const LEFT_OUT: [(&[&str], &str); 5] = [
+const LEFT_OUT: [(&[&str], &str); 9] = [
+    (&["interop", "brokers"], "Apache Kafka: a JDK, and `cargo xtask kafka get`; kcat"),
+    (&["interop", "tools"], "Apache Kafka: a JDK, and `cargo xtask kafka get`"),
+    (&["interop", "inherit"], "Apache Kafka: a JDK, and `cargo xtask kafka get`"),
+    (&["partitions"], "a release build"),
     (&["interop", "follow"], "Apache Kafka: a JDK, and `cargo xtask kafka get`"),
     (&["interop", "lead"], "Apache Kafka: a JDK, and `cargo xtask kafka get`"),
     (&["interop", "snapshots"], "Apache Kafka: a JDK, and `cargo xtask kafka get`"),

@@ -1,0 +1,98 @@
+//! The full forms of the checks that `.ci/run` shortens to stay within its time limit.
+
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+
+use crate::step::{step, succeed};
+
+/// The arguments of each check, in the order in which they run.
+const CHECKS: &[&str] = &[
+    "sim --seeds 2000",
+    "sim --scenario membership --seeds 1000",
+    "sim --scenario controller --seeds 1000",
+    "explore",
+    "explore --bound membership",
+    "planted",
+    "kill-loop",
+    "kill-loop --power-cut",
+    "kill-loop --power-cut --snapshots",
+    "voters grow",
+    "voters join",
+    "voters replace",
+    "partitions",
+    "kafka get",
+    "demo",
+    "interop brokers",
+    "interop tools",
+    "interop inherit",
+    "interop follow",
+    "interop lead",
+    "interop snapshots",
+    "interop voters",
+    "interop mutations",
+    "fuzz",
+];
+
+/// Flags of `cargo xtask nightly`.
+#[derive(Args)]
+pub(crate) struct Options {
+    /// Run only the checks that contain one of these words.
+    words: Vec<String>,
+    /// List the checks instead of running them.
+    #[arg(long)]
+    list: bool,
+}
+
+/// Runs the selected checks. A failure does not stop the others.
+pub(crate) fn run(options: &Options) -> Result<String> {
+    let checks = select(&options.words)?;
+    if options.list {
+        checks.iter().for_each(|check| println!("cargo xtask {check}"));
+        return Ok(format!("{} checks listed", checks.len()));
+    }
+    let (start, xtask) = (Instant::now(), std::env::current_exe()?);
+    let mut failed = Vec::new();
+    for check in &checks {
+        let work = || succeed(Command::new(&xtask).args(check.split(' '))).map(|()| String::new());
+        if let Err(error) = step("nightly", check, work) {
+            println!("nightly: {error:#}");
+            failed.push(*check);
+        }
+    }
+    ensure!(failed.is_empty(), "{}", failed.join("; "));
+    Ok(format!("{} checks in {} s", checks.len(), start.elapsed().as_secs()))
+}
+
+fn select(words: &[String]) -> Result<Vec<&'static str>> {
+    for word in words {
+        let is_known = CHECKS.iter().any(|check| check.contains(word));
+        ensure!(is_known, "no check contains {word:?}; --list names them");
+    }
+    let is_selected = |check: &&str| words.is_empty() || words.iter().any(|it| check.contains(it));
+    Ok(CHECKS.iter().copied().filter(is_selected).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[test]
+    fn every_check_is_a_valid_command() {
+        for check in select(&[]).unwrap() {
+            let parsed =
+                crate::Check::try_parse_from(["xtask"].into_iter().chain(check.split(' ')));
+            assert!(parsed.is_ok(), "{check}");
+        }
+    }
+
+    #[test]
+    fn words_select_checks_and_a_misspelled_one_is_an_error() {
+        assert_eq!(select(&["brokers".into()]).unwrap(), ["interop brokers"]);
+        assert!(select(&["brokers".into(), "borkers".into()]).is_err());
+    }
+}
