@@ -14,7 +14,8 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context, Result};
 use tokio::net::TcpSocket;
 
-const PORTS: Range<u16> = 20_000..30_000;
+/// Starts above the ports named in the recorded frames, which a node under test may connect to.
+const PORTS: Range<u16> = 23_000..32_000;
 const BLOCK: u16 = 50;
 
 /// Returns an unused port of 127.0.0.1, reserved until this process exits.

@@ -13,6 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorate_admin::{BlockingConnection, Endpoint};
 use quorate_rpc::api_versions::SERVED;
 use quorate_testkit::frames::{Mutator, recorded_requests};
 use quorate_testkit::{NodeSpec, ProcessCluster};
@@ -74,6 +75,8 @@ pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String
 /// Every frame of an API that ApiVersions lists is answered as it was recorded, and every other closes its connection.
 fn as_they_are(quorum: &ProcessCluster) -> Result<String> {
     let (mut answered, mut closed) = (0, 0);
+    let connection =
+        BlockingConnection::open(&Endpoint::new("127.0.0.1", quorum.port(1)?), PATIENCE)?;
     for frame in &recorded_requests(quorum.cluster_id())? {
         let api = frame.get(4..6).and_then(|api| <[u8; 2]>::try_from(api).ok());
         let api = i16::from_be_bytes(api.context("a frame without a header")?);
@@ -81,10 +84,12 @@ fn as_they_are(quorum: &ProcessCluster) -> Result<String> {
         let version = i16::from_be_bytes(version.context("a frame without a header")?);
         let served = ApiKey::from_code(api).filter(|api| SERVED.contains(api));
         // ApiVersions of a later version is answered too, with the versions that there are.
-        let is_served = served.is_some_and(|served| {
+        let is_raft_api = served.is_some_and(|served| {
             served == ApiKey::ApiVersions || served.versions().contains(&version)
         });
-        let is_answered = matches!(send(quorum.port(1)?, frame)?, Fate::Answered);
+        let is_served =
+            is_raft_api || connection.versions().common(api, &(version..=version)).is_some();
+        let is_answered = matches!(send(quorum.port(1)?, frame, PATIENCE)?, Fate::Answered);
         if is_answered != is_served {
             bail!("API {api} version {version}: served {is_served}, answered {is_answered}");
         }
@@ -229,7 +234,7 @@ fn send_all(
         let (frame, port) = (mutator.pick(frames), *mutator.pick(ports));
         let mutated = mutator.mutate(frame);
         counts.sent.fetch_add(1, Ordering::Relaxed);
-        let count = match send(port, &mutated)? {
+        let count = match send(port, &mutated, HANG_UP)? {
             Fate::Answered => &counts.answered,
             Fate::Closed => &counts.closed,
             Fate::Hung => &counts.hung,
@@ -248,7 +253,7 @@ enum Fate {
     Hung,
 }
 
-fn send(port: u16, bytes: &[u8]) -> Result<Fate> {
+fn send(port: u16, bytes: &[u8], hang_up: Duration) -> Result<Fate> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).context("no connection")?;
     stream.set_nodelay(true)?;
     // A node that has seen enough may have closed already.
@@ -259,7 +264,7 @@ fn send(port: u16, bytes: &[u8]) -> Result<Fate> {
     let is_whole = size == i64::try_from(bytes.len()).ok().map(|len| len - 4);
     // Of half a frame the node is waiting for the rest.
     if is_whole {
-        stream.set_read_timeout(Some(HANG_UP))?;
+        stream.set_read_timeout(Some(hang_up))?;
         match read(&mut stream) {
             Fate::Hung => {}
             fate => return Ok(fate),

@@ -55,16 +55,10 @@ const BYTES_BETWEEN: u32 = 512 << 10;
 /// Hundreds of requests for a snapshot.
 const SLICE_BYTES: u32 = 4 << 10;
 
-/// What Java calls errors here: Quorate leads no brokers and registers no controllers, a controller that was just elected is not
-/// active at once, the last controllers to be stopped find nobody to hand over to, and a busy machine is slow.
-const EXPECTED_ERRORS: [&str; 6] = [
-    "BrokerHeartbeatRequestData",
-    "because of an API version problem",
-    "ControllerRegistrationRequestData",
-    "unsupported API version error",
-    "Graceful shutdown of RaftClient failed",
-    "Exceptionally slow controller event",
-];
+/// The errors that Java may log: the last controllers to stop find no successor, and a busy machine
+/// is slow.
+const EXPECTED_ERRORS: [&str; 2] =
+    ["Graceful shutdown of RaftClient failed", "Exceptionally slow controller event"];
 
 pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
     let mut figures = Vec::new();
@@ -168,6 +162,10 @@ impl Scenario {
             self.quorate_goes_on(&mut admin)
         })?;
         step(&check, "Quorate leads", || self.quorate_wins())?;
+        step(&check, "topics are created and deleted under Quorate", || {
+            admin.churn(PASSING, |_| self.look())?;
+            Ok(format!("high watermark {}", self.steady()?))
+        })?;
         step(&check, "Java without a disk gets Quorate's snapshot", || {
             let (download, figures) = self.quorate_serves()?;
             received.push(download);

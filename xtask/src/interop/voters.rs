@@ -1,7 +1,7 @@
 //! `cargo xtask interop voters`: each side takes the other's nodes into its quorum, and lets them go.
 //!
 //! Once a Java controller leads, once Quorate. Nodes of the other make become voters by commands of either side and by
-//! themselves (KIP-1186), are removed, and lose their disks. The leader never changes: who may win is arranged by timeouts.
+//! themselves (KIP-1186), are removed, and lose their disks. The leader never changes.
 
 use std::path::Path;
 use std::time::Duration;
@@ -74,14 +74,9 @@ impl Side {
             }
             Side::Quorate => NodeSpec::quorate(),
         };
-        // Whoever does not lead is slow to campaign.
-        let patience = if leads { 1000 } else { 20_000 };
-        let never = if self == Side::Quorate && !leads { "quorate.campaign=never\n" } else { "" };
-        let properties = format!(
-            "controller.quorum.election.timeout.ms={patience}\ncontroller.quorum.fetch.timeout.ms=4000\n\
-             controller.quorum.auto.join.enable={joins}\n{never}"
-        );
-        spec.properties(&properties)
+        // A leader resigns without a majority, and a JVM on a busy machine can stall for seconds.
+        spec.properties("controller.quorum.fetch.timeout.ms=4000")
+            .properties(&format!("controller.quorum.auto.join.enable={joins}"))
     }
 }
 
@@ -120,27 +115,14 @@ impl Voters {
     fn run(&mut self) -> Result<()> {
         let check = self.check.clone();
         let other = self.leads.other().name();
-        // Kafka's tools find a leader only among controllers that are registered, which is a matter of Kafka's own controller.
-        let by_java = self.leads == Side::Java;
-        if by_java {
-            self.step(
-                "kafka-metadata-quorum adds a Quorate voter",
-                &[LEADER, ADDED],
-                Voters::java_adds,
-            )?;
-            self.step("quorate quorum remove", &[LEADER], Voters::we_remove)?;
-        }
         self.step(&format!("quorate quorum add, {other}"), &[LEADER, ADDED], Voters::we_add)?;
-        match by_java {
-            true => {
-                self.step("kafka-metadata-quorum removes it", &[LEADER], Voters::java_removes)?
-            }
-            false => self.step("quorate quorum remove", &[LEADER], Voters::we_remove)?,
-        }
+        self.step("kafka-metadata-quorum removes it", &[LEADER], Voters::java_removes)?;
+        self.step("kafka-metadata-quorum adds it", &[LEADER, ADDED], Voters::java_adds)?;
+        self.step("quorate quorum remove", &[LEADER], Voters::we_remove)?;
         self.step(&format!("joins by itself, {other}"), &[LEADER, JOINS], |voters| {
             voters.quorum.start(JOINS)
         })?;
-        self.step("a third one", &[LEADER, ADDED, JOINS], Voters::we_add)?;
+        self.step("a third one", &[LEADER, ADDED, JOINS], Voters::we_add_at_endpoint)?;
         self.step(
             &format!("{other} lost its disk, and takes its own place"),
             &[LEADER, ADDED, JOINS],
@@ -206,14 +188,12 @@ impl Voters {
     }
 
     fn we_add(&mut self) -> Result<()> {
-        let id = ADDED.to_string();
-        let endpoint = format!("127.0.0.1:{}", self.quorum.port(ADDED)?);
-        // Nobody but itself knows where a Java controller listens that no Java leader has registered.
-        let args = match self.leads {
-            Side::Java => vec!["add", &id],
-            Side::Quorate => vec!["add", &id, "--endpoint", &endpoint],
-        };
-        self.quorum.run_quorum_command(&args).map(drop)
+        self.quorum.run_quorum_command(&["add", &ADDED.to_string()]).map(drop)
+    }
+
+    fn we_add_at_endpoint(&mut self) -> Result<()> {
+        let (id, endpoint) = (ADDED.to_string(), self.quorum.node(ADDED)?.endpoint());
+        self.quorum.run_quorum_command(&["add", &id, "--endpoint", &endpoint]).map(drop)
     }
 
     fn we_remove(&mut self) -> Result<()> {

@@ -125,8 +125,8 @@ impl LogCopy {
             let value = Bytes::copy_from_slice(record.value.unwrap_or_default());
             let id = match MetadataRecord::decode(value)?.0 {
                 MetadataRecord::NoOp(no_op) => {
-                    let payload =
-                        no_op.unknown.iter().next().context("a NoOpRecord without payload")?.1;
+                    // The controller's own NoOpRecords have no payload.
+                    let Some((_, payload)) = no_op.unknown.iter().next() else { continue };
                     payload.get(..ID_LEN).and_then(parse_id).context("a payload without id")?
                 }
                 MetadataRecord::Config(config) => {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use quorate_admin::{Endpoint, block_on, create_snapshot};
-use quorate_testkit::{Process, ProcessCluster, Signal};
+use quorate_testkit::{NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, Signal};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
@@ -214,7 +214,11 @@ impl Loop {
     pub(super) fn finish(mut self) -> Checked<Figures> {
         self.pause(300, 600)?;
         self.stop_all()?;
-        for node in 0..NODES {
+        for (node, id) in IDS.into_iter().enumerate() {
+            // Snapshots can be compared only if the log stops growing.
+            if self.has_snapshots {
+                self.cluster.replace(id, NodeSpec::quorate().properties(NO_IDLE_WRITES))?;
+            }
             self.start_node(node, false)?;
         }
         let high_watermark = self.wait_until_settled()?;
@@ -379,19 +383,34 @@ impl Loop {
 
     /// Has all nodes make a snapshot of the same log; returns where they end.
     fn take_snapshots(&mut self) -> Checked<i64> {
-        // The last one has to hear of the high watermark, and to apply it.
-        self.pause(500, 500)?;
+        // Each restarted node appends its registration, possibly after the log first looks settled.
+        for _ in 0..=NODES {
+            let high_watermark = self.wait_until_settled()?;
+            // The followers have to learn the high watermark and apply the log up to it.
+            self.pause(500, 500)?;
+            let ends = self.snapshot_ends()?;
+            if self.wait_until_settled()? != high_watermark {
+                continue;
+            }
+            return match ends.as_slice() {
+                [first, others @ ..] if others.iter().all(|end| end == first) => Ok(*first),
+                _ => {
+                    found("snapshots-differ", format!("snapshots of the same log end at {ends:?}"))
+                }
+            };
+        }
+        found("settle", "the log keeps growing without a workload and without idle writes")
+    }
+
+    fn snapshot_ends(&self) -> anyhow::Result<Vec<i64>> {
         let mut ends = Vec::new();
         for node in self.cluster.nodes() {
             let endpoint = Endpoint::new("127.0.0.1", node.port());
             let create =
                 create_snapshot(&endpoint, SETTLE_BOUND, Duration::from_secs(1), |_, _| {});
-            ends.push(block_on(create).map_err(anyhow::Error::from)?.id.offset.0);
+            ends.push(block_on(create)?.id.offset.0);
         }
-        match ends.as_slice() {
-            [first, others @ ..] if others.iter().all(|end| end == first) => Ok(*first),
-            _ => found("snapshots-differ", format!("snapshots of the same log end at {ends:?}")),
-        }
+        Ok(ends)
     }
 
     /// What all disks have. Nobody is up, nor waits for us to make sense of it: that would be leaderless time.

@@ -12,7 +12,7 @@ use rustix::process::Pid;
 use serde_json::Value;
 
 use crate::support::{BINARY, Home, LEADER, TIMEOUT, quorate, stdout, text, wait_until};
-use quorate_testkit::{End, Process, free_port};
+use quorate_testkit::{End, NO_IDLE_WRITES, Process, free_port};
 
 #[test]
 fn a_controller_leads_acknowledges_and_hands_over() {
@@ -61,7 +61,8 @@ fn a_workload_without_a_reader_ends_and_the_node_goes_on() {
 
 #[test]
 fn a_measured_workload_prints_its_marks_and_one_report_and_the_node_goes_on() {
-    let mut home = Home::formatted("");
+    // Idle writes would add to the syncs that are counted below.
+    let mut home = Home::formatted(NO_IDLE_WRITES);
     let node = home.start(&["--workload", "inflight=4,size=100,seconds=0.3,warmup=0.1"]);
     let lines = stdout(node);
     let lines: Vec<String> = lines.take(3).collect();

@@ -12,7 +12,7 @@ use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord};
 
 use crate::support::{Home, LEADER, TIMEOUT, quorate, stdout, text, wait_until};
 
-const BEGUN: &str = "the log has what this cluster begins with";
+const BEGUN: &str = "the activation records are committed";
 
 fn log_dir(home: &Home) -> PathBuf {
     home.data().join("__cluster_metadata-0")
@@ -22,12 +22,35 @@ fn segment(home: &Home) -> PathBuf {
     log_dir(home).join("00000000000000000000.log")
 }
 
-/// The batches of data records in a segment or a checkpoint.
+/// The batches of data records in a segment or a checkpoint. Routine writes are left out, unless
+/// they come before or inside the bootstrap transaction, where they must not be.
 fn data_batches(path: &Path) -> Vec<Batch> {
     let bytes = fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     // Zeros may be behind the last one.
     let all = batches(bytes.into()).map_while(Result::ok);
-    all.filter(|batch| !batch.is_control()).collect()
+    let mut kept = Vec::new();
+    let mut in_transaction = false;
+    for batch in all.filter(|batch| !batch.is_control()) {
+        let records = decoded(&values(&batch));
+        if kept.is_empty() || in_transaction || !records.iter().all(is_routine) {
+            kept.push(batch);
+        }
+        for record in records {
+            match record {
+                MetadataRecord::BeginTransaction(_) => in_transaction = true,
+                MetadataRecord::EndTransaction(_) => in_transaction = false,
+                _ => {}
+            }
+        }
+    }
+    kept
+}
+
+/// Tells whether an active controller writes this record by itself. A workload's NoOpRecords differ
+/// by their payload.
+fn is_routine(record: &MetadataRecord) -> bool {
+    matches!(record, MetadataRecord::RegisterController(_))
+        || *record == MetadataRecord::NoOp(Default::default())
 }
 
 fn values(batch: &Batch) -> Vec<Bytes> {
@@ -46,6 +69,11 @@ fn decoded(values: &[Bytes]) -> Vec<MetadataRecord> {
 
 fn names(values: &[Bytes]) -> Vec<&'static str> {
     decoded(values).iter().map(MetadataRecord::name).collect()
+}
+
+/// Returns names of SCRAM users, whose records spread the bootstrap over several batches.
+fn user_names<const N: usize>() -> [String; N] {
+    std::array::from_fn(|n| format!("user{n}"))
 }
 
 fn level(level: i16) -> Bytes {
@@ -81,7 +109,7 @@ fn begun(home: &mut Home) -> Vec<Batch> {
     home.stop();
     let first = data_batches(&segment(home));
     home.start(&[]);
-    home.wait_for(LEADER);
+    home.wait_for("this node is the active controller");
     home.stop();
     assert!(!home.log().contains(BEGUN), "{}", home.log());
     assert_eq!(data_batches(&segment(home)), first);
@@ -151,7 +179,9 @@ fn a_workload_comes_behind_them() {
             _ => None,
         });
         assert_eq!(configured.as_deref(), min_insync, "{flags:?}");
-        let names = names(&values);
+        // The registration may share a batch with the workload.
+        let mut names = names(&values);
+        names.retain(|name| *name != "RegisterControllerRecord");
         let first_no_op = names.iter().position(|name| *name == "NoOpRecord").expect("a workload");
         assert_eq!(names[first_no_op - 1], "EndTransactionRecord", "{names:?}");
     }
@@ -161,7 +191,7 @@ fn a_workload_comes_behind_them() {
 #[test]
 fn what_a_lost_leader_left_half_done_is_aborted_and_done_whole() {
     let mut home = Home::new("internal.metadata.max.batch.size.in.bytes=1024");
-    let users = ["a", "b", "c", "d", "e", "f", "g", "h"]
+    let users = user_names::<16>()
         .map(|user| format!("SCRAM-SHA-256=[name={user},password=secret,iterations=4096]"));
     let config = home.config();
     let mut format = vec!["format", "-t", "cluster", "-s", "-c", &config];
@@ -304,7 +334,7 @@ fn leaders_that_change_in_the_middle_leave_each_record_once() {
         let properties = properties.replace("node.id=1\n", &format!("node.id={id}\n"));
         fs::write(home.config(), properties + &more).expect("written");
         let (config, voters) = (home.config(), voters.join(","));
-        let users = ["a", "b", "c", "d", "e", "f"].map(|user| {
+        let users = user_names::<48>().map(|user| {
             format!(
                 "SCRAM-SHA-256=[name={user},saltedpassword=c2VjcmV0,salt=c2FsdA==,iterations=4096]"
             )

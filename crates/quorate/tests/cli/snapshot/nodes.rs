@@ -5,12 +5,16 @@ use std::time::{Duration, Instant};
 
 use quorate_admin::BlockingConnection;
 use quorate_core::Endpoint;
-use quorate_testkit::{End, Signal, free_port};
-use quorate_wire::message::DescribeReplicaResponse;
+use quorate_testkit::{End, NO_IDLE_WRITES, Signal, free_port};
+use quorate_wire::message::{DescribeClusterRequest, DescribeReplicaResponse};
 use serde_json::Value;
 
 use super::{object, refused};
 use crate::support::{Home, LEADER, TIMEOUT, quorate, text, wait_until};
+
+fn connect(home: &Home) -> BlockingConnection {
+    BlockingConnection::open(&Endpoint::new("127.0.0.1", home.node.port()), TIMEOUT).unwrap()
+}
 
 /// What a node says of itself.
 fn describe(home: &Home) -> Value {
@@ -29,23 +33,29 @@ fn create(home: &Home) -> Result<Value, String> {
 }
 
 #[test]
+fn a_node_that_has_applied_nothing_creates_no_snapshot() {
+    let mut home = Home::new("");
+    home.format(&["-N"]);
+    home.start(&[]);
+    home.wait_for("started");
+    let message = create(&home).unwrap_err();
+    assert!(message.contains("nothing has been applied yet\n  "), "{message}");
+}
+
+#[test]
 fn a_node_makes_a_snapshot_when_it_is_asked_to() {
-    let mut home = Home::formatted("");
+    let mut home = Home::formatted(NO_IDLE_WRITES);
     let endpoint = home.endpoint();
     home.start(&[]);
     home.wait_for(LEADER);
-    // The first leader appends what the formatter left; nothing else comes.
-    let mut made = Value::Null;
-    let mut again = Value::Null;
-    wait_until("the latest", || {
-        match create(&home) {
-            Ok(latest) if latest["isNew"] == true => made = latest,
-            Ok(latest) => again = latest,
-            // Nothing has been applied yet.
-            Err(said) => assert!(said.contains("nothing has been applied yet\n  "), "{said}"),
-        }
-        again["isNew"] == false
+    // Without idle writes, the node's own registration is the last record.
+    let mut connection = connect(&home);
+    let controllers = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
+    wait_until("the node is registered", || {
+        connection.send(&controllers).unwrap().brokers.len() == 1
     });
+    let (made, again) = (create(&home).unwrap(), create(&home).unwrap());
+    assert!(made["isNew"] == true && again["isNew"] == false, "{made} {again}");
     let name = made["name"].as_str().expect("a name");
     let file = home.data().join("__cluster_metadata-0").join(name);
     let bytes = std::fs::metadata(&file).expect("it is there").len();
@@ -87,8 +97,7 @@ fn a_node_makes_a_snapshot_when_it_is_asked_to() {
 
 /// Asks a node for its own view until it receives a snapshot, at a pace that no command has.
 fn catch_in_the_middle(home: &Home) -> DescribeReplicaResponse {
-    let endpoint = Endpoint::new("127.0.0.1", home.node.port());
-    let mut connection = BlockingConnection::open(&endpoint, TIMEOUT).expect("it runs");
+    let mut connection = connect(home);
     let start = Instant::now();
     loop {
         let view = connection.describe_replica().expect("a response");
