@@ -6,6 +6,8 @@ use quorate_metadata::{ApplyError, ApplyErrorKind, MetadataImage};
 use quorate_wire::Uuid;
 use quorate_wire::metadata::*;
 
+#[path = "image/bootstrap.rs"]
+mod bootstrap;
 #[path = "image/brokers.rs"]
 mod brokers;
 #[path = "image/golden.rs"]
@@ -16,6 +18,12 @@ mod hostile;
 mod java;
 #[path = "image/loads.rs"]
 mod loads;
+#[path = "image/memory.rs"]
+mod memory;
+#[path = "image/queries.rs"]
+mod queries;
+#[path = "image/staging.rs"]
+mod staging;
 #[path = "image/topics.rs"]
 mod topics;
 #[path = "image/transactions.rs"]
