@@ -44,7 +44,6 @@ top_level! {
     RenewDelegationTokenRequest => RenewDelegationTokenResponse;
     ExpireDelegationTokenRequest => ExpireDelegationTokenResponse;
     DescribeDelegationTokenRequest => DescribeDelegationTokenResponse;
-    AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse with error_message;
     // `kafka-topics --describe` names every topic of the cluster.
     ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse with error_message
         up to 128 << 20;
@@ -147,6 +146,30 @@ impl Api for ElectLeadersRequest {
             // Version 0 has no such field. It does not encode, and the connection is closed.
             response.error_code = error.code;
         }
+        request.response_format().encode(&response).ok()
+    }
+}
+
+impl Api for AlterPartitionReassignmentsRequest {
+    /// The Java client reports the top-level error only if each partition has a result too.
+    fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option<Bytes> {
+        let topics = decode::<Self>(request).map(|request| request.topics).unwrap_or_default();
+        let mut count = 0;
+        let responses = topics.into_iter().map(|ReassignableTopic { name, partitions, .. }| {
+            let results = partitions.iter().map(|partition| ReassignablePartitionResponse {
+                partition_index: partition.partition_index,
+                error_code: error.code,
+                error_message: next_message(error, &mut count),
+                ..Default::default()
+            });
+            ReassignableTopicResponse { name, partitions: results.collect(), ..Default::default() }
+        });
+        let response = AlterPartitionReassignmentsResponse {
+            error_code: error.code,
+            error_message: error.message.clone(),
+            responses: responses.collect(),
+            ..Default::default()
+        };
         request.response_format().encode(&response).ok()
     }
 }

@@ -55,6 +55,8 @@ fn every_unimplemented_api_fails_where_clients_look_and_warns_once_a_minute() {
     }
     let elect = ElectLeadersTopic { partitions: vec![0], ..Default::default() };
     let elect = ElectLeadersRequest { topic_partitions: Some(vec![elect]), ..Default::default() };
+    let moved = ReassignableTopic { partitions: vec![Default::default()], ..Default::default() };
+    let reassign = AlterPartitionReassignmentsRequest { topics: vec![moved], ..Default::default() };
     let checked = [
         check(SaslHandshakeRequest::default(), |r| (r.error_code, None)),
         check(DescribeAclsRequest::default(), |r| error!(r)),
@@ -70,7 +72,10 @@ fn every_unimplemented_api_fails_where_clients_look_and_warns_once_a_minute() {
         check(DescribeDelegationTokenRequest::default(), |r| (r.error_code, None)),
         check(elect, |r| error!(r.replica_election_results[0].partition_result[0])),
         entries!(IncrementalAlterConfigsRequest, resources, responses),
-        check(AlterPartitionReassignmentsRequest::default(), |r| error!(r)),
+        check(reassign, |r| {
+            assert_eq!(error!(r.responses[0].partitions[0]), error!(r));
+            error!(r)
+        }),
         entries!(AlterClientQuotasRequest, entries, entries),
         check(DescribeUserScramCredentialsRequest::default(), |r| error!(r)),
         entries!(AlterUserScramCredentialsRequest, upsertions, results),
