@@ -20,8 +20,6 @@ pub struct ControllerConfig {
     pub endpoints: Endpoints,
     /// `broker.session.timeout.ms`: the time without a heartbeat after which a broker is fenced.
     pub broker_session_timeout: Duration,
-    /// `broker.heartbeat.interval.ms`: the expected time between the heartbeats of a broker.
-    pub broker_heartbeat_interval: Duration,
     /// `metadata.max.idle.interval.ms`: the time between NoOpRecords. Zero turns them off.
     pub max_idle_interval: Duration,
     /// `num.partitions`: the partition count of a topic that is created without one.
@@ -36,8 +34,8 @@ pub struct ControllerConfig {
     pub auto_leader_rebalance_enable: bool,
     /// `leader.imbalance.check.interval.seconds`: the time between such rebalances.
     pub leader_imbalance_check_interval: Duration,
-    /// `unclean.leader.election.interval.ms`: the time between attempts to elect leaders for offline
-    /// partitions that allow unclean elections.
+    /// `unclean.leader.election.interval.ms`: the time between attempts to elect leaders for
+    /// offline partitions that allow unclean elections.
     pub unclean_election_interval: Duration,
     /// The number of partitions in one step of a long operation, such as fencing a broker. Other
     /// requests are handled between steps, so larger steps delay them for longer.
@@ -60,9 +58,6 @@ type Setter = fn(&mut ControllerConfig, &str) -> Result<(), String>;
 const SETTERS: &[(&str, Setter)] = &[
     ("broker.session.timeout.ms", |config, text| {
         millis(text, 1).map(|value| config.broker_session_timeout = value)
-    }),
-    ("broker.heartbeat.interval.ms", |config, text| {
-        millis(text, 1).map(|value| config.broker_heartbeat_interval = value)
     }),
     ("metadata.max.idle.interval.ms", |config, text| {
         millis(text, 0).map(|value| config.max_idle_interval = value)
@@ -101,7 +96,6 @@ impl ControllerConfig {
             cluster_id: cluster_id.to_owned(),
             endpoints,
             broker_session_timeout: Duration::from_secs(9),
-            broker_heartbeat_interval: Duration::from_secs(2),
             max_idle_interval: Duration::from_millis(500),
             num_partitions: 1,
             default_replication_factor: 1,

@@ -98,7 +98,8 @@ impl Controller {
         self.on_active = Box::new(callback);
     }
 
-    /// Sets a callback for changes of the statistics. It runs on the apply thread and must not block.
+    /// Sets a callback for changes of the statistics. It runs on the apply thread and must not
+    /// block.
     pub fn on_statistics(&mut self, callback: impl FnMut(&Statistics) + Send + 'static) {
         self.on_statistics = Box::new(callback);
     }
