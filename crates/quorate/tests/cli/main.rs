@@ -1,9 +1,11 @@
 //! Tests of the `quorate` command. They share one binary, which is faster to build than several.
 
+mod admin;
 mod disk_failure;
 mod format;
 mod log;
 mod run;
+mod server;
 mod snapshot;
 mod support;
 mod voters;
