@@ -8,6 +8,9 @@ use crate::watch::Watch;
 use crate::{Admin, Connection, ErrorKind, Result};
 
 pub(crate) const NOT_CONTROLLER: ErrorCode = ErrorCode(41);
+/// The most consecutive responses that one node may fail to deliver. More suggest that the request
+/// itself is the cause, for example because it or its response is too large.
+const MAX_LOST_RESPONSES: usize = 3;
 
 /// The response to a request that only the active controller serves.
 pub trait ControllerResponse {
@@ -20,7 +23,8 @@ impl Admin {
     /// NOT_CONTROLLER; the caller checks all other error codes.
     ///
     /// Delivery is at least once, because an attempt that failed may still have been committed. A
-    /// retried CreateTopics can therefore return TOPIC_ALREADY_EXISTS.
+    /// retried CreateTopics can therefore return TOPIC_ALREADY_EXISTS. The retries end early if a
+    /// response cannot be decoded, or if one node fails to deliver it three times in a row.
     pub async fn send_to_controller<Q: Request<Response: ControllerResponse>>(
         &self,
         request: &Q,
@@ -37,6 +41,8 @@ impl Admin {
         let mut watch = Watch::new(self);
         let mut cached = self.last_controller().clone();
         let mut was_sent = false;
+        // One entry for each consecutive attempt that reached the same node and got no response.
+        let mut lost = Vec::new();
         let error = loop {
             let endpoint = match &cached {
                 Some(endpoint) => endpoint.clone(),
@@ -48,6 +54,8 @@ impl Admin {
             let attempt = async {
                 let mut connection = Connection::open(&endpoint, WRITE_TIMEOUT).await?;
                 was_sent = true;
+                lost.retain(|other| *other == endpoint);
+                lost.push(endpoint.clone());
                 connection.send(request).await
             };
             let reason = match attempt.await {
@@ -56,12 +64,17 @@ impl Admin {
                     return Ok(response);
                 }
                 Ok(_) => {
+                    lost.clear();
                     ErrorKind::NoLeader.error(format!("{endpoint} is not the active controller"))
                 }
+                Err(error) if error.kind() == ErrorKind::Protocol => return Err(error),
                 Err(error) if error.kind() == ErrorKind::Unreachable || cached.is_some() => error,
                 Err(error) => return Err(error),
             };
             *self.last_controller() = None;
+            if lost.len() == MAX_LOST_RESPONSES {
+                break reason;
+            }
             // A stale cache entry does not count as an attempt.
             if cached.take().is_none()
                 && let Err(error) = watch.wait(reason).await

@@ -1,0 +1,70 @@
+//! Retries against a fake leader whose responses cannot be read.
+
+use quorate_admin::{Admin, Endpoint, ErrorKind};
+use quorate_wire::frame::encode_response;
+use quorate_wire::message::{
+    ApiKey, ApiVersion, ApiVersionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DescribeQuorumResponse, DescribeQuorumResponseTopic,
+};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+
+/// Serves one connection at a time. Passes each CreateTopics response frame through `edit`.
+async fn serve(listener: TcpListener, mut edit: impl FnMut(&mut Vec<u8>)) {
+    let api_keys = [ApiKey::DescribeQuorum, ApiKey::CreateTopics].map(|api| ApiVersion {
+        api_key: api.code(),
+        max_version: 7,
+        ..Default::default()
+    });
+    let versions = ApiVersionsResponse { api_keys: api_keys.to_vec(), ..Default::default() };
+    let topic =
+        DescribeQuorumResponseTopic { partitions: vec![Default::default()], ..Default::default() };
+    let quorum = DescribeQuorumResponse { topics: vec![topic], ..Default::default() };
+    loop {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        while let Ok(size) = stream.read_u32().await {
+            let api = ApiKey::from_code(stream.read_i16().await.unwrap()).unwrap();
+            let (version, id) =
+                (stream.read_i16().await.unwrap(), stream.read_i32().await.unwrap());
+            stream.read_exact(&mut vec![0; size as usize - 8]).await.unwrap();
+            let frame = match api {
+                ApiKey::ApiVersions => encode_response(api, version, id, &versions),
+                ApiKey::DescribeQuorum => encode_response(api, version, id, &quorum),
+                _ => encode_response(api, version, id, &CreateTopicsResponse::default()),
+            };
+            let mut frame = frame.unwrap().concat();
+            if api == ApiKey::CreateTopics {
+                edit(&mut frame);
+            }
+            stream.write_all(&frame).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_write_with_an_unreadable_response_is_not_resent_until_the_timeout() {
+    // The first frame size truncates the response, and the second exceeds any limit.
+    for (size, expected) in
+        [(6, (ErrorKind::Protocol, 1)), (i32::MAX, (ErrorKind::OutcomeUnknown, 3))]
+    {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let admin = Admin::new([Endpoint::new("127.0.0.1", listener.local_addr().unwrap().port())]);
+        let mut requests = 0;
+        let server = serve(listener, |frame| {
+            requests += 1;
+            if requests > 1 {
+                frame[..4].copy_from_slice(&size.to_be_bytes());
+            }
+        });
+        let client = async {
+            let request = CreateTopicsRequest::default();
+            admin.send_to_controller(&request).await.expect("the first response is intact");
+            admin.send_to_controller(&request).await.unwrap_err()
+        };
+        let error = tokio::select! {
+            error = client => error,
+            () = server => unreachable!("the server never stops"),
+        };
+        assert_eq!((error.kind(), requests - 1), expected, "{error}");
+    }
+}
