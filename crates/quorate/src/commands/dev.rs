@@ -105,7 +105,7 @@ async fn show(args: &Args, cluster: &mut Cluster, out: &mut dyn Write) -> Result
     if !live && !args.json {
         say(out, &cluster.broker.instructions())?;
     }
-    let mut observer = Observer::new(cluster);
+    let mut observer = Observer::new();
     let mut ticks = interval(POLL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut printed: Option<(Instant, Option<(i32, i32)>)> = None;

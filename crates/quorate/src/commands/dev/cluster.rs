@@ -79,9 +79,11 @@ impl Cluster {
         };
         fs::create_dir_all(dir).map_err(|error| cannot("be made", error))?;
         let dir = dir.canonicalize().map_err(|error| cannot("be found", error))?;
-        if dir.to_str().is_none_or(|path| path.contains(|c: char| c == ',' || c.is_control())) {
+        // log.dirs is a list, and the properties parser rejects surrogate pairs.
+        let is_unusable = |c: char| c == ',' || c.is_control() || c.len_utf16() > 1;
+        if dir.to_str().is_none_or(|path| path.contains(is_unusable)) {
             return Err(Failure::new(format!("{dir:?} cannot be used in log.dirs"))
-                .next("give --dir a UTF-8 path without commas or control characters"));
+                .next("give --dir a UTF-8 path without commas, emoji or control characters"));
         }
         let quorum = Quorum::load_or_make(&dir)?;
         let release = quorum.release.unwrap_or_else(|| "4.4".to_owned());

@@ -71,7 +71,7 @@ pub(super) struct Json<'a> {
 }
 
 impl Observer {
-    pub(super) fn new(_: &Cluster) -> Observer {
+    pub(super) fn new() -> Observer {
         Observer {
             leaderless_since: Some(Instant::now()),
             last_leaderless: Duration::ZERO,
@@ -129,6 +129,8 @@ impl Observer {
                 }
                 self.leaderless_since = None;
             }
+            // The whole failover happened between two polls.
+            (Some(_), None) if leader != self.leader => self.last_leaderless = Duration::ZERO,
             (None, None) => self.leaderless_since = Some(Instant::now()),
             _ => {}
         }
@@ -212,5 +214,21 @@ impl Row {
                 number(self.lag)
             ),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failover_between_polls_does_not_show_the_previous_election_time() {
+        let mut observer = Observer::new();
+        observer.count(Some((1, 1)));
+        observer.last_leaderless = Duration::from_secs(2);
+        observer.count(Some((1, 1)));
+        assert_eq!(observer.last_leaderless, Duration::from_secs(2));
+        observer.count(Some((2, 2)));
+        assert_eq!(observer.last_leaderless, Duration::ZERO);
     }
 }
