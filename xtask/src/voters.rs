@@ -199,15 +199,22 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills all, and looks for each acknowledged record in the log of one of the last voters.
-    fn finish(mut self, voter: i32) -> Result<Figures> {
+    /// Kills all, and looks for each acknowledged record in the logs of a majority of `voters`.
+    /// Commits go on while the nodes are killed, so a minority may lack the last records.
+    fn finish(mut self, voters: &[i32]) -> Result<Figures> {
         logs::compare_committed(&mut self.quorum)?;
         // The last voters would wait for a successor.
         self.quorum.kill_all();
         self.figures.leaderless = self.leaders.gaps();
         let said: Vec<PathBuf> = self.quorum.controllers().map(|node| node.log()).collect();
-        let log_dir = self.quorum.node(voter)?.log_dir();
-        self.figures.acknowledged = logs::check_acknowledged(&said, &log_dir)?;
+        let mut lacking = Vec::new();
+        for voter in voters {
+            match logs::check_acknowledged(&said, &self.quorum.node(*voter)?.log_dir()) {
+                Ok(count) => self.figures.acknowledged = count,
+                Err(error) => lacking.push(format!("node {voter}: {error:#}")),
+            }
+        }
+        ensure!(lacking.len() * 2 < voters.len(), "{}", lacking.join("; "));
         Ok(self.figures)
     }
 }
@@ -257,8 +264,7 @@ fn grow(round: &Round) -> Result<Figures> {
     std::thread::sleep(Duration::from_secs(1));
     let now = cluster.leaders.voters().context("voters")?;
     ensure!(now == left, "the voters were {left:?} after the last removal, and are {now:?}");
-    let last = *left.first().context("one is left")?;
-    cluster.finish(last)
+    cluster.finish(&left)
 }
 
 fn join(round: &Round) -> Result<Figures> {
@@ -269,7 +275,7 @@ fn join(round: &Round) -> Result<Figures> {
     std::thread::sleep(Duration::from_millis(3200));
     let now = cluster.leader()?;
     ensure!(now == first, "leader and epoch were {first:?}, and are {now:?}");
-    cluster.finish(2)
+    cluster.finish(&[1, 2])
 }
 
 fn replace(round: &Round) -> Result<Figures> {
@@ -302,7 +308,7 @@ fn replace(round: &Round) -> Result<Figures> {
     cluster.change(&[4, 5, 6], |quorum| {
         quorum.run_quorum_command(&["reassign", "--target", "4,5,6"]).map(drop)
     })?;
-    cluster.finish(4)
+    cluster.finish(&[4, 5, 6])
 }
 
 /// Starts `quorate quorum reassign` in the background.
