@@ -4,13 +4,14 @@
 //! them: they are far from what is measured, so that a busy machine does not decide.
 
 use std::fs;
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use quorate_testkit::usage::Usage;
-use quorate_testkit::{NodeSpec, ProcessCluster};
+use quorate_testkit::{NO_IDLE_WRITES, NodeSpec, ProcessCluster};
 
 use crate::binary;
 use crate::step::target;
@@ -26,16 +27,32 @@ pub(crate) struct Options {
 /// Of one core.
 const MAX_CPU_PERCENT: f64 = 1.0;
 const MAX_WAKE_UPS_PER_SECOND: f64 = 20.0;
+/// By default the active controller commits two NoOpRecords a second (KIP-835). Each may add ten.
+const MAX_WAKE_UPS_WITH_NO_OPS: f64 = MAX_WAKE_UPS_PER_SECOND + 2.0 * 10.0;
 
 /// The first election and what follows it.
 const SETTLING: Duration = Duration::from_secs(3);
 
-/// Runs three voters without a workload and watches them.
+/// Runs three voters without a workload and watches them, with and without idle writes.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let binary = binary::release("idle")?;
+    println!("idle: default settings");
+    let default = measure(options, &binary, "", MAX_WAKE_UPS_WITH_NO_OPS)?;
+    println!("idle: {}", NO_IDLE_WRITES.trim_end());
+    let silent = measure(options, &binary, NO_IDLE_WRITES, MAX_WAKE_UPS_PER_SECOND)?;
+    Ok(format!("{default}; without idle writes {silent}"))
+}
+
+fn measure(
+    options: &Options,
+    binary: &Path,
+    properties: &str,
+    max_wake_ups: f64,
+) -> Result<String> {
     let dir = target().join("idle").join(std::process::id().to_string());
-    let mut cluster = ProcessCluster::builder(&binary, &dir)
+    let mut cluster = ProcessCluster::builder(binary, &dir)
         .controllers(vec![NodeSpec::quorate(); 3])
+        .properties(properties)
         .format()?;
     cluster.start_controllers()?;
     let leader = cluster.wait_for_leader(0)?.leader;
@@ -64,8 +81,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         worst.1,
         worst.2 as f64 / 1024.0
     );
-    if worst.0 >= MAX_CPU_PERCENT || worst.1 >= MAX_WAKE_UPS_PER_SECOND {
-        bail!("{figures}; at most {MAX_CPU_PERCENT} % and {MAX_WAKE_UPS_PER_SECOND} are allowed");
+    if worst.0 >= MAX_CPU_PERCENT || worst.1 >= max_wake_ups {
+        bail!("{figures}; at most {MAX_CPU_PERCENT} % and {max_wake_ups} are allowed");
     }
     Ok(figures)
 }
