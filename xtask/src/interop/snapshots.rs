@@ -55,10 +55,14 @@ const BYTES_BETWEEN: u32 = 512 << 10;
 /// Hundreds of requests for a snapshot.
 const SLICE_BYTES: u32 = 4 << 10;
 
-/// The errors that Java may log: the last controllers to stop find no successor, and a busy machine
-/// is slow.
-const EXPECTED_ERRORS: [&str; 2] =
-    ["Graceful shutdown of RaftClient failed", "Exceptionally slow controller event"];
+/// The errors that Java may log: a newly elected Java leader rejects requests until it is active,
+/// the last controllers to stop find no successor, and a busy machine is slow.
+const EXPECTED_ERRORS: [&str; 4] = [
+    "error handling request RequestHeader(apiKey=CONTROLLER_REGISTRATION",
+    "error handling request RequestHeader(apiKey=BROKER_HEARTBEAT",
+    "Graceful shutdown of RaftClient failed",
+    "Exceptionally slow controller event",
+];
 
 pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
     let mut figures = Vec::new();
