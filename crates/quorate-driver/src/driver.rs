@@ -239,7 +239,11 @@ impl<R: Replies> Driver<R> {
         id: CorrelationId,
         response: Result<Response<Received>, Unreachable>,
     ) {
-        let response = response.and_then(|response| self.check_divergence(from, response));
+        // A late response describes an earlier log, and the replica ignores it.
+        let response = match response {
+            Ok(response) if self.replica.awaits(id) => self.check_divergence(from, response),
+            other => other,
+        };
         self.step(now, Input::Response { id, response });
     }
 
