@@ -87,9 +87,13 @@ impl Brokers {
             Some(_) => "registered a broker after an unclean shutdown",
         };
         let epoch = record.broker_epoch;
-        self.append(turn, vec![MetadataRecord::RegisterBroker(record)])?;
-        self.offsets.set(Mark::Registered(broker));
-        info!(broker, epoch, "{event}");
+        // Differs from Kafka, which appends the same record again. Under back-pressure, those
+        // appends would delay the responses and cause further retries.
+        if turn.latest().broker(broker).is_none_or(|current| *current.record() != record) {
+            self.append(turn, vec![MetadataRecord::RegisterBroker(record)])?;
+            self.offsets.set(Mark::Registered(broker));
+            info!(broker, epoch, "{event}");
+        }
         Ok(BrokerRegistrationResponse { broker_epoch: epoch, ..Default::default() })
     }
 

@@ -67,7 +67,13 @@ fn a_resent_registration_keeps_the_epoch_and_state() {
     let epoch = cluster.call(&request).broker_epoch;
     cluster.beat(5, |_| {});
     cluster.create(1, vec![partition(&[5], &[5])]);
+    let end = cluster.end_offset();
     assert_eq!(cluster.call(&request).broker_epoch, epoch);
+    assert_eq!(cluster.end_offset(), end, "an unchanged registration writes nothing");
+    let mut amended = request;
+    amended.log_dirs.push(directory(5, 7));
+    assert_eq!(cluster.call(&amended).broker_epoch, epoch);
+    assert_eq!(cluster.end_offset(), end + 1);
     assert!(!cluster.is_fenced(5));
     assert_eq!(cluster.show(0), "leader 5 isr [5]");
 }
