@@ -90,6 +90,6 @@ fn tests() -> Result<String> {
 fn docs() -> Result<String> {
     let mut doc = cargo();
     doc.env("RUSTDOCFLAGS", "-D warnings").args(["doc", "--locked", "--workspace", "--no-deps"]);
-    succeed(&mut doc)?;
+    succeed(doc.args(["--features", "quorate-sim/controller"]))?;
     Ok(String::new())
 }

@@ -147,7 +147,7 @@ impl Lists {
         let listed = output(
             cargo()
                 .args(["run", "--quiet", "--profile", "sim", "--package", "quorate-sim"])
-                .args(["--bin", "quorate-sim", "--", "--list"]),
+                .args(["--features", "controller", "--bin", "quorate-sim", "--", "--list"]),
         )?;
         let listed = String::from_utf8_lossy(&listed);
         let first = |line: &str| line.split_whitespace().next().map(str::to_owned);
@@ -196,7 +196,8 @@ fn look_for(scratch: &Scratch, patch: &Patch, jobs: usize, scenarios: &[String])
     if let Some(tests) = &patch.test {
         return test(scratch, tests);
     }
-    let sim = build(scratch, "quorate-sim", "quorate-sim")?;
+    let features = if patch.needs_controller() { "controller" } else { "" };
+    let sim = build(scratch, "quorate-sim", features)?;
     let mut found = match (&patch.scenario, patch.cap) {
         (None, None) => anywhere(scratch, &sim, jobs, scenarios)?,
         (scenario, cap) => {
@@ -212,7 +213,7 @@ fn look_for(scratch: &Scratch, patch: &Patch, jobs: usize, scenarios: &[String])
         alone(&sim, &mut found, only)?;
     }
     if let Some(bound) = &patch.explore {
-        let explore = build(scratch, "quorate-explore", "quorate-explore")?;
+        let explore = build(scratch, "quorate-explore", "")?;
         found.explored = Some(explored(&explore, bound)?.with_context(|| {
             format!("the exhaustive search does not find it within the bound {bound}")
         })?);
@@ -246,7 +247,7 @@ fn anywhere(scratch: &Scratch, sim: &Path, jobs: usize, scenarios: &[String]) ->
             return Ok(found);
         }
     }
-    let explore = build(scratch, "quorate-explore", "quorate-explore")?;
+    let explore = build(scratch, "quorate-explore", "")?;
     let Some(rule) = explored(&explore, "ci")? else {
         bail!(
             "not caught in {CAP} seeds of default, {CAP_ELSEWHERE} of each other scenario, nor by explore"
@@ -274,9 +275,11 @@ fn test(scratch: &Scratch, tests: &str) -> Result<Found> {
     Ok(Found { scenario: "test".to_owned(), seeds: 0, cap: 0, checker, explored: None })
 }
 
-fn build(scratch: &Scratch, package: &str, binary: &str) -> Result<PathBuf> {
-    succeed(in_copy(scratch, "build").args(["--quiet", "--package", package, "--bin", binary]))?;
-    Ok(scratch.target().join("sim").join(binary))
+/// Builds the binary that is named after its package.
+fn build(scratch: &Scratch, package: &str, features: &str) -> Result<PathBuf> {
+    let arguments = ["--quiet", "--package", package, "--bin", package, "--features", features];
+    succeed(in_copy(scratch, "build").args(arguments))?;
+    Ok(scratch.target().join("sim").join(package))
 }
 
 /// What cargo does in the copy.

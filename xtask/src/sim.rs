@@ -19,7 +19,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> ExitCode {
     let status = cargo()
         .args(["run", "--quiet", "--profile", "sim", "--package", "quorate-sim"])
-        .args(["--bin", "quorate-sim", "--"])
+        .args(["--features", "controller", "--bin", "quorate-sim", "--"])
         .args(&options.arguments)
         .status();
     match status {

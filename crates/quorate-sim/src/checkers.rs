@@ -91,6 +91,6 @@ pub fn names() -> Vec<&'static str> {
 /// What else a failure may be named after: what shipping code says when it should not, and what a scenario expects.
 pub const OTHER_VOICES: &[&str] = &["assertion", "codec", "cold-read", "nothing-odd", "scenario"];
 
-fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), String> {
+pub(crate) fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), String> {
     if holds { Ok(()) } else { Err(what()) }
 }

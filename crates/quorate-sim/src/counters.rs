@@ -129,6 +129,31 @@ counters! {
     SnapshotRequested "snapshot: created on request";
     SnapshotRefused "snapshot: request beyond a limit";
     SnapshotOvertaken "lag: snapshot overtaken by the leader's";
+    Rollback "controller: uncommitted records undone";
+    HeldResponseFailed "controller: held response failed";
+    BackPressure "controller: back-pressure";
+    ServiceQueueFull "controller: append finds a full queue";
+    SnapshotWhileStaged "controller: snapshot during a write";
+    FencingStep "controller: fencing in several steps";
+    ShutdownStep "controller: shutdown in several steps";
+    ElectionStep "controller: elections in several steps";
+    Interruption "controller: fault between steps";
+    IsrElection "controller: election from the ISR";
+    ElrElection "controller: election from the ELR";
+    LastKnownLeaderElection "controller: last known leader elected";
+    UncleanElection "controller: unclean election";
+    IsrShrink "controller: ISR shrunk on request";
+    IsrExpand "controller: ISR expanded on request";
+    IneligibleReplica "controller: ineligible replica rejected";
+    ControlledShutdown "controller: broker allowed to shut down";
+    TopicCreated "controller: topic created";
+    TopicDeleted "controller: topic deleted";
+    ProducerIds "controller: producer ids allocated";
+    ForwardedToRaft "controller: DescribeQuorum forwarded";
+    ControllerRegistered "controller: standby registered";
+    MessagesAcknowledged "controller: messages acknowledged";
+    MessagesTruncated "controller: divergent messages truncated";
+    MessagesLost "controller: unflushed messages lost";
 }
 
 /// The names of all counters, in the order of [`Counters::values`].

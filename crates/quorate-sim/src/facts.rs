@@ -11,6 +11,7 @@ use quorate_core::message::{ControlRecord, ReplicaDescription, Request};
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use quorate_driver::driver::Step;
+use quorate_driver::service::ServiceAction;
 use quorate_driver::{CommittedBatch, Leadership, Outcome};
 use quorate_rpc::records;
 use quorate_storage::{EncodedBatch, StoreWrite};
@@ -397,6 +398,10 @@ pub(crate) enum Seen<'a> {
     SnapshotReturned { node: usize, id: OffsetAndEpoch, applied: Offset },
     /// A state machine at this position learns of a leader change.
     LeaderChanged { node: usize, leadership: &'a Leadership, position: Offset },
+    /// A service emits an action.
+    #[cfg_attr(not(feature = "controller"), allow(dead_code))]
+    // Only its checkers read `node`.
+    Service { node: usize, action: &'a ServiceAction },
     /// A process is gone.
     Crashed { node: usize },
     /// A client proposes to a node.

@@ -67,6 +67,8 @@
 
 pub mod checkers;
 pub mod clock;
+#[cfg(feature = "controller")]
+pub mod controller;
 pub mod counters;
 mod disk;
 mod facts;
@@ -79,6 +81,7 @@ pub mod run;
 pub mod runner;
 pub mod scenarios;
 pub mod script;
+mod service;
 mod shrink;
 pub mod statistics;
 pub mod story;

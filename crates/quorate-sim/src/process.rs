@@ -12,6 +12,7 @@ use quorate_driver::LeaderToken;
 use quorate_driver::apply::{Applier, ApplyQueue, Taken, Task};
 use quorate_driver::cold::{ColdRead, ColdReader};
 use quorate_driver::driver::{Driver, Replies};
+use quorate_driver::service::{ServiceAction, ServiceInput};
 use quorate_driver::snapshot_worker::{SnapshotEvent, SnapshotJob, SnapshotWorker};
 use quorate_rpc::create_snapshot::SnapshotWish;
 use quorate_rpc::server::{AnswerFormat, ServerContext};
@@ -152,6 +153,8 @@ pub(crate) enum Inbound {
     /// A request of the embedding program, whose state machine had reached this offset.
     SnapshotRequest(Offset),
     CreateSnapshot(SnapshotWish),
+    Service(Box<ServiceInput>),
+    ServiceActions(Vec<ServiceAction>),
 }
 
 /// The destination of a response.

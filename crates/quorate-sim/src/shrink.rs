@@ -141,7 +141,7 @@ impl<W: Workload> Shrinker<'_, W> {
             Box::new(|plan| {
                 for (_, action) in &mut plan.schedule {
                     if let Action::Propose { records, size, .. } = action {
-                        (*records, *size) = (1, 0);
+                        (*records, *size) = (1.min(*records), 0);
                     }
                 }
             }),

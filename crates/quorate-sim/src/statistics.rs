@@ -7,6 +7,9 @@ use crate::clock::{Micros, SECOND};
 use crate::counters::names;
 use crate::run::Outcome;
 
+/// The prefix of the counters that only the controller scenario can hit.
+const CONTROLLER: &str = "controller:";
+
 /// Sums over runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Statistics {
@@ -61,7 +64,10 @@ impl Statistics {
     /// The table of what occurred, and in which share of the runs.
     pub fn table(&self) -> String {
         let mut table = String::new();
-        for (name, (times, runs)) in names().zip(&self.counts) {
+        let rows = || names().zip(&self.counts);
+        let has_controller = rows().any(|(name, sums)| name.starts_with(CONTROLLER) && sums.0 > 0);
+        let shown = rows().filter(|(name, _)| has_controller || !name.starts_with(CONTROLLER));
+        for (name, (times, runs)) in shown {
             let percent = percent(*runs, self.runs);
             let _ = writeln!(table, "  {:<40} {times:>10} times, in {percent:>6} % of seeds", name);
         }
@@ -72,6 +78,7 @@ impl Statistics {
     /// hundred runs, what never did.
     pub fn rare(&self, scenario: &str) -> Vec<&'static str> {
         let is_due = |name: &str| match scenario {
+            _ if name.starts_with(CONTROLLER) => scenario == "controller",
             "default" => !name.starts_with("voters:") && !name.starts_with("lag:"),
             "slow-apply" => name.starts_with("lag:"),
             "membership" => name.starts_with("voters:"),

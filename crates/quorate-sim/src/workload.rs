@@ -6,7 +6,9 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_driver::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
 
+use crate::plan::Plan;
 use crate::random::Digest;
+use crate::service::Simulation;
 
 /// A state machine and the commands that clients give it.
 pub trait Workload: Clone + Send + Sync + 'static {
@@ -26,6 +28,12 @@ pub trait Workload: Clone + Send + Sync + 'static {
     /// The records with which each directory is formatted, for [`StateMachine::bootstrap`].
     fn bootstrap_records(&self) -> Vec<Bytes> {
         Vec::new()
+    }
+
+    /// The clients of a state machine that is a service. Only this crate can implement it.
+    #[doc(hidden)]
+    fn service(&self, _plan: &Plan, _seed: u64) -> Option<Simulation<Self::Machine>> {
+        None
     }
 }
 

@@ -7,6 +7,7 @@ mod faults;
 mod members;
 mod network;
 mod quiet;
+mod service;
 mod snapshots;
 mod starting;
 mod steps;
@@ -30,6 +31,7 @@ use crate::machine::{Asker, Machine};
 use crate::plan::Plan;
 use crate::process::{Inbound, Reply};
 use crate::random::{Digest, Random, keyed};
+use crate::service::{ClientEvent, Simulation};
 use crate::trace::{Trace, What};
 use crate::tuning::Tuning;
 use crate::workload::Workload;
@@ -54,6 +56,7 @@ pub(crate) struct World<'a, W: Workload> {
     pub(crate) plan: &'a Plan,
     seed: u64,
     tuning: Tuning,
+    service: Option<Simulation<W::Machine>>,
     workload: W,
     now: Micros,
     queue: BinaryHeap<Reverse<Due>>,
@@ -131,6 +134,8 @@ enum Happening {
     Start { node: usize },
     /// Nothing fits on a disk until now.
     Unfill { node: usize },
+    /// A timer of a service's clients fires.
+    Clients,
     /// Faults end.
     Quiet,
     /// Is the cluster well again?
@@ -192,6 +197,7 @@ impl<'a, W: Workload> World<'a, W> {
             plan,
             seed,
             tuning,
+            service: workload.service(plan, seed),
             workload,
             now: 0,
             queue: BinaryHeap::new(),
@@ -230,6 +236,7 @@ impl<'a, W: Workload> World<'a, W> {
         }
         world.at(plan.quiet_at, Happening::Quiet);
         world.request_snapshot();
+        world.notify_clients(ClientEvent::Begin { is_traced });
         world
     }
 
@@ -279,6 +286,7 @@ impl<'a, W: Workload> World<'a, W> {
             Happening::RequestSnapshot => self.request_snapshot(),
             Happening::Start { node } => self.start(node),
             Happening::Unfill { node } => self.machines[node].disk.fill(false),
+            Happening::Clients => self.notify_clients(ClientEvent::Timer),
             Happening::Quiet => self.begin_quiet(),
             Happening::Probe => self.probe(),
         }
@@ -317,6 +325,7 @@ impl<'a, W: Workload> World<'a, W> {
             }
         }
         self.facts.take(seen);
+        self.notify_clients(ClientEvent::Seen(seen));
     }
 
     /// Something that the run cannot go on after, whether it may be told or not.

@@ -60,6 +60,11 @@ impl Patch {
         })
     }
 
+    /// Whether the search can reach the controller scenario. Other patches skip building it.
+    pub(super) fn needs_controller(&self) -> bool {
+        self.scenario.as_deref().map_or(self.cap.is_none(), |scenario| scenario == "controller")
+    }
+
     /// All in a folder, by name.
     pub(super) fn all(folder: &Path) -> Result<Vec<Patch>> {
         let problem = || folder.display().to_string();

@@ -6,8 +6,10 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
+#[cfg(feature = "controller")]
+use quorate_sim::controller::{self, Controllers};
 use quorate_sim::scenarios::{self, Scenario};
-use quorate_sim::workload::Ledger;
+use quorate_sim::workload::{Ledger, Workload};
 use quorate_sim::{Failure, checkers, runner, story};
 
 /// Seeded clusters on a simulated clock, network and disk, checked after every event.
@@ -68,35 +70,52 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Result<Result<String, String>> {
+    let (all, names) = (scenarios::ALL.to_vec(), checkers::names());
+    #[cfg(feature = "controller")]
+    let (all, names) =
+        ([&all[..], &[controller::SCENARIO]].concat(), [&names, controller::CHECKERS].concat());
     if options.list {
-        for scenario in scenarios::ALL {
+        for scenario in &all {
             println!("{:<24} {:<6} {}", scenario.name, scenario.row.unwrap_or(""), scenario.about);
         }
-        let names = checkers::names();
         for name in &names {
             println!("checker {name}");
         }
-        return Ok(Ok(format!("{} scenarios, {} checkers", scenarios::ALL.len(), names.len())));
+        return Ok(Ok(format!("{} scenarios, {} checkers", all.len(), names.len())));
     }
-    let known = [checkers::names().as_slice(), checkers::OTHER_VOICES].concat();
+    let known = [names.as_slice(), checkers::OTHER_VOICES].concat();
     if let Some(name) = options.without.iter().find(|name| !known.contains(&name.as_str())) {
         bail!("no checker is named {name}; there are {}", known.join(", "));
     }
+    if options.scenario == "controller" {
+        #[cfg(feature = "controller")]
+        return simulate(options, &controller::SCENARIO, &Controllers::default());
+        #[cfg(not(feature = "controller"))]
+        bail!("this build lacks the controller scenario; build with --features controller");
+    }
     let scenario = scenarios::find(&options.scenario)
         .with_context(|| format!("no scenario is named {}; --list names them", options.scenario))?;
+    simulate(options, scenario, &Ledger)
+}
+
+fn simulate(
+    options: &Options,
+    scenario: &'static Scenario,
+    workload: &impl Workload,
+) -> Result<Result<String, String>> {
     if let Some(other) = &options.against {
-        return compare(options, scenario, other);
+        return compare(options, scenario, other, workload);
     }
     if let Some(seed) = options.seed {
-        return one(options, scenario, seed);
+        return one(options, scenario, seed, workload);
     }
     let how = runner::Options { jobs: options.jobs, silent: &options.without };
     let resume = options.resume.as_deref();
     let ((statistics, failed), spent) =
-        runner::run_many(scenario, options.seeds, how, resume, &Ledger)?;
+        runner::run_many(scenario, options.seeds, how, resume, workload)?;
     print!("{}", statistics.table());
     match failed {
-        Some((seed, failure)) => Ok(Err(report(options, scenario, seed, &failure)?)),
+        Some((seed, failure)) => Ok(Err(report(options, scenario, seed, &failure, workload)?)),
         None => {
             // What hardly ever happens is hardly ever checked.
             let rare = statistics.rare(scenario.name);
@@ -115,16 +134,17 @@ fn one(
     options: &Options,
     scenario: &'static Scenario,
     seed: u64,
+    workload: &impl Workload,
 ) -> Result<Result<String, String>> {
     let start = Instant::now();
     let how = runner::Options { jobs: 1, silent: &options.without };
-    let (statistics, failed) = runner::run_seeds(scenario, seed..seed + 1, how, &Ledger)?;
+    let (statistics, failed) = runner::run_seeds(scenario, seed..seed + 1, how, workload)?;
     let spent = start.elapsed();
     if options.trace {
-        story::print(&scenario.draw(seed), seed, &Ledger);
+        story::print(&scenario.draw(seed), seed, workload);
     }
     match failed {
-        Some((seed, failure)) => Ok(Err(report(options, scenario, seed, &failure)?)),
+        Some((seed, failure)) => Ok(Err(report(options, scenario, seed, &failure, workload)?)),
         None => Ok(Ok(format!("{} seed {seed}: {}", scenario.name, statistics.summary(spent)))),
     }
 }
@@ -134,13 +154,14 @@ fn compare(
     options: &Options,
     scenario: &'static Scenario,
     other: &Path,
+    workload: &impl Workload,
 ) -> Result<Result<String, String>> {
     let seeds = options.seed.map_or(0..options.seeds, |seed| seed..seed + 1);
     let how = runner::Options { jobs: 1, silent: &options.without };
     for seed in seeds.clone() {
-        let (statistics, failed) = runner::run_seeds(scenario, seed..seed + 1, how, &Ledger)?;
+        let (statistics, failed) = runner::run_seeds(scenario, seed..seed + 1, how, workload)?;
         if let Some((seed, failure)) = failed {
-            return Ok(Err(report(options, scenario, seed, &failure)?));
+            return Ok(Err(report(options, scenario, seed, &failure, workload)?));
         }
         let output = Command::new(other)
             .args(["--scenario", scenario.name, "--seed", &seed.to_string()])
@@ -166,11 +187,12 @@ fn report(
     scenario: &'static Scenario,
     seed: u64,
     failure: &Failure,
+    workload: &impl Workload,
 ) -> Result<String> {
     let name = scenario.name;
     if !options.no_shrink && options.without.is_empty() {
         let folder = options.stories.join(seed.to_string());
-        let told = story::write(scenario, seed, failure, &folder, &Ledger)?;
+        let told = story::write(scenario, seed, failure, &folder, workload)?;
         println!("sim: the story, {told}, is in {}", folder.display());
     }
     Ok(format!(

@@ -1,12 +1,13 @@
 //! What clients are told is what happens: committed exactly once at its offset, not appended never, unknown at
 //! most once; a proposal commits whole; and nothing commits that nobody proposed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_core::Offset;
 use quorate_core::io::Event;
 use quorate_driver::Outcome;
+use quorate_driver::service::ServiceAction;
 use quorate_wire::batch::batches;
 
 use super::{Checker, ensure};
@@ -16,6 +17,8 @@ use crate::facts::{Entry, Facts, Seen};
 pub(crate) struct Outcomes {
     proposals: BTreeMap<u64, Proposal>,
     values: BTreeMap<Bytes, (u64, usize)>,
+    /// The records that services appended. They can repeat, and have a checker of their own.
+    from_services: BTreeSet<Bytes>,
     /// How many committed batches were looked at.
     read: usize,
 }
@@ -52,6 +55,10 @@ impl Checker for Outcomes {
                 self.read = self.read.max(below);
                 Ok(())
             }
+            Seen::Service { action: ServiceAction::Append { records, .. }, .. } => {
+                self.from_services.extend(records.iter().cloned());
+                Ok(())
+            }
             Seen::Outcome { proposal, outcome, .. } => self.on_outcome(*proposal, outcome),
             _ => Ok(()),
         }
@@ -70,7 +77,7 @@ impl Outcomes {
             for record in records {
                 let record = record.map_err(|error| error.to_string())?;
                 let value = record.value.unwrap_or_default();
-                if value.starts_with(PRELOADED) {
+                if value.starts_with(PRELOADED) || self.from_services.contains(value) {
                     continue;
                 }
                 let offset = Offset(record.offset);

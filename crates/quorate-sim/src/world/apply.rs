@@ -50,10 +50,12 @@ impl<W: Workload> World<'_, W> {
         let now = self.local(node, process);
         let mut random = self.draw(Draw::Apply, node, self.events);
         for _ in 0..MAX_TASKS {
+            self.feed_service(process);
             let stalled = process.apply.stalled.take();
             let task = stalled.or_else(|| process.applier.next_task(now, &mut process.apply_queue));
             let Some(task) = task else {
-                return process.applier.deadline().map(|at| self.when(node, process, at));
+                let next = process.applier.deadline().map(|at| self.when(node, process, at));
+                return next.into_iter().chain(self.poll_service(node, process)).min();
             };
             if self.quiet.is_none() && random.per_mille(self.tuning.apply_stalls) {
                 let wait = random.within(1, self.plan.disk.slow_by);
@@ -72,6 +74,7 @@ impl<W: Workload> World<'_, W> {
                     return None;
                 }
             }
+            self.poll_service(node, process);
         }
         self.fail("busy-loop", format!("the applier of n{} never becomes idle", node + 1));
         None

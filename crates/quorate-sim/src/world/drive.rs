@@ -155,6 +155,12 @@ impl<W: Workload> World<'_, W> {
                     _ => {}
                 }
             }
+            Inbound::Service(input) => driver.on_service_input(*input),
+            Inbound::ServiceActions(actions) => {
+                for action in actions {
+                    driver.on_service_action(now, action, &process.context);
+                }
+            }
             Inbound::Taken(taken) => driver.on_taken(now, taken),
             Inbound::Snapshot(event) => driver.on_snapshot_event(now, event),
             Inbound::SnapshotRequest(applied) => {
@@ -232,6 +238,7 @@ impl<W: Workload> World<'_, W> {
             self.tell_client(node, proposal, &outcome);
         }
         self.dispatch_snapshots(node, process);
+        self.dispatch_service(node, process);
     }
 
     fn dispatch_responses(&mut self, node: usize, process: &mut Process<W::Machine>) {

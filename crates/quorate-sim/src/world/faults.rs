@@ -16,6 +16,7 @@ use crate::machine::{self, Doom, directory_id, log_dir};
 use crate::plan::{Action, Target};
 use crate::process::Inbound;
 use crate::random::Random;
+use crate::service::ClientEvent;
 use crate::workload::Workload;
 
 impl<W: Workload> World<'_, W> {
@@ -36,6 +37,9 @@ impl<W: Workload> World<'_, W> {
 
     pub(super) fn act(&mut self, action: Action) {
         match action {
+            Action::Propose { pick, records: 0, .. } if self.service.is_some() => {
+                self.notify_clients(ClientEvent::Operation(pick));
+            }
             Action::Propose { pick, records, size } => {
                 self.propose(pick, records, size);
             }

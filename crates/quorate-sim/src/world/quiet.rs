@@ -74,11 +74,12 @@ impl<W: Workload> World<'_, W> {
     pub(super) fn probe(&mut self) {
         let Some(quiet) = &self.quiet else { return };
         if let Some((since, roles, events)) = quiet.well {
-            if self.history.roles.len() != roles {
+            let last = self.history.roles.last().filter(|_| self.history.roles.len() != roles);
+            let change = last.map(|last| format!("a role changes at rest: {last:?}"));
+            if let Some(what) = change.or_else(|| self.unsettled_service()) {
                 // A message that was long under way may still do that; but not for ever.
                 if self.now > self.plan.deadline() {
-                    let last = self.history.roles.last();
-                    return self.fail("liveness", format!("a role changes at rest: {last:?}"));
+                    return self.fail("liveness", what);
                 }
                 if let Some(quiet) = &mut self.quiet {
                     quiet.well = None;
@@ -124,14 +125,19 @@ impl<W: Workload> World<'_, W> {
             && voters.into_iter().all(|voter| epoch(voter) < epoch(node))
     }
 
+    /// The nodes that must follow the leader in the end.
+    pub(super) fn running(&self) -> Vec<usize> {
+        (0..self.machines.len())
+            .filter(|node| !self.machines[*node].is_lost && !self.is_stranded(*node))
+            .filter(|node| !self.comes_later(*node))
+            .collect()
+    }
+
     /// Why the cluster is not well yet; proposes if it is well but for that.
     fn unwell(&mut self) -> Option<String> {
         let Some(leader) = self.facts.leader() else { return Some("nobody leads".to_owned()) };
         let (id, epoch) = (self.facts.nodes[leader].id, self.facts.nodes[leader].role_epoch);
-        let running: Vec<usize> = (0..self.machines.len())
-            .filter(|node| !self.machines[*node].is_lost && !self.is_stranded(*node))
-            .filter(|node| !self.comes_later(*node))
-            .collect();
+        let running = self.running();
         for node in &running {
             let facts = &self.facts.nodes[*node];
             let follows = facts.is_up
@@ -143,7 +149,7 @@ impl<W: Workload> World<'_, W> {
                 return Some(format!("n{} does not follow n{id}", node + 1));
             }
         }
-        if let Some(why) = self.unsettled(leader) {
+        if let Some(why) = self.unsettled(leader).or_else(|| self.unsettled_service()) {
             return Some(why);
         }
         let quiet = self.quiet.as_ref()?;

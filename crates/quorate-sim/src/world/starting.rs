@@ -297,7 +297,11 @@ impl<W: Workload> World<'_, W> {
             self.count(Count::SnapshotAtStart);
         }
         let expects_bootstrap = !has_snapshot && !self.workload.bootstrap_records().is_empty();
-        let (machine, triggers) = (self.workload.machine(node_id(node)), self.tuning.triggers);
+        let machine = match &mut self.service {
+            Some(service) => service.clients.start(node),
+            None => self.workload.machine(node_id(node)),
+        };
+        let triggers = self.tuning.triggers;
         let worker = SnapshotWorker::new(store.reader(), store.snapshots(), self.tuning.retention);
         let mut process = Box::new(Process {
             started: local,

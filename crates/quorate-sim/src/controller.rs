@@ -1,0 +1,70 @@
+//! The Kafka controller under simulation, with simulated brokers and admin clients.
+//!
+//! Run [`SCENARIO`] with the [`Controllers`] workload. Every node then runs the real controller on
+//! the real event loop, and the [`CHECKERS`] apply in addition to the Raft checkers.
+//!
+//! Requests to controllers are encoded as on the wire. Brokers read committed metadata with a lag
+//! instead of fetching it, and replicate messages to each other through function calls.
+
+mod admin;
+mod broker;
+mod checkers;
+mod cluster;
+mod model;
+mod probe;
+mod replica;
+mod rpc;
+mod scenario;
+mod settings;
+
+use bytes::Bytes;
+use quorate_controller::{Controller, ControllerConfig};
+use quorate_core::{Endpoints, NodeId};
+use quorate_driver::service::{HostConfig, ServiceHost};
+use quorate_metadata::BROKER_RESOURCE;
+use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
+
+pub use self::checkers::CHECKERS;
+use self::cluster::Cluster;
+pub use self::probe::Probe;
+pub use self::scenario::SCENARIO;
+use crate::machine::CLUSTER;
+use crate::plan::Plan;
+use crate::service::Simulation;
+use crate::workload::Workload;
+
+/// The workload in which every node runs the Kafka controller.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Controllers;
+
+impl Workload for Controllers {
+    type Machine = ServiceHost<Probe>;
+
+    /// Creates a controller that only replays, for the snapshot checker.
+    fn machine(&self, node: NodeId) -> ServiceHost<Probe> {
+        let controller =
+            Controller::new(ControllerConfig::new(node, CLUSTER, Endpoints::default()));
+        ServiceHost::new(Probe::new(controller, 0, None), HostConfig::new([0; 32]))
+    }
+
+    /// Builds a record that bypasses the controller, like those of `quorate run --workload`.
+    fn command(&self, n: u64, size: usize) -> Bytes {
+        let record = MetadataRecord::Config(ConfigRecord {
+            resource_type: BROKER_RESOURCE,
+            resource_name: "workload".to_owned(),
+            name: (n % 3).to_string(),
+            value: Some(format!("{n:<size$}")),
+            ..Default::default()
+        });
+        record.encode(0).expect("the value is short")
+    }
+
+    fn digest(&self, machine: &ServiceHost<Probe>) -> u64 {
+        machine.service().digest()
+    }
+
+    fn service(&self, plan: &Plan, seed: u64) -> Option<Simulation<ServiceHost<Probe>>> {
+        Some(Simulation { clients: Box::new(Cluster::new(plan, seed)), host: |host| host })
+    }
+}

@@ -1,0 +1,231 @@
+//! A simulated broker: its life cycle, its view of the metadata and its requests (KIP-631).
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use quorate_core::Offset;
+use quorate_metadata::features::supported_ranges;
+use quorate_wire::Uuid;
+use quorate_wire::message::{
+    AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionRequestTopic,
+    AlterPartitionResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
+    BrokerRegistrationRequest, RegisteredFeature, RegisteredListener,
+};
+
+use super::model::{Model, PartitionKey};
+use super::replica::Replica;
+use super::rpc::{Body, Request};
+use super::settings::Settings;
+use crate::clock::Micros;
+use crate::machine::CLUSTER;
+use crate::random::Random;
+
+const FIRST_ID: i32 = 101;
+
+pub(super) fn broker_id(index: usize) -> i32 {
+    FIRST_ID + i32::try_from(index).expect("there are few brokers")
+}
+
+pub(super) fn broker_index(id: i32) -> usize {
+    usize::try_from(id - FIRST_ID).expect("the id is a broker's")
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Phase {
+    #[default]
+    Down,
+    Registering,
+    /// Registered, and fenced until it has read its own registration.
+    CatchingUp,
+    Running,
+    ShuttingDown,
+}
+
+/// The times until which parts of a broker do not work.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Outages {
+    pub(super) process: Micros,
+    pub(super) controller: Micros,
+    pub(super) metadata: Micros,
+    pub(super) replication: Micros,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Broker {
+    pub(super) id: i32,
+    pub(super) phase: Phase,
+    pub(super) starts: u32,
+    pub(super) epoch: Option<i64>,
+    pub(super) metadata: Rc<Model>,
+    pub(super) replicas: BTreeMap<PartitionKey, Replica>,
+    pub(super) outages: Outages,
+    pub(super) next_heartbeat: Micros,
+    /// Whether a power cut has yet to take its unflushed messages.
+    pub(super) has_lost_power: bool,
+    metadata_end: Offset,
+    /// The epoch in the clean shutdown file (KIP-966).
+    clean_epoch: Option<i64>,
+}
+
+impl Broker {
+    pub(super) fn new(index: usize) -> Broker {
+        Broker { id: broker_id(index), ..Broker::default() }
+    }
+
+    pub(super) fn start(&mut self) {
+        self.phase = Phase::Registering;
+        self.starts += 1;
+        self.next_heartbeat = 0;
+    }
+
+    pub(super) fn stop(&mut self, is_clean: bool) {
+        self.phase = Phase::Down;
+        self.clean_epoch = self.epoch.take().filter(|_| is_clean);
+        (self.metadata, self.metadata_end) = Default::default();
+        for replica in self.replicas.values_mut() {
+            replica.leader = None;
+        }
+        if is_clean {
+            self.flush();
+        }
+    }
+
+    pub(super) fn flush(&mut self) {
+        for replica in self.replicas.values_mut() {
+            replica.flushed = replica.log.len();
+        }
+    }
+
+    /// Whether its logs are open.
+    pub(super) fn is_serving(&self) -> bool {
+        matches!(self.phase, Phase::Running | Phase::ShuttingDown)
+    }
+
+    /// Takes the committed metadata below `end`.
+    pub(super) fn learn(&mut self, now: Micros, end: Offset, metadata: &Rc<Model>) {
+        if end <= self.metadata_end {
+            return;
+        }
+        self.metadata_end = end;
+        if !Rc::ptr_eq(&self.metadata, metadata) {
+            self.metadata = Rc::clone(metadata);
+            self.update_replicas(now);
+        }
+    }
+
+    fn update_replicas(&mut self, now: Micros) {
+        if !self.is_serving() {
+            return;
+        }
+        self.replicas.retain(|key, _| self.metadata.partitions.contains_key(key));
+        for (key, state) in &self.metadata.partitions {
+            if state.replicas.contains(&self.id) {
+                let min_isr = self.metadata.min_isr(*key);
+                self.replicas.entry(*key).or_default().on_metadata(now, self.id, state, min_isr);
+            }
+        }
+    }
+
+    /// Builds a heartbeat, or the registration while the broker has no epoch.
+    pub(super) fn heartbeat(&self, settings: &Settings, random: &mut Random) -> Request {
+        let Some(broker_epoch) = self.epoch else {
+            return Request::new(4, Body::Register(self.registration(settings)));
+        };
+        let version = random.pick(&[1, 2]);
+        let request = BrokerHeartbeatRequest {
+            broker_id: self.id,
+            broker_epoch,
+            current_metadata_offset: self.metadata_end.0 - 1,
+            want_fence: self.phase == Phase::CatchingUp,
+            want_shut_down: self.phase == Phase::ShuttingDown,
+            cordoned_log_dirs: (version >= 2 && self.is_serving()).then(Vec::new),
+            ..Default::default()
+        };
+        Request::new(version, Body::Heartbeat(request))
+    }
+
+    fn registration(&self, settings: &Settings) -> BrokerRegistrationRequest {
+        let id = u128::from(self.id.unsigned_abs());
+        let uuid = |number: u32| Uuid((id << 64 | u128::from(number)).to_be_bytes());
+        let features = supported_ranges().map(|(name, levels)| RegisteredFeature {
+            name: name.to_owned(),
+            min_supported_version: *levels.start(),
+            max_supported_version: *levels.end(),
+            ..Default::default()
+        });
+        let (name, host) = ("PLAINTEXT".to_owned(), format!("b{id}"));
+        BrokerRegistrationRequest {
+            broker_id: self.id,
+            cluster_id: CLUSTER.to_owned(),
+            incarnation_id: uuid(self.starts),
+            listeners: vec![RegisteredListener { name, host, port: 9092, ..Default::default() }],
+            features: features.collect(),
+            rack: broker_index(self.id).checked_rem(settings.racks).map(|rack| format!("r{rack}")),
+            log_dirs: vec![uuid(0)],
+            previous_broker_epoch: self.clean_epoch.unwrap_or(-1),
+            ..Default::default()
+        }
+    }
+
+    pub(super) fn on_registered(&mut self, epoch: i64) {
+        self.epoch = Some(epoch);
+        self.phase = Phase::CatchingUp;
+        self.next_heartbeat = 0;
+    }
+
+    pub(super) fn on_heartbeat(&mut self, now: Micros, response: &BrokerHeartbeatResponse) {
+        if self.phase == Phase::CatchingUp && response.is_caught_up {
+            self.phase = Phase::Running;
+            self.next_heartbeat = 0;
+            self.update_replicas(now);
+        }
+    }
+
+    /// Builds a request for all ISR changes that are due.
+    pub(super) fn alter_partition(&mut self, now: Micros, settings: &Settings) -> Option<Request> {
+        let (broker_id, broker_epoch) = (self.id, self.epoch?);
+        let version = if settings.has_replica_epochs() { 3 } else { 2 };
+        let oldest = now.saturating_sub(settings.replica_lag);
+        let mut topics: BTreeMap<Uuid, Vec<_>> = BTreeMap::new();
+        for ((topic, index), replica) in &mut self.replicas {
+            if let Some(leader) = &mut replica.leader
+                && let Some(mut change) = leader.propose_isr(oldest, &self.metadata, broker_epoch)
+            {
+                change.partition_index = *index;
+                if version < 3 {
+                    let members = change.new_isr_with_epochs.drain(..);
+                    change.new_isr = members.map(|member| member.broker_id).collect();
+                }
+                topics.entry(*topic).or_default().push(change);
+            }
+        }
+        if topics.is_empty() {
+            return None;
+        }
+        let topics = topics.into_iter().map(|(topic_id, partitions)| AlterPartitionRequestTopic {
+            topic_id,
+            partitions,
+            ..Default::default()
+        });
+        let topics = topics.collect();
+        let body = AlterPartitionRequest { broker_id, broker_epoch, topics, ..Default::default() };
+        Some(Request::new(version, Body::AlterPartition(body)))
+    }
+
+    pub(super) fn on_altered(&mut self, response: &AlterPartitionResponse) {
+        for topic in &response.topics {
+            for partition in &topic.partitions {
+                let replica = self.replicas.get_mut(&(topic.topic_id, partition.partition_index));
+                if let Some(leader) = replica.and_then(|replica| replica.leader.as_mut()) {
+                    leader.on_altered(partition);
+                }
+            }
+        }
+    }
+
+    pub(super) fn allocate_producer_ids(&self) -> Option<Request> {
+        let (broker_id, broker_epoch) = (self.id, self.epoch?);
+        let body = AllocateProducerIdsRequest { broker_id, broker_epoch, ..Default::default() };
+        Some(Request::new(0, Body::ProducerIds(body)))
+    }
+}

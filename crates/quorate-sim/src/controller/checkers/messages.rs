@@ -1,0 +1,57 @@
+//! The leader of a partition holds every acknowledged message, and so does every replica that a
+//! clean election could choose (KIP-966).
+
+use std::collections::BTreeMap;
+
+use crate::controller::broker::{Broker, broker_index};
+use crate::controller::model::{Model, Partition, PartitionKey};
+use crate::controller::replica::Message;
+
+pub(crate) const NAME: &str = "acknowledged-messages";
+
+#[derive(Default)]
+pub(crate) struct Messages {
+    partitions: BTreeMap<PartitionKey, Acknowledged>,
+}
+
+#[derive(Default)]
+struct Acknowledged {
+    messages: Vec<Message>,
+    /// The leader epoch of the last unclean election. Earlier leaders no longer count.
+    first_epoch: i32,
+}
+
+impl Messages {
+    pub(crate) fn on_acknowledged(&mut self, key: PartitionKey, new: &[Message]) {
+        let Acknowledged { messages, first_epoch } = self.partitions.entry(key).or_default();
+        messages.extend(new.iter().filter(|message| message.leader_epoch >= *first_epoch));
+    }
+
+    /// Gives up the earlier messages of a topic with `unclean.leader.election.enable`.
+    pub(crate) fn on_unclean_election(&mut self, key: PartitionKey, state: &Partition) {
+        let first_epoch = state.leader_epoch;
+        self.partitions.insert(key, Acknowledged { messages: Vec::new(), first_epoch });
+    }
+
+    pub(crate) fn check(
+        &self,
+        key: PartitionKey,
+        model: &Model,
+        brokers: &[Broker],
+    ) -> Result<(), String> {
+        let Some((state, acknowledged)) = model.partitions.get(&key).zip(self.partitions.get(&key))
+        else {
+            return Ok(());
+        };
+        for id in state.candidates() {
+            let replica = brokers[broker_index(id)].replicas.get(&key);
+            let is_missing = |message: &&Message| !replica.is_some_and(|it| it.holds(message));
+            if let Some(message) = acknowledged.messages.iter().find(is_missing) {
+                return Err(format!(
+                    "broker {id} can lead {key:?} but lacks the acknowledged {message:?}: {state:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}

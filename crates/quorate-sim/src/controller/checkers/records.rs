@@ -1,0 +1,153 @@
+//! Every committed record replays, and keeps brokers and partitions valid. The rules hold after
+//! each record, because a failover can end a long operation anywhere.
+
+use std::collections::BTreeSet;
+
+use quorate_wire::metadata::MetadataRecord;
+
+use crate::controller::broker::{Broker, broker_index};
+use crate::controller::model::{Model, NO_LEADER, Partition, PartitionKey};
+
+pub(crate) const NAME: &str = "metadata-records";
+
+/// The origin of a new partition leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Election {
+    Isr,
+    Elr,
+    LastKnownLeader,
+    Unclean,
+}
+
+impl Election {
+    pub(crate) fn between(old: &Partition, new: &Partition) -> Option<Election> {
+        // The same record can remove restarted brokers from the ELR.
+        let is_abandoned = old.isr.is_empty() && new.elr.is_empty();
+        Some(match new.leader {
+            leader if leader == NO_LEADER || leader == old.leader => return None,
+            leader if old.isr.contains(&leader) => Election::Isr,
+            leader if old.elr.contains(&leader) => Election::Elr,
+            leader if is_abandoned && old.last_known_elr == [leader] => Election::LastKnownLeader,
+            _ => Election::Unclean,
+        })
+    }
+}
+
+/// The effect of one record.
+pub(crate) struct Change<'a> {
+    pub(crate) before: &'a Model,
+    pub(crate) after: &'a Model,
+    pub(crate) has_elr: bool,
+    pub(crate) brokers: &'a [Broker],
+    /// The topics that clients have tried to delete.
+    pub(crate) deletions: &'a BTreeSet<String>,
+}
+
+fn rule(holds: bool, violation: &'static str) -> Result<(), &'static str> {
+    if holds { Ok(()) } else { Err(violation) }
+}
+
+impl Change<'_> {
+    pub(crate) fn check(&self, record: &MetadataRecord) -> Result<(), String> {
+        match record {
+            MetadataRecord::RegisterBroker(it) => self.broker(it.broker_id)?,
+            MetadataRecord::BrokerRegistrationChange(it) => self.broker(it.broker_id)?,
+            MetadataRecord::Partition(it) => self.partition((it.topic_id, it.partition_id))?,
+            MetadataRecord::PartitionChange(it) => {
+                self.partition((it.topic_id, it.partition_id))?
+            }
+            MetadataRecord::RemoveTopic(it) => {
+                let name = &*self.before.topics[&it.topic_id].name;
+                rule(self.deletions.contains(name), "no client deleted the topic")?;
+            }
+            MetadataRecord::ProducerIds(it) => {
+                let grows = it.next_producer_id > self.before.next_producer_id;
+                rule(grows, "the next producer id does not grow")?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn broker(&self, id: i32) -> Result<(), String> {
+        let new = &self.after.brokers[&id];
+        match self.before.brokers.get(&id).filter(|old| old.incarnation == new.incarnation) {
+            Some(old) => rule(old.epoch == new.epoch, "an incarnation changes its epoch")?,
+            None => {
+                let grows = self.before.brokers.get(&id).is_none_or(|old| old.epoch < new.epoch);
+                rule(grows, "the broker epoch does not grow")?;
+                // Kafka derives the next epoch from the log end offset.
+                rule(new.epoch <= new.offset.0, "the broker epoch is above the record's offset")?;
+                rule(new.is_fenced, "a new incarnation is not fenced")?;
+            }
+        }
+        self.after.partitions.keys().try_for_each(|key| self.partition(*key))
+    }
+
+    fn partition(&self, key: PartitionKey) -> Result<(), String> {
+        let (old, new) = (self.before.partitions.get(&key), &self.after.partitions[&key]);
+        let result = self.state(key, new).and_then(|()| match old {
+            Some(old) => self.transition(key, old, new),
+            None => {
+                let is_active = new.isr.iter().all(|id| self.after.is_active(*id));
+                rule(is_active, "a new partition has an inactive broker in its ISR")
+            }
+        });
+        result.map_err(|violation| format!("{violation}: {key:?} was {old:?}, is {new:?}"))
+    }
+
+    fn state(&self, key: PartitionKey, state: &Partition) -> Result<(), &'static str> {
+        let Partition { replicas, isr, elr, leader, .. } = state;
+        let is_set = |ids: &[i32]| (0..ids.len()).all(|n| !ids[..n].contains(&ids[n]));
+        rule(is_set(replicas) && is_set(isr) && is_set(elr), "a broker is listed twice")?;
+        let is_registered = |id| self.after.brokers.contains_key(id);
+        rule(replicas.iter().all(is_registered), "a replica is not registered")?;
+        rule(*leader == NO_LEADER || isr.contains(leader), "the leader is not in the ISR")?;
+        let are_replicas = state.candidates().all(|id| replicas.contains(&id));
+        rule(are_replicas, "the ISR or ELR is not within the replicas")?;
+        rule(!elr.iter().any(|id| isr.contains(id)), "the ISR and the ELR overlap")?;
+        if self.has_elr {
+            let is_short = isr.len() < self.after.min_isr(key);
+            rule(is_short || elr.is_empty(), "the ELR is kept while the high watermark can move")?;
+        } else {
+            rule(elr.is_empty() && state.last_known_elr.is_empty(), "ELR is used but disabled")?;
+            rule(!isr.is_empty(), "the ISR is empty")?;
+        }
+        let keeps_last_member = !self.has_elr && isr.len() == 1 && *leader == NO_LEADER;
+        let has_fenced = isr.iter().any(|id| self.after.brokers[id].is_fenced);
+        rule(keeps_last_member || !has_fenced, "a fenced broker is in the ISR")
+    }
+
+    fn transition(
+        &self,
+        key: PartitionKey,
+        old: &Partition,
+        new: &Partition,
+    ) -> Result<(), &'static str> {
+        rule(old.replicas == new.replicas, "the replicas change without a reassignment")?;
+        let may_be_member = |id: &i32| old.isr.contains(id) || self.after.is_active(*id);
+        rule(new.isr.iter().all(may_be_member), "an inactive broker joins the ISR")?;
+        let were_in_sync = new.elr.iter().all(|id| old.is_candidate(*id));
+        rule(were_in_sync, "a replica joins the ELR from outside the ISR")?;
+        if let Some(election) = Election::between(old, new) {
+            rule(self.after.is_active(new.leader), "an inactive broker is elected")?;
+            let is_alone = new.isr == [new.leader];
+            rule(election == Election::Isr || is_alone, "the ISR is kept but has no leader")?;
+            let is_allowed = self.after.topics[&key.0].allows_unclean_election;
+            rule(
+                election != Election::Unclean || is_allowed,
+                "the leader is elected from outside the ISR and the ELR",
+            )?;
+            if matches!(election, Election::Unclean | Election::LastKnownLeader) {
+                rule(new.is_recovering, "an unclean leader is not marked as recovering")?;
+                if is_allowed {
+                    return Ok(());
+                }
+            }
+        }
+        // KIP-966: only restarts can leave fewer candidates than the min ISR.
+        let is_protected = self.has_elr && new.candidates().count() < self.after.min_isr(key);
+        let is_dropped = |id| !new.is_candidate(id) && self.brokers[broker_index(id)].starts == 1;
+        rule(!is_protected || !old.candidates().any(is_dropped), "a replica is missing in the ELR")
+    }
+}

@@ -1,0 +1,211 @@
+//! A response reports only what is committed when it is sent, and only errors that a correct client
+//! can get. Committed records survive by the Raft checkers, and their effect by the image checker.
+
+use quorate_core::Offset;
+use quorate_wire::Uuid;
+use quorate_wire::message::{
+    AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
+    CreatableTopic, CreatableTopicResult, DeletableTopicResult, DescribeQuorumResponse,
+};
+
+use crate::checkers::ensure;
+use crate::controller::model::{Model, Partition, Timeline};
+use crate::controller::rpc::{Body, Response, code};
+
+pub(crate) const NAME: &str = "committed-responses";
+
+/// The committed states that a response can be based on.
+pub(crate) struct Window<'a> {
+    pub(crate) timeline: &'a Timeline,
+    /// The end of what the node had applied when the request arrived.
+    pub(crate) start: Offset,
+    /// The end of the committed log.
+    pub(crate) end: Offset,
+    pub(crate) node_id: i32,
+    /// The incarnations that are registering at the node. Each already excludes the others.
+    pub(crate) registering: Vec<(i32, Uuid)>,
+}
+
+impl Window<'_> {
+    pub(crate) fn check(&self, request: &Body, response: &Response) -> Result<(), String> {
+        ensure(self.justifies(request, response), || {
+            let Window { node_id, start, end, .. } = self;
+            format!(
+                "n{node_id} sends a response that fits no committed state from offset {start} to \
+                 {end}: {request:?}, {response:?}"
+            )
+        })
+    }
+
+    fn any(&self, holds: impl FnMut(&Model) -> bool) -> bool {
+        self.timeline.since(self.start).any(holds)
+    }
+
+    /// Whether something was false and later became true.
+    fn becomes(&self, holds: impl Fn(&Model) -> bool) -> bool {
+        self.timeline.since(self.start).skip_while(|model| holds(model)).any(&holds)
+    }
+
+    fn justifies(&self, request: &Body, response: &Response) -> bool {
+        match (request, response) {
+            (Body::Register(request), Response::Register(response)) => match response.error_code {
+                code::NONE => self.any(|model| {
+                    let found = model.registration(request.broker_id, response.broker_epoch);
+                    found.is_some_and(|it| it.incarnation == request.incarnation_id)
+                }),
+                code::DUPLICATE_BROKER_REGISTRATION => self.any(|model| {
+                    let found = model.brokers.get(&request.broker_id);
+                    found.is_some_and(|it| it.incarnation != request.incarnation_id)
+                        || self.is_being_replaced(request.broker_id, request.incarnation_id)
+                }),
+                error => is_retriable(error),
+            },
+            (Body::Heartbeat(request), Response::Heartbeat(response)) => {
+                match response.error_code {
+                    code::NONE => self.heartbeat(request, response),
+                    error => self.rejects(error, request.broker_id, request.broker_epoch),
+                }
+            }
+            (Body::AlterPartition(request), Response::AlterPartition(response)) => {
+                match response.error_code {
+                    code::NONE => self.alter_partition(request, response),
+                    error => self.rejects(error, request.broker_id, request.broker_epoch),
+                }
+            }
+            (Body::ProducerIds(request), Response::ProducerIds(response)) => {
+                let start = response.producer_id_start;
+                match response.error_code {
+                    code::NONE => self.becomes(|model| model.next_producer_id > start),
+                    error => self.rejects(error, request.broker_id, request.broker_epoch),
+                }
+            }
+            (Body::CreateTopics(request), Response::CreateTopics(response)) => {
+                request.topics.iter().all(|topic| {
+                    let result = response.topics.iter().find(|result| result.name == topic.name);
+                    result.is_some_and(|result| self.create_topic(topic, result))
+                })
+            }
+            (_, Response::DeleteTopics(response)) => {
+                matches!(&response.responses[..], [result] if self.delete_topic(result))
+            }
+            (_, Response::DescribeQuorum(response)) => self.describe_quorum(response),
+            (Body::RegisterController(request), Response::RegisterController(response)) => {
+                let (id, incarnation) = (request.controller_id, request.incarnation_id);
+                match response.error_code {
+                    code::NONE => self.any(|it| it.controllers.get(&id) == Some(&incarnation)),
+                    error => is_retriable(error),
+                }
+            }
+            (_, Response::EnvelopeError(error)) => is_retriable(*error),
+            _ => false,
+        }
+    }
+
+    fn is_being_replaced(&self, broker: i32, incarnation: Uuid) -> bool {
+        self.registering.iter().any(|(id, other)| *id == broker && *other != incarnation)
+    }
+
+    fn rejects(&self, error: i16, broker: i32, epoch: i64) -> bool {
+        match error {
+            code::STALE_BROKER_EPOCH => self.any(|model| {
+                let found = model.registration(broker, epoch);
+                found.is_none_or(|it| self.is_being_replaced(broker, it.incarnation))
+            }),
+            error => is_retriable(error),
+        }
+    }
+
+    fn heartbeat(
+        &self,
+        request: &BrokerHeartbeatRequest,
+        response: &BrokerHeartbeatResponse,
+    ) -> bool {
+        self.any(|model| {
+            model.registration(request.broker_id, request.broker_epoch).is_some_and(|broker| {
+                broker.is_fenced == response.is_fenced
+                    && (broker.is_fenced || !response.should_shut_down)
+                    && (request.current_metadata_offset >= broker.offset.0
+                        || !response.is_caught_up)
+            })
+        })
+    }
+
+    fn alter_partition(
+        &self,
+        request: &AlterPartitionRequest,
+        response: &AlterPartitionResponse,
+    ) -> bool {
+        let mut changes = request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|change| ((topic.topic_id, change.partition_index), change))
+        });
+        changes.all(|(key, change)| {
+            let topics = response.topics.iter().filter(|topic| topic.topic_id == key.0);
+            let mut results = topics.flat_map(|topic| &topic.partitions);
+            let Some(result) = results.find(|it| it.partition_index == key.1) else { return false };
+            let was = |holds: &dyn Fn(&Partition) -> bool| {
+                self.any(|model| model.partitions.get(&key).is_some_and(|state| holds(state)))
+            };
+            let members = change.new_isr_with_epochs.iter().map(|member| &member.broker_id);
+            match result.error_code {
+                code::NONE => {
+                    members.chain(&change.new_isr).eq(&result.isr)
+                        && result.partition_epoch == change.partition_epoch + 1
+                        && was(&|it| {
+                            (it.leader, it.leader_epoch) == (request.broker_id, result.leader_epoch)
+                                && (it.epoch, &it.isr) == (result.partition_epoch, &result.isr)
+                        })
+                }
+                code::UNKNOWN_TOPIC_ID => self.any(|model| !model.topics.contains_key(&key.0)),
+                code::FENCED_LEADER_EPOCH => was(&|it| it.leader_epoch > change.leader_epoch),
+                code::INVALID_UPDATE_VERSION => was(&|it| it.epoch > change.partition_epoch),
+                // Kafka's leader takes this to mean that no earlier attempt has succeeded.
+                code::INELIGIBLE_REPLICA => was(&|it| it.epoch == change.partition_epoch),
+                error => is_retriable(error),
+            }
+        })
+    }
+
+    fn create_topic(&self, topic: &CreatableTopic, result: &CreatableTopicResult) -> bool {
+        let assigned = topic.assignments.last().map(|last| last.partition_index);
+        let last_index = assigned.unwrap_or(topic.num_partitions - 1);
+        match result.error_code {
+            code::NONE => self.becomes(|model| {
+                model.topic_id(&topic.name).is_some_and(|id| {
+                    [id, Uuid::ZERO].contains(&result.topic_id)
+                        && model.partitions.contains_key(&(id, last_index))
+                })
+            }),
+            code::TOPIC_ALREADY_EXISTS => self.any(|model| model.topic_id(&topic.name).is_some()),
+            // Too few brokers are registered or active.
+            code::INVALID_REPLICATION_FACTOR => assigned.is_none(),
+            code::INVALID_REPLICA_ASSIGNMENT => assigned.is_some(),
+            error => is_retriable(error),
+        }
+    }
+
+    fn delete_topic(&self, result: &DeletableTopicResult) -> bool {
+        let is_absent = |model: &Model| match (result.topic_id, &result.name) {
+            (Uuid::ZERO, Some(name)) => model.topic_id(name).is_none(),
+            (id, _) => !model.topics.contains_key(&id),
+        };
+        match result.error_code {
+            code::NONE => self.becomes(is_absent),
+            code::UNKNOWN_TOPIC_OR_PARTITION | code::UNKNOWN_TOPIC_ID => self.any(is_absent),
+            error => is_retriable(error),
+        }
+    }
+
+    fn describe_quorum(&self, response: &DescribeQuorumResponse) -> bool {
+        match response.topics.first().and_then(|topic| topic.partitions.first()) {
+            Some(quorum) if quorum.error_code == code::NONE => {
+                quorum.leader_id == self.node_id && quorum.high_watermark <= self.end.0
+            }
+            Some(quorum) => quorum.error_code == code::NOT_LEADER_OR_FOLLOWER,
+            None => is_retriable(response.error_code),
+        }
+    }
+}
+
+fn is_retriable(error: i16) -> bool {
+    matches!(error, code::NOT_CONTROLLER | code::REQUEST_TIMED_OUT)
+}

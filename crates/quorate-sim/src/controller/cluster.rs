@@ -1,0 +1,249 @@
+//! The brokers, admin clients and checkers of one run, and their event queue.
+
+mod brokers;
+mod commits;
+mod network;
+mod quiet;
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use quorate_core::Offset;
+use quorate_core::io::{Event, Input, NotAppended};
+use quorate_driver::service::{HostConfig, ServiceAction, ServiceHost};
+use quorate_storage::StoreWrite;
+
+use self::commits::data_batches;
+use self::network::{Caller, Network, Packet};
+use super::admin::Admin;
+use super::broker::Broker;
+use super::checkers::append_prefix::{self, AppendPrefix};
+use super::checkers::images::{self, Images};
+use super::checkers::messages::Messages;
+use super::checkers::producer_ids::ProducerIds;
+use super::model::Timeline;
+use super::probe::{Probe, Report};
+use super::settings::Settings;
+use crate::clock::{MS, Micros};
+use crate::counters::Extra;
+use crate::facts::{Facts, Seen};
+use crate::plan::{Action, Plan, Target};
+use crate::random::Random;
+use crate::service::{ClientEvent, Clients, Effect};
+
+pub(super) struct Cluster {
+    settings: Settings,
+    random: Random,
+    now: Micros,
+    quiet_at: Micros,
+    max_batch_bytes: usize,
+    is_traced: bool,
+    timers: BTreeMap<(Micros, u64), Timer>,
+    last_timer: u64,
+    effects: Vec<Effect>,
+    reporter: Sender<(usize, Report)>,
+    reports: Receiver<(usize, Report)>,
+    /// The end of what each node's controller has applied.
+    applied: Vec<Offset>,
+    /// The number of committed batches in `timeline`.
+    replayed: usize,
+    timeline: Timeline,
+    network: Network,
+    brokers: Vec<Broker>,
+    admin: Admin,
+    prefix: AppendPrefix,
+    images: Images,
+    messages: Messages,
+    producer_ids: ProducerIds,
+}
+
+enum Timer {
+    /// The brokers do their periodic work, and requests time out.
+    Tick,
+    Arrival(Packet),
+    Fault(Action),
+}
+
+impl Cluster {
+    pub(super) fn new(plan: &Plan, seed: u64) -> Cluster {
+        let mut random = Random::new(seed);
+        let settings = Settings::draw(&mut random);
+        let (reporter, reports) = channel();
+        Cluster {
+            settings,
+            random,
+            now: 0,
+            quiet_at: plan.quiet_at,
+            max_batch_bytes: plan.disk.max_batch_bytes,
+            is_traced: false,
+            timers: BTreeMap::new(),
+            last_timer: 0,
+            effects: Vec::new(),
+            reporter,
+            reports,
+            applied: vec![Offset::ZERO; plan.nodes()],
+            replayed: 0,
+            timeline: Timeline::new(settings.min_isr),
+            network: Network::new(plan.network),
+            brokers: (0..settings.brokers).map(Broker::new).collect(),
+            admin: Admin::default(),
+            prefix: AppendPrefix::default(),
+            images: Images::default(),
+            messages: Messages::default(),
+            producer_ids: ProducerIds::default(),
+        }
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.now >= self.quiet_at
+    }
+
+    fn after(&mut self, delay: Micros, timer: Timer) {
+        self.last_timer += 1;
+        self.timers.insert((self.now + delay, self.last_timer), timer);
+        self.effects.push(Effect::Timer(self.now + delay));
+    }
+
+    fn count(&mut self, counter: Extra) {
+        self.effects.push(Effect::Count(counter));
+    }
+
+    fn note(&mut self, node: usize, text: impl FnOnce() -> String) {
+        if self.is_traced {
+            self.effects.push(Effect::Note { node, text: text() });
+        }
+    }
+
+    fn verify(&mut self, checker: &'static str, result: Result<(), String>) {
+        self.effects.extend(result.err().map(|what| Effect::Violation { checker, what }));
+    }
+
+    fn on_timer(&mut self, facts: &Facts) {
+        match self.timers.pop_first().expect("every timer fires once").1 {
+            Timer::Tick => {
+                self.tick_brokers(facts);
+                self.retry_calls(facts);
+                let delay = self.random.within(10 * MS, 50 * MS);
+                self.after(delay, Timer::Tick);
+            }
+            Timer::Arrival(packet) => self.on_packet(facts, packet),
+            Timer::Fault(_) if self.is_quiet() => {}
+            Timer::Fault(action) => {
+                self.count(Extra::Interruption);
+                self.effects.push(Effect::Fault(action));
+            }
+        }
+    }
+
+    fn operate(&mut self, facts: &Facts, pick: u64) {
+        let random = &mut Random::new(pick);
+        let broker = random.index(self.brokers.len());
+        if random.percent(self.settings.broker_faults) {
+            self.disturb_brokers(broker, random);
+        } else if random.percent(40) {
+            if let Some(request) = self.brokers[broker].allocate_producer_ids() {
+                self.call(facts, Caller::ProducerIds(broker), request);
+            }
+        } else {
+            let request = self.admin.request(self.timeline.latest(), self.brokers.len(), random);
+            self.call(facts, Caller::Admin(random.below(4)), request);
+        }
+    }
+
+    fn on_report(&mut self, node: usize, report: Report) {
+        match report {
+            Report::Sample(sample) => {
+                self.applied[node] = sample.end;
+                let result = self.images.check(node, &sample, self.timeline.at(sample.end));
+                self.verify(images::NAME, result);
+            }
+            Report::Appended(id) => self.network.on_appended(id),
+            Report::Count(counter) => {
+                self.count(counter);
+                let steps = [Extra::FencingStep, Extra::ShutdownStep, Extra::ElectionStep];
+                if steps.contains(&counter) && self.random.percent(self.settings.interruptions) {
+                    self.interrupt(node);
+                }
+            }
+        }
+    }
+
+    /// Ends a leadership during a long operation. Scheduled faults rarely hit so short a time.
+    fn interrupt(&mut self, node: usize) {
+        let who = Target::Node(node);
+        let crash = Action::Crash { who, power: false, mid_write: None, down: 100 * MS };
+        let action = self.random.pick(&[crash, Action::Resign { who }]);
+        let delay = self.random.pick(&[0, MS, 10 * MS]);
+        self.after(delay, Timer::Fault(action));
+    }
+
+    fn on_seen(&mut self, seen: &Seen<'_>) {
+        match seen {
+            Seen::Proposed { values, .. } => self.prefix.on_proposal(values),
+            Seen::Submitted { write: StoreWrite::Append(batch), .. } => {
+                let result = data_batches(&batch.bytes).try_for_each(|it| self.prefix.check(&it));
+                self.verify(append_prefix::NAME, result);
+            }
+            Seen::Service { action: ServiceAction::Append { epoch, records, .. }, .. } => {
+                self.prefix.on_append(*epoch, records);
+            }
+            Seen::Service { node, action: ServiceAction::Resign { epoch } } => {
+                let what = format!("n{} resigns epoch {epoch} after an internal error", node + 1);
+                self.verify("nothing-odd", Err(what));
+            }
+            Seen::Stepped { step, .. } => {
+                let is_full = |event: &Event| {
+                    matches!(event, Event::NotAppended { reason: NotAppended::QueueFull, .. })
+                };
+                if let Some(Input::Propose { records, .. }) = &step.input
+                    && step.output.events.iter().any(is_full)
+                    && !self.prefix.is_proposal(&records[0])
+                {
+                    self.count(Extra::ServiceQueueFull);
+                }
+            }
+            Seen::Crashed { node } => {
+                self.applied[*node] = Offset::ZERO;
+                self.disconnect(*node);
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Clients<ServiceHost<Probe>> for Cluster {
+    fn start(&mut self, node: usize) -> ServiceHost<Probe> {
+        let seed = std::array::from_fn(|_| self.random.number().to_le_bytes()[0]);
+        let mut config = HostConfig::new(seed);
+        config.max_batch_bytes = self.max_batch_bytes;
+        config.max_uncommitted_bytes = self.settings.max_uncommitted_bytes;
+        let reports = Some(self.reporter.clone());
+        ServiceHost::new(Probe::new(self.settings.controller(node), node, reports), config)
+    }
+
+    fn handle(&mut self, facts: &Facts, event: ClientEvent<'_>) -> Vec<Effect> {
+        self.now = facts.now;
+        self.replay_commits(facts);
+        while let Ok((node, report)) = self.reports.try_recv() {
+            self.on_report(node, report);
+        }
+        match event {
+            ClientEvent::Begin { is_traced } => {
+                self.is_traced = is_traced;
+                let settings = self.settings;
+                self.note(0, || format!("{settings:?}"));
+                self.after(0, Timer::Tick);
+            }
+            ClientEvent::Timer => self.on_timer(facts),
+            ClientEvent::Operation(pick) => self.operate(facts, pick),
+            ClientEvent::Seen(seen) => self.on_seen(seen),
+            ClientEvent::Response { node, id, frame } => self.on_reply(facts, node, id, frame),
+            ClientEvent::LeaderCall { node, call } => self.register_controller(facts, node, call),
+        }
+        std::mem::take(&mut self.effects)
+    }
+
+    fn unsettled(&self, nodes: &[usize]) -> Option<String> {
+        self.check_settled(nodes).err()
+    }
+}

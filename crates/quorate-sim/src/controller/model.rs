@@ -1,0 +1,238 @@
+//! The committed metadata, replayed from the records without `quorate-metadata`.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use quorate_core::Offset;
+use quorate_wire::Uuid;
+use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord, PartitionRecord};
+
+/// A topic id and a partition index.
+pub(super) type PartitionKey = (Uuid, i32);
+
+pub(super) const NO_LEADER: i32 = -1;
+pub(super) const MIN_ISR: &str = "min.insync.replicas";
+pub(super) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+const LEADER_UNCHANGED: i32 = -2;
+const TOPIC_RESOURCE: i8 = 2;
+
+/// The metadata at one offset.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Model {
+    pub(super) brokers: BTreeMap<i32, Registration>,
+    pub(super) controllers: BTreeMap<i32, Uuid>,
+    pub(super) topics: BTreeMap<Uuid, Topic>,
+    pub(super) partitions: BTreeMap<PartitionKey, Rc<Partition>>,
+    pub(super) next_producer_id: i64,
+    default_min_isr: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Registration {
+    pub(super) epoch: i64,
+    pub(super) incarnation: Uuid,
+    /// The offset of the first record with this epoch.
+    pub(super) offset: Offset,
+    pub(super) is_fenced: bool,
+    pub(super) is_shutting_down: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Topic {
+    pub(super) name: Rc<str>,
+    pub(super) allows_unclean_election: bool,
+    min_isr: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Partition {
+    pub(super) replicas: Vec<i32>,
+    pub(super) isr: Vec<i32>,
+    pub(super) elr: Vec<i32>,
+    pub(super) last_known_elr: Vec<i32>,
+    pub(super) leader: i32,
+    pub(super) leader_epoch: i32,
+    pub(super) epoch: i32,
+    pub(super) is_recovering: bool,
+}
+
+impl Partition {
+    pub(super) fn new(record: PartitionRecord) -> Partition {
+        Partition {
+            replicas: record.replicas,
+            isr: record.isr,
+            elr: record.eligible_leader_replicas.unwrap_or_default(),
+            last_known_elr: record.last_known_elr.unwrap_or_default(),
+            leader: record.leader,
+            leader_epoch: record.leader_epoch,
+            epoch: record.partition_epoch,
+            is_recovering: record.leader_recovery_state == 1,
+        }
+    }
+
+    /// The replicas that a clean election can choose.
+    pub(super) fn candidates(&self) -> impl Iterator<Item = i32> {
+        self.isr.iter().chain(&self.elr).copied()
+    }
+
+    pub(super) fn is_candidate(&self, broker: i32) -> bool {
+        self.candidates().any(|id| id == broker)
+    }
+
+    fn change(&mut self, record: &PartitionChangeRecord) {
+        for (list, new) in [
+            (&mut self.replicas, &record.replicas),
+            (&mut self.isr, &record.isr),
+            (&mut self.elr, &record.eligible_leader_replicas),
+            (&mut self.last_known_elr, &record.last_known_elr),
+        ] {
+            if let Some(new) = new {
+                list.clone_from(new);
+            }
+        }
+        if record.leader != LEADER_UNCHANGED {
+            self.leader = record.leader;
+            self.leader_epoch += 1;
+        }
+        if record.leader_recovery_state >= 0 {
+            self.is_recovering = record.leader_recovery_state == 1;
+        }
+        self.epoch += 1;
+    }
+}
+
+impl Model {
+    pub(super) fn topic_id(&self, name: &str) -> Option<Uuid> {
+        self.topics.iter().find(|(_, topic)| &*topic.name == name).map(|(id, _)| *id)
+    }
+
+    /// The registration of a broker, if it has this epoch.
+    pub(super) fn registration(&self, broker: i32, epoch: i64) -> Option<&Registration> {
+        self.brokers.get(&broker).filter(|registration| registration.epoch == epoch)
+    }
+
+    pub(super) fn is_active(&self, broker: i32) -> bool {
+        self.brokers.get(&broker).is_some_and(|it| !it.is_fenced && !it.is_shutting_down)
+    }
+
+    /// The effective `min.insync.replicas` of an existing partition.
+    pub(super) fn min_isr(&self, key: PartitionKey) -> usize {
+        self.topics[&key.0].min_isr.min(self.partitions[&key].replicas.len())
+    }
+
+    /// Fails for a record that a broker could not replay.
+    fn replay(&mut self, offset: Offset, record: &MetadataRecord) -> Result<(), &'static str> {
+        match record {
+            MetadataRecord::RegisterBroker(record) => {
+                let amended = self.registration(record.broker_id, record.broker_epoch);
+                let registration = Registration {
+                    epoch: record.broker_epoch,
+                    incarnation: record.incarnation_id,
+                    offset: amended.map_or(offset, |old| old.offset),
+                    is_fenced: record.fenced,
+                    is_shutting_down: record.in_controlled_shutdown,
+                };
+                self.brokers.insert(record.broker_id, registration);
+            }
+            MetadataRecord::BrokerRegistrationChange(record) => {
+                let broker = self.brokers.get_mut(&record.broker_id);
+                let broker = broker.filter(|broker| broker.epoch == record.broker_epoch);
+                let broker = broker.ok_or("the broker is not registered with this epoch")?;
+                if record.fenced != 0 {
+                    broker.is_fenced = record.fenced == 1;
+                }
+                broker.is_shutting_down |= record.in_controlled_shutdown == 1;
+            }
+            MetadataRecord::RegisterController(record) => {
+                self.controllers.insert(record.controller_id, record.incarnation_id);
+            }
+            MetadataRecord::Topic(record) => {
+                let id = record.topic_id;
+                if self.topic_id(&record.name).is_some() || self.topics.contains_key(&id) {
+                    return Err("the topic exists");
+                }
+                let (name, min_isr) = (record.name.as_str().into(), self.default_min_isr);
+                self.topics.insert(id, Topic { name, min_isr, allows_unclean_election: false });
+            }
+            MetadataRecord::RemoveTopic(record) => {
+                self.topics.remove(&record.topic_id).ok_or("unknown topic")?;
+                self.partitions.retain(|(topic, _), _| *topic != record.topic_id);
+            }
+            MetadataRecord::Config(record) if record.resource_type == TOPIC_RESOURCE => {
+                let topic = self.topics.values_mut().find(|it| *it.name == record.resource_name);
+                let topic = topic.ok_or("unknown topic")?;
+                let value = record.value.as_deref().unwrap_or_default();
+                match record.name.as_str() {
+                    MIN_ISR => topic.min_isr = value.parse().map_err(|_| "not a number")?,
+                    UNCLEAN_ELECTION => topic.allows_unclean_election = value == "true",
+                    _ => return Err("no client set this config"),
+                }
+            }
+            MetadataRecord::Partition(record) => {
+                self.topics.get(&record.topic_id).ok_or("unknown topic")?;
+                let key = (record.topic_id, record.partition_id);
+                if self.partitions.insert(key, Rc::new(Partition::new(record.clone()))).is_some() {
+                    return Err("the partition exists, and its epochs would restart");
+                }
+            }
+            MetadataRecord::PartitionChange(record) => {
+                let partition = self.partitions.get_mut(&(record.topic_id, record.partition_id));
+                Rc::make_mut(partition.ok_or("unknown partition")?).change(record);
+            }
+            MetadataRecord::ClearElr(record) => {
+                let topic = self.topic_id(&record.topic_name).ok_or("unknown topic")?;
+                if self.partitions.contains_key(&(topic, 0)) {
+                    return Err("no client changed the min ISR of an existing topic");
+                }
+            }
+            MetadataRecord::ProducerIds(record) => self.next_producer_id = record.next_producer_id,
+            // The bootstrap transaction and the workload's own records.
+            MetadataRecord::BeginTransaction(_)
+            | MetadataRecord::EndTransaction(_)
+            | MetadataRecord::AbortTransaction(_)
+            | MetadataRecord::FeatureLevel(_)
+            | MetadataRecord::Config(_)
+            | MetadataRecord::NoOp(_) => {}
+            _ => return Err("no simulated request leads to this record"),
+        }
+        Ok(())
+    }
+}
+
+/// The model after each committed record.
+pub(super) struct Timeline {
+    /// Each model with the end offset from which it is valid.
+    models: Vec<(Offset, Rc<Model>)>,
+}
+
+impl Timeline {
+    pub(super) fn new(default_min_isr: usize) -> Timeline {
+        let empty = Model { default_min_isr, ..Model::default() };
+        Timeline { models: vec![(Offset::ZERO, Rc::new(empty))] }
+    }
+
+    pub(super) fn push(&mut self, offset: Offset, record: &MetadataRecord) -> Result<(), String> {
+        let mut model = Model::clone(self.latest());
+        model.replay(offset, record)?;
+        self.models.push((offset.plus(1), Rc::new(model)));
+        Ok(())
+    }
+
+    pub(super) fn latest(&self) -> &Rc<Model> {
+        &self.models[self.models.len() - 1].1
+    }
+
+    /// The model of the records below `end`.
+    pub(super) fn at(&self, end: Offset) -> &Rc<Model> {
+        &self.models[self.index(end)].1
+    }
+
+    /// The model of the records below `end`, and all later ones.
+    pub(super) fn since(&self, end: Offset) -> impl Iterator<Item = &Model> {
+        self.models[self.index(end)..].iter().map(|(_, model)| &**model)
+    }
+
+    fn index(&self, end: Offset) -> usize {
+        self.models.partition_point(|(from, _)| *from <= end) - 1
+    }
+}

@@ -1,0 +1,151 @@
+//! The requests of brokers and admin clients, and their encoding.
+
+use bytes::{Bytes, BytesMut};
+use quorate_wire::Message;
+use quorate_wire::frame::{SIZE_LEN, encode_request};
+use quorate_wire::message::{self as wire, ResponseHeader, response_header_version};
+
+/// Kafka's error codes.
+pub(super) mod code {
+    pub(crate) const NONE: i16 = 0;
+    pub(crate) const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+    pub(crate) const NOT_LEADER_OR_FOLLOWER: i16 = 6;
+    pub(crate) const REQUEST_TIMED_OUT: i16 = 7;
+    pub(crate) const TOPIC_ALREADY_EXISTS: i16 = 36;
+    pub(crate) const INVALID_REPLICATION_FACTOR: i16 = 38;
+    pub(crate) const INVALID_REPLICA_ASSIGNMENT: i16 = 39;
+    pub(crate) const NOT_CONTROLLER: i16 = 41;
+    pub(crate) const FENCED_LEADER_EPOCH: i16 = 74;
+    pub(crate) const STALE_BROKER_EPOCH: i16 = 77;
+    pub(crate) const INVALID_UPDATE_VERSION: i16 = 95;
+    pub(crate) const UNKNOWN_TOPIC_ID: i16 = 100;
+    pub(crate) const DUPLICATE_BROKER_REGISTRATION: i16 = 101;
+    pub(crate) const INELIGIBLE_REPLICA: i16 = 107;
+}
+
+macro_rules! apis {
+    ($($api:ident($request:ty),)*) => {
+        #[derive(Debug)]
+        pub(super) enum Body {
+            $($api($request),)*
+        }
+
+        #[derive(Debug)]
+        pub(super) enum Response {
+            $($api(<$request as wire::Request>::Response),)*
+            /// An Envelope response without an embedded response.
+            EnvelopeError(i16),
+        }
+
+        impl Body {
+            fn encode(&self, version: i16, id: i32) -> Bytes {
+                match self {
+                    $(Body::$api(request) => encode(request, version, id),)*
+                }
+            }
+
+            fn decode(&self, frame: Bytes, version: i16, id: i32) -> Result<Response, String> {
+                match self {
+                    $(Body::$api(_) => decode::<$request>(frame, version, id).map(Response::$api),)*
+                }
+            }
+        }
+    };
+}
+
+apis! {
+    Register(wire::BrokerRegistrationRequest),
+    Heartbeat(wire::BrokerHeartbeatRequest),
+    AlterPartition(wire::AlterPartitionRequest),
+    ProducerIds(wire::AllocateProducerIdsRequest),
+    CreateTopics(wire::CreateTopicsRequest),
+    DeleteTopics(wire::DeleteTopicsRequest),
+    DescribeQuorum(wire::DescribeQuorumRequest),
+    RegisterController(wire::ControllerRegistrationRequest),
+}
+
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) body: Body,
+    pub(super) version: i16,
+    /// Whether it is sent in an Envelope (KIP-590).
+    pub(super) is_forwarded: bool,
+}
+
+impl Request {
+    pub(super) fn new(version: i16, body: Body) -> Request {
+        Request { body, version, is_forwarded: false }
+    }
+
+    /// Encodes a frame without its size. An embedded request gets another correlation id.
+    pub(super) fn encode(&self, id: i32) -> Bytes {
+        if !self.is_forwarded {
+            return self.body.encode(self.version, id);
+        }
+        let (kind, name) = ("User".to_owned(), "admin".to_owned());
+        let mut principal = BytesMut::zeroed(size_of::<i16>());
+        let data = wire::DefaultPrincipalData { kind, name, ..Default::default() };
+        data.encode(0, &mut principal).expect("the names are short");
+        let envelope = wire::EnvelopeRequest {
+            request_data: self.body.encode(self.version, id + 1),
+            request_principal: Some(principal.freeze()),
+            client_host_address: Bytes::from_static(&[127, 0, 0, 1]),
+            ..Default::default()
+        };
+        encode(&envelope, 0, id)
+    }
+
+    pub(super) fn decode_response(&self, id: i32, frame: Bytes) -> Result<Response, String> {
+        if !self.is_forwarded {
+            return self.body.decode(frame, self.version, id);
+        }
+        let envelope = decode::<wire::EnvelopeRequest>(frame, 0, id)?;
+        if envelope.error_code != code::NONE {
+            return Ok(Response::EnvelopeError(envelope.error_code));
+        }
+        let embedded = envelope.response_data.unwrap_or_default();
+        let response = self.body.decode(embedded, self.version, id + 1)?;
+        if response.has(code::NOT_CONTROLLER) {
+            return Err("NOT_CONTROLLER is embedded, so the broker would not retry".to_owned());
+        }
+        Ok(response)
+    }
+}
+
+impl Response {
+    /// Whether this error code occurs anywhere in the response.
+    pub(super) fn has(&self, code: i16) -> bool {
+        match self {
+            Response::Register(it) => it.error_code == code,
+            Response::Heartbeat(it) => it.error_code == code,
+            Response::ProducerIds(it) => it.error_code == code,
+            Response::DescribeQuorum(it) => it.error_code == code,
+            Response::RegisterController(it) => it.error_code == code,
+            Response::EnvelopeError(error) => *error == code,
+            Response::CreateTopics(it) => it.topics.iter().any(|it| it.error_code == code),
+            Response::DeleteTopics(it) => it.responses.iter().any(|it| it.error_code == code),
+            Response::AlterPartition(it) => {
+                let mut partitions = it.topics.iter().flat_map(|topic| &topic.partitions);
+                it.error_code == code || partitions.any(|it| it.error_code == code)
+            }
+        }
+    }
+}
+
+fn encode<R: wire::Request>(request: &R, version: i16, id: i32) -> Bytes {
+    let parts = encode_request(version, id, "sim", request).expect("the version fits the request");
+    Bytes::from(parts.concat()).split_off(SIZE_LEN)
+}
+
+fn decode<R: wire::Request>(
+    mut frame: Bytes,
+    version: i16,
+    id: i32,
+) -> Result<R::Response, String> {
+    let header = ResponseHeader::decode(response_header_version(R::API, version), &mut frame);
+    let found = header.map_err(|error| error.to_string())?.correlation_id;
+    if found != id {
+        return Err(format!("the correlation id is {found}, expected {id}"));
+    }
+    R::Response::decode_exact(version, frame).map_err(|error| error.to_string())
+}

@@ -1,0 +1,46 @@
+//! The plan of a run: the faults of the Raft scenarios, plus operations of brokers and clients.
+
+use crate::clock::MS;
+use crate::plan::{Action, Generation, Plan};
+use crate::random::Random;
+use crate::scenarios::{self, Scenario};
+
+/// The scenario for the [`Controllers`](super::Controllers) workload. It is not in
+/// [`scenarios::ALL`], whose scenarios suit any workload.
+pub const SCENARIO: Scenario = Scenario {
+    name: "controller",
+    row: None,
+    about: "the Kafka controller with brokers, producers and admin clients, under every kind of fault",
+    plan,
+    expect: |_, _| Ok(()),
+};
+
+fn plan(random: &mut Random) -> Plan {
+    let base = random.pick(&["default", "snapshot-faults", "membership"]);
+    let mut plan = (scenarios::find(base).expect("a built-in scenario").plan)(random);
+    plan.generations.fill(Generation::Newest);
+    // The image is larger than the ledger of the other scenarios.
+    plan.snapshots.every *= 4;
+    plan.snapshots.slice_bytes *= 4;
+    if random.percent(40) {
+        plan.disk.max_uncommitted_bytes = random.pick(&[200, 1000]);
+    }
+    // Brokers need a working quorum to get anywhere, so most runs keep only a part of the faults.
+    let (faults, proposals) = (random.pick(&[20, 50, 100]), random.pick(&[0, 5]));
+    plan.schedule.retain(|(_, action)| match action {
+        Action::Propose { .. } => random.percent(proposals),
+        Action::AddVoter { .. } | Action::RemoveVoter { .. } | Action::RaiseVersion => true,
+        _ => random.percent(faults),
+    });
+    let mut at = 0;
+    while at < plan.quiet_at {
+        plan.at(at, Action::Propose { pick: random.number(), records: 0, size: 0 });
+        let longest = if random.percent(30) { 2 * MS } else { 600 * MS };
+        at += random.below(longest);
+    }
+    // If every Fetch waits seconds for the disk, hardly any request succeeds.
+    if random.percent(85) {
+        plan.disk.read.1 = plan.disk.read.1.min(20 * MS);
+    }
+    plan
+}
