@@ -1,4 +1,4 @@
-//! `cargo xtask interop brokers`: three Kafka brokers under load, while brokers and controllers fail.
+//! `cargo xtask interop brokers`: three brokers under load, while brokers and controllers fail.
 //!
 //! Controllers run with default settings. Their kills are spread over the shutdowns and starts of
 //! the brokers, so that a new leader finds controlled shutdowns and registrations under way.

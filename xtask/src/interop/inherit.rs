@@ -1,7 +1,7 @@
 //! `cargo xtask interop inherit`: Quorate takes over a cluster from a Java controller.
 //!
 //! The cluster has an older metadata.version, a reassignment under way, a stopped broker and a
-//! broker with two log directories. At the end, Java starts from Quorate's snapshot and leads again.
+//! broker with two log directories. Finally Java starts from Quorate's snapshot and leads again.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,9 @@ use quorate_admin::{Endpoint, block_on, create_snapshot};
 use quorate_storage::{RealFs, checkpoint, meta_properties};
 use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, TIMEOUT, Tools};
 use quorate_wire::Uuid;
+use quorate_wire::message::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
 use quorate_wire::metadata::MetadataRecord;
 
 use super::history::History;
@@ -100,13 +103,17 @@ impl Run {
         self.create("guarded", "11:12 --config min.insync.replicas=2")?;
         self.tools().produce("moving", &MESSAGES)?;
 
-        // The reassignment cannot complete while its target is stopped.
+        // The reassignment cannot complete while its target is stopped. Kafka's tool refuses such
+        // a target, so the request goes straight to the controller.
         self.cluster.end(12, End::Terminate)?;
-        let plan =
-            r#"{"version":1,"partitions":[{"topic":"moving","partition":0,"replicas":[12]}]}"#;
-        fs::write(self.cluster.dir().join("plan.json"), plan).context("plan.json")?;
-        let execute = "kafka-reassign-partitions --execute --reassignment-json-file plan.json";
-        self.tools().succeeds(execute, &["Successfully started"])?;
+        let partitions =
+            vec![ReassignablePartition { replicas: Some(vec![12]), ..Default::default() }];
+        let topics =
+            vec![ReassignableTopic { name: "moving".into(), partitions, ..Default::default() }];
+        let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+        let response = block_on(self.cluster.admin().send_to_controller(&request))?;
+        let results = response.responses.iter().flat_map(|topic| &topic.partitions);
+        ensure!(results.map(|result| result.error_code).eq([0]), "cannot reassign: {response:?}");
         self.history.update(&mut self.cluster)?;
         Ok(format!("metadata.version level {}", self.history.level("metadata.version")))
     }

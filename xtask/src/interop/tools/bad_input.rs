@@ -79,17 +79,14 @@ fn invalid(cluster: &ProcessCluster, tools: &Tools) -> Result<String> {
         tools.fails(&format!("kafka-topics --create {flags}"), &[exception, message])?;
     }
     let configs = [("no.such.key", "1"), ("retention.ms", "soon"), ("min.insync.replicas", "0")];
-    let topics = configs.map(|(key, value)| {
-        let (name, value) = (key.to_owned(), Some(value.to_owned()));
-        let configs = vec![CreatableTopicConfig { name, value, ..Default::default() }];
-        CreatableTopic { configs, ..topic(key.to_owned()) }
-    });
+    let topics = configs.map(|(key, value)| topic(key, key, value));
     expect_error(cluster, topics.into(), INVALID_CONFIG)?;
     Ok(format!("{} rejected", INVALID.len() + configs.len()))
 }
 
 fn oversized(cluster: &mut ProcessCluster) -> Result<String> {
-    let topics = (0..42_000).map(|number| topic(format!("{number:0249}")));
+    let (key, value) = ("leader.replication.throttled.replicas", ["0:1"; 256].join(","));
+    let topics = (0..10_001).map(|number| topic(&format!("topic-{number}"), key, &value));
     expect_error(cluster, topics.collect(), POLICY_VIOLATION)?;
 
     // Kafka closes the connection when a frame exceeds socket.request.max.bytes (100 MiB).
@@ -105,8 +102,16 @@ fn oversized(cluster: &mut ProcessCluster) -> Result<String> {
     Ok("a request of 10 MiB and a frame above 100 MiB".to_owned())
 }
 
-fn topic(name: String) -> CreatableTopic {
-    CreatableTopic { name, num_partitions: 1, replication_factor: 1, ..Default::default() }
+fn topic(name: &str, key: &str, value: &str) -> CreatableTopic {
+    let config =
+        CreatableTopicConfig { name: key.into(), value: Some(value.into()), ..Default::default() };
+    CreatableTopic {
+        name: name.into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        configs: vec![config],
+        ..Default::default()
+    }
 }
 
 fn expect_error(cluster: &ProcessCluster, topics: Vec<CreatableTopic>, code: i16) -> Result<()> {
