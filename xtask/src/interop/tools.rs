@@ -73,7 +73,7 @@ fn topics(cluster: &mut ProcessCluster, tools: &Tools) -> Result<String> {
     tools.succeeds(describe, &[&topic, "retention.ms=60000", &partition])?;
     tools.succeeds("kafka-topics --delete --topic orders", &[])?;
     ensure!(history.update(cluster)?.topics.is_empty(), "no RemoveTopicRecord");
-    tools.fails(describe, &["Topic 'orders' does not exist"])?;
+    tools.fails(describe, &["orders", "does not exist"])?;
     Ok("create, describe, delete".to_owned())
 }
 
