@@ -11,6 +11,8 @@
 //! 5. [Close](Driver::close) the driver if it has [stopped](Driver::stopped).
 
 mod actions;
+#[cfg(test)]
+mod divergence_tests;
 mod download;
 mod logging;
 mod observers;
