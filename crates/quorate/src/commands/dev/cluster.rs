@@ -81,11 +81,17 @@ impl Cluster {
         let dir = dir.canonicalize().map_err(|error| cannot("be found", error))?;
         // log.dirs is a list, and the properties parser rejects surrogate pairs.
         let is_unusable = |c: char| c == ',' || c.is_control() || c.len_utf16() > 1;
-        if dir.to_str().is_none_or(|path| path.contains(is_unusable)) {
+        if !dir.join(FILE).exists() && dir.to_str().is_none_or(|path| path.contains(is_unusable)) {
             return Err(Failure::new(format!("{dir:?} cannot be used in log.dirs"))
                 .next("give --dir a UTF-8 path without commas, emoji or control characters"));
         }
         let quorum = Quorum::load_or_make(&dir)?;
+        // Older quorums have an unescaped `log.dirs`, which can name another directory. Their data
+        // is there, so they keep that spelling.
+        let spell: fn(&Path) -> String = match quorum.release {
+            Some(_) => escape::property,
+            None => |path| path.display().to_string(),
+        };
         let release = quorum.release.unwrap_or_else(|| "4.4".to_owned());
         let voters: Vec<String> = (1..)
             .zip(&quorum.ports)
@@ -107,7 +113,7 @@ impl Cluster {
                  listeners=CONTROLLER://127.0.0.1:{port}\ncontroller.quorum.bootstrap.servers={}\n\
                  log.dirs={}\n",
                 servers.join(","),
-                escape::property(&home.join("data"))
+                spell(&home.join("data"))
             );
             fs::write(&config, text).map_err(|error| cannot("be written", error))?;
             let loaded = Config::load(&config)?;
@@ -315,4 +321,21 @@ fn last_line(log: &Path) -> Option<String> {
     let mut tail = Vec::new();
     file.take(TAIL).read_to_end(&mut tail).ok()?;
     String::from_utf8_lossy(&tail).lines().rfind(|line| !line.trim().is_empty()).map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quorum_with_an_unescaped_path_keeps_its_data_directory() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().canonicalize().unwrap().join("é");
+        fs::create_dir(&dir).unwrap();
+        let quorum = Quorum { release: None, ..Quorum::load_or_make(&dir).unwrap() };
+        fs::write(dir.join(FILE), serde_json::to_vec(&quorum).unwrap()).unwrap();
+        let cluster = Cluster::prepare(&dir).unwrap();
+        let config = fs::read_to_string(&cluster.nodes[0].config).unwrap();
+        assert!(config.contains(&format!("log.dirs={}/node1/data\n", dir.display())), "{config}");
+    }
 }
