@@ -14,11 +14,13 @@ use quorate_wire::message::{ApiKey, EnvelopeRequest, EnvelopeResponse, RemoveRaf
 const NOT_CONTROLLER: i16 = 41;
 const CHUNK: usize = 100_000;
 
+type Applied = Arc<Mutex<Vec<u8>>>;
+
 /// Appends the data of an Envelope request in chunks, and passes RemoveRaftVoter to the replica.
 /// A follower forwards the data to the leader.
 #[derive(Default)]
 struct Store {
-    applied: Arc<Mutex<Vec<u8>>>,
+    applied: Applied,
     calls: BTreeMap<CallId, ReplyId>,
 }
 
@@ -66,7 +68,7 @@ impl Service for Store {
 }
 
 /// Starts two voters whose queues hold three chunks. Returns the data that each has applied.
-fn start() -> (LocalCluster, BTreeMap<i32, Arc<Mutex<Vec<u8>>>>) {
+fn start() -> (LocalCluster, BTreeMap<i32, Applied>) {
     let mut cluster = LocalCluster::new(2).configure(|config| {
         config.core.max_batch_bytes = 2 * CHUNK;
         config.core.max_uncommitted_bytes = 4 * CHUNK;
