@@ -37,6 +37,8 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The soft state of brokers and their partitions.
 pub(crate) struct Brokers {
     sessions: Sessions,
+    /// The epoch in which each broker last got permission to shut down.
+    stopped: BTreeMap<i32, i64>,
     offsets: Offsets,
     removals: Removals,
     sweeps: Sweeps,
@@ -60,6 +62,7 @@ impl Brokers {
     pub(crate) fn new(turn: &mut Turn<'_, '_>) -> Brokers {
         Brokers {
             sessions: Sessions::new(turn),
+            stopped: BTreeMap::new(),
             offsets: Offsets::new(turn.next_offset()),
             removals: Removals::new(turn.latest()),
             sweeps: Sweeps::new(turn),

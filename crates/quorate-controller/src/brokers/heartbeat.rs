@@ -33,7 +33,9 @@ pub(crate) fn heartbeat(
     let is_caught_up = applied >= broker.registration_offset().0
         && !brokers.offsets.is_ahead_of(Mark::Registered(id), applied);
     // Only a new incarnation ends a controlled shutdown. A delayed heartbeat does not.
-    let is_stopping = request.want_shut_down || broker.in_controlled_shutdown();
+    let is_stopping = request.want_shut_down
+        || broker.in_controlled_shutdown()
+        || brokers.stopped.get(&id) == Some(&epoch);
 
     let has_storage = brokers.fail_directories(broker, &request.offline_log_dirs);
     if !broker.is_fenced() {
@@ -56,6 +58,8 @@ pub(crate) fn heartbeat(
     if should_shut_down {
         // The next incarnation need not wait for the session to expire.
         brokers.sessions.end(id);
+        // The log has no controlled shutdown for a broker that led no partition.
+        brokers.stopped.insert(id, epoch);
     }
     Ok(BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, ..Default::default() })
 }

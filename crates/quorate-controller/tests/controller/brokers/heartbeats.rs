@@ -110,5 +110,8 @@ fn a_broker_without_leaderships_shuts_down_at_once() {
     assert_eq!(cluster.show(0), "leader 1 isr [1]");
     cluster.take_records();
     assert!(may_shut_down(&mut cluster, 2));
+    assert!(cluster.beat(2, |_| {}).is_fenced, "a delayed heartbeat must not unfence");
     assert_eq!(cluster.take_records(), []);
+    cluster.start(2, true);
+    assert!(!cluster.is_fenced(2));
 }
