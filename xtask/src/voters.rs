@@ -209,9 +209,9 @@ impl Cluster {
         let said: Vec<PathBuf> = self.quorum.controllers().map(|node| node.log()).collect();
         let mut lacking = Vec::new();
         for voter in voters {
-            match logs::check_acknowledged(&said, &self.quorum.node(*voter)?.log_dir()) {
-                Ok(count) => self.figures.acknowledged = count,
-                Err(error) => lacking.push(format!("node {voter}: {error:#}")),
+            match logs::check_acknowledged_to_end(&said, &self.quorum.node(*voter)?.log_dir())? {
+                (count, None) => self.figures.acknowledged = count,
+                (_, Some(line)) => lacking.push(format!("node {voter}'s log ends before {line}")),
             }
         }
         ensure!(lacking.len() * 2 < voters.len(), "{}", lacking.join("; "));

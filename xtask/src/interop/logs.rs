@@ -128,7 +128,21 @@ pub(super) fn compare(log_dirs: &[(String, &Path)], high_watermark: i64) -> Resu
 
 /// Checks that every record which these nodes said to be acknowledged is in this log where they said. Gives their number.
 pub(crate) fn check_acknowledged(said: &[PathBuf], log_dir: &Path) -> Result<usize> {
+    match check_acknowledged_to_end(said, log_dir)? {
+        (count, None) => Ok(count),
+        (_, Some(line)) => bail!("acknowledged, and not in the log: {line}"),
+    }
+}
+
+/// Checks the acknowledged records below the log's end. Returns their number, and the first
+/// acknowledgement beyond the end.
+pub(crate) fn check_acknowledged_to_end(
+    said: &[PathBuf],
+    log_dir: &Path,
+) -> Result<(usize, Option<String>)> {
     let batches = batches(log_dir)?;
+    let end = batches.last().map_or(0, |batch| batch.end().0);
+    let mut beyond_end = None;
     let by_offset: HashMap<i64, &LogBatch> = batches
         .iter()
         .flat_map(|batch| (batch.base().0..batch.end().0).map(move |offset| (offset, batch)))
@@ -142,6 +156,10 @@ pub(crate) fn check_acknowledged(said: &[PathBuf], log_dir: &Path) -> Result<usi
                 continue;
             };
             let offset: i64 = offset.parse().with_context(|| line.clone())?;
+            if offset >= end {
+                beyond_end.get_or_insert_with(|| line.clone());
+                continue;
+            }
             let batch = by_offset
                 .get(&offset)
                 .with_context(|| format!("acknowledged, and not in the log: {line}"))?;
@@ -155,7 +173,7 @@ pub(crate) fn check_acknowledged(said: &[PathBuf], log_dir: &Path) -> Result<usi
     if count == 0 {
         bail!("nothing was acknowledged");
     }
-    Ok(count)
+    Ok((count, beyond_end))
 }
 
 /// Leader and granting voters of an epoch, as its first record has them.
