@@ -22,6 +22,7 @@ pub mod message;
 mod outbox;
 mod quorum;
 pub mod reassignment;
+pub mod repair;
 mod replica;
 mod role;
 mod rpc;

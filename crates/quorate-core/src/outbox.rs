@@ -20,6 +20,7 @@ use core::time::Duration;
 use crate::ids::{Instant, NodeId};
 use crate::io::{CorrelationId, Destination, Message, Output, RequestId, Timeout, Write, WriteId};
 use crate::message::{LogRange, Request, Response};
+use crate::repair::PROBE_OFFSET;
 
 /// A step in progress: the time, and what is asked of the world so far.
 pub(crate) struct Turn<'a> {
@@ -85,6 +86,7 @@ pub(crate) enum RequestKind {
     FetchSnapshot,
     ApiVersions,
     UpdateVoter,
+    RepairProbe,
     /// AddRaftVoter or RemoveRaftVoter, of a replica that joins by itself.
     Join,
 }
@@ -136,6 +138,11 @@ impl Hash for Outbox {
 }
 
 impl Outbox {
+    /// An empty outbox that reuses no correlation id.
+    pub(crate) fn restarted(&self) -> Outbox {
+        Outbox { last_correlation: self.last_correlation, ..Outbox::default() }
+    }
+
     /// Numbers a write and hands it to storage.
     pub(crate) fn write(&mut self, turn: &mut Turn<'_>, write: Write) -> WriteId {
         let id = WriteId(self.last_write.0 + 1);
@@ -177,6 +184,9 @@ impl Outbox {
         timeout: Duration,
     ) {
         let (kind, after) = match &request {
+            Request::Fetch(fetch) if fetch.offset == PROBE_OFFSET => {
+                (RequestKind::RepairProbe, self.last_election)
+            }
             Request::Vote(_) => (RequestKind::Vote, self.last_election),
             Request::BeginQuorumEpoch(_) => (RequestKind::BeginQuorumEpoch, self.last_election),
             Request::EndQuorumEpoch(_) => (RequestKind::EndQuorumEpoch, self.last_election),

@@ -19,6 +19,7 @@ use crate::message::{
     ControlRecord, ElectionRound, ErrorCode, KRaftVersion, Request, Response, Unreachable,
 };
 use crate::outbox::{Outbox, Turn};
+use crate::repair::{Loss, Repair};
 use crate::role::{Role, Spoiled, Unattached};
 use crate::voters::{BOOTSTRAP_OFFSET, VoterHistory, VoterSet};
 
@@ -48,6 +49,7 @@ pub struct Replica {
     pub(crate) slice_bytes: u32,
     /// The last snapshot that came in vain.
     pub(crate) spoiled: Option<Spoiled>,
+    pub(crate) repair: Option<Repair>,
     pub(crate) outbox: Outbox,
     pub(crate) chance: Chance,
     pub(crate) integrity_fault: Option<IntegrityFault>,
@@ -125,6 +127,7 @@ impl Hash for Replica {
             finishing,
             slice_bytes,
             spoiled,
+            repair,
             outbox,
             chance,
             integrity_fault,
@@ -138,7 +141,7 @@ impl Hash for Replica {
             may_fetch_at: _,
         } = self;
         // The configuration never changes: it is enough to say whose it is.
-        (config.node, epoch, voted, role, log, voters).hash(state);
+        (config.node, epoch, voted, role, log, voters, repair).hash(state);
         (high_watermark, committed, outbox, chance, integrity_fault).hash(state);
         (persisted, announced_leader, storage_failed, shutdown).hash(state);
         (was_voter, removed_at, finishing, slice_bytes, spoiled).hash(state);
@@ -151,8 +154,51 @@ impl Replica {
     /// # Errors
     /// If configuration and directory do not fit together; see [`StartError`].
     pub fn start(
+        config: Config,
+        recovered: Recovered,
+        now: Instant,
+        output: &mut Output,
+    ) -> Result<Replica, StartError> {
+        Replica::start_with_loss(config, recovered, None, now, output)
+    }
+
+    /// Like [`Replica::start`], but under [repair](crate::repair) if there is a `loss`. Pass the
+    /// loss at every start until [`Replica::is_under_repair`] has returned false.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub fn start_with_loss(
+        config: Config,
+        recovered: Recovered,
+        loss: Option<Loss>,
+        now: Instant,
+        output: &mut Output,
+    ) -> Result<Replica, StartError> {
+        Replica::create(config, recovered, loss, Outbox::default(), now, output)
+    }
+
+    /// Starts again on a directory that was reopened. Write ids start over, and responses to
+    /// earlier requests are ignored.
+    ///
+    /// # Errors
+    /// See [`StartError`]. The replica is unchanged.
+    pub fn restart(
+        &mut self,
+        recovered: Recovered,
+        loss: Option<Loss>,
+        now: Instant,
+        output: &mut Output,
+    ) -> Result<(), StartError> {
+        let outbox = self.outbox.restarted();
+        *self = Replica::create(self.config.clone(), recovered, loss, outbox, now, output)?;
+        Ok(())
+    }
+
+    fn create(
         mut config: Config,
         recovered: Recovered,
+        loss: Option<Loss>,
+        outbox: Outbox,
         now: Instant,
         output: &mut Output,
     ) -> Result<Replica, StartError> {
@@ -199,7 +245,9 @@ impl Replica {
         let is_newcomer = recovered.election.as_ref().is_some_and(|state| {
             state.kraft_version.is_reconfigurable() || state.voters.is_empty()
         });
+        // The voter set can be among the lost records.
         if is_used
+            && loss.is_none()
             && !is_newcomer
             && voters.voters().is_empty()
             && !voters.kraft_version().is_reconfigurable()
@@ -207,6 +255,7 @@ impl Replica {
             return Err(StartError::StaticDirectory);
         }
         if voters.voters_offset().is_none()
+            && loss.is_none()
             && !config.static_voters.is_empty()
             && config.static_voters.find(config.node).is_none()
         {
@@ -235,7 +284,8 @@ impl Replica {
             finishing: None,
             slice_bytes: config.fetch_snapshot_max_bytes,
             spoiled: None,
-            outbox: Outbox::default(),
+            repair: loss.map(Repair::new),
+            outbox,
             integrity_fault: None,
             last_round: None,
             unreachable: BTreeMap::new(),
@@ -548,6 +598,7 @@ impl Replica {
     /// Whether a voter may campaign now: not with a disk on which a write has been stuck.
     pub(crate) fn can_campaign(&self, now: Instant) -> bool {
         self.config.campaigns
+            && !self.is_under_repair()
             && self.takes_part()
             && self.may_stand()
             && self.epoch.next().is_some()

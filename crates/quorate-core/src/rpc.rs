@@ -43,6 +43,7 @@ impl Replica {
         if !self.takes_part() && !matches!(self.role, Role::Resigned(_)) {
             return;
         }
+        self.advance_repair(turn);
         self.send_own_voter(turn);
         match &self.role {
             Role::Prospective(_) | Role::Candidate(_) => self.send_votes(turn),
@@ -101,6 +102,9 @@ impl Replica {
                     }
                     (RequestKind::FetchSnapshot, Response::FetchSnapshot(response)) => {
                         self.on_fetch_snapshot_response(turn, from, response)
+                    }
+                    (RequestKind::RepairProbe, Response::Fetch(response)) => {
+                        return self.on_repair_probe_response(turn, from, &response);
                     }
                     (RequestKind::ApiVersions, Response::ApiVersions(supported)) => {
                         self.on_api_versions_response(turn, from, supported)
@@ -323,6 +327,10 @@ impl Replica {
             return Handled::BackOff;
         }
         let is_mine = current.leader == Some(self.config.node);
+        if is_mine && self.is_election_state_lost() {
+            // This replica led that epoch before the loss. The others will elect a successor.
+            return Handled::BackOff;
+        }
         let contradicts = current.epoch == self.epoch
             && current.leader.is_some()
             && self.leader().is_some()

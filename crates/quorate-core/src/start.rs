@@ -30,7 +30,11 @@ impl Replica {
                 Role::Resigned(self.resigned(now, Vec::new()))
             }
             // Differs from Kafka: with a leader known, the lost election is over.
-            None if own_vote && self.may_stand() && self.config.campaigns => {
+            None if own_vote
+                && self.may_stand()
+                && self.config.campaigns
+                && !self.is_under_repair() =>
+            {
                 Role::Candidate(Candidate {
                     tally: Tally::new(me.id, self.voters.voters()),
                     election_deadline: self.fresh_election_deadline(now),

@@ -159,6 +159,7 @@ impl Replica {
         };
         let complete = deadline <= turn.now
             || !self.takes_part()
+            || self.is_under_repair()
             || self.is_idle_observer()
             || self.is_only_voter()
             || self.other_leader().is_some();

@@ -41,6 +41,7 @@ impl Replica {
         }
         let may_tell = self.takes_part()
             && !self.is_shutting_down()
+            && !self.is_under_repair()
             && role.has_fetched()
             && self.outbox.is_ready(Destination::LEADER);
         let is_introduction = !self.voters.kraft_version().is_reconfigurable();

@@ -68,7 +68,7 @@ impl Replica {
         if !self.is_addressed(request.voter) {
             return self.answer_vote(turn, id, (from, via), ErrorCode::INVALID_VOTER_KEY, false);
         }
-        let granted = self.can_grant(&request);
+        let granted = !self.is_under_repair() && self.can_grant(&request);
         if granted && !request.pre_vote {
             self.record_vote(turn, &request);
         }

@@ -85,6 +85,10 @@ impl Harness {
             }
             "at" => self.now = Instant::from_start(time(&words.next()?)?),
             "until" => self.until(&words.next()?)?,
+            "repair-status" => {
+                let status = self.replica()?.repair_status();
+                self.line(status.map_or("not under repair".into(), |status| status.to_string()));
+            }
             "deadline" => self.print_deadline(),
             "describe" => {
                 let description = self.replica()?.describe(self.now);
@@ -145,7 +149,8 @@ impl Harness {
         self.node = description.config.node.0;
         self.last_election = description.recovered.election.clone();
         let mut output = Output::default();
-        match Replica::start(description.config, description.recovered, now, &mut output) {
+        let Description { config, recovered, loss, .. } = description;
+        match Replica::start_with_loss(config, recovered, loss, now, &mut output) {
             Ok(replica) => self.replica = Some(replica),
             Err(refused) => {
                 self.line(format!("refused to start: {refused}"));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_core::config::{Config, Recovered};
 use quorate_core::io::{ElectionState, Snapshot};
 use quorate_core::message::{ControlRecord, KRaftVersion};
+use quorate_core::repair::Loss;
 use quorate_core::voters::{Voter, VoterSet};
 use quorate_core::{
     DirectoryId, Endpoint, Endpoints, Epoch, ListenerName, NodeId, Offset, ReplicaKey,
@@ -70,6 +71,7 @@ pub(crate) fn snapshot_control(text: &str) -> Result<Vec<ControlRecord>, String>
 pub(crate) struct Description {
     pub(crate) config: Config,
     pub(crate) recovered: Recovered,
+    pub(crate) loss: Option<Loss>,
     /// Each write is durable before anything else happens.
     pub(crate) is_disk_instant: bool,
     /// Nothing ticks but where the script says so.
@@ -199,5 +201,11 @@ pub(crate) fn description(words: &mut Words) -> Result<Description, String> {
         Some(other) => return Err(format!("disk={other}: instant or slow")),
     };
     let is_by_hand = words.flag("by-hand");
-    Ok(Description { config, recovered, is_disk_instant, is_by_hand })
+    let loss = match words.text("lost").as_deref() {
+        None => None,
+        Some("records") => Some(Loss::Records),
+        Some("election-state") => Some(Loss::ElectionState),
+        Some(other) => return Err(format!("lost={other}: records or election-state")),
+    };
+    Ok(Description { config, recovered, loss, is_disk_instant, is_by_hand })
 }

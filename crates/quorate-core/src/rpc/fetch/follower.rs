@@ -45,7 +45,7 @@ impl Replica {
             _ => self.config.fetch_max_wait,
         };
         let request = FetchRequest {
-            replica: self.config.key(),
+            replica: self.fetch_key(),
             epoch: self.epoch,
             offset: self.log.end(),
             last_fetched_epoch: self.log.last_epoch(),
@@ -192,6 +192,10 @@ impl Replica {
     }
 
     fn latch_integrity_fault(&mut self, turn: &mut Turn<'_>, diverging: OffsetAndEpoch) {
+        if self.is_election_state_lost() {
+            // The leader may be a deposed one, which this replica can no longer recognize.
+            return;
+        }
         let Role::Follower(role) = &self.role else {
             return;
         };

@@ -1,0 +1,252 @@
+//! Repair of a replica that lost synced data. `docs/protocol/recovery.md` has the safety argument.
+//!
+//! A replica under repair follows the leader, but neither votes nor campaigns. It learns the
+//! leader's log end, and other voters' epochs, from a *probe*: an anonymous Fetch beyond the end of
+//! any log. A leader responds that the logs diverge at its log end, and every response carries its
+//! sender's epoch. Kafka does both, and a probe needs no permission beyond that of a Fetch.
+//!
+//! Differs from Kafka, which truncates a damaged log and votes with the rest.
+
+use alloc::collections::BTreeSet;
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use core::fmt;
+
+use crate::ids::{Endpoints, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
+use crate::io::Destination;
+use crate::message::{
+    ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark, Received, Request,
+};
+use crate::outbox::Turn;
+use crate::replica::Replica;
+use crate::role::Role;
+
+/// The fetch offset of a probe.
+pub const PROBE_OFFSET: Offset = Offset(i64::MAX);
+
+/// A leader serves this replica id, but does not count its fetch offset.
+const ANONYMOUS: ReplicaKey = ReplicaKey { id: NodeId(-1), directory: None };
+
+/// The synced data that a directory has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Loss {
+    /// Records. The stored epoch and vote are intact.
+    Records,
+    /// The stored epoch and vote, and possibly records.
+    ElectionState,
+}
+
+/// The progress of a repair. Its `Display` form is a diagnosis for operators.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RepairStatus {
+    /// Whether the stored epoch and vote were lost.
+    pub is_election_state_lost: bool,
+    /// The leader, if it responds.
+    pub leader: Option<NodeId>,
+    /// The end of the durable log.
+    pub durable_end: Offset,
+    /// The leader's log end that the log must reach, once it is known.
+    pub target: Option<OffsetAndEpoch>,
+    /// Without a leader, the other known voters. With one, the voters that must still report their
+    /// epoch.
+    pub needed_voters: Vec<NodeId>,
+    /// The number of votes that elect a leader.
+    pub majority: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Repair {
+    loss: Loss,
+    /// A leader's log end and epoch, learned since the start.
+    target: Option<OffsetAndEpoch>,
+    /// The replicas that have reported, since the start, an epoch no higher than the local one.
+    confirmed: BTreeSet<NodeId>,
+}
+
+impl Repair {
+    pub(crate) fn new(loss: Loss) -> Repair {
+        Repair { loss, target: None, confirmed: BTreeSet::new() }
+    }
+}
+
+impl Replica {
+    /// Whether this replica lost synced data that a leader has not restored yet.
+    pub fn is_under_repair(&self) -> bool {
+        self.repair.is_some()
+    }
+
+    /// The progress of the repair, if there is one.
+    pub fn repair_status(&self) -> Option<RepairStatus> {
+        self.repair.as_ref()?;
+        let leader = self.responding_leader();
+        Some(RepairStatus {
+            is_election_state_lost: self.is_election_state_lost(),
+            leader,
+            durable_end: self.log.durable_end(),
+            target: self.repair_target(),
+            needed_voters: match leader {
+                Some(_) => self.unconfirmed_voters().collect(),
+                None => self.voters().ids().filter(|id| *id != self.config.node).collect(),
+            },
+            majority: self.voters().majority(),
+        })
+    }
+
+    /// Whether this replica can [restart](Replica::restart) now: it is a follower with no
+    /// write or download in progress.
+    pub fn can_restart(&self) -> bool {
+        matches!(&self.role, Role::Follower(role) if role.download.is_none())
+            && self.outbox.oldest_unfinished().is_none()
+            && self.takes_part()
+            && !self.is_shutting_down()
+    }
+
+    pub(crate) fn is_election_state_lost(&self) -> bool {
+        self.repair.as_ref().is_some_and(|repair| repair.loss == Loss::ElectionState)
+    }
+
+    /// The key in this replica's Fetch requests. A replica that forgot its epoch may be following
+    /// a leader that it helped to depose, and must not help that leader to commit.
+    pub(crate) fn fetch_key(&self) -> ReplicaKey {
+        if self.is_election_state_lost() { ANONYMOUS } else { self.config.key() }
+    }
+
+    /// Ends the repair if it is complete, or else sends the probes that it needs.
+    pub(crate) fn advance_repair(&mut self, turn: &mut Turn<'_>) {
+        if self.repair.is_none() || self.is_shutting_down() {
+            return;
+        }
+        let Some(leader) = self.responding_leader() else { return };
+        match self.repair_target() {
+            None => self.send_repair_probe(turn, leader),
+            Some(target) if self.is_repaired(target) => self.repair = None,
+            Some(_) => {
+                for voter in self.unconfirmed_voters().collect::<Vec<_>>() {
+                    self.send_repair_probe(turn, voter);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn on_repair_probe_response(
+        &mut self,
+        turn: &mut Turn<'_>,
+        from: NodeId,
+        response: &FetchResponse<Received>,
+    ) {
+        let is_leader = self.leader() == Some(from);
+        let Some(repair) = &mut self.repair else { return };
+        let epoch = response.current.epoch;
+        let is_usable = match (response.error, &response.outcome) {
+            (ErrorCode::NONE, FetchOutcome::Diverging(end))
+                if is_leader && epoch == self.epoch && end.epoch == epoch =>
+            {
+                repair.target = Some(*end);
+                true
+            }
+            (ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::UNKNOWN_LEADER_EPOCH, _) => {
+                !is_leader && epoch <= self.epoch
+            }
+            _ => false,
+        };
+        if is_usable {
+            repair.confirmed.insert(from);
+        } else {
+            self.outbox.back_off(from, turn.now + self.config.retry_backoff);
+        }
+    }
+
+    fn is_repaired(&self, target: OffsetAndEpoch) -> bool {
+        // A record of the leader's epoch proves that the log is a prefix of the leader's.
+        let has_log = self.log.end_and_epoch() >= target;
+        let is_durable = self.outbox.oldest_unfinished().is_none();
+        has_log && is_durable && (!self.is_election_state_lost() || self.is_epoch_confirmed(target))
+    }
+
+    /// Whether no forgotten vote or acknowledgement can count in a later epoch than the local one.
+    /// Any voter could be a candidate that holds such a vote, so a majority is not enough.
+    fn is_epoch_confirmed(&self, target: OffsetAndEpoch) -> bool {
+        let knows_voters = self.committed >= target.offset
+            && !self.voters().is_empty()
+            && self.voters_offset().is_none_or(|offset| offset < self.committed);
+        knows_voters && self.unconfirmed_voters().next().is_none()
+    }
+
+    fn unconfirmed_voters(&self) -> impl Iterator<Item = NodeId> {
+        let repair = self.repair.as_ref().filter(|_| self.is_election_state_lost());
+        self.voters().ids().filter(move |id| {
+            *id != self.config.node && repair.is_some_and(|repair| !repair.confirmed.contains(id))
+        })
+    }
+
+    fn repair_target(&self) -> Option<OffsetAndEpoch> {
+        self.repair.as_ref()?.target.filter(|target| target.epoch == self.epoch)
+    }
+
+    /// The leader that this replica follows, if it responds to Fetch requests.
+    pub fn responding_leader(&self) -> Option<NodeId> {
+        match &self.role {
+            Role::Follower(role) if role.has_fetched() => Some(role.leader),
+            _ => None,
+        }
+    }
+
+    fn send_repair_probe(&mut self, turn: &mut Turn<'_>, id: NodeId) {
+        let endpoint = match self.leader() == Some(id) {
+            true => self.leader_endpoint(),
+            false => self.voters().endpoint(id, &self.config.default_listener),
+        };
+        let Some(endpoint) = endpoint.filter(|_| self.outbox.is_ready(id)).cloned() else { return };
+        let probe = Request::Fetch(FetchRequest {
+            replica: ANONYMOUS,
+            epoch: self.epoch,
+            offset: PROBE_OFFSET,
+            last_fetched_epoch: self.epoch,
+            max_wait_ms: 0,
+            max_bytes: 1,
+            high_watermark: FetcherHighWatermark::Unknown,
+            endpoints: Endpoints::new(),
+        });
+        self.outbox.request(turn, Destination { id, endpoint }, probe, self.config.request_timeout);
+    }
+}
+
+impl fmt::Display for RepairStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let RepairStatus { durable_end, needed_voters, majority, .. } = self;
+        let voters = needed_voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        f.write_str("under repair and not voting: ")?;
+        match (self.leader, self.target) {
+            (None, _) if needed_voters.is_empty() => f.write_str(
+                "waiting for a leader, but the remaining log names no other voter. Start the other \
+                 voters if there are any; otherwise see `quorate log repair --help`",
+            ),
+            (None, _) if needed_voters.len() < *majority => write!(
+                f,
+                "waiting for a leader, but the other voters ({voters}) are too few to elect one; \
+                 see `quorate log repair --help`"
+            ),
+            (None, _) => write!(
+                f,
+                "waiting for a leader, which needs {majority} of the voters {voters} to be running \
+                 with undamaged data"
+            ),
+            (Some(leader), None) => write!(f, "requesting the log end of leader {leader}"),
+            (Some(leader), Some(target)) if *durable_end < target.offset => write!(
+                f,
+                "fetching from leader {leader}, at offset {durable_end} of {}",
+                target.offset
+            ),
+            (Some(leader), Some(_)) if needed_voters.is_empty() => {
+                write!(f, "waiting for leader {leader} to commit the restored log")
+            }
+            (Some(_), Some(_)) => write!(
+                f,
+                "the election state was lost, so every voter must report its epoch; waiting for \
+                 the voters {voters}"
+            ),
+        }
+    }
+}
