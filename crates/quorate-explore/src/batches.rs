@@ -1,5 +1,5 @@
-//! Record batches by number. A log is a short list of numbers, so that states are small and two batches are
-//! the same if and only if their numbers are.
+//! Interned record batches. A log is a list of batch ids, which keeps states small and comparisons
+//! cheap.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,7 @@ use quorate_core::message::{ControlRecord, ReceivedBatch};
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, Offset};
 
-/// The number of a batch.
+/// The id of an interned batch.
 pub(crate) type BatchId = u32;
 
 /// All batches that any replica ever wrote.
@@ -22,7 +22,7 @@ pub(crate) struct Batches {
 }
 
 impl Batches {
-    /// The number of a batch that a replica asks to be written.
+    /// Interns a batch that a replica appends.
     pub(crate) fn intern(&mut self, batch: Batch) -> BatchId {
         let bytes = match batch.content {
             Content::Data(values) => Bytes::from(values.join(&b' ')),
@@ -41,8 +41,8 @@ impl Batches {
         id
     }
 
-    /// Who granted its vote is written down for people, and nobody reads it: it is left out, so that logs which
-    /// differ in nothing else are the same.
+    /// Encodes control records without the LeaderChange voter lists. The protocol never reads
+    /// those, so logs that differ only there count as one state.
     fn control_bytes(&mut self, records: Vec<ControlRecord>) -> Bytes {
         let records: Vec<ControlRecord> = records
             .into_iter()
@@ -61,7 +61,7 @@ impl Batches {
         Bytes::from(format!("control {index}"))
     }
 
-    /// The control records that the core reads, as the edge finds them in the bytes.
+    /// Extracts the control records that the core reads, as `quorate-rpc` would.
     fn read_control(&self, bytes: &Bytes, base: Offset) -> Vec<(Offset, ControlRecord)> {
         let Some(records) = self.control_of(bytes) else {
             return vec![];
@@ -92,7 +92,7 @@ impl Batches {
         log.last().map_or(Epoch(0), |id| self.get(*id).epoch)
     }
 
-    /// The latest voter set in a log, or in what it has of earlier epochs than this one.
+    /// The latest voter set in a log, optionally limited to epochs below `before`.
     pub(crate) fn voters(&self, log: &[BatchId], before: Option<Epoch>) -> Option<&VoterSet> {
         let batches = log.iter().rev().map(|id| self.get(*id));
         let mut earlier = batches.filter(|batch| before.is_none_or(|before| batch.epoch < before));
@@ -104,7 +104,7 @@ impl Batches {
         })
     }
 
-    /// How many batches lie below an offset, if it is where one ends.
+    /// The number of batches below `offset`, or `None` if it is not a batch boundary.
     pub(crate) fn below(&self, log: &[BatchId], offset: Offset) -> Option<usize> {
         if offset == Offset::ZERO {
             return Some(0);

@@ -1,40 +1,42 @@
-//! The bounds of an exploration: how large the quorum is, and how much goes wrong in it.
+//! The bounds of an exploration: the quorum size and the number of faults.
 
-/// How far an exploration goes. Within it every order of events is tried.
+/// The limits of an exploration. Every event order within them is checked.
 #[derive(Clone, Copy, Debug)]
 pub struct Bound {
-    /// Its name on the command line.
+    /// The name used on the command line.
     pub name: &'static str,
-    /// How many nodes vote, with the ids 0, 1, ….
+    /// The number of voters. Node ids start at 0.
     pub voters: usize,
-    /// How many more nodes only fetch.
+    /// The number of observers.
     pub observers: usize,
-    /// Voters from the configuration (kraft.version 0), or else from the 0-0 checkpoint (kraft.version 1).
+    /// Whether voters come from the configuration (`kraft.version` 0) rather than the bootstrap
+    /// checkpoint (`kraft.version` 1).
     pub static_voters: bool,
     /// The last epoch that any replica may enter.
     pub epochs: i32,
-    /// How often in all a role's timeout passes: election, fetch or check-quorum.
+    /// The maximum total number of election, fetch and check-quorum timeouts.
     pub timeouts: u8,
-    /// Whose timeouts pass: those of the first so many nodes. The others vote and follow.
+    /// The number of nodes, from node 0, whose timeouts can expire. The rest only vote and follow.
     pub campaigners: usize,
-    /// How many records are proposed in all.
+    /// The maximum number of proposed records.
     pub proposals: u8,
-    /// How many times in all a tool asks a leader to add a node to the voters, and to remove one.
+    /// The maximum number of AddVoter requests.
     pub adds: u8,
-    /// See there.
+    /// The maximum number of RemoveVoter requests.
     pub removes: u8,
-    /// How many crashes there are in all, each losing any part of the unsynced writes.
+    /// The maximum number of crashes. Each can lose unsynced writes.
     pub crashes: u8,
-    /// How often in all a request or its answer is lost so that the asker hears of it and may ask again. Messages
-    /// that are lost in silence, late or out of order are not counted: there is no bound to them.
+    /// The maximum number of message losses reported to the requester, which can then retry. Silent
+    /// loss, delay and reordering do not count towards it.
     pub losses: u8,
-    /// How many requests of earlier roles are in flight from one node to another; of more than that all but the
-    /// latest are lost.
+    /// The maximum number of stale requests, sent in an earlier role, in flight from one node to
+    /// another. If it is exceeded, only the newest is kept.
     pub late: usize,
-    /// How many messages are held back and disks slow down in all: what is not put off happens at once, in a fixed
-    /// order; what is happens at any later moment or never. Without a number everything may wait.
+    /// The maximum number of delayed messages and slow disks. A delayed event happens at any later
+    /// point or never; other events happen immediately, in a fixed order. With `None`, every event
+    /// can be delayed.
     pub delays: Option<u8>,
-    /// Whether nodes without a leader look for one at their neighbour; observers do in any case.
+    /// Whether leaderless voters ask a neighbour for the leader. Observers always do.
     pub searching: bool,
 }
 
@@ -57,12 +59,12 @@ const CI: Bound = Bound {
     searching: false,
 };
 
-/// The bounds by name.
+/// The predefined bounds.
 pub const BOUNDS: &[Bound] = &[
     CI,
-    // Fewer elections, and more out of order.
+    // Fewer elections and more reordering.
     Bound { name: "large", epochs: 2, timeouts: 2, delays: Some(2), ..CI },
-    // Static voters, and no order at all but that of each disk.
+    // Static voters. Only the writes of each disk are ordered.
     Bound {
         name: "two-voters",
         voters: 2,
@@ -76,7 +78,7 @@ pub const BOUNDS: &[Bound] = &[
     },
     // The observer looks for the leader by itself.
     Bound { name: "observer", voters: 2, observers: 1, epochs: 2, timeouts: 2, losses: 1, ..CI },
-    // A third voter comes and anyone goes, the leader too, around another election and a crash.
+    // Adds a third voter and removes any voter, around an election and a crash.
     Bound {
         name: "membership",
         voters: 2,
@@ -91,12 +93,12 @@ pub const BOUNDS: &[Bound] = &[
 ];
 
 impl Bound {
-    /// The bound of this name.
+    /// Looks up a predefined bound.
     pub fn named(name: &str) -> Option<&'static Bound> {
         BOUNDS.iter().find(|bound| bound.name == name)
     }
 
-    /// How many nodes there are.
+    /// The total number of nodes.
     pub fn nodes(&self) -> usize {
         self.voters + self.observers
     }

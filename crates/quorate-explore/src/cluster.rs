@@ -1,8 +1,8 @@
-//! Who the replicas are and how they are configured.
+//! The identities and configuration of the replicas.
 //!
-//! Time is the explorer's: a replica's clock stands still until one of its deadlines is let pass. Requests and
-//! parked Fetches never run out of time by themselves, since losses are the explorer's too; what failed is tried
-//! again after a backoff that ends before any other deadline.
+//! A replica's clock advances only when the explorer expires one of its deadlines. Requests and
+//! parked Fetches never time out, because the explorer injects losses itself. The retry backoff is
+//! shorter than every other deadline.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ const NEVER: Duration = Duration::from_secs(1_000_000);
 
 const FIRST_PORT: u16 = 9000;
 
-/// What does not change in a run.
+/// The constants of a run.
 pub(crate) struct Cluster {
     pub(crate) bound: Bound,
     pub(crate) configs: Vec<Config>,

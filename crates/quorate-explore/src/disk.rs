@@ -1,8 +1,8 @@
-//! A replica's directory as a value: what is on stable media, and what a crash may leave of the rest.
+//! A model of a replica's directory: its durable state, and the states that a crash can leave.
 //!
-//! The rules are storage's table of write barriers: writes are done in order, an election state and a
-//! truncation are durable before any later write touches a file, and every append before them is synced first.
-//! Of appends in a row any part may survive; recovery keeps those that leave no gap.
+//! It follows the storage layer's write barriers. Writes complete in order. An election state or
+//! truncation becomes durable after all earlier writes and before all later ones. Any subset of
+//! consecutive appends can survive, and recovery keeps those before the first gap.
 
 use quorate_core::config::Recovered;
 use quorate_core::io::ElectionState;
@@ -11,12 +11,12 @@ use quorate_core::{Epoch, Offset};
 
 use crate::batches::{BatchId, Batches};
 
-/// What is on stable media.
+/// The durable state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Disk {
     pub(crate) election: Option<ElectionState>,
     pub(crate) log: Vec<BatchId>,
-    /// Where the voters were recorded from which this replica was removed.
+    /// The offset of the voters record that removed this replica.
     pub(crate) removed_at: Option<Offset>,
 }
 
@@ -49,11 +49,11 @@ impl Disk {
             DiskWrite::Append(id) => {
                 let batch = batches.get(*id);
                 if batch.base > batches.end(&self.log) {
-                    // A gap: recovery finds zeros there and cuts.
+                    // Recovery finds zeros in the gap and truncates there.
                     return;
                 }
-                // Where a truncation did not survive, the new bytes stand over old ones, and what stood after these
-                // is still there.
+                // If a truncation was lost, the new batch overwrites old ones and the old tail
+                // remains.
                 let old = self.log.iter().copied();
                 let tail = old.filter(|old| batches.get(*old).base >= batch.end);
                 let tail: Vec<BatchId> = tail.collect();
@@ -64,8 +64,8 @@ impl Disk {
         }
     }
 
-    /// Every directory that a crash may leave when these writes were asked for and not yet durable. The first is
-    /// the one on which none of them survived.
+    /// Lists the states that a crash can leave with these writes pending. In the first, none
+    /// survived.
     pub(crate) fn after_crash(&self, pending: &[DiskWrite], batches: &Batches) -> Vec<Disk> {
         let mut found: Vec<Disk> = Vec::new();
         let count = u32::try_from(pending.len()).expect("few writes are pending");
@@ -93,7 +93,7 @@ impl Disk {
         found
     }
 
-    /// What storage finds at the next start.
+    /// The result of recovery at the next startup.
     pub(crate) fn recovered(&self, bootstrap: Vec<ControlRecord>, batches: &Batches) -> Recovered {
         let mut epochs: Vec<(Epoch, Offset)> = Vec::new();
         for batch in self.log.iter().map(|id| batches.get(*id)) {

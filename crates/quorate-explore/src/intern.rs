@@ -1,9 +1,9 @@
-//! Values by number: equal values get the same one.
+//! Interning: equal values get the same id.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
-/// Two independent hashes of 64 bits: that two different values of a run share both does not happen.
+/// Two independent 64-bit hashes. The probability of a collision within a run is negligible.
 pub(crate) type Fingerprint = (u64, u64);
 
 /// The fingerprint of a value.

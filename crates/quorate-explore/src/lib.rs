@@ -1,33 +1,34 @@
-//! The shipping core explored exhaustively, by a breadth-first search of its own.
+//! A bounded model checker for the production Raft core. Call [`explore`] with a [`Bound`].
 //!
-//! The states are real [`Replica`](quorate_core::Replica)s with their disks and the messages in flight; from each
-//! state everything is tried that may happen: any message arrives, in any order, late or never; a pending write
-//! becomes durable; a timeout passes; a leader is given a record; a replica crashes, keeps any part of its
-//! unsynced writes that the write barriers allow, and restarts on it. After each event the rules of
-//! protocol reference 8.1 are checked, over what is persisted and over all of history. The search ends when
-//! there is no new state, so within its [`Bound`] nothing is left out but what is listed here:
+//! A state consists of real [`Replica`](quorate_core::Replica)s, their disks and the messages in
+//! flight. A breadth-first search tries every enabled event: delivering a message, completing a
+//! write, expiring a timeout, proposing a record, or crashing and restarting a replica with any
+//! unsynced writes that the write barriers allow. After each event it checks Raft's safety
+//! invariants against the durable state and the whole history.
 //!
-//! - **Most things are prompt.** In bounds with a number of delays, messages arrive and writes are durable at
-//!   once, in a fixed order, but for so many that are put off: a message held back arrives at any later moment
-//!   or never, and the writes of a slow disk are durable one by one at any later moment. Records are proposed and
-//!   timeouts pass when nothing happens by itself; a crash comes at any moment.
-//! - **States are found by their hash**, 128 bits of it. What a replica leaves out of its hash (instants, chance,
-//!   numbers that only name things, what is told to people) decides nothing but time, and time is free here.
-//! - **Time is each replica's own.** A clock stands still until the next deadline of its replica, or the next
-//!   timeout of its role, is let pass; when that is, relative to everything else, is free. Which of a replica's
-//!   own deadlines comes first follows from the configured durations and one draw of its chance.
-//! - **Requests do not run out of time by themselves**: a call is lost, and the asker hears of it, at any moment
-//!   and as often as the bound has losses. A message that is never delivered is lost in silence, without bound.
-//! - **Nobody asks twice at once**, so the late messages are requests of earlier roles. How many of them are in
-//!   flight is bounded. Their answers are dropped: each time a request is forgotten, it is tried that its answer
-//!   changes nothing.
-//! - **A crash and the restart are one event.** While it is down a replica does nothing, which the other
-//!   replicas cannot tell from one that is up and silent.
-//! - **Durable writes are reported one by one.** Group commit reports several at once, and then what happens
-//!   between does not.
+//! The search is exhaustive within its bound, subject to these assumptions:
 //!
-//! What a node makes of an event depends on the node and the event alone: each such pair is worked out once, by
-//! the core, and states are lists of numbers.
+//! - **Few events are delayed.** If the bound limits delays, all other messages and writes complete
+//!   immediately, in a fixed order. A delayed message arrives at any later point or never, and a
+//!   slow disk completes its writes one by one. Proposals and timeouts occur only when no immediate
+//!   event is pending. A crash can occur at any point.
+//! - **States are identified by a 128-bit hash.** It omits instants, random state, opaque ids and
+//!   diagnostics. These affect only timing, which the search varies freely.
+//! - **Each replica has its own clock.** It advances only to the replica's next deadline, at any
+//!   point relative to other replicas. The order of one replica's deadlines follows from the
+//!   configured durations and a single random sequence.
+//! - **Requests do not time out.** Instead, a loss can be reported to the requester at any point,
+//!   up to the bound's limit. Undelivered messages do not count towards that limit.
+//! - **A replica has one current request per peer.** Late messages are therefore requests from
+//!   earlier roles, and their number is bounded. Their responses are dropped. When a replica
+//!   abandons a request, the explorer checks that a late result has no effect.
+//! - **A crash and its restart are one event.** Peers cannot distinguish a stopped replica from a
+//!   silent one.
+//! - **Durable writes are reported one at a time.** Group commit reports several together, which
+//!   only removes interleavings.
+//!
+//! A transition depends only on the node and the event, so the core computes each pair once. States
+//! are stored as lists of interned ids.
 
 #![forbid(unsafe_code)]
 

@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use clap::Parser;
 use quorate_explore::{BOUNDS, Bound, Figures, explore};
 
-/// Explores the core exhaustively within a bound.
+/// Model-check the Raft core within a bound.
 #[derive(Parser)]
 struct Options {
-    /// One of ci, large, two-voters, observer, membership.
+    /// The bound to explore: ci, large, two-voters, observer or membership.
     #[arg(long, default_value = "ci")]
     bound: String,
 }
@@ -17,13 +17,13 @@ fn main() -> ExitCode {
     let options = Options::parse();
     let Some(bound) = Bound::named(&options.bound) else {
         let names: Vec<&str> = BOUNDS.iter().map(|bound| bound.name).collect();
-        println!("FAIL explore: no bound {}, there are {}", options.bound, names.join(", "));
+        println!("FAIL explore: unknown bound {} (available: {})", options.bound, names.join(", "));
         return ExitCode::FAILURE;
     };
     println!("explore: {bound:?}");
     let result = explore(*bound, |figures| {
         println!(
-            "explore: depth {} with {} states, {} of a replica, {} transitions, {:.1} s",
+            "explore: depth {}, {} states, {} replica states, {} transitions, {:.1} s",
             figures.depth,
             figures.states,
             figures.nodes,

@@ -1,8 +1,7 @@
-//! One replica with its disk and its clock, and what one event makes of them.
+//! One replica with its disk and clock, and its transitions.
 //!
-//! A node is a value, and what an event does to it depends on nothing else: so each pair of a node and an event
-//! is worked out once. What a replica may say and keep is checked here; what concerns several of them is in
-//! `rules.rs`.
+//! Transitions are pure, so they can be cached. This file checks the invariants of a single
+//! replica; `rules.rs` checks those that span replicas.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -27,7 +26,7 @@ thread_local! {
     static IN_THE_CORE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Keeps panics of the core, which become findings, from being printed as well.
+/// Suppresses the output of panics in the core, which are reported as violations.
 pub(crate) fn quieten_the_core() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -40,51 +39,51 @@ pub(crate) fn quieten_the_core() {
     });
 }
 
-/// Who asks for changes of the voters.
+/// The request id of voter changes.
 const TOOL: RequestId = RequestId(u64::MAX);
 
-/// What an asker gets.
+/// The result of a request.
 pub(crate) type Answer = Result<Response<Received>, Unreachable>;
 
-/// What happens to a node.
+/// An input event for a node.
 pub(crate) enum Happening<'a> {
     Request {
         from: u8,
         request: &'a Request,
-        /// Whether it counts no more for its asker.
+        /// Whether the sender has abandoned the request.
         is_late: bool,
     },
-    /// The answer of the request that went to this destination.
+    /// The response from this destination.
     Answer { slot: i32, answer: &'a Answer },
     /// The oldest pending write is durable.
     Durable,
-    /// The clock moves on until something leaves, but not past a timeout of the role.
+    /// Advances the clock until a message is sent, but not past a role timeout.
     Tick,
-    /// The clock moves on until a timeout of the role has passed.
+    /// Advances the clock until a role timeout expires.
     Timeout,
-    /// The state machine proposes a record and the driver lets the batch be cut.
+    /// Proposes a record and seals its batch.
     Propose(u8),
-    /// A tool asks for another voter, or for one less.
+    /// A client asks to add or remove a voter.
     Change(Request),
 }
 
-/// What a node does to the network, in this order.
+/// A node's action on the network.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Deed {
-    /// Whatever comes of its request to this destination is nothing to it any more.
+    /// Abandons the request to this destination.
     Forget { slot: i32 },
-    /// A request leaves.
+    /// Sends a request.
     Ask { slot: i32, to: u8, request: Request },
-    /// It answers the request that it knows by asker and tag.
+    /// Responds to the request with this sender and tag.
     Reply { to: u8, tag: u8, answer: Answer },
 }
 
-/// A request that is not answered yet. Tags tell those of one asker apart.
+/// A request awaiting a response. Tags distinguish requests from one sender.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Open {
     asker: u8,
     tag: u8,
-    /// Whose vote is asked for, unless it is a pre-vote.
+    /// The epoch and candidate of a Vote request that is not a pre-vote.
     vote: Option<(Epoch, ReplicaKey)>,
 }
 
@@ -100,7 +99,7 @@ pub(crate) struct Node {
     /// The log as readers see it: what is durable, and what is pending on top of it.
     pub(crate) log: Vec<BatchId>,
     generation: u64,
-    /// The requests that have left and still count, by destination; whether each is a Fetch.
+    /// The current request to each destination, and whether it is a Fetch.
     asked: BTreeMap<i32, (CorrelationId, bool)>,
     open: Vec<Open>,
     pub(crate) role: &'static str,
@@ -109,16 +108,15 @@ pub(crate) struct Node {
     pub(crate) high_watermark: Option<Offset>,
     /// The largest high watermark that the replica reported since its start.
     pub(crate) committed: Offset,
-    /// The last epoch in which this directory's vote was given away, and to whom: told to anyone, even before a
-    /// crash.
+    /// The latest vote that this directory disclosed to a peer, even before a crash.
     pub(crate) promised: Option<(Epoch, ReplicaKey)>,
-    /// The last epoch that this directory was written to have led, before the last crash.
+    /// The latest epoch durably recorded as led by this node before its last crash.
     led: Epoch,
-    /// What was odd about the peer in the event that is being worked out.
+    /// The protocol violation that the replica blamed on a peer during the current event.
     odd: Option<String>,
 }
 
-/// What decides what a node does next: instants and numbers that only name things do not.
+/// Hashes only the state that affects behaviour, omitting instants and opaque ids.
 impl Hash for Node {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Node {
@@ -224,18 +222,18 @@ impl Node {
         !self.pending.is_empty()
     }
 
-    /// What becomes durable next, for a story.
+    /// Describes the oldest pending write for a trace.
     pub(crate) fn oldest_pending(&self, batches: &Batches) -> String {
         match self.pending.first() {
             None => String::new(),
             Some((_, DiskWrite::ElectionState(state))) => crate::story::show_election(state),
             Some((_, DiskWrite::Append(id))) => batches.show(*id),
-            Some((_, DiskWrite::Truncate(to))) => format!("cut to {to}"),
+            Some((_, DiskWrite::Truncate(to))) => format!("truncate to {to}"),
             Some((_, DiskWrite::Removed(at))) => format!("removed from the voters at {at:?}"),
         }
     }
 
-    /// The destinations of which an answer is awaited.
+    /// The destinations with a request in flight.
     pub(crate) fn asked(&self) -> impl Iterator<Item = i32> {
         self.asked.keys().copied()
     }
@@ -251,12 +249,12 @@ impl Node {
         self.deadline.is_some_and(|(_, why)| is_role_timeout(why) || is_passing(why))
     }
 
-    /// Whether something smaller is due before that.
+    /// Whether a minor deadline, such as a backoff, comes first.
     pub(crate) fn has_tick(&self) -> bool {
         self.deadline.is_some_and(|(_, why)| is_passing(why))
     }
 
-    /// What the node becomes, and what it does meanwhile. An error is a broken rule.
+    /// Returns the node's next state and collects its actions. An error is an invariant violation.
     pub(crate) fn react(
         &self,
         happening: &Happening<'_>,
@@ -277,11 +275,11 @@ impl Node {
                 let via = cluster.via.clone();
                 let input = Input::Request { id, via, request: (*request).clone() };
                 node.step(input, cluster, batches, deeds)?;
-                // What comes late may look odd.
+                // A stale request can legitimately look invalid.
                 node.odd = node.odd.filter(|_| !is_late);
             }
             Happening::Answer { slot, answer } => {
-                let (id, _) = node.asked.remove(slot).ok_or("gets an answer it does not await")?;
+                let (id, _) = node.asked.remove(slot).ok_or("receives an unexpected response")?;
                 let input = Input::Response { id, response: (*answer).clone() };
                 node.step(input, cluster, batches, deeds)?;
             }
@@ -353,7 +351,7 @@ impl Node {
         self.deadline = output.deadline;
         // No state machine makes snapshots here, so no log begins above 0.
         if let Some(write) = output.snapshot_writes.first() {
-            return Err(format!("receives a snapshot that nobody has: {write:?}"));
+            return Err(format!("receives a snapshot that does not exist: {write:?}"));
         }
         for (id, write) in output.writes {
             self.submit(id, write, batches)?;
@@ -362,23 +360,24 @@ impl Node {
             match event {
                 Event::HighWatermark(offset) if offset <= self.committed => {
                     return Err(format!(
-                        "its high watermark goes from {} to {offset}",
+                        "moves its high watermark from {} to {offset}",
                         self.committed
                     ));
                 }
                 Event::HighWatermark(offset) => self.committed = offset,
                 Event::Truncated { generation, .. } => self.generation = generation,
                 Event::IntegrityFault(fault) => {
-                    return Err(format!("committed data are lost: {fault}"));
+                    return Err(format!("reports lost committed data: {fault}"));
                 }
                 Event::Refused { peer, what } => {
-                    self.odd = Some(format!("finds a correct peer ({peer:?}) odd: {what}"));
+                    self.odd =
+                        Some(format!("rejects a message from a correct peer ({peer:?}): {what}"));
                 }
                 Event::NotAppended { id, reason } => {
                     return Err(format!("a leader does not append {id:?}: {reason:?}"));
                 }
                 Event::Installed { id, .. } | Event::LogStart(id) => {
-                    return Err(format!("begins its log at {id}, where nobody has a snapshot"));
+                    return Err(format!("starts its log at {id}, where no snapshot exists"));
                 }
                 Event::Leader { .. } | Event::Appended { .. } | Event::Role { .. } => {}
                 Event::Round(_) | Event::ShutDown => {}
@@ -403,12 +402,12 @@ impl Node {
                 Message::Response { id, response } => {
                     let (asker, tag) = (u8::try_from(id.0 >> 8), u8::try_from(id.0 & 0xff));
                     let (Ok(to), Ok(tag)) = (asker, tag) else {
-                        return Err(format!("answers {id:?}, which nobody asked"));
+                        return Err(format!("responds to the unknown request {id:?}"));
                     };
                     let place =
                         self.open.iter().position(|open| open.asker == to && open.tag == tag);
                     let Some(place) = place else {
-                        return Err(format!("answers a request of node {to} twice"));
+                        return Err(format!("responds twice to a request from node {to}"));
                     };
                     let open = self.open.remove(place);
                     self.check_response(&open, &response)?;
@@ -435,16 +434,16 @@ impl Node {
                 if to < self.committed {
                     let committed = self.committed;
                     return Err(format!(
-                        "cuts its log to {to}, below its high watermark {committed}"
+                        "truncates its log to {to}, below its high watermark {committed}"
                     ));
                 }
                 if batches.below(&self.log, to).is_none() {
-                    return Err(format!("cuts a batch in two, at {to}"));
+                    return Err(format!("truncates inside a batch, at {to}"));
                 }
                 DiskWrite::Truncate(to)
             }
             Write::Install { id } | Write::MoveStart { to: id } => {
-                return Err(format!("begins its log at {id}, where nobody has a snapshot"));
+                return Err(format!("starts its log at {id}, where no snapshot exists"));
             }
         };
         // Readers see writes at once.
@@ -455,7 +454,7 @@ impl Node {
         Ok(())
     }
 
-    /// Notes which requests count no more, and tries whether their answers do nothing indeed.
+    /// Drops abandoned requests, and checks that a late result has no effect.
     fn forget(&mut self, deeds: &mut Vec<Deed>) -> Result<(), String> {
         let forgotten: Vec<(i32, CorrelationId)> = self
             .asked
@@ -471,13 +470,13 @@ impl Node {
             let input = Input::Response { id, response: Err(Unreachable::Reset) };
             guarded(|| replica.step(self.now, input, &mut output))?;
             if replica != self.replica || !output.writes.is_empty() || !output.messages.is_empty() {
-                return Err("a late answer changes something".into());
+                return Err("reacts to the response to an abandoned request".into());
             }
         }
         Ok(())
     }
 
-    /// What a request promises is on stable media (protocol reference 8.1, 21 to 23).
+    /// Checks that the state which a request acknowledges is durable.
     fn check_request(
         &mut self,
         request: &Request,
@@ -490,7 +489,7 @@ impl Node {
             Request::Vote(vote) => {
                 if epoch != vote.epoch {
                     return Err(format!(
-                        "asks for votes of epoch {}, {epoch} is durable",
+                        "requests votes in epoch {}, but its durable epoch is {epoch}",
                         vote.epoch
                     ));
                 }
@@ -505,11 +504,14 @@ impl Node {
                 return Err("announces itself before its leadership is durable".into());
             }
             Request::FetchSnapshot(fetch) => {
-                return Err(format!("asks for the snapshot {}, which nobody has", fetch.snapshot));
+                return Err(format!("fetches snapshot {}, which does not exist", fetch.snapshot));
             }
             Request::Fetch(fetch) => {
                 if epoch != fetch.epoch {
-                    return Err(format!("fetches in epoch {}, {epoch} is durable", fetch.epoch));
+                    return Err(format!(
+                        "fetches in epoch {}, but its durable epoch is {epoch}",
+                        fetch.epoch
+                    ));
                 }
                 let durable = (batches.end(&self.disk.log), batches.last_epoch(&self.disk.log));
                 if durable != (fetch.offset, fetch.last_fetched_epoch) {
@@ -538,7 +540,9 @@ impl Node {
                     let is_durable = epoch > asked || (epoch == asked && voted == Some(candidate));
                     if !is_durable {
                         let id = candidate.id;
-                        return Err(format!("grants {id} epoch {asked}, which is not durable"));
+                        return Err(format!(
+                            "grants {id} a vote in epoch {asked} before it is durable"
+                        ));
                     }
                     self.promise(asked, candidate)?;
                 }
@@ -549,17 +553,17 @@ impl Node {
                 answer.current.epoch
             }
             Response::TopLevel(error) => {
-                return Err(format!("finds a correct peer odd: {error:?}"));
+                return Err(format!("rejects a request from a correct peer: {error:?}"));
             }
             _ => Epoch(0),
         };
         if told > epoch {
-            return Err(format!("tells of epoch {told}, but {epoch} is durable"));
+            return Err(format!("reports epoch {told}, but its durable epoch is {epoch}"));
         }
         Ok(())
     }
 
-    /// One vote a directory and epoch, over all of history.
+    /// Checks that a directory votes at most once per epoch, across restarts.
     fn promise(&mut self, epoch: Epoch, candidate: ReplicaKey) -> Result<(), String> {
         match self.promised {
             Some((last, other)) if last == epoch && other != candidate => {
@@ -581,7 +585,7 @@ impl Node {
             .map_or((Epoch(0), None, None), |state| (state.epoch, state.leader, state.voted))
     }
 
-    /// What must hold of a replica between events (protocol reference 8.1; the numbers are its).
+    /// Checks the invariants of one replica between events.
     fn check(&mut self, cluster: &Cluster, batches: &Batches) -> Result<(), String> {
         if let Some(odd) = self.odd.take() {
             return Err(odd);
@@ -605,12 +609,12 @@ impl Node {
                 view.log_end, end.0, end.1
             ));
         }
-        // 21: what it counts as durable is, and is what its log says.
+        // The part of the log that the replica considers durable matches the disk.
         let agree = self.log.iter().zip(&self.disk.log).take_while(|(a, b)| a == b).count();
         if view.durable_end > batches.end(&self.log[..agree]) {
             return Err(format!("counts {} as durable, which is not", view.durable_end));
         }
-        // 19: the effective voters are the latest of the log.
+        // The effective voter set is the latest one in the log.
         let mut in_log = self.log.iter().flat_map(|id| &batches.get(*id).control).filter_map(
             |(offset, record)| match record {
                 quorate_core::message::ControlRecord::Voters(set) => Some((*offset, set)),
@@ -631,7 +635,7 @@ impl Node {
             let Some(count) = batches.below(&self.log, high_watermark) else {
                 return Err(format!("its high watermark {high_watermark} is not in its log"));
             };
-            // 11: a leader commits nothing before a record of its own.
+            // A leader commits nothing until it commits a record of its own epoch.
             let last = batches.last_epoch(&self.log[..count]);
             if view.role == "leader" && last != view.epoch {
                 return Err(format!("leads epoch {} and commits up to epoch {last}", view.epoch));
@@ -644,7 +648,7 @@ impl Node {
         Ok(())
     }
 
-    /// Puts the records into an answer.
+    /// Attaches the records to a response.
     fn filled(&self, response: Response<LogRange>, batches: &Batches) -> Answer {
         Ok(match response {
             Response::Vote(answer) => Response::Vote(answer),
@@ -691,17 +695,17 @@ fn unexpected(_: &Response<LogRange>) -> Unreachable {
     Unreachable::Malformed
 }
 
-/// Whether a deadline stands for a role's patience, which is what a bound counts.
+/// Whether a deadline is a role timeout, which counts towards the bound.
 fn is_role_timeout(why: Timeout) -> bool {
     matches!(why, Timeout::Election | Timeout::Fetch | Timeout::CheckQuorum | Timeout::StuckWrite)
 }
 
-/// Whether a deadline is one of those that pass again and again. The others are as far away as can be.
+/// Whether a deadline is a recurring minor one. All other deadlines are effectively infinite.
 fn is_passing(why: Timeout) -> bool {
     matches!(why, Timeout::Linger | Timeout::BeginQuorumEpoch | Timeout::Backoff)
 }
 
-/// Runs the core; a panic in it is a broken rule, and told with its story.
+/// Runs the core, and converts a panic into a violation.
 fn guarded<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     IN_THE_CORE.set(true);
     let result = catch_unwind(AssertUnwindSafe(work));

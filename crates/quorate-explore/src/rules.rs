@@ -1,5 +1,5 @@
-//! What must hold between replicas, after every event and over all of history (protocol reference 8.1; the
-//! numbers are its). A single replica's rules are in `node.rs`.
+//! Safety invariants that span replicas, checked after every event against the whole history. The
+//! invariants of a single replica are in `node.rs`.
 
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, NodeId, Offset, ReplicaKey};
@@ -8,10 +8,10 @@ use crate::batches::{BatchId, Batches};
 use crate::cluster::key;
 use crate::node::Node;
 
-/// So many epochs at the most.
+/// The maximum number of epochs.
 pub(crate) const MAX_EPOCHS: usize = 8;
 
-/// All of a node that the rules look at.
+/// The part of a node that the invariants read.
 #[derive(Hash)]
 pub(crate) struct View {
     place: u8,
@@ -39,7 +39,7 @@ impl View {
     }
 }
 
-/// What is remembered of the past.
+/// The past leaders and commits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub(crate) struct History {
     /// By epoch: one more than the place of its leader, 0 while there is none.
@@ -59,12 +59,12 @@ impl History {
         self.committed.len()
     }
 
-    /// What is remembered once a node has changed.
+    /// Updates the history after a node has changed.
     pub(crate) fn after(&self, changed: &Node, batches: &Batches) -> Result<History, String> {
         let mut history = self.clone();
         let epoch = usize::try_from(changed.epoch.0).expect("epochs are not negative");
         let leader = &mut history.leaders[epoch];
-        // 1: one leader an epoch, whoever says so.
+        // Election safety: each epoch has at most one leader, and all replicas agree on it.
         if changed.role == "leader" {
             let me = changed.place + 1;
             if *leader != 0 && *leader != me {
@@ -79,9 +79,9 @@ impl History {
                 0 => "nobody".to_owned(),
                 leader => format!("node {}", leader - 1),
             };
-            return Err(format!("takes {named} for the leader of epoch {epoch}, which {led} led"));
+            return Err(format!("believes that {named} leads epoch {epoch}, which {led} led"));
         }
-        // 6: what is committed never changes.
+        // Committed records never change.
         if changed.committed > Offset::ZERO {
             let Some(count) = batches.below(&changed.log, changed.committed) else {
                 return Err(format!("has committed {} and does not hold it", changed.committed));
@@ -89,7 +89,7 @@ impl History {
             let mine = &changed.log[..count];
             let common = count.min(history.committed.len());
             if mine[..common] != history.committed[..common] {
-                return Err("has committed something else than what was committed before".into());
+                return Err("commits records that differ from those committed earlier".into());
             }
             if count > common {
                 history.committed = mine.to_vec();
@@ -98,7 +98,7 @@ impl History {
         Ok(history)
     }
 
-    /// What must hold of all nodes together, once one has changed.
+    /// Checks the cluster-wide invariants after a node has changed.
     pub(crate) fn check<'a>(
         &self,
         nodes: impl Iterator<Item = &'a Node> + Clone,
@@ -106,7 +106,8 @@ impl History {
         first: &VoterSet,
         batches: &Batches,
     ) -> Result<(), String> {
-        // 8 and 10: a majority has it on stable media, of its latest voters or of later ones in a log that has it.
+        // The committed log is durable on a majority of its latest voter set, or of a later voter
+        // set in a log that extends it.
         let count = |voters: &VoterSet, is_one: &dyn Fn(&Node) -> bool| {
             let voting = |node: &&Node| voters.contains(&key(usize::from(node.place)));
             nodes.clone().filter(voting).filter(|node| is_one(node)).count()
@@ -122,17 +123,18 @@ impl History {
             let end = batches.end(&self.committed);
             let holders = nodes.clone().filter(|node| holds(node)).count();
             return Err(format!(
-                "goes on while what is committed, up to {end}, is durable on {holders} nodes"
+                "reaches a state where the log committed up to {end} is durable on only \
+                     {holders} nodes"
             ));
         }
-        // 3: a leader has the votes of a majority, each of them on stable media before it was told.
+        // A leader has votes from a majority, each durable before it was sent.
         if changed.role == "leader" {
             let me = key(usize::from(changed.place));
             let voted = |node: &Node| {
                 let has_promised = node.promised.is_some_and(|(epoch, candidate)| {
                     epoch > changed.epoch || (epoch == changed.epoch && candidate == me)
                 });
-                // The only voter tells nobody.
+                // A sole voter sends no Vote requests.
                 has_promised || node.place == changed.place
             };
             let voters = batches.voters(&changed.log, Some(changed.epoch)).unwrap_or(first);
@@ -145,7 +147,7 @@ impl History {
                 ));
             }
         }
-        // 7: the leader of the highest epoch has it all.
+        // Leader completeness: the leader of the highest epoch has every committed record.
         let latest = self.leaders.iter().rposition(|leader| *leader != 0);
         let of_latest =
             |node: &&Node| node.role == "leader" && usize::try_from(node.epoch.0).ok() == latest;
@@ -154,10 +156,11 @@ impl History {
         {
             let (place, epoch) = (leader.place, leader.epoch);
             return Err(format!(
-                "goes on while node {place} leads epoch {epoch} without all that is committed"
+                "reaches a state where node {place} leads epoch {epoch} but lacks committed \
+                     records"
             ));
         }
-        // 5: where two logs have a record of one epoch at one offset, they are the same up to it.
+        // Log matching: logs with the same epoch at an offset are identical up to that offset.
         for other in nodes.filter(|other| other.place != changed.place) {
             for (mine, theirs) in [(&changed.log, &other.log), (&changed.disk.log, &other.log)] {
                 check_match(mine, theirs, batches)

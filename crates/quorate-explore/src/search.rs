@@ -1,4 +1,4 @@
-//! Breadth first: every state within the bound once, so that the first broken rule has a shortest story.
+//! Breadth-first search, so that the first violation found has a shortest trace.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -10,14 +10,14 @@ use crate::state::{Action, State};
 use crate::story::tell;
 use crate::world::World;
 
-/// What was explored.
+/// Statistics of an exploration.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
     /// Distinct states.
     pub states: u64,
-    /// Actions that were tried, one for each state and each that may happen in it.
+    /// The number of transitions tried: one per enabled action in each state.
     pub transitions: u64,
-    /// Those of them that lead outside the bound.
+    /// The number of transitions that leave the bound.
     pub outside: u64,
     /// The length of the longest shortest path.
     pub depth: u32,
@@ -27,18 +27,18 @@ pub struct Figures {
     pub committed: usize,
     /// Distinct states of a replica with its disk.
     pub nodes: usize,
-    /// How long it took.
+    /// The elapsed time.
     pub time: Duration,
 }
 
-/// A rule that is broken, and how.
+/// An invariant violation and its counterexample.
 #[derive(Clone, Debug)]
 pub struct Violation {
-    /// The rule, in the words of the checker.
+    /// The checker's description of the violation.
     pub rule: String,
-    /// What happened, one line an event, from the start.
+    /// The trace of events from the initial state.
     pub story: Vec<String>,
-    /// What was explored until then.
+    /// The statistics at the time of the violation.
     pub figures: Figures,
 }
 
@@ -51,7 +51,7 @@ struct Parent {
 /// Explores everything within a bound. `report` is called after each depth.
 ///
 /// # Errors
-/// The shortest story of a broken rule.
+/// The first violation found, with a shortest trace.
 pub fn explore(bound: Bound, mut report: impl FnMut(&Figures)) -> Result<Figures, Box<Violation>> {
     quieten_the_core();
     let start = Instant::now();

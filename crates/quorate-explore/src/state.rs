@@ -1,20 +1,19 @@
-//! A state of the whole: every replica with its disk, the messages in flight, what history must be remembered
-//! for the rules, and how much of the bound is used up.
+//! The global state: replicas, disks, messages in flight, history and the fault budget used.
 
 use std::hash::Hasher;
 
 use crate::intern::{Fingerprint, Twice};
 
-/// So many nodes at the most.
+/// The maximum number of nodes.
 pub(crate) const MAX_NODES: usize = 4;
 
-/// A state, by the numbers of its parts.
+/// A global state, as ids of its interned parts.
 #[derive(Clone, Debug)]
 pub(crate) struct State {
     pub(crate) nodes: [u32; MAX_NODES],
     pub(crate) history: u32,
     pub(crate) spent: Spent,
-    /// One bit a node: its disk is slow, until it has nothing to write.
+    /// One bit per node, set while its disk is slow. Cleared when it has no pending writes.
     pub(crate) slow_disks: u8,
     /// Items by number, ascending; one may be there twice.
     pub(crate) bag: Vec<u32>,
@@ -32,39 +31,39 @@ pub(crate) struct Spent {
     pub(crate) delays: u8,
 }
 
-/// A call in one of its three stages. What is held back may arrive at any later moment or never.
+/// An RPC in one of its three stages. A held message arrives at any later point or never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Item {
-    /// A request in flight. One that is late counts no more for its asker; nobody hears of its answer.
+    /// A request in flight. A late request was abandoned, and its response is dropped.
     Request { from: u8, slot: i32, to: u8, request: u32, is_late: bool, is_held: bool },
-    /// The peer has the request and has not answered; it knows the call by asker and tag.
+    /// A delivered request awaiting a response, identified by its sender and tag.
     Waiting { from: u8, slot: i32, to: u8, tag: u8, is_late: bool },
-    /// An answer in flight, which its asker awaits.
+    /// A response in flight.
     Answer { from: u8, to: u8, slot: i32, answer: u32, is_held: bool },
 }
 
-/// What may happen next.
+/// A transition of the global state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// A request or answer in flight arrives.
+    /// Delivers a request or response.
     Deliver(u32),
-    /// What would arrive now is held back.
+    /// Delays the next message.
     HoldBack(u32),
-    /// A call is lost in one of its stages, and the asker hears of it.
+    /// Loses an RPC at any stage, and reports the loss to the requester.
     Lose { asker: u8, slot: i8 },
-    /// The oldest pending write of a node is durable, and it hears of it.
+    /// Completes a node's oldest pending write.
     Durable(u8),
-    /// What would be durable now is not: the node's disk is slow for a while.
+    /// Delays a node's pending writes.
     SlowDown(u8),
-    /// A node's clock moves to a deadline that is no timeout of its role.
+    /// Advances a node's clock to a deadline other than a role timeout.
     Tick(u8),
-    /// A timeout of a node's role passes.
+    /// Expires a node's role timeout.
     Timeout(u8),
     /// A leader is given a record.
     Propose(u8),
     /// A tool asks a leader to add this node to the voters.
     Add { leader: u8, who: u8 },
-    /// Or to remove it.
+    /// A tool asks a leader to remove this node from the voters.
     Remove { leader: u8, who: u8 },
     /// A node crashes, keeps one of the directories that are possible then, and restarts.
     Crash { node: u8, way: u8 },

@@ -1,4 +1,4 @@
-//! A path as a story that a person can read.
+//! Renders a path as a readable trace.
 
 use quorate_core::io::ElectionState;
 use quorate_core::message::{FetchOutcome, FetcherHighWatermark, Received, Request, Response};
@@ -8,7 +8,7 @@ use crate::node::{Answer, Deed, Node};
 use crate::state::{Action, Item, State};
 use crate::world::World;
 
-/// One line an event, with what it makes of the node that it concerns.
+/// Describes each event and its effect on the node concerned.
 pub(crate) fn tell(world: &mut World, root: &State, path: &[Action]) -> Vec<String> {
     let mut lines = Vec::new();
     let mut state = root.clone();
@@ -64,13 +64,13 @@ fn describe(world: &World, state: &State, action: Action) -> String {
             Item::Waiting { .. } => String::new(),
         },
         Action::SlowDown(place) => format!("the disk of node {place} is slow"),
-        Action::Lose { slot, .. } => format!("its call to {slot} is lost, and it hears of it"),
+        Action::Lose { slot, .. } => format!("its request to {slot} fails"),
         Action::Durable(place) => {
             let write = world.node(state, place).oldest_pending(&world.batches);
             format!("durable: {write}")
         }
         Action::Tick(_) => "time passes".into(),
-        Action::Timeout(_) => "its role's timeout passes".into(),
+        Action::Timeout(_) => "its role timeout expires".into(),
         Action::Propose(_) => format!("is given record p{}", state.spent.proposals + 1),
         Action::Add { who, .. } => format!("is asked to add node {who} to the voters"),
         Action::Remove { who, .. } => format!("is asked to remove node {who} from the voters"),
@@ -137,10 +137,10 @@ fn show_answer(answer: &Answer) -> String {
             format!("{granted} {}", leader(&vote.current))
         }
         Ok(Response::BeginQuorumEpoch(answer)) => {
-            format!("begin-quorum-epoch answer {}", leader(&answer.current))
+            format!("begin-quorum-epoch response {}", leader(&answer.current))
         }
         Ok(Response::EndQuorumEpoch(answer)) => {
-            format!("end-quorum-epoch answer {}", leader(&answer.current))
+            format!("end-quorum-epoch response {}", leader(&answer.current))
         }
         Ok(Response::Fetch(fetch)) => {
             let known = fetch.high_watermark.map_or(String::new(), |at| format!(" hw={at}"));
@@ -157,7 +157,7 @@ fn show_answer(answer: &Answer) -> String {
                 FetchOutcome::Diverging(at) => format!("diverging at {at}"),
                 FetchOutcome::Snapshot(at) => format!("snapshot {at}"),
             };
-            format!("fetch answer {}{known}{error} {outcome}", leader(&fetch.current))
+            format!("fetch response {}{known}{error} {outcome}", leader(&fetch.current))
         }
         other => format!("{other:?}"),
     }

@@ -1,4 +1,4 @@
-//! What an action makes of a state: the network and the crashes around `node.rs`.
+//! Global transitions: the network and crash model around `node.rs`.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use crate::node::{Answer, Deed, Happening, Node};
 use crate::rules::{History, MAX_EPOCHS, View};
 use crate::state::{Action, Item, MAX_NODES, Spent, State};
 
-/// All values that states are made of, and all that was worked out about them.
+/// The interned values and cached transitions.
 pub(crate) struct World {
     pub(crate) cluster: Cluster,
     pub(crate) batches: Batches,
@@ -30,20 +30,20 @@ pub(crate) struct World {
     /// The most epochs that had a leader, and the most batches that were committed, on one path.
     pub(crate) elections: usize,
     pub(crate) committed: usize,
-    /// What the rules look at, by node; and what they said of it.
+    /// Each node's view for the invariants, and the cached results of checking them.
     views: Interner<View>,
     view_of: Vec<u32>,
     judged: HashMap<(u32, u8, [u32; MAX_NODES]), u32, PlainBuild>,
 }
 
-/// What became of a node by one event.
+/// The result of one event on a node.
 #[derive(Clone)]
 struct Reaction {
     node: u32,
     effects: Vec<Effect>,
 }
 
-/// A [`Deed`] by numbers.
+/// A [`Deed`] with interned ids.
 #[derive(Clone, Copy)]
 enum Effect {
     Forget { slot: i32 },
@@ -51,7 +51,7 @@ enum Effect {
     Reply { to: u8, tag: u8, answer: u32 },
 }
 
-/// What happens to a node, by numbers.
+/// A node's input event, with interned ids.
 #[derive(Clone, Copy)]
 enum Cause {
     Request { from: u8, request: u32, is_late: bool },
@@ -134,7 +134,7 @@ impl World {
         self.nodes.get(state.nodes[usize::from(place)])
     }
 
-    /// Everything that may happen in a state.
+    /// Lists the actions enabled in a state.
     pub(crate) fn actions(&mut self, state: &State, actions: &mut Vec<Action>) {
         let bound = self.cluster.bound;
         let is_quiet = self.ordinary_actions(state, actions);
@@ -182,7 +182,7 @@ impl World {
         }
     }
 
-    /// What arrives or becomes durable; whether nothing does so by itself.
+    /// Lists deliveries and write completions. Returns true if none is due immediately.
     fn ordinary_actions(&self, state: &State, actions: &mut Vec<Action>) -> bool {
         let bound = self.cluster.bound;
         let mut prompt = None;
@@ -266,7 +266,7 @@ impl World {
         true
     }
 
-    /// Takes out of the network what the action uses up. Returns whom it concerns, and what happens to it.
+    /// Removes the messages that the action consumes. Returns the affected node and its event.
     fn prepare(&mut self, next: &mut State, action: Action) -> (u8, Cause) {
         match action {
             Action::Deliver(number) => {
@@ -324,7 +324,7 @@ impl World {
         }
     }
 
-    /// What an event makes of a node: worked out once.
+    /// Computes a node's transition, or returns it from the cache.
     fn react(&mut self, before: u32, cause: Cause) -> Result<usize, String> {
         if let Some(known) = self.by_cause.get(&(before, cause.word())) {
             return Ok(usize::try_from(*known).expect("a number of ours"));
@@ -374,7 +374,7 @@ impl World {
         node.react(&happening, cluster, batches, deeds)
     }
 
-    /// The same once more, for a story.
+    /// Recomputes a transition for a trace.
     pub(crate) fn retell(
         &mut self,
         state: &State,
@@ -438,7 +438,7 @@ impl World {
         }
     }
 
-    /// A call counts no more for its asker: the request may still arrive, the answer is nobody's.
+    /// Abandons an RPC. The request can still arrive, but its response is dropped.
     fn forget(&mut self, state: &mut State, asker: u8, slot: i32) {
         let place = state.bag.iter().position(|number| match *self.items.get(*number) {
             Item::Request { from, slot: its, is_late: false, .. }
@@ -487,7 +487,7 @@ impl World {
         self.view_of[usize::try_from(node).expect("a number of ours")]
     }
 
-    /// The rules between nodes. What they say depends on history and on what they look at, and is worked out once.
+    /// Checks the cluster-wide invariants, caching the result by history and node views.
     fn check(&mut self, state: &mut State, changed: u8) -> Result<(), String> {
         let views = state.nodes.map(|node| self.view_of(node));
         let key = (state.history, changed, views);

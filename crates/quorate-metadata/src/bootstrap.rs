@@ -67,7 +67,7 @@ pub enum BootstrapError {
     NoMetadataVersion,
     /// The level of `metadata.version` is unknown.
     #[error(
-        "its metadata.version is {level}, and from {} to {} are known",
+        "unsupported metadata.version {level} (known levels: {} to {})",
         MetadataVersion::levels().0,
         MetadataVersion::levels().1
     )]

@@ -1,4 +1,4 @@
-//! Why an image stops.
+//! Errors from applying metadata records.
 
 use quorate_core::Offset;
 use quorate_wire::{DecodeError, EncodeError};
@@ -10,65 +10,65 @@ use crate::MAX_TRANSACTION_BYTES;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("record {}: {kind}", offset.0)]
 pub struct ApplyError {
-    /// Where it stands in the log; in a snapshot, how many data records stand before it.
+    /// The record's log offset or, in a snapshot, its index among the data records.
     pub offset: Offset,
-    /// What is wrong with it.
+    /// The cause of the error.
     pub kind: ApplyErrorKind,
 }
 
-/// What is wrong with a record.
+/// The cause of an [`ApplyError`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ApplyErrorKind {
-    /// It does not decode, or is of a type or version that is not known.
+    /// The record is malformed, or its type or version is unknown.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// What it makes of another record does not encode.
+    /// The record, or the result of applying it, cannot be encoded.
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// It is about something that is not there.
+    /// The record refers to an entity that does not exist.
     #[error("{record}: there is no {what}")]
     Missing {
-        /// Kafka's name of the record.
+        /// Kafka's name for the record type.
         record: &'static str,
-        /// What should be there, such as `broker 4 of epoch 12`.
+        /// The missing entity, such as `broker 4 of epoch 12`.
         what: String,
     },
-    /// It makes something that is there.
-    #[error("{record}: there already is a {what}")]
+    /// The record creates an entity that already exists.
+    #[error("{record}: {what} already exists")]
     Exists {
-        /// Kafka's name of the record.
+        /// Kafka's name for the record type.
         record: &'static str,
-        /// What is there, such as `topic foo`.
+        /// The existing entity, such as `topic foo`.
         what: String,
     },
-    /// A field has a value that it cannot have.
-    #[error("{record}.{field}: cannot be {value} here")]
+    /// A field has an invalid value.
+    #[error("{record}.{field}: invalid value {value}")]
     Invalid {
-        /// Kafka's name of the record.
+        /// Kafka's name for the record type.
         record: &'static str,
         /// Kafka's name of the field.
         field: &'static str,
-        /// Its value; of an array, its length.
+        /// The field's value, or its length if it is an array.
         value: i64,
     },
-    /// It changes something, and has tagged fields that are not known.
-    #[error("{record}: has tagged fields that are not known")]
+    /// A change record has unknown tagged fields, which a snapshot would lose.
+    #[error("{record}: unknown tagged fields")]
     UnknownFields {
-        /// Kafka's name of the record.
+        /// Kafka's name for the record type.
         record: &'static str,
     },
-    /// A transaction's record where none can be.
+    /// A transaction marker is out of sequence.
     #[error("{record}: {reason}")]
     Transaction {
-        /// Kafka's name of the record.
+        /// Kafka's name for the record type.
         record: &'static str,
-        /// Why it cannot be there.
+        /// The reason why the marker is invalid here.
         reason: &'static str,
     },
-    /// The open transaction is too large to wait for its end.
+    /// The open transaction is too large to buffer.
     #[error("the open transaction is larger than {} bytes", MAX_TRANSACTION_BYTES)]
     TransactionTooLarge,
-    /// A snapshot that was being loaded could not be read to its end.
-    #[error("the snapshot that was being loaded could not be read to its end")]
+    /// Reading a snapshot failed before it was fully loaded.
+    #[error("the snapshot could not be read completely")]
     LoadUnfinished,
 }

@@ -149,7 +149,7 @@ async fn strange_bytes_cost_their_own_connection_and_one_line_of_the_log() {
         (&[0, 0, 0, 0], "0 bytes"),
         (&[0, 0, 0, 2, 0, 1], "RequestHeader"),
         (&unknown_api, "malformed request"),
-        (&unknown_version, "Vote request at version 9"),
+        (&unknown_version, "Vote request has unsupported version 9"),
         (&bad_body, "VoteRequest"),
     ] {
         let (log, _guard) = Log::start();

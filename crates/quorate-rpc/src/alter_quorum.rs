@@ -1,4 +1,4 @@
-//! AlterQuorum (KIP-595, as a sketch). Private to Quorate.
+//! AlterQuorum, which sets a target voter set. Sketched in KIP-595, and private to Quorate.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ pub(crate) fn request_in(
     Ok(request.target_voters.map(|ids| ids.into_iter().map(NodeId).collect()))
 }
 
-/// The request that names these voters, or gives up what was asked for before.
+/// Builds a request that sets the target voters, or cancels the target if it is `None`.
 pub fn request_out(target: Option<&BTreeSet<NodeId>>) -> wire::AlterQuorumRequest {
     wire::AlterQuorumRequest {
         target_voters: target.map(|target| target.iter().map(|id| id.0).collect()),
@@ -37,7 +37,7 @@ pub(crate) fn response_out(outcome: &Changed) -> wire::AlterQuorumResponse {
     }
 }
 
-/// Whether the leader has taken it up.
+/// Converts a response into the leader's acceptance or rejection of the target.
 pub fn response_in(response: wire::AlterQuorumResponse) -> Changed {
     changed(response.error_code, response.error_message)
 }

@@ -1,5 +1,4 @@
-//! ApiVersions: what we serve, and which versions we use with a peer (KIP-35, KIP-511, KIP-853,
-//! KIP-1242).
+//! ApiVersions: advertises APIs and negotiates versions (KIP-35, KIP-511, KIP-853, KIP-1242).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -16,10 +15,10 @@ use quorate_wire::message::{
 use crate::client::decode_answer;
 use crate::service::{ApiSpec, Features};
 
-/// The newest version that we speak, which a new connection begins with.
+/// The highest supported ApiVersions version. A new connection tries it first.
 pub const LATEST: i16 = 5;
 
-/// What replicas serve; of the other APIs we only know the messages.
+/// The APIs that every node serves. A service can add others.
 pub const SERVED: [ApiKey; 14] = [
     ApiKey::Fetch,
     ApiKey::ApiVersions,
@@ -37,7 +36,7 @@ pub const SERVED: [ApiKey; 14] = [
     ApiKey::AlterQuorum,
 ];
 
-/// How our own clients call themselves. To them we list what is private to us.
+/// The software name of Quorate's clients. Private APIs are advertised only to this name.
 pub const SOFTWARE_NAME: &str = "quorate";
 
 /// The levels of metadata.version that Kafka 4.4 supports. A Java controller takes us into its quorum
@@ -143,7 +142,7 @@ fn is_software_name(name: &str) -> bool {
         && name.chars().all(|c| edge(c) || c == '-' || c == '.')
 }
 
-/// What a peer serves.
+/// The API versions and feature levels that a peer supports.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Versions {
     apis: BTreeMap<i16, (i16, i16)>,
@@ -151,7 +150,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The highest version of this API that both sides speak.
+    /// The highest version of this API that both sides support.
     pub fn choose(&self, api: ApiKey) -> Option<i16> {
         self.common(api.code(), &api.versions())
     }
@@ -174,19 +173,19 @@ impl Versions {
     }
 }
 
-/// What a peer says to our ApiVersions request.
+/// The outcome of an ApiVersions request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// What it serves.
+    /// The peer's supported versions.
     Versions(Versions),
-    /// It does not know the version that we asked at: ask again at this lower one.
+    /// The peer does not support the request's version. Retry at this lower version.
     AskAgain(i16),
 }
 
-/// An ApiVersions request of ours, as a frame in slices.
+/// Encodes an ApiVersions request frame as buffers for a vectored write.
 ///
 /// # Errors
-/// If `client_id` is longer than a string may be.
+/// If `client_id` exceeds the maximum string length.
 pub fn encode_request(
     version: i16,
     correlation_id: i32,
@@ -200,10 +199,10 @@ pub fn encode_request(
     frame(version, correlation_id, client_id, &request)
 }
 
-/// Decodes the answer to an ApiVersions request at `version`.
+/// Decodes the response to an ApiVersions request sent at `version`.
 ///
 /// # Errors
-/// The answer's error, [`Unreachable::UnsupportedVersion`] if no version is common, or
+/// The error in the response, [`Unreachable::UnsupportedVersion`] if there is no common version, or
 /// [`Unreachable::Malformed`].
 pub fn decode_response(version: i16, frame: Bytes) -> Result<Answer, Unreachable> {
     let decode =

@@ -1,4 +1,4 @@
-//! The client's side: requests of the core become frames, answer frames become its responses.
+//! The client side: encodes the core's requests and decodes their responses.
 
 use bytes::Bytes;
 use quorate_core::message::{Received, Request, Response, Unreachable};
@@ -14,7 +14,7 @@ use crate::{
 /// How long a leader may take to change the voters, as it is told; none looks at it.
 const MAX_CHANGE_MS: i32 = 30_000;
 
-/// Who sends requests.
+/// The identity of a request's sender.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin<'a> {
     /// The client id in headers.
@@ -23,9 +23,9 @@ pub struct Origin<'a> {
     pub cluster_id: &'a str,
 }
 
-/// The version cannot carry the request; what the core then makes of it is its affair.
+/// The request cannot be encoded at the peer's version. The core decides how to proceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the peer's version cannot carry the request")]
+#[error("cannot encode the request at a version that the peer supports")]
 pub struct UnsupportedVersion;
 
 impl From<EncodeError> for UnsupportedVersion {
@@ -34,11 +34,11 @@ impl From<EncodeError> for UnsupportedVersion {
     }
 }
 
-/// Encodes a request as a frame in slices, its length included.
+/// Encodes a request frame, including its size prefix, as buffers for a vectored write.
 ///
 /// # Errors
-/// If the version does not exist or cannot say what the request says: a pre-vote below Vote 2, any Fetch
-/// of the metadata log below Fetch 13.
+/// If the version is unsupported or cannot express the request. A pre-vote needs Vote v2, and
+/// fetching the metadata log needs Fetch v13.
 pub fn encode_request(
     request: &Request,
     version: i16,
@@ -99,17 +99,18 @@ pub fn encode_request(
     Ok(slices?)
 }
 
-/// The correlation id of an answer frame, without its length; none if it is too short.
+/// Reads the correlation id of a response without its size prefix. Returns `None` if it is too
+/// short.
 pub fn correlation_id(frame: &[u8]) -> Option<i32> {
     frame.first_chunk().map(|bytes| i32::from_be_bytes(*bytes))
 }
 
-/// Decodes an answer to a request of this API and version, without its length. `now_ms` is the time
-/// since 1970, from which the ages in a description are counted.
+/// Decodes a response frame without its size prefix. `now_ms` is the current Unix time, used to
+/// convert DescribeQuorum timestamps to ages.
 ///
 /// # Errors
-/// The top-level error, or [`Unreachable::Malformed`] for what does not decode or speaks of another
-/// partition.
+/// The response's top-level error, or [`Unreachable::Malformed`] if the response cannot be decoded
+/// or refers to another partition.
 pub fn decode_response(
     api: ApiKey,
     version: i16,
@@ -163,10 +164,10 @@ fn body<M: Message>(api: ApiKey, version: i16, frame: Bytes) -> Result<M, Unreac
     decode_answer(api, version, frame).map_err(|_| Unreachable::Malformed)
 }
 
-/// Decodes any answer, header included, as a message of the wire.
+/// Decodes a response header and body, and returns the body as a wire message.
 ///
 /// # Errors
-/// The first thing that is wrong.
+/// If the header or body is malformed.
 pub fn decode_answer<M: Message>(
     api: ApiKey,
     version: i16,

@@ -1,4 +1,5 @@
-//! CreateSnapshot: a snapshot that somebody wants now. Private to Quorate; the node answers, not its replica.
+//! CreateSnapshot, which creates a snapshot on demand. Private to Quorate. The driver handles it,
+//! not the Raft core.
 
 use std::time::Duration;
 
@@ -7,27 +8,27 @@ use quorate_wire::message as wire;
 
 use crate::describe_replica::{duration, millis, number};
 
-/// Somebody wants a snapshot, or to know what became of one.
+/// A request to start a snapshot, or to poll one that is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotWish {
-    /// How long the answer may wait for it.
+    /// The maximum time to wait for the snapshot before responding.
     pub max_wait: Duration,
-    /// The one that is waited for; without it one is to be made.
+    /// The snapshot to poll, or `None` to start a new one.
     pub awaited: Option<OffsetAndEpoch>,
 }
 
-/// What became of a wish so far.
+/// The response to a [`SnapshotWish`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotAnswer {
-    /// How it stands.
+    /// The status of the request.
     pub outcome: SnapshotOutcome,
-    /// The snapshot that this is about.
+    /// The snapshot's id, if there is one.
     pub id: Option<OffsetAndEpoch>,
-    /// The size of the file; as long as it is written, of the records so far.
+    /// The file size or, while writing, the size of the records written so far.
     pub bytes: u64,
-    /// How many records of the state it has so far, where that is known.
+    /// The number of data records written so far, if known.
     pub records: Option<u64>,
-    /// How long it has taken so far, or took.
+    /// The time spent on the snapshot.
     pub elapsed: Option<Duration>,
 }
 
@@ -37,32 +38,32 @@ impl From<SnapshotOutcome> for SnapshotAnswer {
     }
 }
 
-/// How a wish for a snapshot stands.
+/// The status of a snapshot request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotOutcome {
-    /// It is durable.
+    /// The snapshot is complete and durable.
     Made,
-    /// It is being written: ask on with its id.
+    /// The snapshot is being written. Poll with its id.
     Writing,
-    /// The state machine has not been asked yet: ask again.
+    /// The request has not reached the state machine yet. Repeat it.
     Waiting,
-    /// One was being written when this was asked for: there is one at a time.
+    /// Another snapshot was already in progress. A node writes one at a time.
     UnderWay,
-    /// Nothing was applied since the latest one.
+    /// No records were applied since the latest snapshot.
     NothingNew,
-    /// The state machine has none to give, at this moment or ever.
+    /// The state machine cannot take a snapshot now, or does not support snapshots.
     NoneToGive,
-    /// As many as were asked for are still kept.
+    /// The node already retains the maximum number of requested snapshots.
     TooMany,
-    /// Too many wait for one already.
+    /// Too many snapshot requests are pending.
     Busy,
-    /// It could not be written, for this reason.
+    /// Writing the snapshot failed for the given reason.
     Failed(String),
-    /// A leader's snapshot took the place of the log meanwhile.
+    /// A snapshot from the leader replaced the log in the meantime.
     Overtaken,
-    /// The node knows nothing of the one that was asked after.
+    /// The polled snapshot is unknown to the node.
     Unknown,
-    /// The node is about to stop.
+    /// The node is shutting down.
     Stopping,
 }
 
@@ -83,7 +84,7 @@ impl SnapshotOutcome {
     ];
     const FAILED: &'static str = "failed";
 
-    /// Its name on the wire and in JSON.
+    /// The name used on the wire and in JSON output.
     pub fn name(&self) -> &'static str {
         let name = SnapshotOutcome::NAMES.iter().find(|(outcome, _)| outcome == self);
         name.map_or(SnapshotOutcome::FAILED, |(_, name)| name)
@@ -97,7 +98,7 @@ pub(crate) fn wish_in(request: &wire::CreateSnapshotRequest) -> SnapshotWish {
     }
 }
 
-/// The request that carries a wish.
+/// Converts a snapshot request to its wire message.
 pub fn wish_out(wish: &SnapshotWish) -> wire::CreateSnapshotRequest {
     let mut request = wire::CreateSnapshotRequest {
         max_wait_ms: i32::try_from(wish.max_wait.as_millis()).unwrap_or(i32::MAX),
@@ -128,7 +129,7 @@ pub(crate) fn answer_out(answer: &SnapshotAnswer) -> wire::CreateSnapshotRespons
     response
 }
 
-/// What a node's answer says; none if that makes no sense.
+/// Converts a wire response. Returns `None` if the outcome is unknown or the size is negative.
 pub fn answer_in(response: &wire::CreateSnapshotResponse) -> Option<SnapshotAnswer> {
     let named = SnapshotOutcome::NAMES.iter().find(|(_, name)| *name == response.outcome);
     let outcome = match named {

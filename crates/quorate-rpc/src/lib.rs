@@ -1,8 +1,10 @@
-//! Kafka's Raft RPCs as the core's messages, one file an RPC.
+//! Converts between Kafka's Raft RPCs on the wire and the messages of `quorate-core`.
 //!
-//! Bytes come in as whole frames and leave as slices for one vectored write. What needs no state is
-//! decided here: the cluster id, that the partition is the metadata log's, and that record batches are
-//! whole. Nothing here reads a clock, a socket or a file.
+//! [`server`] handles incoming requests, and [`client`] handles outgoing ones.
+//!
+//! Input is a complete frame, and output is a list of buffers for a vectored write. The crate
+//! performs the stateless checks: cluster id, topic and partition, and batch integrity. It does no
+//! I/O and reads no clock.
 
 pub mod alter_quorum;
 pub mod api_versions;

@@ -1,4 +1,4 @@
-//! Record batches at the edge of the core: what comes in is checked, what goes out is encoded once.
+//! Validates the record batches that enter the core, and encodes the batches that it appends.
 
 use bytes::Bytes;
 use quorate_core::ids::{Epoch, NodeId, Offset, ReplicaKey};
@@ -10,24 +10,24 @@ use quorate_wire::{EncodeError, batch, control as wire};
 
 use crate::common::{directory_out, endpoints_in, endpoints_out, key_in};
 
-/// Why records are not what they should be.
+/// An error validating or encoding a record batch.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordsError {
-    /// The batch is not whole, not right, or would stop a Java replica.
+    /// The batch is truncated, is corrupt, or would crash a Java replica.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// A control record says something impossible.
-    #[error("the control record at offset {offset}: {reason}")]
+    /// A control record has invalid contents.
+    #[error("invalid control record at offset {offset}: {reason}")]
     Control {
-        /// Its offset.
+        /// The record's offset.
         offset: i64,
-        /// What is wrong with it.
+        /// The cause of the error.
         reason: String,
     },
-    /// No leader has this epoch.
+    /// The leader epoch is negative.
     #[error("negative leader epoch {0}")]
     Epoch(i32),
-    /// The value to be appended has no bytes: no reader of the log takes it.
+    /// The value at this index is empty. Log readers reject empty values.
     #[error("record {0} of the batch is empty")]
     EmptyValue(usize),
     /// The batch has no records.
@@ -38,8 +38,8 @@ pub enum RecordsError {
     Encode(#[from] EncodeError),
 }
 
-/// Checks the records of a Fetch answer, batch by batch. The batches before the first bad one stand;
-/// a last one that is cut short is normal, and dropped.
+/// Validates the batches in a Fetch response, and returns those before the first invalid one. A
+/// truncated final batch is expected, and is dropped without an error.
 pub fn check(bytes: Bytes) -> Received {
     let mut received = Received::default();
     let mut rest = batches(bytes);
@@ -61,10 +61,10 @@ pub fn check(bytes: Bytes) -> Received {
     }
 }
 
-/// Checks what is in one whole batch.
+/// Validates the contents of a complete batch.
 ///
 /// # Errors
-/// The first thing that is wrong.
+/// If the epoch is negative, or a record is malformed or not allowed in a metadata log.
 pub fn check_batch(batch: batch::Batch) -> Result<ReceivedBatch, RecordsError> {
     let (base, epoch) = (batch.base_offset(), batch.leader_epoch());
     if epoch < 0 {
@@ -86,14 +86,13 @@ pub fn check_batch(batch: batch::Batch) -> Result<ReceivedBatch, RecordsError> {
     })
 }
 
-/// Encodes a batch to be appended, with this time in milliseconds since 1970. One that came encoded is
-/// passed on as it is.
+/// Encodes a batch with the given Unix timestamp. An already encoded batch is returned unchanged.
 ///
 /// # Errors
-/// If it has no records, an empty one, or a name that is too long.
+/// If the batch has no records, an empty record, or a name that is too long.
 ///
 /// # Panics
-/// If the core counted its bytes or records otherwise.
+/// If the encoded size or record count differs from the one that the core computed.
 pub fn encode(batch: &Batch, timestamp_ms: i64) -> Result<Bytes, RecordsError> {
     let (base, epoch) = (batch.base.0, batch.epoch.0);
     let (bytes, count) = match &batch.content {
@@ -120,11 +119,11 @@ pub fn encode(batch: &Batch, timestamp_ms: i64) -> Result<Bytes, RecordsError> {
     Ok(bytes)
 }
 
-/// A control record as the core knows it.
+/// Converts a wire control record to the core's type.
 ///
 /// # Errors
-/// In words, if a voter comes twice, has a negative id or a name that is too long in upper case, there are no
-/// voters, or a level of kraft.version is not one that we know.
+/// Returns a message if the `kraft.version` level is unsupported, or if the voter set is empty or
+/// has a duplicate voter, a negative id, or a listener name that is too long once upper-cased.
 pub fn control_in(record: wire::ControlRecord) -> Result<ControlRecord, String> {
     let ids = |voters: Vec<wire::Voter>| voters.iter().map(|v| NodeId(v.voter_id)).collect();
     Ok(match record {
@@ -174,10 +173,10 @@ fn voters_in(record: wire::VotersRecord) -> Result<VoterSet, String> {
         };
         (key.id, voter)
     });
-    VoterSet::new(voters).ok_or_else(|| "a voter comes twice".to_owned())
+    VoterSet::new(voters).ok_or_else(|| "a voter is listed twice".to_owned())
 }
 
-/// A control record as it is written.
+/// Converts one of the core's control records to its wire type.
 pub fn control_out(record: &ControlRecord) -> wire::ControlRecord {
     let voters = |ids: &[NodeId]| {
         ids.iter().map(|id| wire::Voter { voter_id: id.0, ..Default::default() }).collect()

@@ -1,6 +1,6 @@
-//! The server's side: request frames become requests for the core, its answers become frames.
+//! The server side: decodes requests for the core and encodes its responses.
 //!
-//! Checks that need no state are made here, in Kafka's order: the cluster id, then the partition.
+//! Stateless checks run here, in Kafka's order: first the cluster id, then the partition.
 
 use bytes::Bytes;
 use quorate_core::ids::Endpoints;
@@ -17,85 +17,85 @@ use crate::{
     update_voter, vote,
 };
 
-/// What a node knows of itself that is no business of its replica.
+/// The node-level information needed to decode requests and encode responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerContext {
     /// The cluster id in `meta.properties`.
     pub cluster_id: String,
-    /// The level of kraft.version in force, which ApiVersions reports.
+    /// The current `kraft.version`, reported by ApiVersions.
     pub kraft_version: KRaftVersion,
-    /// Where this node listens, for DescribeReplica.
+    /// This node's endpoints, reported by DescribeReplica.
     pub listeners: Endpoints,
 }
 
-/// What a request frame turned out to be.
+/// The result of decoding a request frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decoded {
-    /// The replica must answer, in this format.
+    /// A request for the replica, and the format of its response.
     Request(Request, AnswerFormat),
-    /// The node must answer, which makes snapshots of its state machine.
+    /// A snapshot request for the driver, and the format of its response.
     Snapshot(SnapshotWish, AnswerFormat),
-    /// The answer needs no state: here it is, ready to be written.
+    /// An encoded response to a request that did not need the replica's state.
     Answer(Vec<Bytes>),
 }
 
-/// How to encode the answer to a request.
+/// The API, version and correlation id with which to encode a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AnswerFormat {
-    /// The API that was asked.
+    /// The request's API.
     pub api: ApiKey,
-    /// The version that it was asked at.
+    /// The request's version.
     pub version: i16,
     correlation_id: i32,
 }
 
-/// A frame that is no request that we serve. There is no answer to it: the connection is closed.
+/// A request that cannot be served. The connection is closed without a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// A version that is not served. Kafka closes the connection as well, except for ApiVersions.
-    #[error("{} request at version {version}, which is not served", api.name())]
+    /// The version is unsupported. Kafka also closes the connection, except for ApiVersions.
+    #[error("{} request has unsupported version {version}", api.name())]
     UnsupportedVersion {
         /// The API.
         api: ApiKey,
         /// The version.
         version: i16,
     },
-    /// An API that we do not serve, though we know its messages.
-    #[error("{} request, which is not served", api.name())]
+    /// The codec knows the API, but this node does not serve it.
+    #[error("{} requests are not served by this node", api.name())]
     NotServed {
         /// The API.
         api: ApiKey,
     },
-    /// The header or the body does not decode, or the API is not known.
+    /// The header or body is malformed, or the API key is unknown.
     #[error("malformed request: {0}")]
     Malformed(#[from] DecodeError),
-    /// The answer that needs no state does not encode.
+    /// The immediate response could not be encoded.
     #[error(transparent)]
     Answer(#[from] AnswerError),
 }
 
-/// An answer that cannot be encoded, which is a fault of ours.
+/// An error encoding a response. It indicates a bug in the server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AnswerError {
-    /// The version or the format cannot hold it.
-    #[error("the answer does not encode: {0}")]
+    /// The response cannot be represented at this version, or exceeds a size limit.
+    #[error("cannot encode the response: {0}")]
     Encode(#[from] EncodeError),
-    /// It is the answer to another request.
-    #[error("no answer to a {} request", .0.name())]
+    /// The response belongs to a different API than the request.
+    #[error("the response does not match the {} request", .0.name())]
     OtherApi(ApiKey),
 }
 
-/// The client id of a tool whose user has overruled its checks. Kafka's requests have no field for that, and its request log has
-/// the client id.
+/// The client id that marks a request whose safety checks the user overrode. Kafka's requests have
+/// no field for this, and the client id appears in Kafka's request log.
 pub const FORCED_CLIENT_ID: &str = "quorate-quorum-forced";
 
-/// Whether a request frame, without its length, bears [`FORCED_CLIENT_ID`].
+/// Whether a request frame, without its size prefix, has the client id [`FORCED_CLIENT_ID`].
 pub fn is_forced(mut bytes: Bytes) -> bool {
     wire::RequestHeader::read(&mut bytes)
         .is_ok_and(|header| header.client_id.as_deref() == Some(FORCED_CLIENT_ID))
 }
 
-/// Decodes a request frame, without its length.
+/// Decodes a request frame without its size prefix.
 ///
 /// # Errors
 /// See [`RequestError`].
@@ -236,9 +236,11 @@ impl AnswerFormat {
     }
 }
 
-/// Encodes an answer as a frame in slices, its length included. Records are passed on as they are: whole
-/// batches, of the range that a Fetch answer names, or the bytes of the range of a FetchSnapshot answer. `now_ms` is the time since 1970, from which the
-/// ages in descriptions are taken.
+/// Encodes a response frame, including its size prefix, as buffers for a vectored write.
+///
+/// `records` holds the complete batches of a Fetch response or the chunk of a FetchSnapshot
+/// response, and is not copied. `now_ms` is the current Unix time, used to convert ages to
+/// DescribeQuorum timestamps.
 ///
 /// # Errors
 /// See [`AnswerError`].
@@ -290,7 +292,7 @@ pub fn encode_response(
     }
 }
 
-/// Encodes the answer to a wish for a snapshot, as a frame in slices.
+/// Encodes a CreateSnapshot response frame as buffers for a vectored write.
 ///
 /// # Errors
 /// See [`AnswerError`].

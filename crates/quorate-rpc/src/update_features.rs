@@ -1,5 +1,5 @@
-//! UpdateFeatures (KIP-584, KIP-778) for kraft.version, the one feature that is the quorum's own (KIP-853). All others belong
-//! to a controller's state machine.
+//! UpdateFeatures (KIP-584, KIP-778) for `kraft.version` (KIP-853). The controller handles all
+//! other features.
 
 use quorate_core::message::{Changed, ErrorCode, KRaftVersion, UpdateKRaftVersionRequest};
 use quorate_wire::message as wire;
@@ -23,13 +23,14 @@ pub(crate) fn request_in(
             validate_only: request.validate_only,
         }),
         _ => {
-            let message = "this node changes kraft.version alone, one feature a request: it runs no controller";
+            let message =
+                "this node runs no controller, so a request can update only kraft.version";
             Err(response_out(&Changed::refused(ErrorCode::INVALID_REQUEST, message), version))
         }
     }
 }
 
-/// The request that raises kraft.version, of a Kafka controller too.
+/// Builds a request to upgrade `kraft.version`. Kafka's controllers accept it too.
 pub fn request_out(request: &UpdateKRaftVersionRequest) -> wire::UpdateFeaturesRequest {
     wire::UpdateFeaturesRequest {
         feature_updates: vec![wire::FeatureUpdateKey {
@@ -61,7 +62,7 @@ pub(crate) fn response_out(outcome: &Changed, version: i16) -> wire::UpdateFeatu
     }
 }
 
-/// What came of it: what is wrong with the request, or with the feature.
+/// Returns a response's outcome: its top-level error, or else the first per-feature error.
 pub fn response_in(response: &wire::UpdateFeaturesResponse) -> Changed {
     let failed = response.results.iter().find(|result| result.error_code != 0);
     match failed {

@@ -39,10 +39,10 @@ pub(crate) struct Field {
 impl Struct {
     pub(crate) fn parse(input: &DeriveInput) -> Result<Struct> {
         let Data::Struct(data) = &input.data else {
-            return Err(Error::new(input.span(), "only structs are messages"));
+            return Err(Error::new(input.span(), "`Wire` can only be derived for structs"));
         };
         let Fields::Named(named) = &data.fields else {
-            return Err(Error::new(input.span(), "a message has named fields"));
+            return Err(Error::new(input.span(), "`Wire` requires named fields"));
         };
         let mut fields = Vec::new();
         let mut unknown = None;
@@ -96,7 +96,7 @@ impl Field {
     /// `None` for the field that keeps unknown tags.
     fn parse(field: &syn::Field) -> Result<Option<Field>> {
         let Some(ident) = field.ident.clone() else {
-            return Err(Error::new(field.span(), "a message has named fields"));
+            return Err(Error::new(field.span(), "`Wire` requires named fields"));
         };
         let mut parsed = Field {
             name: lower_camel(&ident.to_string()),
@@ -132,13 +132,13 @@ impl Field {
                 } else if meta.path.is_ident("unknown") {
                     unknown = true;
                 } else {
-                    return Err(meta.error("no such attribute of a field"));
+                    return Err(meta.error("unknown `wire` field attribute"));
                 }
                 Ok(())
             })?;
         }
         if parsed.since > parsed.until {
-            return Err(Error::new(field.span(), "the field ends before it begins"));
+            return Err(Error::new(field.span(), "`since` must not be greater than `until`"));
         }
         Ok((!unknown).then_some(parsed))
     }

@@ -1,15 +1,15 @@
-//! `#[derive(Wire)]`: a plain struct becomes a Kafka message.
+//! `#[derive(Wire)]`, which implements Kafka's wire encoding for a struct.
 //!
-//! The struct is the schema: one field a line, in wire order, with the versions that have it. The
-//! attributes are described where the derive is re-exported, at `quorate_wire::codec::Wire`.
+//! The struct is the schema: fields are declared in wire order, and attributes give their versions.
+//! Use the re-export `quorate_wire::codec::Wire`, which documents the attributes.
 
 use proc_macro::TokenStream;
 
 mod attributes;
 mod expand;
 
-/// Implements `Wire`, `Nullable`, `Default` and, under the feature `json`, `Json` for a struct;
-/// with `versions` also `Message`.
+/// Implements `Wire`, `Nullable` and `Default` for a struct. Also implements `Message` if the
+/// struct has a `versions` attribute, and `Json` if the `json` feature is enabled.
 #[proc_macro_derive(Wire, attributes(wire))]
 pub fn derive_wire(input: TokenStream) -> TokenStream {
     let input = syn::parse_macro_input!(input as syn::DeriveInput);

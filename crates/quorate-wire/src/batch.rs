@@ -1,4 +1,4 @@
-//! Record batches, version 2: what logs, snapshots and Fetch answers are made of.
+//! Record batches (magic 2), as stored in logs and snapshots and sent in Fetch responses.
 //!
 //! ```text
 //!  0 baseOffset            int64    23 lastOffsetDelta  int32
@@ -10,8 +10,8 @@
 //!                                   57 recordCount      int32   61 records
 //! ```
 //!
-//! batchLength counts from byte 12, the CRC covers byte 21 to the end. A [`Batch`] is whole, and its
-//! CRC is right; its records are read where they lie.
+//! `batchLength` counts from byte 12, and the CRC covers byte 21 to the end. [`Batch::parse`]
+//! validates both. Records are read in place, without copying.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -26,7 +26,7 @@ mod records;
 pub use builder::{control_batch_len, data_batch_len, encode_control, encode_data, record_len};
 pub use records::{Header, Headers, RecordView, Records};
 
-/// The size of what precedes the records.
+/// The size of a batch header in bytes.
 pub const HEADER_LEN: usize = 61;
 
 /// What batchLength does not count.
@@ -39,39 +39,40 @@ const COMPRESSION_MASK: i16 = 0x07;
 const LOG_APPEND_TIME: i16 = 0x08;
 const CONTROL: i16 = 0x20;
 
-/// What can be wrong with a batch or with a record in it.
+/// An error in a batch or in one of its records.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum BatchError {
-    /// The batch is cut short: normal at the end of a Fetch answer, and after a crash at that of a log.
-    #[error("a batch of {needed} bytes is cut short after {available}")]
+    /// The batch is truncated. This is expected at the end of a Fetch response, and at the end of a
+    /// log after a crash.
+    #[error("truncated batch: expected {needed} bytes, found {available}")]
     Incomplete {
-        /// As many bytes the batch has, or its header if even that is cut.
+        /// The size of the batch, or of a header if the header is also truncated.
         needed: usize,
-        /// As many there are.
+        /// The number of bytes available.
         available: usize,
     },
-    /// batchLength leaves no room for the header.
-    #[error("batchLength {length} is less than a batch can have")]
+    /// `batchLength` is too small to hold a header.
+    #[error("batchLength {length} is below the minimum batch size")]
     TooSmall {
-        /// What batchLength says.
+        /// The stored `batchLength`.
         length: i32,
     },
-    /// Another format than version 2.
-    #[error("magic {magic} is not 2")]
+    /// The batch format is not version 2.
+    #[error("unsupported magic {magic} (expected 2)")]
     BadMagic {
-        /// What it says.
+        /// The stored magic byte.
         magic: i8,
     },
-    /// The bytes are not those that were written.
+    /// The checksum does not match, so the batch is corrupt.
     #[error("stored CRC {stored:#010x}, computed {computed:#010x}")]
     BadCrc {
-        /// What the batch says.
+        /// The CRC in the header.
         stored: u32,
-        /// What its bytes give.
+        /// The CRC computed from the contents.
         computed: u32,
     },
-    /// The offsets are negative, or run past the largest offset.
-    #[error("base offset {base} with lastOffsetDelta {delta} is no range of offsets")]
+    /// The offsets are negative or overflow.
+    #[error("invalid offset range: base offset {base}, lastOffsetDelta {delta}")]
     Offsets {
         /// baseOffset.
         base: i64,
@@ -84,49 +85,50 @@ pub enum BatchError {
         /// recordCount.
         count: i32,
     },
-    /// The records are compressed. Differs from Kafka: KRaft writes none such, so we read none.
+    /// The records are compressed. Differs from Kafka: compression is unsupported, because KRaft
+    /// never writes compressed batches.
     #[error("the records are compressed with {0}")]
     Compressed(Compression),
-    /// A record does not decode.
+    /// A record cannot be decoded.
     #[error("record {index} at byte {position}: {reason}")]
     Record {
-        /// Which record, counted from 0.
+        /// The zero-based index of the record.
         index: usize,
-        /// Where in the batch.
+        /// The record's byte position in the batch.
         position: usize,
-        /// What is wrong.
+        /// The cause of the error.
         reason: &'static str,
     },
     /// Bytes are left after the last record.
     #[error("{left} bytes are left after the last of {count} records")]
     Surplus {
-        /// As many bytes.
+        /// The number of trailing bytes.
         left: usize,
         /// recordCount.
         count: i32,
     },
-    /// A sound batch that Java's Raft reader stops at; see [`Batch::raft_check`].
-    #[error("record {index} has no place in a metadata log: {reason}")]
+    /// The batch is well formed, but would crash Kafka's Raft reader. See [`Batch::raft_check`].
+    #[error("record {index} is not allowed in a metadata log: {reason}")]
     NotRaft {
-        /// Which record, counted from 0.
+        /// The zero-based index of the record.
         index: usize,
-        /// Which rule it breaks.
+        /// The rule that the record violates.
         reason: &'static str,
     },
-    /// A control record does not decode.
+    /// A control record cannot be decoded.
     #[error("control record {index}: {source}")]
     Control {
-        /// Which record, counted from 0.
+        /// The zero-based index of the record.
         index: usize,
-        /// What is wrong.
+        /// The cause of the error.
         source: DecodeError,
     },
 }
 
-/// How records are compressed.
+/// The compression codec of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// Uncompressed.
     None,
     /// gzip.
     Gzip,
@@ -136,7 +138,7 @@ pub enum Compression {
     Lz4,
     /// Zstandard.
     Zstd,
-    /// A number that stands for nothing.
+    /// An unknown codec id.
     Unknown(u8),
 }
 
@@ -153,12 +155,12 @@ impl core::fmt::Display for Compression {
     }
 }
 
-/// The fixed part of a batch. Its numbers make sense together; its CRC is only what it says.
+/// A batch header. Parsing validates its length, magic, offsets and count, but not its CRC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchHeader {
     /// The offset of the first record.
     pub base_offset: i64,
-    /// The bytes from byte 12 on; at least 49.
+    /// The length from byte 12 to the end; at least 49.
     pub batch_length: i32,
     /// The epoch of the leader that wrote the batch.
     pub partition_leader_epoch: i32,
@@ -168,11 +170,11 @@ pub struct BatchHeader {
     pub crc: u32,
     /// Compression and the bits for timestamps, transactions and control records.
     pub attributes: i16,
-    /// The last record's offset less the first's.
+    /// The last record's offset minus the base offset.
     pub last_offset_delta: i32,
-    /// The first record's time in milliseconds since 1970.
+    /// The first record's timestamp, in Unix milliseconds.
     pub base_timestamp: i64,
-    /// The largest time.
+    /// The largest record timestamp, in Unix milliseconds.
     pub max_timestamp: i64,
     /// -1 in metadata logs.
     pub producer_id: i64,
@@ -180,16 +182,16 @@ pub struct BatchHeader {
     pub producer_epoch: i16,
     /// -1 in metadata logs.
     pub base_sequence: i32,
-    /// How many records there are.
+    /// The number of records.
     pub record_count: i32,
 }
 
 impl BatchHeader {
-    /// Reads the header of a batch, whose records need not be there.
+    /// Parses a batch header. `bytes` does not need to include the records.
     ///
     /// # Errors
-    /// [`BatchError::Incomplete`] if the header is not all there, unless what is there is already
-    /// wrong: length, magic, offsets, count.
+    /// If the length, magic, offsets or count are invalid. A truncated header returns
+    /// [`BatchError::Incomplete`], unless its length or magic is already known to be invalid.
     pub fn parse(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         let incomplete = BatchError::Incomplete { needed: HEADER_LEN, available: bytes.len() };
         let Some(batch_length) = field(bytes, 8).map(i32::from_be_bytes) else {
@@ -249,12 +251,12 @@ impl BatchHeader {
         self.last_offset() + 1
     }
 
-    /// Whether the records steer the quorum itself.
+    /// Whether this is a control batch.
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL != 0
     }
 
-    /// How the records are compressed.
+    /// The compression codec.
     pub fn compression(&self) -> Compression {
         match self.attributes & COMPRESSION_MASK {
             0 => Compression::None,
@@ -266,7 +268,7 @@ impl BatchHeader {
         }
     }
 
-    /// Whether every record has the time at which it was appended, the header's largest.
+    /// Whether the timestamp type is LogAppendTime, in which case all records use `max_timestamp`.
     pub fn is_log_append_time(&self) -> bool {
         self.attributes & LOG_APPEND_TIME != 0
     }
@@ -281,7 +283,7 @@ fn total_len(batch_length: i32) -> Option<usize> {
     usize::try_from(batch_length).ok()?.checked_add(LENGTH_BASE)
 }
 
-/// One whole batch; with the right CRC unless it was read by [`Batch::parse_unchecked`].
+/// A complete record batch. Its CRC is verified unless it came from [`Batch::parse_unchecked`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
     header: BatchHeader,
@@ -289,10 +291,10 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Takes the batch that `bytes` begins with, and what comes after it. Nothing is copied.
+    /// Parses the first batch in `bytes` without copying, and returns it with the remaining bytes.
     ///
     /// # Errors
-    /// If the batch is not whole or not right; what its records hold is not looked at.
+    /// If the batch is truncated, or its header or CRC is invalid. The records are not validated.
     pub fn parse(bytes: &Bytes) -> Result<(Batch, Bytes), BatchError> {
         let (batch, rest) = Batch::parse_unchecked(bytes)?;
         let (stored, computed) = (batch.header.crc, batch.computed_crc());
@@ -302,10 +304,10 @@ impl Batch {
         }
     }
 
-    /// As [`Batch::parse`], whatever the CRC says: for tools that show damage.
+    /// Like [`Batch::parse`], but skips the CRC check so that tools can display corrupt batches.
     ///
     /// # Errors
-    /// If the batch is not whole.
+    /// If the batch is truncated or its header is invalid.
     pub fn parse_unchecked(bytes: &Bytes) -> Result<(Batch, Bytes), BatchError> {
         let header = BatchHeader::parse(bytes)?;
         let needed = header.total_len();
@@ -321,17 +323,17 @@ impl Batch {
         crc32c(self.bytes.get(CRC_FROM..).unwrap_or_default())
     }
 
-    /// The fixed part.
+    /// The batch header.
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// The whole batch as it came.
+    /// The encoded batch, including its header.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The whole batch as it came.
+    /// The encoded batch, including its header.
     pub fn into_bytes(self) -> Bytes {
         self.bytes
     }
@@ -356,33 +358,33 @@ impl Batch {
         self.header.partition_leader_epoch
     }
 
-    /// Whether the records steer the quorum itself.
+    /// Whether this is a control batch.
     pub fn is_control(&self) -> bool {
         self.header.is_control()
     }
 
-    /// How the records are compressed.
+    /// The compression codec.
     pub fn compression(&self) -> Compression {
         self.header.compression()
     }
 
-    /// How many records the header announces.
+    /// The record count in the header.
     pub fn record_count(&self) -> i32 {
         self.header.record_count
     }
 
-    /// The first record's time in milliseconds since 1970.
+    /// The first record's timestamp, in Unix milliseconds.
     pub fn base_timestamp(&self) -> i64 {
         self.header.base_timestamp
     }
 
-    /// The largest time in milliseconds since 1970.
+    /// The largest record timestamp, in Unix milliseconds.
     pub fn max_timestamp(&self) -> i64 {
         self.header.max_timestamp
     }
 
-    /// The records, in order; after an error nothing more comes. The last item is an error if bytes
-    /// are left over.
+    /// Iterates over the records, stopping after the first error. Trailing bytes are reported as a
+    /// final error.
     ///
     /// # Errors
     /// If the records are compressed.
@@ -393,14 +395,14 @@ impl Batch {
         }
     }
 
-    /// Checks the rules of Java's Raft reader, which throws, and takes its process along, at the first
-    /// record that breaks one, committed or not. Nothing that fails here may get into a log.
+    /// Checks that Kafka's Raft reader accepts the batch. A Java node exits at the first record
+    /// that its reader rejects, committed or not, so never append a batch that fails this check.
     ///
-    /// Differs from Kafka: compressed batches, bytes after the last record, and offsets that do not
-    /// ascend within the batch are refused too; KRaft writes none of them.
+    /// Differs from Kafka: compression, trailing bytes and non-increasing offsets are also
+    /// rejected. KRaft never writes them.
     ///
     /// # Errors
-    /// The first rule that is broken.
+    /// The first violation found.
     pub fn raft_check(&self) -> Result<(), BatchError> {
         if self.record_count() == 0 {
             return Err(BatchError::NotRaft { index: 0, reason: "the batch is empty" });
@@ -447,10 +449,10 @@ impl Batch {
     }
 }
 
-/// The control records of a batch with their offsets; none if it holds data.
+/// Decodes a batch's control records with their offsets. Returns an empty list for a data batch.
 ///
 /// # Errors
-/// If the batch is compressed, or a record does not decode.
+/// If the batch is compressed, or a record cannot be decoded.
 pub fn control_records(batch: &Batch) -> Result<Vec<(i64, ControlRecord)>, BatchError> {
     let mut found = Vec::new();
     if batch.is_control() {
@@ -462,7 +464,7 @@ pub fn control_records(batch: &Batch) -> Result<Vec<(i64, ControlRecord)>, Batch
     Ok(found)
 }
 
-/// The batches that `bytes` is made of, one after another; after an error nothing more comes.
+/// Iterates over the batches in `bytes`, stopping after the first error.
 pub fn batches(bytes: Bytes) -> Batches {
     Batches { rest: bytes, position: 0 }
 }
@@ -475,7 +477,7 @@ pub struct Batches {
 }
 
 impl Batches {
-    /// Where the next batch begins; after an error, where the bad one does.
+    /// The byte position of the next batch or, after an error, of the invalid batch.
     pub fn position(&self) -> usize {
         self.position
     }

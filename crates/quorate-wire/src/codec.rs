@@ -1,9 +1,10 @@
 //! Kafka's encodings and the traits behind `#[derive(Wire)]` (KIP-482).
 //!
-//! Encoding takes two walks: [`Wire::wire_len`] checks everything and gives the exact size,
-//! [`Wire::write`] then cannot fail. Decoding is one walk over [`Bytes`], from which byte fields are
-//! sliced and never copied. Memory stays in proportion to the input: every length is checked
-//! against the bytes left before anything is reserved, and elements are charged to a budget.
+//! Encoding takes two passes: [`Wire::wire_len`] validates the value and returns its exact size, so
+//! [`Wire::write`] cannot fail. Decoding takes one pass, and byte fields share the input [`Bytes`].
+//!
+//! Memory use is proportional to the input. Each length is checked against the remaining bytes
+//! before allocating, and decoded elements count against a budget.
 
 use core::ops::RangeInclusive;
 
@@ -21,28 +22,30 @@ pub use tags::UnknownTags;
 pub use values::{Records, Uuid};
 pub use writer::{Writer, tag_count_len, tag_len, uvarint_len};
 
-/// Makes a struct a message, or a part of one. Its fields are in wire order; what they may bear:
+/// Derives the encoding of a message or nested struct. Declare the fields in wire order. They
+/// accept these `#[wire(...)]` attributes:
 ///
-/// - `since = N`, `until = N`: the first and last version that has the field, both included;
-/// - `tag = N`: the field is a tagged one, from `since` on; it is written unless at its default;
-/// - `default = EXPR`: what the field is when absent, else what [`Default`] gives;
-/// - `ignorable`: dropped by versions without it. Any other field must then be at its default;
-/// - `nullable_since = N`: an [`Option`] that may not be null in versions before;
-/// - `never_flexible`: encoded in the old way in flexible versions too;
-/// - `name = "..."`: Kafka's name in JSON where it does not follow from the field's;
-/// - `unknown`: keeps unknown tagged fields, which are dropped if nothing keeps them.
+/// - `since = N`, `until = N`: the first and last version with the field, inclusive;
+/// - `tag = N`: a tagged field, which is omitted when it has its default value;
+/// - `default = EXPR`: the value of an absent field, instead of [`Default`];
+/// - `ignorable`: omitted in versions that lack the field. Without this attribute, encoding a
+///   non-default value at such a version fails;
+/// - `nullable_since = N`: an [`Option`] that must not be null before version N;
+/// - `never_flexible`: uses the non-compact encoding even in flexible versions;
+/// - `name = "..."`: the JSON name, if it is not the field name in camel case;
+/// - `unknown`: stores unknown tagged fields, which are otherwise dropped.
 ///
-/// The struct itself bears `versions = A..=B`, `flexible = A..` and `key = N` if it is a whole
-/// message. Versions of fields are its message's. [`Default`] gives the schema's defaults.
+/// A top-level message also takes `versions = A..=B`, `flexible = A..` and `key = N` on the struct.
+/// Field versions refer to the enclosing message. The derived [`Default`] uses the schema defaults.
 pub use quorate_wire_derive::Wire;
 
-/// The most elements an array may have, as in Kafka 4.4.
+/// The maximum number of elements in an array, as in Kafka 4.4.
 pub const MAX_ARRAY_ELEMENTS: usize = 1_000_000;
 
-/// The most tagged fields a struct may have, as in Kafka 4.4.
+/// The maximum number of tagged fields in a struct, as in Kafka 4.4.
 pub const MAX_TAGS: usize = 10_000;
 
-/// The longest string in bytes of UTF-8, in the compact form too.
+/// The maximum length of a string in UTF-8 bytes. It also applies to compact strings.
 pub const MAX_STRING_LEN: usize = 32_767;
 
 /// What is reserved for what surrounds the records in a vectored write; it grows beyond if it must.
@@ -58,32 +61,32 @@ pub struct Ctx {
 }
 
 impl Ctx {
-    /// The same version in the old encoding.
+    /// Returns the same version with the non-flexible encoding.
     pub fn rigid(self) -> Ctx {
         Ctx { flexible: false, ..self }
     }
 }
 
-/// A value that Kafka can put on the wire.
+/// A value with a Kafka wire encoding.
 pub trait Wire: Sized {
     /// The exact size in bytes.
     ///
     /// # Errors
-    /// What the version or the format cannot hold.
+    /// If the value cannot be represented at this version, or exceeds a size limit.
     fn wire_len(&self, ctx: Ctx) -> Result<usize, EncodeError>;
 
-    /// Writes the value, of which [`Wire::wire_len`] had nothing to say against.
+    /// Writes the value. Call this only after [`Wire::wire_len`] has succeeded.
     fn write(&self, ctx: Ctx, writer: &mut Writer);
 
     /// Reads a value.
     ///
     /// # Errors
-    /// The first thing that is wrong, with its field and position.
+    /// If the input is malformed. The error names the field and byte position.
     fn read(ctx: Ctx, reader: &mut Reader) -> Result<Self, DecodeError>;
 }
 
-/// A value that may be absent on the wire. The provided methods are those of a struct, which a byte
-/// precedes: `ff` for null, `01` otherwise.
+/// A value that can be null on the wire. The default methods encode a struct, which is prefixed
+/// with `ff` for null and `01` otherwise.
 pub trait Nullable: Wire {
     /// As [`Wire::wire_len`].
     ///
@@ -116,18 +119,18 @@ pub trait Nullable: Wire {
     }
 }
 
-/// A whole message: the body of a request or response, or of a record.
+/// A top-level message: the body of a request, response or record.
 pub trait Message: Wire + Default {
     /// Kafka's name, such as `VoteRequest`.
     const NAME: &'static str;
-    /// The API key of a request or response, the type of a control or metadata record.
+    /// The API key of a request or response, or the type of a control or metadata record.
     const KEY: Option<i16>;
-    /// The versions that are built.
+    /// The versions that the codec supports.
     const VERSIONS: RangeInclusive<i16>;
     /// The first flexible version; [`i16::MAX`] if there is none.
     const FLEXIBLE_SINCE: i16;
 
-    /// How `version` is encoded.
+    /// Returns the encoding context for `version`.
     fn ctx(version: i16) -> Ctx {
         Ctx { version, flexible: version >= Self::FLEXIBLE_SINCE }
     }
@@ -135,7 +138,7 @@ pub trait Message: Wire + Default {
     /// The exact size in bytes at `version`.
     ///
     /// # Errors
-    /// If `version` is not built, or a field that it lacks and that may not be dropped is set.
+    /// If `version` is unsupported, or lacks a non-ignorable field that has a non-default value.
     fn encoded_len(&self, version: i16) -> Result<usize, EncodeError> {
         check_version::<Self>(version)
             .map_err(|()| EncodeError::unsupported("", version))
@@ -146,7 +149,7 @@ pub trait Message: Wire + Default {
     /// Appends the encoded message to `buf`.
     ///
     /// # Errors
-    /// As [`Message::encoded_len`]; then nothing is written.
+    /// See [`Message::encoded_len`]. On error, `buf` is unchanged.
     fn encode(&self, version: i16, buf: &mut BytesMut) -> Result<(), EncodeError> {
         let len = self.encoded_len(version)?;
         buf.reserve(len);
@@ -158,7 +161,7 @@ pub trait Message: Wire + Default {
         Ok(())
     }
 
-    /// Encodes into slices for one vectored write: the [`Records`] in it are passed on, not copied.
+    /// Encodes the message as buffers for a vectored write, without copying its [`Records`].
     ///
     /// # Errors
     /// As [`Message::encoded_len`].
@@ -172,11 +175,10 @@ pub trait Message: Wire + Default {
         Ok(parts)
     }
 
-    /// Reads a message off the front of `bytes` and leaves the rest there.
+    /// Decodes a message and advances `bytes` past it.
     ///
     /// # Errors
-    /// The first thing that is wrong, with its field and its position in `bytes`, which is then left
-    /// as it was.
+    /// If the input is malformed. The error names the field and position, and `bytes` is unchanged.
     fn decode(version: i16, bytes: &mut Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes.clone());
         let message = check_version::<Self>(version)
@@ -187,10 +189,10 @@ pub trait Message: Wire + Default {
         Ok(message)
     }
 
-    /// Reads a message that must use up `bytes`.
+    /// Decodes a message that must consume all of `bytes`.
     ///
     /// # Errors
-    /// As [`Message::decode`], and if something is left over.
+    /// If [`Message::decode`] fails, or there are trailing bytes.
     fn decode_exact(version: i16, mut bytes: Bytes) -> Result<Self, DecodeError> {
         let whole = bytes.len();
         let message = Self::decode(version, &mut bytes)?;

@@ -1,7 +1,7 @@
-//! Control records: what steers the quorum itself, in logs and snapshots (KIP-595, KIP-630, KIP-853).
+//! The Raft layer's control records in logs and snapshots (KIP-595, KIP-630, KIP-853).
 //!
-//! A key is `int16 version, int16 type`; the value is the message of that type, always encoded at
-//! version 0. The `version` inside the messages is plain data, and read whatever it says.
+//! The key is `int16 version, int16 type`. The value is a message of that type, always encoded at
+//! version 0. The `version` field inside the message does not affect decoding.
 
 use bytes::{Bytes, BytesMut};
 #[cfg(feature = "json")]
@@ -80,7 +80,7 @@ impl ControlRecord {
         }
     }
 
-    /// Shows the value in the form of [`crate::json`].
+    /// Converts the value to JSON. See [`crate::json`].
     #[cfg(feature = "json")]
     pub fn to_json(&self) -> Value {
         match self {
@@ -92,11 +92,11 @@ impl ControlRecord {
         }
     }
 
-    /// Reads a control record. The key's version may be any, as for Java.
+    /// Decodes a control record. Ignores the version in the key, as Kafka does.
     ///
     /// # Errors
-    /// If the key is no key, its type is not one of 2 to 6 (Java's log reader stops at any other), or
-    /// the value does not decode.
+    /// If the key or value is malformed, or the type is outside 2 to 6. Any other type is fatal to
+    /// Kafka's log reader.
     pub fn decode(key: &[u8], value: Bytes) -> Result<ControlRecord, DecodeError> {
         let kind = decode_key(key)?;
         Ok(match kind {
@@ -110,7 +110,7 @@ impl ControlRecord {
     }
 }
 
-/// The type that a control record's key names.
+/// Returns the record type in a control record's key.
 ///
 /// # Errors
 /// If the key is not four bytes long.
@@ -128,19 +128,19 @@ fn key_error(kind: DecodeErrorKind) -> DecodeError {
     DecodeError::new(kind, 0).within("key").of("ControlRecord")
 }
 
-/// The first record of every epoch. Logs hold version 0 alone, whatever the voters.
+/// The first record of every epoch. Both static and dynamic quorums write it at version 0.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 2, versions = 0..=1, flexible = 0..)]
 pub struct LeaderChangeMessage {
-    /// Plain data, 0.
+    /// Written as 0. Does not affect decoding.
     pub version: i16,
-    /// Who leads.
+    /// The new leader's node id.
     pub leader_id: i32,
     /// All voters.
     pub voters: Vec<Voter>,
-    /// Who granted its vote.
+    /// The voters that voted for the leader.
     pub granting_voters: Vec<Voter>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -148,12 +148,12 @@ pub struct LeaderChangeMessage {
 /// A voter in a [`LeaderChangeMessage`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct Voter {
-    /// Which replica.
+    /// The voter's node id.
     pub voter_id: i32,
-    /// Its log directory; no release writes it, since records stay at version 0.
+    /// The voter's directory id. No release writes it, because the record stays at version 0.
     #[wire(since = 1)]
     pub voter_directory_id: Uuid,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -162,11 +162,11 @@ pub struct Voter {
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 3, versions = 0..=0, flexible = 0..)]
 pub struct SnapshotHeaderRecord {
-    /// Plain data, 0.
+    /// Written as 0. Does not affect decoding.
     pub version: i16,
-    /// When the last record that it contains was appended, in milliseconds since 1970.
+    /// The append time of the last record that the snapshot covers, in Unix milliseconds.
     pub last_contained_log_timestamp: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -175,9 +175,9 @@ pub struct SnapshotHeaderRecord {
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 4, versions = 0..=0, flexible = 0..)]
 pub struct SnapshotFooterRecord {
-    /// Plain data, 0.
+    /// Written as 0. Does not affect decoding.
     pub version: i16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -186,12 +186,12 @@ pub struct SnapshotFooterRecord {
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 5, versions = 0..=0, flexible = 0..)]
 pub struct KRaftVersionRecord {
-    /// Plain data, 0.
+    /// Written as 0. Does not affect decoding.
     pub version: i16,
     /// The level.
     #[wire(name = "kRaftVersion")]
     pub kraft_version: i16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -200,11 +200,11 @@ pub struct KRaftVersionRecord {
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 6, versions = 0..=0, flexible = 0..)]
 pub struct VotersRecord {
-    /// Plain data, 0.
+    /// Written as 0. Does not affect decoding.
     pub version: i16,
     /// The voters.
     pub voters: Vec<VotersRecordVoter>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -212,28 +212,28 @@ pub struct VotersRecord {
 /// A voter in a [`VotersRecord`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct VotersRecordVoter {
-    /// Which replica.
+    /// The voter's node id.
     pub voter_id: i32,
-    /// Its log directory.
+    /// The voter's directory id.
     pub voter_directory_id: Uuid,
-    /// Where it listens; the names in upper case.
+    /// The voter's endpoints, with listener names in upper case.
     pub endpoints: Vec<Listener>,
-    /// The levels of kraft.version that it can run.
+    /// The `kraft.version` levels that the voter supports.
     #[wire(name = "kRaftVersionFeature")]
     pub kraft_version_feature: KRaftVersionFeature,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// The levels of kraft.version that a voter can run, both ends included.
+/// An inclusive range of supported `kraft.version` levels.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct KRaftVersionFeature {
     /// The lowest level.
     pub min_supported_version: i16,
     /// The highest level.
     pub max_supported_version: i16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -1,4 +1,4 @@
-//! The one checksum of logs and snapshots.
+//! The checksum used in logs and snapshots.
 
 /// CRC-32C (Castagnoli).
 pub fn crc32c(bytes: &[u8]) -> u32 {

@@ -1,60 +1,60 @@
-//! What can be wrong with bytes, and with a message that is to become bytes.
+//! Decoding and encoding errors.
 
 use thiserror::Error;
 
-/// Bytes that are not the message they should be.
+/// An error decoding a message.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{message}{}{field} at byte {position}: {kind}", dot(field))]
 pub struct DecodeError {
     /// The message, such as `VoteRequest`.
     pub message: &'static str,
-    /// The way to the field, such as `topics[0].partitions[2].leaderId`; empty for the message itself.
+    /// The field path, such as `topics[0].partitions[2].leaderId`; empty for the message itself.
     pub field: String,
-    /// Where in the bytes the reader stood.
+    /// The byte position of the error in the input.
     pub position: usize,
-    /// What is wrong there.
+    /// The cause of the error.
     pub kind: DecodeErrorKind,
 }
 
-/// What is wrong with bytes.
+/// The cause of a [`DecodeError`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum DecodeErrorKind {
-    /// The bytes end too early.
-    #[error("needs {needed} bytes, {left} are left")]
+    /// The input is truncated.
+    #[error("expected {needed} bytes, found {left}")]
     Truncated {
-        /// As many bytes the value needs.
+        /// The number of bytes required.
         needed: usize,
-        /// As many there are.
+        /// The number of bytes available.
         left: usize,
     },
-    /// The bytes go on after the end.
-    #[error("{left} bytes are left over")]
+    /// The input continues after the end of the message.
+    #[error("{left} trailing bytes")]
     TrailingBytes {
-        /// As many are left.
+        /// The number of trailing bytes.
         left: usize,
     },
     /// Null in a field that cannot be null.
     #[error("null is not allowed")]
     Null,
-    /// A variable-length integer that does not end, or does not fit.
+    /// A varint is unterminated or overflows.
     #[error("the variable-length integer is too long")]
     VarintTooLong,
-    /// An array beyond [`crate::codec::MAX_ARRAY_ELEMENTS`].
+    /// An array exceeds [`crate::codec::MAX_ARRAY_ELEMENTS`].
     #[error("an array of {count} elements is too long")]
     TooManyElements {
-        /// As many it claims to have.
+        /// The declared count.
         count: usize,
     },
     /// A struct with more than [`crate::codec::MAX_TAGS`] tagged fields.
-    #[error("{count} tagged fields are too many")]
+    #[error("too many tagged fields ({count})")]
     TooManyTags {
-        /// As many it claims to have.
+        /// The declared count.
         count: usize,
     },
-    /// A string beyond [`crate::codec::MAX_STRING_LEN`].
+    /// A string exceeds [`crate::codec::MAX_STRING_LEN`].
     #[error("a string of {len} bytes is too long")]
     StringTooLong {
-        /// Its length in bytes.
+        /// The declared length in bytes.
         len: usize,
     },
     /// A string that is not UTF-8.
@@ -68,23 +68,23 @@ pub enum DecodeErrorKind {
         /// The version.
         version: i16,
     },
-    /// A known tag whose content is not as long as it says.
-    #[error("tag {tag} does not end where its size says")]
+    /// A known tagged field does not have its declared size.
+    #[error("tag {tag} does not match its declared size")]
     TagSize {
         /// The tag.
         tag: u32,
     },
-    /// Elements that would take far more memory than bytes on the wire.
-    #[error("would take too much memory for its size")]
+    /// The decoded elements would exceed the memory budget for an input of this size.
+    #[error("decoding would exceed the memory limit for a message of this size")]
     Memory,
-    /// A version that is not built.
+    /// The codec does not support the version.
     #[error("version {version} is not supported")]
     UnsupportedVersion {
         /// The version.
         version: i16,
     },
-    /// An API key, or a type of record, that is not built.
-    #[error("type {key} is not known")]
+    /// The API key or record type is unknown.
+    #[error("unknown type {key}")]
     UnknownKey {
         /// The key.
         key: i64,
@@ -109,23 +109,23 @@ impl DecodeError {
         self
     }
 
-    /// Whether Java's reader takes such bytes: we refuse text that is not UTF-8 and tagged fields
-    /// that do not end where they say, of which a sane peer writes neither.
+    /// Whether Kafka would accept the input. Kafka tolerates invalid UTF-8 and tagged fields with
+    /// the wrong size; a correct peer sends neither.
     pub fn is_stricter_than_java(&self) -> bool {
         matches!(self.kind, DecodeErrorKind::Utf8 | DecodeErrorKind::TagSize { .. })
     }
 }
 
-/// A message that a version, or the format, cannot hold.
+/// An error encoding a message.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum EncodeError {
-    /// The version does not exist, or lacks a field that is set and may not be dropped. A sender takes
-    /// it as UNSUPPORTED_VERSION from the peer whose version it is.
+    /// The version is unsupported, or lacks a non-ignorable field that is set. Senders treat this
+    /// as an UNSUPPORTED_VERSION response from the peer.
     #[error("{message} version {version} cannot carry {}", if field.is_empty() { "anything" } else { field })]
     UnsupportedVersion {
         /// The message, such as `VoteRequest`.
         message: &'static str,
-        /// The way to the field; empty if the whole version is not built.
+        /// The field path; empty if the version itself is unsupported.
         field: String,
         /// The version.
         version: i16,
@@ -135,17 +135,17 @@ pub enum EncodeError {
     TooLong {
         /// The message.
         message: &'static str,
-        /// The way to the field.
+        /// The field path.
         field: String,
         /// The length, in bytes or elements.
         len: usize,
     },
-    /// An unknown tagged field bears a tag that the message knows.
-    #[error("{message}{}{field}: tag {tag} is not an unknown one", dot(field))]
+    /// The unknown tagged fields include a tag that the schema defines.
+    #[error("{message}{}{field}: tag {tag} is already defined by the schema", dot(field))]
     KnownTag {
         /// The message.
         message: &'static str,
-        /// The way to the struct.
+        /// The path to the struct.
         field: String,
         /// The tag.
         tag: u32,

@@ -1,4 +1,4 @@
-//! Frames: an int32 size, a header, a body.
+//! Kafka's framing: an int32 size prefix, then a header and a body.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -9,21 +9,21 @@ use crate::message::{
     ApiKey, Request, RequestHeader, ResponseHeader, request_header_version, response_header_version,
 };
 
-/// The size of the size.
+/// The length of the size prefix in bytes.
 pub const SIZE_LEN: usize = 4;
 
-/// A size that no frame may have. The connection is of no more use.
+/// An invalid size prefix. The connection must be closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum FrameError {
     /// The size is negative or zero.
-    #[error("a frame cannot have a size of {0} bytes")]
+    #[error("invalid frame size {0}")]
     Size(i32),
-    /// The size is above the bound.
+    /// The size exceeds the limit.
     #[error("a frame of {size} bytes is larger than {max}")]
     TooLarge {
-        /// As large it claims to be.
+        /// The declared size in bytes.
         size: i32,
-        /// The bound.
+        /// The limit in bytes.
         max: usize,
     },
     /// The first bytes open a TLS handshake.
@@ -34,11 +34,11 @@ pub enum FrameError {
     Http,
 }
 
-/// Takes a whole frame, without its size, off the front of `buf`; `None` until all of it is there.
-/// Nothing is reserved for a frame: `buf` grows with what has come.
+/// Removes the first frame from `buf` and returns it without its size prefix, or returns `None` if
+/// it is incomplete. Never allocates based on the declared size.
 ///
 /// # Errors
-/// If the size is not above 0, or above `max`; see [`frame_size`].
+/// If the size is not positive or exceeds `max`. See [`frame_size`].
 pub fn next_frame(buf: &mut BytesMut, max: usize) -> Result<Option<Bytes>, FrameError> {
     match frame_size(buf, max)? {
         Some(size) if buf.len() - SIZE_LEN >= size => {
@@ -49,12 +49,12 @@ pub fn next_frame(buf: &mut BytesMut, max: usize) -> Result<Option<Bytes>, Frame
     }
 }
 
-/// The size of the frame that `buf` begins with, without the four bytes that say so; `None` while
-/// those are not there.
+/// Returns the size of the first frame, excluding its prefix, or `None` if the prefix is
+/// incomplete.
 ///
 /// # Errors
-/// If it is not above 0, or above `max`. What looks like TLS or HTTP is named as such: that is what
-/// usually stands behind an absurd size.
+/// If the size is not positive or exceeds `max`. TLS and HTTP, the usual causes of a huge size,
+/// have their own errors.
 pub fn frame_size(buf: &[u8], max: usize) -> Result<Option<usize>, FrameError> {
     let Some(&first) = buf.first_chunk::<SIZE_LEN>() else { return Ok(None) };
     let size = i32::from_be_bytes(first);
@@ -70,10 +70,10 @@ pub fn frame_size(buf: &[u8], max: usize) -> Result<Option<usize>, FrameError> {
 const HTTP: [&[u8; SIZE_LEN]; 9] =
     [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"OPTI", b"PATC", b"CONN", b"HTTP"];
 
-/// A whole request as slices for one vectored write.
+/// Encodes a request frame as buffers for a vectored write.
 ///
 /// # Errors
-/// If `version` cannot carry the request.
+/// If the request cannot be encoded at `version`.
 pub fn encode_request<R: Request>(
     version: i16,
     correlation_id: i32,
@@ -90,10 +90,10 @@ pub fn encode_request<R: Request>(
     encode(request_header_version(R::API, version), &header, version, request)
 }
 
-/// A whole response as slices for one vectored write: a small head, then the records as they are.
+/// Encodes a response frame as buffers for a vectored write, without copying record batches.
 ///
 /// # Errors
-/// If `version` cannot carry the response.
+/// If the response cannot be encoded at `version`.
 pub fn encode_response<M: Message>(
     api: ApiKey,
     version: i16,

@@ -1,7 +1,8 @@
-//! Messages to and from the JSON of Kafka's own converters.
+//! Converts messages to and from the JSON format of Kafka's generated converters.
 //!
-//! Names begin in lower case; a tagged field at its default is absent, every other field of the version is
-//! present; bytes are base64, ids URL-safe base64; unknown tagged fields do not show.
+//! Field names are in lower camel case. Every field of the version is present, except unknown
+//! tagged fields and tagged fields with their default value. Bytes use base64, and UUIDs use
+//! URL-safe base64.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -12,13 +13,13 @@ use crate::codec::{Ctx, Message, Records, UnknownTags, Uuid};
 
 pub use serde_json::{Map, Value};
 
-/// JSON that is not the message it should be.
+/// An error converting JSON to a message.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{}{field}: {reason}", if field.is_empty() { "the message" } else { "" })]
 pub struct JsonError {
-    /// The way to the member.
+    /// The path to the JSON member.
     pub field: String,
-    /// What is wrong with it.
+    /// The cause of the error.
     pub reason: String,
 }
 
@@ -41,15 +42,15 @@ impl JsonError {
     }
 }
 
-/// A value that has a JSON form. What depends on the version is decided by `ctx`.
+/// A value with a JSON representation. `ctx` selects the message version.
 pub trait Json: Sized {
-    /// Shows the value.
+    /// Converts the value to JSON.
     fn to_json(&self, ctx: Ctx) -> Value;
 
-    /// Reads the value.
+    /// Converts JSON to a value.
     ///
     /// # Errors
-    /// If a member is missing, unknown, or of another type.
+    /// If a member is missing, is unknown or has the wrong type.
     fn from_json(ctx: Ctx, value: &Value) -> Result<Self, JsonError>;
 
     /// The unknown tagged fields of the struct at the end of `path`, such as `topics`, `0`.
@@ -58,15 +59,15 @@ pub trait Json: Sized {
     }
 }
 
-/// Shows a message at `version`.
+/// Converts a message to JSON at `version`.
 pub fn to_json<M: Message + Json>(message: &M, version: i16) -> Value {
     message.to_json(M::ctx(version))
 }
 
-/// Reads a message at `version`.
+/// Converts JSON to a message at `version`.
 ///
 /// # Errors
-/// If a member is missing, unknown, or of another type.
+/// If a member is missing, is unknown or has the wrong type.
 pub fn from_json<M: Message + Json>(version: i16, value: &Value) -> Result<M, JsonError> {
     M::from_json(M::ctx(version), value)
 }

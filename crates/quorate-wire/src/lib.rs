@@ -1,13 +1,15 @@
-//! Kafka's bytes: messages, record batches, checksums. No sockets, no files.
+//! A codec for Kafka's protocol messages, record batches and metadata records. It performs no I/O.
 //!
-//! What comes in is not trusted: it decodes, or gives an error with field and position; it never
-//! panics, and never takes memory out of proportion to its size.
+//! Use [`Message`] to encode and decode a message, and [`batch::Batch`] to read log data.
 //!
-//! - [`message`]: the RPCs, one file each, as structs with `#[derive(Wire)]`;
-//! - [`control`] and [`metadata`]: what records hold;
+//! All input is untrusted. Decoding never panics, uses memory proportional to the input, and
+//! reports errors with the field and byte position.
+//!
+//! - [`message`]: requests and responses;
+//! - [`control`] and [`metadata`]: record values;
 //! - [`batch`]: record batches, read without copying and built in one pass;
-//! - [`frame`]: whole requests and responses with their size and header;
-//! - [`codec`]: how a struct becomes bytes.
+//! - [`frame`]: size prefixes and headers;
+//! - [`codec`]: primitive encodings and `#[derive(Wire)]`.
 
 extern crate self as quorate_wire;
 

@@ -1,9 +1,9 @@
-//! The RPCs of a controller's listener at every version of Kafka 4.4, one file an RPC or a few that belong
-//! together.
+//! The requests and responses of a controller listener, at every version in Kafka 4.4.
 //!
-//! The structs have Kafka's fields, and its names unless two schemas have the same for different things;
-//! what the fields mean is told by the KIP that each file names. Build one with `..Default::default()`: the
-//! defaults are the schema's. That a message is here says nothing of who serves it.
+//! Structs and fields use Kafka's names, except where names from two schemas would collide. Each
+//! source file cites the KIPs that define its fields. Construct messages with
+//! `..Default::default()` to get the schema defaults. A node does not necessarily serve every API
+//! defined here.
 
 #[cfg(feature = "vectors")]
 use serde_json::Value;
@@ -90,28 +90,28 @@ pub use update_features::*;
 pub use update_raft_voter::*;
 pub use vote::*;
 
-/// A request, and what answers it.
+/// A request message, with its response type and API key.
 pub trait Request: Message {
-    /// Answers it, at the same version.
+    /// The response type. A response uses the version of its request.
     type Response: Message;
-    /// Under which key it is asked.
+    /// The API key.
     const API: ApiKey;
 }
 
 /// Writes the list of APIs once: the enum, its numbers and the pairs of messages.
 macro_rules! apis {
     ($($(#[doc = $doc:literal])* $api:ident = $key:literal, $request:ident, $response:ident;)*) => {
-        /// An API whose messages are built.
+        /// An API that the codec supports.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum ApiKey {
             $($(#[doc = $doc])* $api = $key,)*
         }
 
         impl ApiKey {
-            /// All of them, by key.
+            /// All APIs, in key order.
             pub const ALL: &[ApiKey] = &[$(ApiKey::$api),*];
 
-            /// The API with this key, if it is built.
+            /// Returns the API with this key, if the codec supports it.
             pub fn from_code(key: i16) -> Option<ApiKey> {
                 match key {
                     $($key => Some(ApiKey::$api),)*
@@ -133,7 +133,7 @@ macro_rules! apis {
                 }
             }
 
-            /// The versions that are built, both ends included.
+            /// The versions that the codec supports.
             pub fn versions(self) -> core::ops::RangeInclusive<i16> {
                 match self {
                     $(ApiKey::$api => $request::VERSIONS,)*
@@ -168,108 +168,108 @@ macro_rules! apis {
 }
 
 apis! {
-    /// Records from a leader's log.
+    /// Fetches records from the leader's log.
     Fetch = 1, FetchRequest, FetchResponse;
-    /// Brokers, topics and partitions.
+    /// Describes brokers, topics and partitions.
     Metadata = 3, MetadataRequest, MetadataResponse;
-    /// The choice of a SASL mechanism.
+    /// Selects a SASL mechanism.
     SaslHandshake = 17, SaslHandshakeRequest, SaslHandshakeResponse;
-    /// What a node speaks.
+    /// Lists the APIs and features that a node supports.
     ApiVersions = 18, ApiVersionsRequest, ApiVersionsResponse;
-    /// New topics.
+    /// Creates topics.
     CreateTopics = 19, CreateTopicsRequest, CreateTopicsResponse;
-    /// Topics that go.
+    /// Deletes topics.
     DeleteTopics = 20, DeleteTopicsRequest, DeleteTopicsResponse;
-    /// The ACLs there are.
+    /// Lists the ACLs that match a filter.
     DescribeAcls = 29, DescribeAclsRequest, DescribeAclsResponse;
-    /// New ACLs.
+    /// Creates ACLs.
     CreateAcls = 30, CreateAclsRequest, CreateAclsResponse;
-    /// ACLs that go.
+    /// Deletes the ACLs that match the filters.
     DeleteAcls = 31, DeleteAclsRequest, DeleteAclsResponse;
-    /// The configurations of resources.
+    /// Describes resource configurations.
     DescribeConfigs = 32, DescribeConfigsRequest, DescribeConfigsResponse;
-    /// All configurations of a resource, set together.
+    /// Replaces the entire configuration of each resource.
     AlterConfigs = 33, AlterConfigsRequest, AlterConfigsResponse;
-    /// A round of authentication.
+    /// Performs one step of SASL authentication.
     SaslAuthenticate = 36, SaslAuthenticateRequest, SaslAuthenticateResponse;
-    /// More partitions.
+    /// Adds partitions to topics.
     CreatePartitions = 37, CreatePartitionsRequest, CreatePartitionsResponse;
-    /// A new delegation token.
+    /// Creates a delegation token.
     CreateDelegationToken = 38, CreateDelegationTokenRequest, CreateDelegationTokenResponse;
-    /// A delegation token that lives longer.
+    /// Renews a delegation token.
     RenewDelegationToken = 39, RenewDelegationTokenRequest, RenewDelegationTokenResponse;
-    /// A delegation token that ends.
+    /// Changes the expiry time of a delegation token.
     ExpireDelegationToken = 40, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse;
-    /// The delegation tokens there are.
+    /// Lists delegation tokens by owner.
     DescribeDelegationToken = 41, DescribeDelegationTokenRequest, DescribeDelegationTokenResponse;
-    /// Elections of partition leaders.
+    /// Triggers partition leader elections.
     ElectLeaders = 43, ElectLeadersRequest, ElectLeadersResponse;
-    /// Single configurations, set or deleted.
+    /// Changes individual configuration keys.
     IncrementalAlterConfigs = 44, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse;
-    /// Replicas that move.
+    /// Starts or cancels partition reassignments.
     AlterPartitionReassignments = 45, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse;
-    /// The replicas that are moving.
+    /// Lists ongoing partition reassignments.
     ListPartitionReassignments = 46, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse;
-    /// The quotas there are.
+    /// Lists the client quotas that match a filter.
     DescribeClientQuotas = 48, DescribeClientQuotasRequest, DescribeClientQuotasResponse;
-    /// Quotas, set or deleted.
+    /// Sets or removes client quotas.
     AlterClientQuotas = 49, AlterClientQuotasRequest, AlterClientQuotasResponse;
-    /// The SCRAM credentials there are.
+    /// Lists users' SCRAM credentials.
     DescribeUserScramCredentials = 50, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse;
-    /// SCRAM credentials, set or deleted.
+    /// Sets or deletes SCRAM credentials.
     AlterUserScramCredentials = 51, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse;
-    /// Votes and pre-votes.
+    /// Requests a vote or pre-vote.
     Vote = 52, VoteRequest, VoteResponse;
-    /// A leader announces itself.
+    /// Announces the leader of an epoch.
     BeginQuorumEpoch = 53, BeginQuorumEpochRequest, BeginQuorumEpochResponse;
-    /// A leader resigns.
+    /// Announces that the leader has resigned.
     EndQuorumEpoch = 54, EndQuorumEpochRequest, EndQuorumEpochResponse;
-    /// The state of a quorum, from its leader.
+    /// Describes the quorum as its leader sees it.
     DescribeQuorum = 55, DescribeQuorumRequest, DescribeQuorumResponse;
-    /// The in-sync replicas of partitions, from their leaders.
+    /// Changes the ISR of partitions. Sent by their leader.
     AlterPartition = 56, AlterPartitionRequest, AlterPartitionResponse;
-    /// The levels of features, changed.
+    /// Changes finalized feature levels.
     UpdateFeatures = 57, UpdateFeaturesRequest, UpdateFeaturesResponse;
-    /// A request that a broker passes on.
+    /// Forwards a client's request from a broker to the active controller.
     Envelope = 58, EnvelopeRequest, EnvelopeResponse;
-    /// Slices of a snapshot.
+    /// Fetches a chunk of a snapshot.
     FetchSnapshot = 59, FetchSnapshotRequest, FetchSnapshotResponse;
-    /// The nodes of a cluster.
+    /// Lists the cluster's brokers or controllers.
     DescribeCluster = 60, DescribeClusterRequest, DescribeClusterResponse;
-    /// A broker joins.
+    /// Registers a broker.
     BrokerRegistration = 62, BrokerRegistrationRequest, BrokerRegistrationResponse;
-    /// A broker is alive.
+    /// Renews a broker's session and reports its state.
     BrokerHeartbeat = 63, BrokerHeartbeatRequest, BrokerHeartbeatResponse;
-    /// A broker leaves for good.
+    /// Removes a broker's registration.
     UnregisterBroker = 64, UnregisterBrokerRequest, UnregisterBrokerResponse;
-    /// A block of producer ids.
+    /// Allocates a block of producer ids to a broker.
     AllocateProducerIds = 67, AllocateProducerIdsRequest, AllocateProducerIdsResponse;
-    /// A controller says what it is.
+    /// Registers a controller's endpoints and supported features.
     ControllerRegistration = 70, ControllerRegistrationRequest, ControllerRegistrationResponse;
-    /// The log directories of replicas.
+    /// Reports the log directories of a broker's replicas.
     AssignReplicasToDirs = 73, AssignReplicasToDirsRequest, AssignReplicasToDirsResponse;
-    /// The resources that have configurations.
+    /// Lists the resources that have configurations.
     ListConfigResources = 74, ListConfigResourcesRequest, ListConfigResourcesResponse;
-    /// Topics and partitions, a page at a time.
+    /// Describes topics and partitions, one page at a time.
     DescribeTopicPartitions = 75, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse;
-    /// A replica becomes a voter.
+    /// Adds a replica to the voter set.
     AddRaftVoter = 80, AddRaftVoterRequest, AddRaftVoterResponse;
-    /// A voter becomes an observer.
+    /// Removes a replica from the voter set.
     RemoveRaftVoter = 81, RemoveRaftVoterRequest, RemoveRaftVoterResponse;
-    /// A voter says what it is.
+    /// Updates a voter's endpoints and supported `kraft.version` range.
     UpdateRaftVoter = 82, UpdateRaftVoterRequest, UpdateRaftVoterResponse;
-    /// A registration of a controller goes.
+    /// Removes a controller's registration.
     UnregisterController = 94, UnregisterControllerRequest, UnregisterControllerResponse;
-    /// A replica's own view; private to Quorate.
+    /// Describes a replica's local state. Private to Quorate.
     DescribeReplica = 31000, DescribeReplicaRequest, DescribeReplicaResponse;
-    /// A snapshot is wanted now; private to Quorate.
+    /// Creates a snapshot on demand. Private to Quorate.
     CreateSnapshot = 31001, CreateSnapshotRequest, CreateSnapshotResponse;
-    /// Other voters, one at a time; private to Quorate.
+    /// Moves to a target voter set, one voter at a time. Private to Quorate.
     AlterQuorum = 31002, AlterQuorumRequest, AlterQuorumResponse;
 }
 
 impl ApiKey {
-    /// Whether only Quorate's own clients may hear of it.
+    /// Whether ApiVersions advertises the API only to Quorate's own clients.
     pub fn is_private(self) -> bool {
         matches!(self, ApiKey::DescribeReplica | ApiKey::CreateSnapshot | ApiKey::AlterQuorum)
     }
@@ -280,8 +280,8 @@ pub fn request_header_version(api: ApiKey, version: i16) -> i16 {
     if version >= api.flexible_since() { 2 } else { 1 }
 }
 
-/// The version of the [`ResponseHeader`] before a response of this version. ApiVersions always has 0:
-/// whoever asks does not know yet what the other side speaks.
+/// Returns the [`ResponseHeader`] version for a response. ApiVersions always uses 0, because the
+/// client does not yet know which versions the server supports.
 pub fn response_header_version(api: ApiKey, version: i16) -> i16 {
     match api {
         ApiKey::ApiVersions => 0,
@@ -290,23 +290,23 @@ pub fn response_header_version(api: ApiKey, version: i16) -> i16 {
     }
 }
 
-/// Where a leader named in a response listens.
+/// The endpoint of a leader named in a response.
 ///
-/// Differs from Kafka: a response of a version without endpoints drops them; Java cannot encode it.
+/// Differs from Kafka: versions without endpoints omit them, where Kafka fails to encode.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct NodeEndpoint {
-    /// Which node.
+    /// The node id.
     pub node_id: i32,
     /// A host name or address.
     pub host: String,
     /// A port.
     pub port: u16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A named address: a listener of a node, an endpoint of a voter.
+/// A named endpoint of a node.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct Listener {
     /// The listener's name, in upper case between replicas.
@@ -315,10 +315,10 @@ pub struct Listener {
     pub host: String,
     /// A port.
     pub port: u16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Where the leader that sends a request listens.
+/// An endpoint of the leader that sends a request.
 pub type LeaderEndpoint = Listener;

@@ -1,7 +1,7 @@
-//! Metadata records: what the values of data records hold (KIP-631).
+//! Metadata records: the values of the metadata log's data records (KIP-631).
 //!
-//! A value is `uvarint frame version (1), uvarint type, uvarint version`, then the message, always
-//! flexible, and nothing behind it.
+//! A value is `uvarint frame version (1), uvarint type, uvarint version`, followed by the message
+//! in the flexible encoding. Trailing bytes are not allowed.
 
 use bytes::{Bytes, BytesMut};
 #[cfg(feature = "json")]
@@ -45,7 +45,7 @@ macro_rules! records {
             /// Reads the value of a data record, and the version that it was written at.
             ///
             /// # Errors
-            /// If it does not decode, or is of a type that is not known ([`DecodeErrorKind::UnknownKey`]).
+            /// If the value is malformed or its type is unknown ([`DecodeErrorKind::UnknownKey`]).
             pub fn decode(value: Bytes) -> Result<(MetadataRecord, i16), DecodeError> {
                 let (key, version, body) = split(value)?;
                 let record = match key {
@@ -61,7 +61,7 @@ macro_rules! records {
             /// Encodes the value of a data record.
             ///
             /// # Errors
-            /// If `version` cannot carry the record.
+            /// If the record cannot be encoded at `version`.
             pub fn encode(&self, version: i16) -> Result<Bytes, EncodeError> {
                 match self {
                     $(MetadataRecord::$kind(record) => encode(record, version),)*
@@ -75,7 +75,7 @@ macro_rules! records {
                 }
             }
 
-            /// Shows the fields that `version` has, in the form of [`crate::json`].
+            /// Converts the record to JSON at `version`. See [`crate::json`].
             #[cfg(feature = "json")]
             pub fn to_json(&self, version: i16) -> Value {
                 match self {
@@ -96,68 +96,68 @@ macro_rules! records {
 }
 
 records! {
-    /// Type 0: a broker joins the cluster, or comes back to it.
+    /// Type 0: registers or re-registers a broker.
     RegisterBroker = 0, RegisterBrokerRecord;
-    /// Type 1: a broker leaves for good.
+    /// Type 1: removes a broker's registration.
     UnregisterBroker = 1, UnregisterBrokerRecord;
-    /// Type 2: a topic is made.
+    /// Type 2: creates a topic.
     Topic = 2, TopicRecord;
-    /// Type 3: a partition is made.
+    /// Type 3: creates a partition.
     Partition = 3, PartitionRecord;
-    /// Type 4: a configuration of a resource changes.
+    /// Type 4: sets or removes a configuration entry.
     Config = 4, ConfigRecord;
-    /// Type 5: something about a partition changes.
+    /// Type 5: updates a partition.
     PartitionChange = 5, PartitionChangeRecord;
-    /// Type 7: a broker is fenced.
+    /// Type 7: fences a broker.
     FenceBroker = 7, FenceBrokerRecord;
-    /// Type 8: a broker is fenced no longer.
+    /// Type 8: unfences a broker.
     UnfenceBroker = 8, UnfenceBrokerRecord;
-    /// Type 9: a topic and its partitions go.
+    /// Type 9: deletes a topic and its partitions.
     RemoveTopic = 9, RemoveTopicRecord;
-    /// Type 10: a delegation token is made, or renewed.
+    /// Type 10: creates or renews a delegation token.
     DelegationToken = 10, DelegationTokenRecord;
-    /// Type 11: a SCRAM credential is set.
+    /// Type 11: sets a SCRAM credential.
     UserScramCredential = 11, UserScramCredentialRecord;
-    /// Type 12: the level of a feature.
+    /// Type 12: sets a feature level.
     FeatureLevel = 12, FeatureLevelRecord;
-    /// Type 14: a quota changes.
+    /// Type 14: sets or removes a client quota.
     ClientQuota = 14, ClientQuotaRecord;
-    /// Type 15: a block of producer ids is handed out.
+    /// Type 15: allocates a block of producer ids.
     ProducerIds = 15, ProducerIdsRecord;
-    /// Type 17: something about a broker changes.
+    /// Type 17: updates a broker's registration.
     BrokerRegistrationChange = 17, BrokerRegistrationChangeRecord;
-    /// Type 18: an ACL is made.
+    /// Type 18: creates an ACL.
     AccessControlEntry = 18, AccessControlEntryRecord;
-    /// Type 19: an ACL goes.
+    /// Type 19: deletes an ACL.
     RemoveAccessControlEntry = 19, RemoveAccessControlEntryRecord;
-    /// Type 20: nothing.
+    /// Type 20: has no effect.
     NoOp = 20, NoOpRecord;
-    /// Type 21: how far the migration from ZooKeeper is.
+    /// Type 21: sets the ZooKeeper migration state.
     ZkMigrationState = 21, ZkMigrationStateRecord;
-    /// Type 22: a SCRAM credential goes.
+    /// Type 22: deletes a SCRAM credential.
     RemoveUserScramCredential = 22, RemoveUserScramCredentialRecord;
-    /// Type 23: a transaction begins.
+    /// Type 23: begins a transaction.
     BeginTransaction = 23, BeginTransactionRecord;
-    /// Type 24: its records count.
+    /// Type 24: commits the open transaction.
     EndTransaction = 24, EndTransactionRecord;
-    /// Type 25: its records do not count.
+    /// Type 25: aborts the open transaction.
     AbortTransaction = 25, AbortTransactionRecord;
-    /// Type 26: a delegation token goes.
+    /// Type 26: deletes a delegation token.
     RemoveDelegationToken = 26, RemoveDelegationTokenRecord;
-    /// Type 27: a controller says what it is.
+    /// Type 27: registers a controller.
     RegisterController = 27, RegisterControllerRecord;
-    /// Type 28: topics lose their eligible leader replicas.
+    /// Type 28: clears eligible leader replicas.
     ClearElr = 28, ClearElrRecord;
-    /// Type 29: a controller's registration goes.
+    /// Type 29: removes a controller's registration.
     UnregisterController = 29, UnregisterControllerRecord;
 }
 
 const NAME: &str = "MetadataRecord";
 
-/// Takes the frame off a value: the type, the version and the message's bytes.
+/// Splits a record value into its type, version and encoded message.
 ///
 /// # Errors
-/// If the frame is cut short, of another version than 1, or has numbers that no record can have.
+/// If the prefix is truncated, the frame version is not 1, or the type or version is out of range.
 pub fn split(value: Bytes) -> Result<(i16, i16, Bytes), DecodeError> {
     let mut reader = Reader::new(value);
     let mut number = |field| {

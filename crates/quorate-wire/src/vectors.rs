@@ -1,7 +1,7 @@
-//! Checks this crate against golden vectors: bytes written by Kafka, with what Kafka reads in them.
+//! Checks the codec against golden vectors: bytes encoded by Kafka, paired with their decoded form.
 //!
-//! A file has one JSON object a line; `testdata/wire/README.md` tells its form. Every line is checked
-//! both ways, and cut short at every byte. Lines of messages that are not built are counted.
+//! A file holds one JSON object per line, as described in `testdata/wire/README.md`. Each vector is
+//! decoded, encoded and truncated at every byte. Unsupported messages are skipped and counted.
 
 use std::collections::BTreeMap;
 
@@ -18,26 +18,26 @@ mod batches;
 mod frames;
 mod messages;
 
-/// What the check of a file found.
+/// The result of checking a vector file.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// How many lines are as they should be.
+    /// The number of vectors that passed.
     pub passed: usize,
-    /// The lines that are not, and why.
+    /// A description of each failure.
     pub failed: Vec<String>,
-    /// How many lines were left out, by message.
+    /// The number of skipped vectors, by message name.
     pub left_out: BTreeMap<String, usize>,
-    /// Lines that Java takes and we refuse on purpose; they are among those that passed.
+    /// Vectors that Kafka accepts and this codec deliberately rejects. They count as passed.
     pub stricter: Vec<String>,
 }
 
 impl Report {
-    /// How many lines were left out.
+    /// The total number of skipped vectors.
     pub fn left_out_count(&self) -> usize {
         self.left_out.values().sum()
     }
 
-    /// Adds what another file gave.
+    /// Adds the results of another file.
     pub fn merge(&mut self, other: Report) {
         self.passed += other.passed;
         self.failed.extend(other.failed);
@@ -149,12 +149,12 @@ fn member<'a>(line: &'a Value, name: &str) -> Result<&'a Value, String> {
 }
 
 fn string<'a>(line: &'a Value, name: &str) -> Result<&'a str, String> {
-    member(line, name)?.as_str().ok_or_else(|| format!("`{name}` is no string"))
+    member(line, name)?.as_str().ok_or_else(|| format!("`{name}` is not a string"))
 }
 
 fn int16(line: &Value, name: &str) -> Result<i16, String> {
     let number = member(line, name)?.as_i64().and_then(|number| i16::try_from(number).ok());
-    number.ok_or_else(|| format!("`{name}` is no int16"))
+    number.ok_or_else(|| format!("`{name}` is not an int16"))
 }
 
 fn hex(line: &Value, name: &str) -> Result<Bytes, String> {

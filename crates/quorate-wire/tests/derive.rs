@@ -163,7 +163,7 @@ fn errors_name_field_and_position() {
     assert_eq!(error.kind, DecodeErrorKind::TagSize { tag: 9 });
 
     let error = Sample::decode_exact(0, Bytes::from_static(b"\0\0\0")).expect_err("cut");
-    assert_eq!(error.to_string(), "Sample.id at byte 0: needs 4 bytes, 3 are left");
+    assert_eq!(error.to_string(), "Sample.id at byte 0: expected 4 bytes, found 3");
     let error = Sample::decode_exact(9, Bytes::new()).expect_err("no such version");
     assert_eq!(error.kind, DecodeErrorKind::UnsupportedVersion { version: 9 });
     let trailing = [&encode(2, &text())[..], b"rest"].concat();

@@ -368,10 +368,7 @@ fn a_request_header_is_read_at_the_version_that_it_names() {
     assert!(read(b"\0\x12\0\x63\0\0\0\x07\0\x01c\0").is_ok());
     let unknown = read(b"\x7f\xff\0\0\0\0\0\0").expect_err("no such API");
     assert_eq!(unknown.kind, DecodeErrorKind::UnknownKey { key: 32_767 });
-    assert_eq!(
-        unknown.to_string(),
-        "RequestHeader.requestApiKey at byte 0: type 32767 is not known"
-    );
+    assert_eq!(unknown.to_string(), "RequestHeader.requestApiKey at byte 0: unknown type 32767");
     let cut = read(b"\0\x12\0").expect_err("cut");
     assert_eq!(cut.kind, DecodeErrorKind::Truncated { needed: 4, left: 3 });
 }

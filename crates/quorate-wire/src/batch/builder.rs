@@ -10,11 +10,11 @@ use crate::error::EncodeError;
 /// Attributes, timestampDelta 0, headerCount 0: one byte each.
 const FIXED_RECORD_LEN: usize = 3;
 
-/// A data batch as a leader writes it: no keys, no headers, one time for all.
+/// Encodes a data batch. The records have no keys or headers, and share one timestamp.
 ///
 /// # Panics
-/// If there are no values, an empty one, or more than a batch can hold: whoever gathers the values
-/// keeps to its own, smaller bounds.
+/// If `values` is empty, a value is empty, or the batch would reach 2 GiB. The caller must enforce
+/// its own batch size limit.
 pub fn encode_data(
     base_offset: i64,
     leader_epoch: i32,
@@ -24,7 +24,7 @@ pub fn encode_data(
     let len = data_batch_len(values.iter().map(Bytes::len));
     let mut buf = open(base_offset, leader_epoch, timestamp_ms, 0, values.len(), len);
     for (index, value) in values.iter().enumerate() {
-        assert!(!value.is_empty(), "an empty record has no place in a metadata log");
+        assert!(!value.is_empty(), "a metadata log cannot hold an empty record");
         let delta = offset_delta(index);
         put_varint(&mut buf, signed(body_len(delta, None, value.len())));
         put_record(&mut buf, delta, None, value.len());
@@ -34,7 +34,7 @@ pub fn encode_data(
     close(buf, len)
 }
 
-/// A batch of control records.
+/// Encodes a control batch.
 ///
 /// # Errors
 /// If a record has a field longer than the format allows.
@@ -65,8 +65,7 @@ pub fn data_batch_len(value_lens: impl IntoIterator<Item = usize>) -> usize {
     records.fold(HEADER_LEN, |len, (index, value)| len + record_len(offset_delta(index), value))
 }
 
-/// The exact size of one data record: what a value adds to a batch in which it is number
-/// `offset_delta`.
+/// The exact encoded size of a data record at index `offset_delta` in its batch.
 pub fn record_len(offset_delta: i32, value_len: usize) -> usize {
     framed_len(body_len(offset_delta, None, value_len))
 }
@@ -117,7 +116,7 @@ fn open(
     count: usize,
     len: usize,
 ) -> BytesMut {
-    assert!(count > 0, "an empty batch has no place in a metadata log");
+    assert!(count > 0, "a metadata log cannot hold an empty batch");
     let mut buf = BytesMut::with_capacity(len);
     buf.put_i64(base_offset);
     buf.put_i32(signed(len - LENGTH_BASE));

@@ -11,13 +11,13 @@ use super::{Batch, BatchError, HEADER_LEN};
 /// One record, borrowed from its batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordView<'a> {
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// Its offset less the batch's first.
+    /// The offset relative to the batch's base offset.
     pub offset_delta: i32,
-    /// Its time in milliseconds since 1970.
+    /// The timestamp, in Unix milliseconds.
     pub timestamp: i64,
-    /// Its own time less the batch's first.
+    /// The timestamp relative to the batch's base timestamp.
     pub timestamp_delta: i64,
     /// Unused by Kafka.
     pub attributes: i8,
@@ -30,7 +30,7 @@ pub struct RecordView<'a> {
 }
 
 impl<'a> RecordView<'a> {
-    /// The headers; every one was checked.
+    /// Iterates over the headers, which were validated when the record was read.
     pub fn headers(&self) -> Headers<'a> {
         let mut cursor = Cursor { bytes: self.headers, position: 0 };
         // Past the count, which was read before.
@@ -38,7 +38,7 @@ impl<'a> RecordView<'a> {
         Headers { cursor, left: self.header_count }
     }
 
-    /// How many headers there are.
+    /// The number of headers.
     pub fn header_count(&self) -> i32 {
         self.header_count
     }
@@ -49,10 +49,10 @@ impl<'a> RecordView<'a> {
     }
 }
 
-/// A header of a record: a key, and perhaps a value.
+/// A record header: a key and an optional value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// The key; UTF-8 by custom.
+    /// The key; UTF-8 by convention.
     pub key: &'a [u8],
     /// The value.
     pub value: Option<&'a [u8]>,
@@ -131,7 +131,7 @@ impl<'a> Iterator for Records<'a> {
 type Reason = &'static str;
 
 fn read_record<'a>(batch: &Batch, outer: &mut Cursor<'a>) -> Result<RecordView<'a>, Reason> {
-    let length = usize::try_from(outer.varint()?).map_err(|_| "its length is negative")?;
+    let length = usize::try_from(outer.varint()?).map_err(|_| "negative record length")?;
     let mut cursor = Cursor { bytes: outer.take(length)?, position: 0 };
     let attributes = i8::from_be_bytes([cursor.byte()?]);
     let timestamp_delta = cursor.varlong()?;
@@ -141,17 +141,17 @@ fn read_record<'a>(batch: &Batch, outer: &mut Cursor<'a>) -> Result<RecordView<'
     let headers = cursor.rest();
     let header_count = cursor.varint()?;
     if header_count < 0 {
-        return Err("its number of headers is negative");
+        return Err("negative header count");
     }
     for _ in 0..header_count {
         cursor.header()?;
     }
     if cursor.left() > 0 {
-        return Err("it does not end where its length says");
+        return Err("the record length does not match its contents");
     }
     let header = batch.header();
     let offset =
-        header.base_offset.checked_add(offset_delta.into()).ok_or("its offset is out of range")?;
+        header.base_offset.checked_add(offset_delta.into()).ok_or("offset out of range")?;
     let timestamp = match header.is_log_append_time() {
         true => header.max_timestamp,
         // Java's sum wraps too.
@@ -187,13 +187,13 @@ impl<'a> Cursor<'a> {
     }
 
     fn byte(&mut self) -> Result<u8, Reason> {
-        let byte = self.rest().first().copied().ok_or("it is cut short")?;
+        let byte = self.rest().first().copied().ok_or("truncated record")?;
         self.position += 1;
         Ok(byte)
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], Reason> {
-        let taken = self.rest().get(..len).ok_or("a length in it is larger than what is left")?;
+        let taken = self.rest().get(..len).ok_or("a length exceeds the remaining bytes")?;
         self.position += len;
         Ok(taken)
     }
@@ -213,14 +213,14 @@ impl<'a> Cursor<'a> {
 
     fn varint(&mut self) -> Result<i32, Reason> {
         let raw = self.unsigned(5)?;
-        let raw = u32::try_from(raw).map_err(|_| "a number in it does not fit")?;
-        let magnitude = i32::try_from(raw >> 1).map_err(|_| "a number in it does not fit")?;
+        let raw = u32::try_from(raw).map_err(|_| "varint overflow")?;
+        let magnitude = i32::try_from(raw >> 1).map_err(|_| "varint overflow")?;
         Ok(if raw & 1 == 0 { magnitude } else { !magnitude })
     }
 
     fn varlong(&mut self) -> Result<i64, Reason> {
         let raw = self.unsigned(10)?;
-        let magnitude = i64::try_from(raw >> 1).map_err(|_| "a number in it does not fit")?;
+        let magnitude = i64::try_from(raw >> 1).map_err(|_| "varint overflow")?;
         Ok(if raw & 1 == 0 { magnitude } else { !magnitude })
     }
 
@@ -231,13 +231,13 @@ impl<'a> Cursor<'a> {
             let bits = u64::from(byte & 0x7f);
             let shift = 7 * index;
             if bits.checked_shl(shift).is_none_or(|shifted| shifted >> shift != bits) {
-                return Err("a number in it does not fit");
+                return Err("varint overflow");
             }
             value |= bits << shift;
             if byte & 0x80 == 0 {
                 return Ok(value);
             }
         }
-        Err("a number in it does not end")
+        Err("unterminated varint")
     }
 }

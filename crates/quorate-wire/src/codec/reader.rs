@@ -10,7 +10,7 @@ use crate::error::{DecodeError, DecodeErrorKind};
 const BUDGET_FACTOR: usize = 16;
 const BUDGET_FREE: usize = 64 * 1024;
 
-/// Reads values off the front of its bytes, and never past their end.
+/// A bounds-checked cursor for decoding a message.
 #[derive(Debug)]
 pub struct Reader {
     bytes: Bytes,
@@ -35,35 +35,35 @@ impl Reader {
         self.budget = bytes;
     }
 
-    /// What has not been read.
+    /// Returns the unread bytes.
     pub fn into_rest(mut self) -> Bytes {
         self.bytes.split_off(self.position)
     }
 
-    /// How many bytes may still be read.
+    /// The number of bytes remaining.
     pub fn left(&self) -> usize {
         self.end - self.position
     }
 
-    /// An error at the present position.
+    /// Creates an error at the current position.
     pub fn error(&self, kind: DecodeErrorKind) -> DecodeError {
         DecodeError::new(kind, self.position)
     }
 
-    /// The error that a null gives where none may be.
+    /// Creates the error for a null in a non-nullable field.
     pub fn null(&self) -> DecodeError {
         self.error(DecodeErrorKind::Null)
     }
 
-    /// The error that a tag gives in a version without it.
+    /// Creates the error for a tag that `version` does not define.
     pub fn tag_not_in_version(&self, tag: u32, version: i16) -> DecodeError {
         self.error(DecodeErrorKind::TagNotInVersion { tag, version })
     }
 
-    /// The next `N` bytes.
+    /// Reads `N` bytes.
     ///
     /// # Errors
-    /// If fewer are left.
+    /// If too few bytes remain.
     #[inline]
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let found = self.bytes.get(self.position..self.end).and_then(<[u8]>::first_chunk);
@@ -72,28 +72,27 @@ impl Reader {
         Ok(found)
     }
 
-    /// The next `len` bytes, as a slice of the input.
+    /// Reads `len` bytes without copying them.
     ///
     /// # Errors
-    /// If fewer are left.
+    /// If too few bytes remain.
     pub fn take(&mut self, len: usize) -> Result<Bytes, DecodeError> {
         let from = self.advance(len)?;
         Ok(self.bytes.slice(from..self.position))
     }
 
-    /// Passes over the next `len` bytes.
+    /// Skips `len` bytes.
     ///
     /// # Errors
-    /// If fewer are left.
+    /// If too few bytes remain.
     pub fn skip(&mut self, len: usize) -> Result<(), DecodeError> {
         self.advance(len).map(|_| ())
     }
 
-    /// An unsigned variable-length integer of at most five bytes. Needlessly long ones are taken, as
-    /// Java's are.
+    /// Reads an unsigned varint of up to five bytes. Accepts non-minimal encodings, as Kafka does.
     ///
     /// # Errors
-    /// If it does not end, or does not fit 32 bits.
+    /// If the varint is unterminated or overflows 32 bits.
     #[inline]
     pub fn uvarint(&mut self) -> Result<u32, DecodeError> {
         let mut value = 0u32;
@@ -124,10 +123,10 @@ impl Reader {
         Ok(usize::try_from(i32::from_be_bytes(self.array()?)).ok())
     }
 
-    /// The length of an array, checked against the bytes left: no element is shorter than one.
+    /// Reads an array length, or `None` for null. Each element needs at least one remaining byte.
     ///
     /// # Errors
-    /// The length does not decode, or exceeds [`MAX_ARRAY_ELEMENTS`] or the bytes left.
+    /// If the length is malformed, or exceeds [`MAX_ARRAY_ELEMENTS`] or the remaining bytes.
     pub fn array_length(&mut self, ctx: Ctx) -> Result<Option<usize>, DecodeError> {
         let Some(count) = self.length(ctx)? else { return Ok(None) };
         if count > MAX_ARRAY_ELEMENTS {
@@ -166,10 +165,10 @@ impl Reader {
         Ok(())
     }
 
-    /// How many tagged fields follow.
+    /// Reads the number of tagged fields.
     ///
     /// # Errors
-    /// If there are too many, or more than bytes for them.
+    /// If the count exceeds [`MAX_TAGS`] or the remaining bytes.
     pub fn tag_count(&mut self) -> Result<usize, DecodeError> {
         let count = usize::try_from(self.uvarint()?).unwrap_or(usize::MAX);
         if count > MAX_TAGS {
@@ -181,10 +180,10 @@ impl Reader {
         }
     }
 
-    /// A tag and the size of its content, which is there.
+    /// Reads the tag and size of a tagged field.
     ///
     /// # Errors
-    /// If it is not there.
+    /// If either is malformed, or the size exceeds the remaining bytes.
     pub fn tag(&mut self) -> Result<(u32, usize), DecodeError> {
         let tag = self.uvarint()?;
         let size = usize::try_from(self.uvarint()?).unwrap_or(usize::MAX);
@@ -194,12 +193,12 @@ impl Reader {
         }
     }
 
-    /// Reads a known tagged field from its own `size` bytes, which it must use up.
+    /// Reads the value of a known tagged field, which must occupy exactly `size` bytes.
     ///
-    /// Differs from Kafka: Java ignores the size and reads on as far as the content goes.
+    /// Differs from Kafka, which ignores the declared size of a known tag.
     ///
     /// # Errors
-    /// If it does not use them up, or needs more.
+    /// If the value is malformed or its size differs from `size`.
     pub fn tagged<T: Wire>(&mut self, ctx: Ctx, tag: u32, size: usize) -> Result<T, DecodeError> {
         let outer = self.end;
         if size > self.left() {

@@ -5,14 +5,14 @@ use bytes::Bytes;
 use super::{Ctx, Reader, tag_len};
 use crate::error::{DecodeError, EncodeError};
 
-/// Tagged fields that the struct they stand in does not know, ascending by tag. They are kept when
-/// read and written back.
+/// Tagged fields that are not in a struct's schema, sorted by tag. They survive decoding and
+/// re-encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::box_collection)] // One word in every struct of every message.
 pub struct UnknownTags(Option<Box<Vec<(u32, Bytes)>>>);
 
 impl UnknownTags {
-    /// Adds a field behind those with the same tag.
+    /// Inserts a field after any existing fields with the same tag.
     pub fn push(&mut self, tag: u32, data: Bytes) {
         let tags = self.0.get_or_insert_default();
         let at = tags.partition_point(|(other, _)| *other <= tag);
@@ -24,17 +24,17 @@ impl UnknownTags {
         self.iter().filter(|(other, _)| *other == tag).last().map(|(_, data)| data)
     }
 
-    /// All of them, ascending by tag.
+    /// Iterates over the fields in tag order.
     pub fn iter(&self) -> impl Iterator<Item = (u32, &Bytes)> {
         self.0.iter().flat_map(|tags| tags.iter()).map(|(tag, data)| (*tag, data))
     }
 
-    /// How many there are.
+    /// The number of fields.
     pub fn count(&self) -> usize {
         self.0.as_ref().map_or(0, |tags| tags.len())
     }
 
-    /// Whether there are none.
+    /// Whether the collection is empty.
     pub fn is_empty(&self) -> bool {
         self.count() == 0
     }

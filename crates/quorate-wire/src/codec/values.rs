@@ -12,12 +12,12 @@ use super::writer::length_len;
 use super::{Ctx, MAX_ARRAY_ELEMENTS, MAX_STRING_LEN, Nullable, Reader, Wire, Writer};
 use crate::error::{DecodeError, EncodeError};
 
-/// A 128-bit id: of a topic, or of a log directory.
+/// A 128-bit id of a topic or log directory.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub [u8; 16]);
 
 impl Uuid {
-    /// Stands for "not known" and "not given".
+    /// The id that means unknown or absent.
     pub const ZERO: Uuid = Uuid([0; 16]);
 
     /// The id of the topic `__cluster_metadata`.
@@ -37,12 +37,13 @@ impl fmt::Debug for Uuid {
     }
 }
 
-/// Text that is not a [`Uuid`].
+/// The error returned when a string is not a valid [`Uuid`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not 16 bytes in URL-safe base64")]
 pub struct UuidError(String);
 
-/// Takes what Java takes: at most 24 characters, padding or not, stray bits in the last character.
+/// Accepts the same input as Kafka: up to 24 characters, with optional padding. Ignores unused bits
+/// in the last character.
 impl FromStr for Uuid {
     type Err = UuidError;
 
@@ -64,23 +65,23 @@ const UUID_TEXT: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Record batches as they travel: any number of slices on the way out, one on the way in. They are
-/// never parsed and, but for [`crate::Message::encode`], never copied by the codec.
+/// Encoded record batches, held in one buffer after decoding and in any number for encoding. The
+/// codec never parses them, and only [`crate::Message::encode`] copies them.
 #[derive(Clone, Debug, Default)]
 pub struct Records(pub Vec<Bytes>);
 
 impl Records {
-    /// How many bytes they are.
+    /// The total size in bytes.
     pub fn len(&self) -> usize {
         self.0.iter().map(Bytes::len).sum()
     }
 
-    /// Whether there are none.
+    /// Whether the collection is empty.
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(Bytes::is_empty)
     }
 
-    /// All of them in one slice; copies only if there are several.
+    /// Joins the buffers into one. Copies only if there is more than one.
     pub fn into_bytes(mut self) -> Bytes {
         match self.0.len() {
             0 => Bytes::new(),
@@ -96,7 +97,7 @@ impl From<Bytes> for Records {
     }
 }
 
-/// Equal bytes, however they are cut.
+/// Compares the bytes, ignoring buffer boundaries.
 impl PartialEq for Records {
     fn eq(&self, other: &Records) -> bool {
         self.len() == other.len() && self.0.iter().flatten().eq(other.0.iter().flatten())
@@ -128,7 +129,7 @@ macro_rules! numbers {
 
 numbers!(i8, i16, u16, i32, i64, f64);
 
-/// Any byte but zero reads as true, as for Java.
+/// Any non-zero byte decodes as true, as in Kafka.
 impl Wire for bool {
     fn wire_len(&self, _: Ctx) -> Result<usize, EncodeError> {
         Ok(1)

@@ -18,17 +18,17 @@ impl Writer {
         Writer { buf, parts: None }
     }
 
-    /// Appends to `buf`, but passes records on as slices of their own.
+    /// Appends to `buf`, but keeps record batches in separate buffers to avoid copying them.
     pub fn vectored(buf: BytesMut) -> Writer {
         Writer { buf, parts: Some(Vec::new()) }
     }
 
-    /// What was written, if nothing was passed on.
+    /// Returns the output of a [contiguous](Writer::contiguous) writer.
     pub fn into_buf(self) -> BytesMut {
         self.buf
     }
 
-    /// What was written, in order; no slice is empty.
+    /// Returns the output as a sequence of non-empty buffers.
     pub fn into_parts(mut self) -> Vec<Bytes> {
         let mut parts = self.parts.take().unwrap_or_default();
         if !self.buf.is_empty() {
@@ -37,13 +37,13 @@ impl Writer {
         parts
     }
 
-    /// Writes bytes as they are.
+    /// Writes raw bytes.
     #[inline]
     pub fn slice(&mut self, bytes: &[u8]) {
         self.buf.put_slice(bytes);
     }
 
-    /// Writes bytes as they are; on the way to a vectored write they are not copied.
+    /// Writes raw bytes. A vectored writer shares the buffer instead of copying it.
     pub fn shared(&mut self, bytes: &Bytes) {
         match &mut self.parts {
             None => self.buf.put_slice(bytes),
@@ -67,7 +67,7 @@ impl Writer {
         self.buf.put_u8(low_bits(value));
     }
 
-    /// Writes how many tagged fields follow.
+    /// Writes the number of tagged fields.
     pub fn tag_count(&mut self, count: usize) {
         self.uvarint(fit(count));
     }
@@ -80,7 +80,7 @@ impl Writer {
         value.write(ctx, self);
     }
 
-    /// Writes a tagged field whose content is known as bytes alone.
+    /// Writes a tagged field that is already encoded.
     pub fn unknown_tag(&mut self, tag: u32, data: &Bytes) {
         self.uvarint(tag);
         self.uvarint(fit(data.len()));
@@ -130,7 +130,7 @@ pub fn tag_len(tag: u32, size: usize) -> usize {
 /// The encoded size of a count of tagged fields.
 ///
 /// # Errors
-/// If a peer would refuse as many.
+/// If `count` exceeds [`MAX_TAGS`].
 pub fn tag_count_len(count: usize) -> Result<usize, EncodeError> {
     match u32::try_from(count) {
         Ok(small) if count <= MAX_TAGS => Ok(uvarint_len(small)),

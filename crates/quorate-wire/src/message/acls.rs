@@ -2,29 +2,29 @@
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Asks for the ACLs that match.
+/// Lists the ACLs that match a filter.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 29, versions = 1..=3, flexible = 2..)]
 pub struct DescribeAclsRequest {
-    /// Of which type the resource must be.
+    /// The resource type to match.
     pub resource_type_filter: i8,
-    /// Which name it must have; null for any.
+    /// The resource name to match; null matches any.
     #[wire(default = Some(String::new()))]
     pub resource_name_filter: Option<String>,
-    /// Which pattern type it must have.
+    /// The pattern type to match.
     #[wire(default = 3)]
     pub pattern_type_filter: i8,
-    /// Whom it must be about; null for anybody.
+    /// The principal to match; null matches any.
     #[wire(default = Some(String::new()))]
     pub principal_filter: Option<String>,
-    /// Which host it must name; null for any.
+    /// The host to match; null matches any.
     #[wire(default = Some(String::new()))]
     pub host_filter: Option<String>,
-    /// What it allows or denies.
+    /// The ACL operation code.
     pub operation: i8,
     /// 2 deny, 3 allow.
     pub permission_type: i8,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -35,14 +35,14 @@ pub struct DescribeAclsRequest {
 pub struct DescribeAclsResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
     /// The resources.
     pub resources: Vec<DescribeAclsResource>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -59,7 +59,7 @@ pub struct DescribeAclsResource {
     pub pattern_type: i8,
     /// The ACLs.
     pub acls: Vec<AclDescription>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -67,31 +67,31 @@ pub struct DescribeAclsResource {
 /// An ACL of a resource.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct AclDescription {
-    /// Whom it is about.
+    /// The principal that the ACL applies to.
     pub principal: String,
     /// A host name or address.
     pub host: String,
-    /// What it allows or denies.
+    /// The ACL operation code.
     pub operation: i8,
     /// 2 deny, 3 allow.
     pub permission_type: i8,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Asks for ACLs.
+/// Creates ACLs.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 30, versions = 1..=3, flexible = 2..)]
 pub struct CreateAclsRequest {
-    /// The ACLs to be made.
+    /// The ACLs to create.
     pub creations: Vec<AclCreation>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// An ACL to be made.
+/// An ACL to create.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct AclCreation {
     /// The type of the resource.
@@ -101,116 +101,116 @@ pub struct AclCreation {
     /// 3 literal, 4 prefixed.
     #[wire(default = 3)]
     pub resource_pattern_type: i8,
-    /// Whom it is about.
+    /// The principal that the ACL applies to.
     pub principal: String,
     /// A host name or address.
     pub host: String,
-    /// What it allows or denies.
+    /// The ACL operation code.
     pub operation: i8,
     /// 2 deny, 3 allow.
     pub permission_type: i8,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of each ACL, in the order of the request.
+/// The result for each ACL, in request order.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 30, versions = 1..=3, flexible = 2..)]
 pub struct CreateAclsResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// What came of each.
+    /// The result for each requested item.
     pub results: Vec<AclCreationResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of one ACL.
+/// The result of creating an ACL.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct AclCreationResult {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Asks to delete the ACLs that match.
+/// Deletes the ACLs that match the filters.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31, versions = 1..=3, flexible = 2..)]
 pub struct DeleteAclsRequest {
-    /// Which ACLs go.
+    /// The filters that select the ACLs to delete.
     pub filters: Vec<DeleteAclsFilter>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Which ACLs are to be deleted.
+/// A filter that selects ACLs to delete.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DeleteAclsFilter {
-    /// Of which type the resource must be.
+    /// The resource type to match.
     pub resource_type_filter: i8,
-    /// Which name it must have; null for any.
+    /// The resource name to match; null matches any.
     #[wire(default = Some(String::new()))]
     pub resource_name_filter: Option<String>,
-    /// Which pattern type it must have.
+    /// The pattern type to match.
     #[wire(default = 3)]
     pub pattern_type_filter: i8,
-    /// Whom it must be about; null for anybody.
+    /// The principal to match; null matches any.
     #[wire(default = Some(String::new()))]
     pub principal_filter: Option<String>,
-    /// Which host it must name; null for any.
+    /// The host to match; null matches any.
     #[wire(default = Some(String::new()))]
     pub host_filter: Option<String>,
-    /// What it allows or denies.
+    /// The ACL operation code.
     pub operation: i8,
     /// 2 deny, 3 allow.
     pub permission_type: i8,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of each filter, in the order of the request.
+/// The result for each filter, in request order.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31, versions = 1..=3, flexible = 2..)]
 pub struct DeleteAclsResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// What came of each filter.
+    /// The result for each filter, in request order.
     pub filter_results: Vec<DeleteAclsFilterResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of one filter.
+/// The result for one filter.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DeleteAclsFilterResult {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// The ACLs that it hit.
+    /// The ACLs that matched.
     pub matching_acls: Vec<DeleteAclsMatchingAcl>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// An ACL that a filter hit.
+/// An ACL that matched a deletion filter.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DeleteAclsMatchingAcl {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
     /// The type of the resource.
@@ -220,15 +220,15 @@ pub struct DeleteAclsMatchingAcl {
     /// 3 literal, 4 prefixed.
     #[wire(default = 3)]
     pub pattern_type: i8,
-    /// Whom it is about.
+    /// The principal that the ACL applies to.
     pub principal: String,
     /// A host name or address.
     pub host: String,
-    /// What it allows or denies.
+    /// The ACL operation code.
     pub operation: i8,
     /// 2 deny, 3 allow.
     pub permission_type: i8,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

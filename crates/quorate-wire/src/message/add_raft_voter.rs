@@ -3,41 +3,41 @@
 use crate::codec::{UnknownTags, Uuid, Wire};
 use crate::message::Listener;
 
-/// Asks the leader to make a replica a voter.
+/// Adds a replica to the voter set.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 80, versions = 0..=1, flexible = 0..)]
 pub struct AddRaftVoterRequest {
-    /// The cluster that the sender takes us for; absent for "any".
+    /// The expected cluster id; null skips the check.
     #[wire(default = Some(String::new()))]
     pub cluster_id: Option<String>,
-    /// How long it may take, in milliseconds.
+    /// The request timeout in milliseconds.
     pub timeout_ms: i32,
-    /// Which replica.
+    /// The voter's node id.
     pub voter_id: i32,
-    /// Its log directory.
+    /// The voter's directory id.
     pub voter_directory_id: Uuid,
-    /// Where it listens.
+    /// The node's listeners.
     pub listeners: Vec<Listener>,
-    /// Whether the answer waits for the new voter set to be committed, or comes once the leader has written it.
+    /// Whether to respond after the new voter set is committed, rather than after it is appended.
     #[wire(since = 1, default = true)]
     pub ack_when_committed: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Whether the replica is a voter now.
+/// The result of adding a voter.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 80, versions = 0..=1, flexible = 0..)]
 pub struct AddRaftVoterResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

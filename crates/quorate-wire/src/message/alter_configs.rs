@@ -2,15 +2,15 @@
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Sets all configurations of resources.
+/// Replaces the entire configuration of each resource.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 33, versions = 0..=2, flexible = 2..)]
 pub struct AlterConfigsRequest {
     /// The resources.
     pub resources: Vec<AlterConfigsResource>,
-    /// Whether to check alone and change nothing.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -24,7 +24,7 @@ pub struct AlterConfigsResource {
     pub resource_name: String,
     /// The configurations.
     pub configs: Vec<AlterableConfig>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -37,50 +37,50 @@ pub struct AlterableConfig {
     /// The value.
     #[wire(default = Some(String::new()))]
     pub value: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of each resource.
+/// The result for each resource.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 33, versions = 0..=2, flexible = 2..)]
 pub struct AlterConfigsResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// What came of each.
+    /// The result for each requested item.
     pub responses: Vec<AlterConfigsResourceResponse>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of one resource.
+/// The result for one resource.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct AlterConfigsResourceResponse {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
     /// The type of the resource.
     pub resource_type: i8,
     /// The resource's name.
     pub resource_name: String,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Changes single configurations.
+/// Changes individual configuration keys.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 44, versions = 0..=1, flexible = 1..)]
 pub struct IncrementalAlterConfigsRequest {
     /// The resources.
     pub resources: Vec<IncrementalAlterConfigsResource>,
-    /// Whether to check alone and change nothing.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -94,7 +94,7 @@ pub struct IncrementalAlterConfigsResource {
     pub resource_name: String,
     /// The configurations.
     pub configs: Vec<IncrementalAlterableConfig>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -109,20 +109,20 @@ pub struct IncrementalAlterableConfig {
     /// The value.
     #[wire(default = Some(String::new()))]
     pub value: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of each resource.
+/// The result for each resource.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 44, versions = 0..=1, flexible = 1..)]
 pub struct IncrementalAlterConfigsResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// What came of each.
+    /// The result for each requested item.
     pub responses: Vec<AlterConfigsResourceResponse>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

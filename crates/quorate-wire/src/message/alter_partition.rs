@@ -2,18 +2,18 @@
 
 use crate::codec::{UnknownTags, Uuid, Wire};
 
-/// Leaders of partitions ask to change their in-sync replicas.
+/// Changes the ISR of partitions. Sent by their leader.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 56, versions = 2..=3, flexible = 2..)]
 pub struct AlterPartitionRequest {
-    /// Which broker.
+    /// The broker id.
     pub broker_id: i32,
     /// The broker's epoch: the offset of its registration.
     #[wire(default = -1)]
     pub broker_epoch: i64,
     /// The topics.
     pub topics: Vec<AlterPartitionRequestTopic>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -25,7 +25,7 @@ pub struct AlterPartitionRequestTopic {
     pub topic_id: Uuid,
     /// The partitions.
     pub partitions: Vec<AlterPartitionRequestPartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -33,21 +33,21 @@ pub struct AlterPartitionRequestTopic {
 /// A partition of an [`AlterPartitionRequest`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct AlterPartitionRequestPartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
     /// The leader's epoch.
     pub leader_epoch: i32,
-    /// The in-sync replicas that the leader wants.
+    /// The proposed ISR.
     #[wire(until = 2)]
     pub new_isr: Vec<i32>,
-    /// The in-sync replicas that the leader wants, with their epochs.
+    /// The proposed ISR, with broker epochs.
     #[wire(since = 3)]
     pub new_isr_with_epochs: Vec<IsrBrokerState>,
-    /// 1 if the leader still recovers from an unclean election.
+    /// 1 if the leader is recovering from an unclean election, otherwise 0.
     pub leader_recovery_state: i8,
-    /// The partition's epoch, which every change raises.
+    /// The partition epoch, which increases with every change.
     pub partition_epoch: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -55,28 +55,28 @@ pub struct AlterPartitionRequestPartition {
 /// An in-sync replica and its epoch.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct IsrBrokerState {
-    /// Which broker.
+    /// The broker id.
     #[wire(since = 3)]
     pub broker_id: i32,
     /// The broker's epoch: the offset of its registration.
     #[wire(since = 3, default = -1)]
     pub broker_epoch: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What the partitions are like now.
+/// The resulting state of each partition.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 56, versions = 2..=3, flexible = 2..)]
 pub struct AlterPartitionResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
     /// The topics.
     pub topics: Vec<AlterPartitionResponseTopic>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -88,7 +88,7 @@ pub struct AlterPartitionResponseTopic {
     pub topic_id: Uuid,
     /// The partitions.
     pub partitions: Vec<AlterPartitionResponsePartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -96,9 +96,9 @@ pub struct AlterPartitionResponseTopic {
 /// A partition of an [`AlterPartitionResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct AlterPartitionResponsePartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
     /// The leader, or -1.
     pub leader_id: i32,
@@ -106,11 +106,11 @@ pub struct AlterPartitionResponsePartition {
     pub leader_epoch: i32,
     /// The in-sync replicas.
     pub isr: Vec<i32>,
-    /// 1 if the leader still recovers from an unclean election.
+    /// 1 if the leader is recovering from an unclean election, otherwise 0.
     pub leader_recovery_state: i8,
-    /// The partition's epoch, which every change raises.
+    /// The partition epoch, which increases with every change.
     pub partition_epoch: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

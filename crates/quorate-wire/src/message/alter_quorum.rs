@@ -1,32 +1,34 @@
-//! AlterQuorum, key 31002: the voters as somebody wants them in the end. Private to Quorate.
+//! AlterQuorum, key 31002: sets a target voter set. Private to Quorate.
 //!
-//! KIP-595 sketched it under this name and never built it. The leader takes the way there one voter at a time, and answers at
-//! once; how far it is stands in [`DescribeReplicaResponse`](super::DescribeReplicaResponse). Listed as that is.
+//! KIP-595 sketched this API, but Kafka never implemented it. The leader responds immediately, then
+//! changes one voter at a time. Progress is reported in
+//! [`DescribeReplicaResponse`](super::DescribeReplicaResponse). Only Quorate's clients see the API
+//! in ApiVersions.
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Names the voters wanted.
+/// Sets or cancels the target voter set.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31002, versions = 0..=0, flexible = 0..)]
 pub struct AlterQuorumRequest {
-    /// The cluster that the sender takes us for; absent for "any".
+    /// The expected cluster id; null skips the check.
     pub cluster_id: Option<String>,
-    /// The ids of the voters; absent to leave them as they are by now.
+    /// The target voter ids; null cancels the target and keeps the current voters.
     pub target_voters: Option<Vec<i32>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Whether the leader has taken it up.
+/// Reports whether the leader accepted the target.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31002, versions = 0..=0, flexible = 0..)]
 pub struct AlterQuorumResponse {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

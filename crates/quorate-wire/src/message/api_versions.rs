@@ -2,28 +2,28 @@
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Asks which APIs the other side speaks.
+/// Lists the APIs and features that a node supports.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 18, versions = 0..=5, flexible = 3..)]
 pub struct ApiVersionsRequest {
     /// The client's software: letters and digits, with `-` and `.` inside.
     #[wire(since = 3, ignorable)]
     pub client_software_name: String,
-    /// Its version, of the same characters.
+    /// The client's software version, restricted to the same characters.
     #[wire(since = 3, ignorable)]
     pub client_software_version: String,
-    /// The cluster that the client takes us for; set together with the node id or not at all.
+    /// The expected cluster id. Set both this and `node_id`, or neither.
     #[wire(since = 5, ignorable)]
     pub cluster_id: Option<String>,
-    /// The node that the client takes us for, or -1.
+    /// The expected node id of the receiver, or -1.
     #[wire(since = 5, default = -1, ignorable)]
     pub node_id: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Which APIs and features a node speaks. Its response header is always v0.
+/// The APIs and features that a node supports. The response header is always v0.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 18, versions = 0..=5, flexible = 3..)]
 pub struct ApiVersionsResponse {
@@ -34,39 +34,38 @@ pub struct ApiVersionsResponse {
     /// How long the request was throttled, in milliseconds.
     #[wire(since = 1, ignorable)]
     pub throttle_time_ms: i32,
-    /// The features that the node can have. Below version 4, those with a minimum of 0 must not be
-    /// named.
+    /// The supported features. Before version 4, features with a minimum of 0 must be omitted.
     #[wire(since = 3, tag = 0, ignorable)]
     pub supported_features: Vec<SupportedFeatureKey>,
     /// The offset of the metadata that `finalized_features` comes from, or -1.
     #[wire(since = 3, tag = 1, default = -1, ignorable)]
     pub finalized_features_epoch: i64,
-    /// The features that the cluster has.
+    /// The cluster's finalized features.
     #[wire(since = 3, tag = 2, ignorable)]
     pub finalized_features: Vec<FinalizedFeatureKey>,
-    /// A remnant of the migration from ZooKeeper.
+    /// A legacy flag for ZooKeeper migration.
     #[wire(since = 3, tag = 3, ignorable)]
     pub zk_migration_ready: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// An API and its versions, both ends included.
+/// An API and its inclusive version range.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct ApiVersion {
-    /// Which API.
+    /// The API key.
     pub api_key: i16,
-    /// Its lowest version.
+    /// The lowest supported version.
     pub min_version: i16,
-    /// Its highest version.
+    /// The highest supported version.
     pub max_version: i16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A feature and the levels that a node can run.
+/// A feature and the inclusive range of levels that a node supports.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct SupportedFeatureKey {
     /// Such as `kraft.version`.
@@ -75,21 +74,21 @@ pub struct SupportedFeatureKey {
     pub min_version: i16,
     /// The highest level.
     pub max_version: i16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A feature and the levels that the cluster runs.
+/// A feature and its finalized level.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct FinalizedFeatureKey {
     /// Such as `metadata.version`.
     pub name: String,
     /// The level.
     pub max_version_level: i16,
-    /// Its lower bound.
+    /// The minimum finalized level.
     pub min_version_level: i16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -2,18 +2,18 @@
 
 use crate::codec::{UnknownTags, Uuid, Wire};
 
-/// A broker says in which log directories its replicas are.
+/// Reports the log directories of a broker's replicas.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 73, versions = 0..=0, flexible = 0..)]
 pub struct AssignReplicasToDirsRequest {
-    /// Which broker.
+    /// The broker id.
     pub broker_id: i32,
     /// The broker's epoch: the offset of its registration.
     #[wire(default = -1)]
     pub broker_epoch: i64,
     /// The log directories.
     pub directories: Vec<AssignReplicasToDirsRequestDirectory>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -21,11 +21,11 @@ pub struct AssignReplicasToDirsRequest {
 /// A log directory of an [`AssignReplicasToDirsRequest`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct AssignReplicasToDirsRequestDirectory {
-    /// Its id.
+    /// The unique id.
     pub id: Uuid,
     /// The topics.
     pub topics: Vec<AssignReplicasToDirsRequestTopic>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -37,7 +37,7 @@ pub struct AssignReplicasToDirsRequestTopic {
     pub topic_id: Uuid,
     /// The partitions.
     pub partitions: Vec<AssignReplicasToDirsRequestPartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -45,9 +45,9 @@ pub struct AssignReplicasToDirsRequestTopic {
 /// A partition of an [`AssignReplicasToDirsRequest`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct AssignReplicasToDirsRequestPartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -58,11 +58,11 @@ pub struct AssignReplicasToDirsRequestPartition {
 pub struct AssignReplicasToDirsResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
     /// The log directories.
     pub directories: Vec<AssignReplicasToDirsResponseDirectory>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -70,11 +70,11 @@ pub struct AssignReplicasToDirsResponse {
 /// A log directory of an [`AssignReplicasToDirsResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct AssignReplicasToDirsResponseDirectory {
-    /// Its id.
+    /// The unique id.
     pub id: Uuid,
     /// The topics.
     pub topics: Vec<AssignReplicasToDirsResponseTopic>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -86,7 +86,7 @@ pub struct AssignReplicasToDirsResponseTopic {
     pub topic_id: Uuid,
     /// The partitions.
     pub partitions: Vec<AssignReplicasToDirsResponsePartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -94,11 +94,11 @@ pub struct AssignReplicasToDirsResponseTopic {
 /// A partition of an [`AssignReplicasToDirsResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct AssignReplicasToDirsResponsePartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -3,21 +3,21 @@
 use crate::codec::{UnknownTags, Uuid, Wire};
 use crate::message::{LeaderEndpoint, NodeEndpoint};
 
-/// A leader announces itself.
+/// Announces the leader of an epoch.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 53, versions = 0..=1, flexible = 1..)]
 pub struct BeginQuorumEpochRequest {
-    /// The cluster that the sender belongs to; absent for "any".
+    /// The expected cluster id; null skips the check.
     pub cluster_id: Option<String>,
-    /// The voter that is meant, or -1.
+    /// The node id of the receiving voter, or -1.
     #[wire(since = 1, default = -1, ignorable)]
     pub voter_id: i32,
     /// The topics; for Raft exactly one.
     pub topics: Vec<BeginQuorumEpochRequestTopic>,
-    /// Where the leader listens.
+    /// The leader's endpoints.
     #[wire(since = 1, ignorable)]
     pub leader_endpoints: Vec<LeaderEndpoint>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -27,9 +27,9 @@ pub struct BeginQuorumEpochRequest {
 pub struct BeginQuorumEpochRequestTopic {
     /// The topic's name.
     pub topic_name: String,
-    /// The partitions asked about; for Raft exactly one.
+    /// The partitions; Raft uses exactly one.
     pub partitions: Vec<BeginQuorumEpochRequestPartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -37,32 +37,32 @@ pub struct BeginQuorumEpochRequestTopic {
 /// A partition of a [`BeginQuorumEpochRequest`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct BeginQuorumEpochRequestPartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// The log directory of the voter that is meant; zero if unknown.
+    /// The directory id of the receiving voter; zero if unknown.
     #[wire(since = 1, ignorable)]
     pub voter_directory_id: Uuid,
     /// The leader.
     pub leader_id: i32,
-    /// Its epoch.
+    /// The leader epoch.
     pub leader_epoch: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// How the announcement was taken.
+/// The voter's response, with the leader and epoch that it knows.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 53, versions = 0..=1, flexible = 1..)]
 pub struct BeginQuorumEpochResponse {
-    /// An error of the whole request.
+    /// The top-level error code.
     pub error_code: i16,
     /// The topics.
     pub topics: Vec<BeginQuorumEpochResponseTopic>,
-    /// Where the leaders named below listen.
+    /// The endpoints of the leaders named in this response.
     #[wire(since = 1, tag = 0, ignorable)]
     pub node_endpoints: Vec<NodeEndpoint>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -72,9 +72,9 @@ pub struct BeginQuorumEpochResponse {
 pub struct BeginQuorumEpochResponseTopic {
     /// The topic's name.
     pub topic_name: String,
-    /// The partitions asked about; for Raft exactly one.
+    /// The partitions; Raft uses exactly one.
     pub partitions: Vec<BeginQuorumEpochResponsePartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -82,15 +82,15 @@ pub struct BeginQuorumEpochResponseTopic {
 /// A partition of a [`BeginQuorumEpochResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct BeginQuorumEpochResponsePartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// An error of this partition.
+    /// The partition-level error code.
     pub error_code: i16,
-    /// The leader that the answering node knows, or -1.
+    /// The leader known to the responding node, or -1.
     pub leader_id: i32,
-    /// Its epoch.
+    /// The leader epoch.
     pub leader_epoch: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -2,16 +2,16 @@
 
 use crate::codec::{UnknownTags, Uuid, Wire};
 
-/// A broker says that it is alive.
+/// Renews a broker's session and reports its state.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 63, versions = 0..=2, flexible = 0..)]
 pub struct BrokerHeartbeatRequest {
-    /// Which broker.
+    /// The broker id.
     pub broker_id: i32,
     /// The broker's epoch: the offset of its registration.
     #[wire(default = -1)]
     pub broker_epoch: i64,
-    /// Up to where the broker has read the metadata.
+    /// The highest metadata offset that the broker has reached.
     pub current_metadata_offset: i64,
     /// Whether the broker asks to be fenced.
     pub want_fence: bool,
@@ -20,30 +20,30 @@ pub struct BrokerHeartbeatRequest {
     /// Log directories that have failed.
     #[wire(since = 1, tag = 0)]
     pub offline_log_dirs: Vec<Uuid>,
-    /// Log directories that take no new replicas; null if the broker never said.
+    /// Log directories that accept no new replicas; null if not reported.
     #[wire(since = 2, tag = 1)]
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What the controller makes of the broker.
+/// The broker's state according to the controller.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 63, versions = 0..=2, flexible = 0..)]
 pub struct BrokerHeartbeatResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Whether the broker has almost all metadata.
+    /// Whether the broker has approximately caught up with the metadata log.
     pub is_caught_up: bool,
     /// Whether the broker is fenced.
     #[wire(default = true)]
     pub is_fenced: bool,
     /// Whether the broker may stop.
     pub should_shut_down: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -3,33 +3,33 @@
 
 use crate::codec::{UnknownTags, Uuid, Wire};
 
-/// A broker asks to be let into the cluster.
+/// Registers a broker.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 62, versions = 0..=4, flexible = 0..)]
 pub struct BrokerRegistrationRequest {
-    /// Which broker.
+    /// The broker id.
     pub broker_id: i32,
     /// The cluster that the broker belongs to.
     pub cluster_id: String,
-    /// Made up at each start of the process.
+    /// A random id generated each time the process starts.
     pub incarnation_id: Uuid,
-    /// Where it listens.
+    /// The node's listeners.
     pub listeners: Vec<RegisteredListener>,
-    /// The features that it can have.
+    /// The supported features.
     pub features: Vec<RegisteredFeature>,
-    /// Its rack.
+    /// The broker's rack.
     #[wire(default = Some(String::new()))]
     pub rack: Option<String>,
-    /// A remnant of the migration from ZooKeeper.
+    /// A legacy flag for ZooKeeper migration.
     #[wire(since = 1)]
     pub is_migrating_zk_broker: bool,
-    /// Its log directories that work.
+    /// The broker's online log directories.
     #[wire(since = 2, ignorable)]
     pub log_dirs: Vec<Uuid>,
     /// The broker's epoch before a clean stop, or -1.
     #[wire(since = 3, default = -1, ignorable)]
     pub previous_broker_epoch: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -45,12 +45,12 @@ pub struct RegisteredListener {
     pub port: u16,
     /// 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     pub security_protocol: i16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A feature, and the levels that a broker or controller can run, both ends included.
+/// A feature and the inclusive range of levels that a node supports.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct RegisteredFeature {
     /// The feature's name.
@@ -59,50 +59,50 @@ pub struct RegisteredFeature {
     pub min_supported_version: i16,
     /// The highest level.
     pub max_supported_version: i16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Whether the broker is in the cluster.
+/// The result of a broker registration, with the assigned epoch.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 62, versions = 0..=4, flexible = 0..)]
 pub struct BrokerRegistrationResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
     /// The broker's epoch: the offset of its registration.
     #[wire(default = -1)]
     pub broker_epoch: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Asks to forget a broker.
+/// Removes a broker's registration.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 64, versions = 0..=0, flexible = 0..)]
 pub struct UnregisterBrokerRequest {
-    /// Which broker.
+    /// The broker id.
     pub broker_id: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Whether it is forgotten.
+/// The result of removing the registration.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 64, versions = 0..=0, flexible = 0..)]
 pub struct UnregisterBrokerResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

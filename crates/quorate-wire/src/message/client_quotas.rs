@@ -2,30 +2,30 @@
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Asks for the quotas of the entities that match.
+/// Lists the client quotas that match a filter.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 48, versions = 0..=1, flexible = 1..)]
 pub struct DescribeClientQuotasRequest {
-    /// The parts that an entity must have.
+    /// The filter components that an entity must match.
     pub components: Vec<QuotaComponent>,
-    /// Whether the entity must have no other parts.
+    /// Whether to exclude entities that have additional components.
     pub strict: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A part that an entity must have.
+/// One component of a quota filter.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct QuotaComponent {
     /// The type: `user`, `client-id` or `ip`.
     pub entity_type: String,
     /// 0 exact name, 1 default, 2 any.
     pub match_type: i8,
-    /// The name, where it must be exact.
+    /// The name for an exact match.
     #[wire(default = Some(String::new()), name = "match")]
     pub matched: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -36,15 +36,15 @@ pub struct QuotaComponent {
 pub struct DescribeClientQuotasResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
     /// The entities.
     #[wire(default = Some(Vec::new()))]
     pub entries: Option<Vec<DescribedQuotas>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -54,9 +54,9 @@ pub struct DescribeClientQuotasResponse {
 pub struct DescribedQuotas {
     /// The parts of the entity.
     pub entity: Vec<QuotaEntity>,
-    /// Its quotas.
+    /// The entity's quotas.
     pub values: Vec<QuotaValue>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -69,7 +69,7 @@ pub struct QuotaEntity {
     /// The name; null for the default.
     #[wire(default = Some(String::new()))]
     pub entity_name: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -77,11 +77,11 @@ pub struct QuotaEntity {
 /// A quota.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct QuotaValue {
-    /// Which quota.
+    /// The quota key.
     pub key: String,
     /// The value.
     pub value: f64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -92,9 +92,9 @@ pub struct QuotaValue {
 pub struct AlterClientQuotasRequest {
     /// The entities.
     pub entries: Vec<QuotaAlteration>,
-    /// Whether to check alone and change nothing.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -106,7 +106,7 @@ pub struct QuotaAlteration {
     pub entity: Vec<QuotaEntity>,
     /// The changes.
     pub ops: Vec<QuotaOperation>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -114,18 +114,18 @@ pub struct QuotaAlteration {
 /// A change of one quota.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct QuotaOperation {
-    /// Which quota.
+    /// The quota key.
     pub key: String,
     /// The value.
     pub value: f64,
-    /// Whether the quota goes.
+    /// Whether to remove the quota.
     pub remove: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of each entity.
+/// The result for each entity.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 49, versions = 0..=1, flexible = 1..)]
 pub struct AlterClientQuotasResponse {
@@ -133,22 +133,22 @@ pub struct AlterClientQuotasResponse {
     pub throttle_time_ms: i32,
     /// The entities.
     pub entries: Vec<QuotaAlterationResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of one entity.
+/// The result for one entity.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct QuotaAlterationResult {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
     /// The parts of the entity.
     pub entity: Vec<QuotaEntity>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -3,21 +3,21 @@
 use crate::codec::{UnknownTags, Uuid, Wire};
 use crate::message::{RegisteredFeature, RegisteredListener};
 
-/// A controller tells the active one where it listens and what it can run.
+/// Registers a controller's endpoints and supported features.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 70, versions = 0..=0, flexible = 0..)]
 pub struct ControllerRegistrationRequest {
-    /// Which controller.
+    /// The controller's node id.
     pub controller_id: i32,
-    /// Made up at each start of the process.
+    /// A random id generated each time the process starts.
     pub incarnation_id: Uuid,
-    /// A remnant of the migration from ZooKeeper.
+    /// A legacy flag for ZooKeeper migration.
     pub zk_migration_ready: bool,
-    /// Where it listens.
+    /// The node's listeners.
     pub listeners: Vec<RegisteredListener>,
-    /// The features that it can have.
+    /// The supported features.
     pub features: Vec<RegisteredFeature>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -28,39 +28,39 @@ pub struct ControllerRegistrationRequest {
 pub struct ControllerRegistrationResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Asks to forget the registration of a controller.
+/// Removes a controller's registration.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 94, versions = 0..=0, flexible = 0..)]
 pub struct UnregisterControllerRequest {
-    /// Which controller.
+    /// The controller's node id.
     pub controller_id: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Whether it is forgotten.
+/// The result of removing the registration.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 94, versions = 0..=0, flexible = 0..)]
 pub struct UnregisterControllerResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -2,69 +2,69 @@
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Asks for more partitions.
+/// Adds partitions to topics.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 37, versions = 0..=3, flexible = 2..)]
 pub struct CreatePartitionsRequest {
     /// The topics.
     pub topics: Vec<CreatePartitionsTopic>,
-    /// How long it may take, in milliseconds.
+    /// The request timeout in milliseconds.
     pub timeout_ms: i32,
-    /// Whether to check alone and change nothing.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A topic that is to have more partitions.
+/// A topic to add partitions to.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct CreatePartitionsTopic {
     /// The topic's name.
     pub name: String,
-    /// How many partitions there are to be.
+    /// The new total number of partitions.
     pub count: i32,
-    /// Which brokers get the replicas, if the client decides.
+    /// The manual replica assignments, if any.
     #[wire(default = Some(Vec::new()))]
     pub assignments: Option<Vec<CreatePartitionsAssignment>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Where the replicas of a new partition go.
+/// The replica assignment of a new partition.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct CreatePartitionsAssignment {
     /// The brokers.
     pub broker_ids: Vec<i32>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of each topic.
+/// The result for each topic.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 37, versions = 0..=3, flexible = 2..)]
 pub struct CreatePartitionsResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// What came of each.
+    /// The result for each requested item.
     pub results: Vec<CreatePartitionsTopicResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of one topic.
+/// The result for one topic.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct CreatePartitionsTopicResult {
     /// The topic's name.
     pub name: String,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

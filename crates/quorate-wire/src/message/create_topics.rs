@@ -2,53 +2,53 @@
 
 use crate::codec::{UnknownTags, Uuid, Wire};
 
-/// Asks for topics.
+/// Creates topics.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 19, versions = 2..=7, flexible = 5..)]
 pub struct CreateTopicsRequest {
     /// The topics.
     pub topics: Vec<CreatableTopic>,
-    /// How long it may take, in milliseconds.
+    /// The request timeout in milliseconds.
     #[wire(default = 60000)]
     pub timeout_ms: i32,
-    /// Whether to check alone and change nothing.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A topic to be made.
+/// A topic to create.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct CreatableTopic {
     /// The topic's name.
     pub name: String,
-    /// How many partitions, or -1.
+    /// The number of partitions, or -1.
     pub num_partitions: i32,
-    /// How many replicas each has, or -1.
+    /// The replication factor, or -1.
     pub replication_factor: i16,
-    /// Which brokers get the replicas, if the client decides.
+    /// The manual replica assignments, if any.
     pub assignments: Vec<CreatableReplicaAssignment>,
     /// The configurations.
     pub configs: Vec<CreatableTopicConfig>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Where the replicas of a partition go.
+/// The replica assignment of a new partition.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct CreatableReplicaAssignment {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
     /// The brokers.
     pub broker_ids: Vec<i32>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A configuration of a topic to be made.
+/// A configuration entry for a new topic.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct CreatableTopicConfig {
     /// The key.
@@ -56,12 +56,12 @@ pub struct CreatableTopicConfig {
     /// The value.
     #[wire(default = Some(String::new()))]
     pub value: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of each topic.
+/// The result for each topic.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 19, versions = 2..=7, flexible = 5..)]
 pub struct CreateTopicsResponse {
@@ -69,12 +69,12 @@ pub struct CreateTopicsResponse {
     pub throttle_time_ms: i32,
     /// The topics.
     pub topics: Vec<CreatableTopicResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A topic that was made, or why not.
+/// The result of creating a topic.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct CreatableTopicResult {
     /// The topic's name.
@@ -82,29 +82,29 @@ pub struct CreatableTopicResult {
     /// The topic's id.
     #[wire(since = 7, ignorable)]
     pub topic_id: Uuid,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// Why there are no configurations.
+    /// The error code, if the configuration could not be returned.
     #[wire(since = 5, tag = 0, ignorable)]
     pub topic_config_error_code: i16,
-    /// How many partitions, or -1.
+    /// The number of partitions, or -1.
     #[wire(since = 5, default = -1, ignorable)]
     pub num_partitions: i32,
-    /// How many replicas each has, or -1.
+    /// The replication factor, or -1.
     #[wire(since = 5, default = -1, ignorable)]
     pub replication_factor: i16,
     /// The configurations.
     #[wire(since = 5, default = Some(Vec::new()), ignorable)]
     pub configs: Option<Vec<CreatableTopicConfigs>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A configuration of a topic that was made.
+/// A configuration entry of a created topic.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct CreatableTopicConfigs {
     /// The key.
@@ -113,16 +113,16 @@ pub struct CreatableTopicConfigs {
     /// The value.
     #[wire(since = 5, default = Some(String::new()))]
     pub value: Option<String>,
-    /// Whether it cannot be changed.
+    /// Whether the entry is read-only.
     #[wire(since = 5)]
     pub read_only: bool,
-    /// Where the value comes from, or -1.
+    /// The source of the value, or -1.
     #[wire(since = 5, default = -1, ignorable)]
     pub config_source: i8,
     /// Whether the value is kept secret.
     #[wire(since = 5)]
     pub is_sensitive: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -2,7 +2,7 @@
 
 use crate::codec::{UnknownTags, Uuid, Wire};
 
-/// Asks to delete topics.
+/// Deletes topics.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 20, versions = 1..=6, flexible = 4..)]
 pub struct DeleteTopicsRequest {
@@ -12,9 +12,9 @@ pub struct DeleteTopicsRequest {
     /// The topics by name.
     #[wire(until = 5, ignorable)]
     pub topic_names: Vec<String>,
-    /// How long it may take, in milliseconds.
+    /// The request timeout in milliseconds.
     pub timeout_ms: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -22,31 +22,31 @@ pub struct DeleteTopicsRequest {
 /// A topic to be deleted, by name or by id.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DeleteTopicState {
-    /// The topic's name; null if the id counts.
+    /// The topic's name; null to select the topic by id.
     #[wire(since = 6)]
     pub name: Option<String>,
     /// The topic's id.
     #[wire(since = 6)]
     pub topic_id: Uuid,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of each topic.
+/// The result for each topic.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 20, versions = 1..=6, flexible = 4..)]
 pub struct DeleteTopicsResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// What came of each.
+    /// The result for each requested item.
     pub responses: Vec<DeletableTopicResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A topic that was deleted, or why not.
+/// The result of deleting a topic.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DeletableTopicResult {
     /// The topic's name.
@@ -55,12 +55,12 @@ pub struct DeletableTopicResult {
     /// The topic's id.
     #[wire(since = 6, ignorable)]
     pub topic_id: Uuid,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(since = 5, ignorable)]
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -2,19 +2,19 @@
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Asks which brokers or controllers there are.
+/// Lists the cluster's brokers or controllers.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 60, versions = 0..=2, flexible = 0..)]
 pub struct DescribeClusterRequest {
-    /// Whether to tell what the client may do with the cluster.
+    /// Whether to return the client's authorized operations on the cluster.
     pub include_cluster_authorized_operations: bool,
     /// 1 for brokers, 2 for controllers.
     #[wire(since = 1, default = 1)]
     pub endpoint_type: i8,
-    /// Whether to name fenced brokers too.
+    /// Whether to include fenced brokers.
     #[wire(since = 2)]
     pub include_fenced_brokers: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -25,24 +25,24 @@ pub struct DescribeClusterRequest {
 pub struct DescribeClusterResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     pub error_message: Option<String>,
     /// 1 for brokers, 2 for controllers.
     #[wire(since = 1, default = 1)]
     pub endpoint_type: i8,
-    /// The cluster.
+    /// The cluster id.
     pub cluster_id: String,
     /// The active controller, or -1.
     #[wire(default = -1)]
     pub controller_id: i32,
     /// The nodes.
     pub brokers: Vec<DescribeClusterBroker>,
-    /// What the client may do with the cluster, a bit each; the lowest number if it did not ask.
+    /// A bit set of the authorized cluster operations; `i32::MIN` if not requested.
     #[wire(default = i32::MIN)]
     pub cluster_authorized_operations: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -50,18 +50,18 @@ pub struct DescribeClusterResponse {
 /// A broker, or a controller.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DescribeClusterBroker {
-    /// Which broker.
+    /// The broker id.
     pub broker_id: i32,
     /// A host name or address.
     pub host: String,
     /// A port.
     pub port: i32,
-    /// Its rack.
+    /// The broker's rack.
     pub rack: Option<String>,
     /// Whether the broker is fenced.
     #[wire(since = 2)]
     pub is_fenced: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

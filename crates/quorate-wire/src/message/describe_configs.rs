@@ -2,18 +2,18 @@
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Asks for the configurations of resources.
+/// Describes resource configurations.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 32, versions = 1..=4, flexible = 4..)]
 pub struct DescribeConfigsRequest {
     /// The resources.
     pub resources: Vec<DescribeConfigsResource>,
-    /// Whether to name the settings behind the value.
+    /// Whether to return each entry's synonyms.
     pub include_synonyms: bool,
-    /// Whether to explain each.
+    /// Whether to return each entry's documentation.
     #[wire(since = 3)]
     pub include_documentation: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -25,10 +25,10 @@ pub struct DescribeConfigsResource {
     pub resource_type: i8,
     /// The resource's name.
     pub resource_name: String,
-    /// The keys wanted; null for all.
+    /// The keys to describe; null for all.
     #[wire(default = Some(Vec::new()))]
     pub configuration_keys: Option<Vec<String>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -39,9 +39,9 @@ pub struct DescribeConfigsResource {
 pub struct DescribeConfigsResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// What came of each.
+    /// The result for each requested item.
     pub results: Vec<DescribeConfigsResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -49,9 +49,9 @@ pub struct DescribeConfigsResponse {
 /// A resource of a [`DescribeConfigsResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DescribeConfigsResult {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
     /// The type of the resource.
@@ -60,7 +60,7 @@ pub struct DescribeConfigsResult {
     pub resource_name: String,
     /// The configurations.
     pub configs: Vec<DescribeConfigsResourceResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -73,22 +73,22 @@ pub struct DescribeConfigsResourceResult {
     /// The value.
     #[wire(default = Some(String::new()))]
     pub value: Option<String>,
-    /// Whether it cannot be changed.
+    /// Whether the entry is read-only.
     pub read_only: bool,
-    /// Where the value comes from, or -1.
+    /// The source of the value, or -1.
     #[wire(default = -1)]
     pub config_source: i8,
     /// Whether the value is kept secret.
     pub is_sensitive: bool,
-    /// The settings that the value comes from, the first that is set counts.
+    /// The settings that can supply the value, in order of precedence.
     pub synonyms: Vec<DescribeConfigsSynonym>,
-    /// The type of its values.
+    /// The data type of the value.
     #[wire(since = 3, ignorable)]
     pub config_type: i8,
-    /// What it is for.
+    /// The entry's documentation.
     #[wire(since = 3, default = Some(String::new()), ignorable)]
     pub documentation: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -101,36 +101,36 @@ pub struct DescribeConfigsSynonym {
     /// The value.
     #[wire(default = Some(String::new()))]
     pub value: Option<String>,
-    /// Where it is set.
+    /// The source of the setting.
     pub source: i8,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Asks which resources have configurations.
+/// Lists the resources that have configurations.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 74, versions = 0..=1, flexible = 0..)]
 pub struct ListConfigResourcesRequest {
-    /// The types wanted.
+    /// The resource types to list.
     #[wire(since = 1)]
     pub resource_types: Vec<i8>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// The resources that have configurations.
+/// Lists the resources that have configurations.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 74, versions = 0..=1, flexible = 0..)]
 pub struct ListConfigResourcesResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
     /// The resources.
     pub config_resources: Vec<ConfigResource>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -143,7 +143,7 @@ pub struct ConfigResource {
     /// The type of the resource.
     #[wire(since = 1, default = 16, ignorable)]
     pub resource_type: i8,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -3,13 +3,13 @@
 use crate::codec::{UnknownTags, Uuid, Wire};
 use crate::message::Listener;
 
-/// Asks a leader for the state of its quorum.
+/// Describes the quorum as its leader sees it.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 55, versions = 0..=2, flexible = 0..)]
 pub struct DescribeQuorumRequest {
     /// The topics.
     pub topics: Vec<DescribeQuorumRequestTopic>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -19,9 +19,9 @@ pub struct DescribeQuorumRequest {
 pub struct DescribeQuorumRequestTopic {
     /// The topic's name.
     pub topic_name: String,
-    /// The partitions asked about; for Raft exactly one.
+    /// The partitions; Raft uses exactly one.
     pub partitions: Vec<DescribeQuorumRequestPartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -29,9 +29,9 @@ pub struct DescribeQuorumRequestTopic {
 /// A partition of a [`DescribeQuorumRequest`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DescribeQuorumRequestPartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -40,17 +40,17 @@ pub struct DescribeQuorumRequestPartition {
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 55, versions = 0..=2, flexible = 0..)]
 pub struct DescribeQuorumResponse {
-    /// An error of the whole request.
+    /// The top-level error code.
     pub error_code: i16,
-    /// Its text; empty on success.
+    /// The error message; empty on success.
     #[wire(since = 2, default = Some(String::new()), ignorable)]
     pub error_message: Option<String>,
     /// The topics.
     pub topics: Vec<DescribeQuorumResponseTopic>,
-    /// Where the voters listen.
+    /// The voters' endpoints.
     #[wire(since = 2)]
     pub nodes: Vec<DescribeQuorumNode>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -60,9 +60,9 @@ pub struct DescribeQuorumResponse {
 pub struct DescribeQuorumResponseTopic {
     /// The topic's name.
     pub topic_name: String,
-    /// The partitions asked about; for Raft exactly one.
+    /// The partitions; Raft uses exactly one.
     pub partitions: Vec<DescribeQuorumResponsePartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -70,57 +70,57 @@ pub struct DescribeQuorumResponseTopic {
 /// A partition of a [`DescribeQuorumResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DescribeQuorumResponsePartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// An error of this partition.
+    /// The partition-level error code.
     pub error_code: i16,
-    /// Its text; empty on success.
+    /// The error message; empty on success.
     #[wire(since = 2, default = Some(String::new()), ignorable)]
     pub error_message: Option<String>,
-    /// The leader that the answering node knows, or -1.
+    /// The leader known to the responding node, or -1.
     pub leader_id: i32,
-    /// Its epoch.
+    /// The leader epoch.
     pub leader_epoch: i32,
     /// The leader's high watermark, or -1.
     pub high_watermark: i64,
     /// The voters.
     pub current_voters: Vec<ReplicaState>,
-    /// The observers that fetched of late.
+    /// The observers that fetched recently.
     pub observers: Vec<ReplicaState>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// How far a replica has come.
+/// A replica's replication progress.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct ReplicaState {
-    /// Which replica.
+    /// The replica's node id.
     pub replica_id: i32,
-    /// Its log directory; zero if unknown, and below version 2.
+    /// The replica's directory id; zero if unknown or before version 2.
     #[wire(since = 2)]
     pub replica_directory_id: Uuid,
-    /// Its log end, or -1.
+    /// The replica's log end offset, or -1.
     pub log_end_offset: i64,
-    /// When it fetched last, in milliseconds since 1970, or -1.
+    /// The time of the last Fetch in Unix milliseconds, or -1.
     #[wire(since = 1, default = -1, ignorable)]
     pub last_fetch_timestamp: i64,
-    /// When it had all last, in milliseconds since 1970, or -1.
+    /// The time at which the replica was last caught up, in Unix milliseconds, or -1.
     #[wire(since = 1, default = -1, ignorable)]
     pub last_caught_up_timestamp: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Where a node listens.
+/// A node and its listeners.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DescribeQuorumNode {
-    /// Which node.
+    /// The node id.
     pub node_id: i32,
-    /// Its listeners.
+    /// The node's listeners.
     pub listeners: Vec<Listener>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

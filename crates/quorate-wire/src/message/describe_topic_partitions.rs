@@ -2,18 +2,18 @@
 
 use crate::codec::{UnknownTags, Uuid, Wire};
 
-/// Asks for topics with their partitions, a page at a time.
+/// Describes topics and partitions, one page at a time.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 75, versions = 0..=0, flexible = 0..)]
 pub struct DescribeTopicPartitionsRequest {
     /// The topics.
     pub topics: Vec<DescribeTopicPartitionsRequestTopic>,
-    /// How many partitions the answer may have.
+    /// The maximum number of partitions in the response.
     #[wire(default = 2000)]
     pub response_partition_limit: i32,
-    /// Where to go on; null for the beginning.
+    /// The position to resume from; null for the first page.
     pub cursor: Option<TopicPartitionCursor>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -23,19 +23,19 @@ pub struct DescribeTopicPartitionsRequest {
 pub struct DescribeTopicPartitionsRequestTopic {
     /// The topic's name.
     pub name: String,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Where a page begins.
+/// The first partition of a page.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct TopicPartitionCursor {
     /// The topic's name.
     pub topic_name: String,
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -48,9 +48,9 @@ pub struct DescribeTopicPartitionsResponse {
     pub throttle_time_ms: i32,
     /// The topics.
     pub topics: Vec<DescribeTopicPartitionsResponseTopic>,
-    /// Where the next request goes on; null at the end.
+    /// The cursor for the next request; null on the last page.
     pub next_cursor: Option<TopicPartitionCursor>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -58,21 +58,21 @@ pub struct DescribeTopicPartitionsResponse {
 /// A topic of a [`DescribeTopicPartitionsResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DescribeTopicPartitionsResponseTopic {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
     /// The topic's name.
     #[wire(default = Some(String::new()))]
     pub name: Option<String>,
     /// The topic's id.
     pub topic_id: Uuid,
-    /// Whether Kafka keeps it for itself.
+    /// Whether the topic is internal to Kafka.
     pub is_internal: bool,
     /// The partitions.
     pub partitions: Vec<DescribeTopicPartitionsResponsePartition>,
-    /// What the client may do with the topic, a bit each; the lowest number if it did not ask.
+    /// A bit set of the authorized topic operations; `i32::MIN` if not requested.
     #[wire(default = i32::MIN)]
     pub topic_authorized_operations: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -80,9 +80,9 @@ pub struct DescribeTopicPartitionsResponseTopic {
 /// A partition of a [`DescribeTopicPartitionsResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DescribeTopicPartitionsResponsePartition {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
     /// The leader, or -1.
     pub leader_id: i32,
@@ -93,13 +93,13 @@ pub struct DescribeTopicPartitionsResponsePartition {
     pub replica_nodes: Vec<i32>,
     /// The in-sync replicas.
     pub isr_nodes: Vec<i32>,
-    /// Replicas out of sync that may lead nevertheless; null if there are none.
+    /// The eligible leader replicas (ELR): outside the ISR, but safe to elect. Null if none.
     pub eligible_leader_replicas: Option<Vec<i32>>,
-    /// Replicas that were eligible before an unclean stop; null if there are none.
+    /// Replicas that left the ELR after an unclean shutdown; null if none.
     pub last_known_elr: Option<Vec<i32>>,
     /// The replicas that are down.
     pub offline_replicas: Vec<i32>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -2,20 +2,20 @@
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Asks for elections of partition leaders.
+/// Triggers partition leader elections.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 43, versions = 0..=2, flexible = 2..)]
 pub struct ElectLeadersRequest {
-    /// 0 for the preferred leader, 1 for any replica.
+    /// 0 for a preferred election, 1 for an unclean election.
     #[wire(since = 1)]
     pub election_type: i8,
     /// The partitions; null for all.
     #[wire(default = Some(Vec::new()))]
     pub topic_partitions: Option<Vec<ElectLeadersTopic>>,
-    /// How long it may take, in milliseconds.
+    /// The request timeout in milliseconds.
     #[wire(default = 60000)]
     pub timeout_ms: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -27,23 +27,23 @@ pub struct ElectLeadersTopic {
     pub topic: String,
     /// The partitions.
     pub partitions: Vec<i32>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of the elections.
+/// The election results.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 43, versions = 0..=2, flexible = 2..)]
 pub struct ElectLeadersResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     #[wire(since = 1)]
     pub error_code: i16,
-    /// What came of each topic.
+    /// The result for each topic.
     pub replica_election_results: Vec<ReplicaElectionResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -53,24 +53,24 @@ pub struct ElectLeadersResponse {
 pub struct ReplicaElectionResult {
     /// The topic's name.
     pub topic: String,
-    /// What came of each partition.
+    /// The result for each partition.
     pub partition_result: Vec<PartitionElectionResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of the election of one partition.
+/// The result for one partition.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct PartitionElectionResult {
-    /// The partition.
+    /// The partition index.
     pub partition_id: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

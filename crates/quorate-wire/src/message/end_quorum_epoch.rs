@@ -3,18 +3,18 @@
 use crate::codec::{UnknownTags, Uuid, Wire};
 use crate::message::{LeaderEndpoint, NodeEndpoint};
 
-/// A leader gives up its epoch.
+/// Announces that the leader has resigned.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 54, versions = 0..=1, flexible = 1..)]
 pub struct EndQuorumEpochRequest {
-    /// The cluster that the sender belongs to; absent for "any".
+    /// The expected cluster id; null skips the check.
     pub cluster_id: Option<String>,
     /// The topics; for Raft exactly one.
     pub topics: Vec<EndQuorumEpochRequestTopic>,
-    /// Where the leader listens.
+    /// The leader's endpoints.
     #[wire(since = 1, ignorable)]
     pub leader_endpoints: Vec<LeaderEndpoint>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -24,9 +24,9 @@ pub struct EndQuorumEpochRequest {
 pub struct EndQuorumEpochRequestTopic {
     /// The topic's name.
     pub topic_name: String,
-    /// The partitions asked about; for Raft exactly one.
+    /// The partitions; Raft uses exactly one.
     pub partitions: Vec<EndQuorumEpochRequestPartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -34,47 +34,47 @@ pub struct EndQuorumEpochRequestTopic {
 /// A partition of an [`EndQuorumEpochRequest`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct EndQuorumEpochRequestPartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
     /// The leader that resigns.
     pub leader_id: i32,
-    /// Its epoch.
+    /// The leader epoch.
     pub leader_epoch: i32,
-    /// Who should succeed, best first; version 0 alone.
+    /// The preferred successors, best first. Version 0 only.
     #[wire(until = 0, ignorable)]
     pub preferred_successors: Vec<i32>,
-    /// Who should succeed, best first.
+    /// The preferred successors, best first.
     #[wire(since = 1, ignorable)]
     pub preferred_candidates: Vec<ReplicaInfo>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A replica that should succeed.
+/// A preferred successor of a resigning leader.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct ReplicaInfo {
-    /// Which replica.
+    /// The replica's node id.
     pub candidate_id: i32,
-    /// Its log directory; zero if unknown.
+    /// The candidate's directory id; zero if unknown.
     pub candidate_directory_id: Uuid,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// How the announcement was taken.
+/// The voter's response, with the leader and epoch that it knows.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 54, versions = 0..=1, flexible = 1..)]
 pub struct EndQuorumEpochResponse {
-    /// An error of the whole request.
+    /// The top-level error code.
     pub error_code: i16,
     /// The topics.
     pub topics: Vec<EndQuorumEpochResponseTopic>,
-    /// Where the leaders named below listen.
+    /// The endpoints of the leaders named in this response.
     #[wire(since = 1, tag = 0, ignorable)]
     pub node_endpoints: Vec<NodeEndpoint>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -84,9 +84,9 @@ pub struct EndQuorumEpochResponse {
 pub struct EndQuorumEpochResponseTopic {
     /// The topic's name.
     pub topic_name: String,
-    /// The partitions asked about; for Raft exactly one.
+    /// The partitions; Raft uses exactly one.
     pub partitions: Vec<EndQuorumEpochResponsePartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -94,15 +94,15 @@ pub struct EndQuorumEpochResponseTopic {
 /// A partition of an [`EndQuorumEpochResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct EndQuorumEpochResponsePartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// An error of this partition.
+    /// The partition-level error code.
     pub error_code: i16,
-    /// The leader that the answering node knows, or -1.
+    /// The leader known to the responding node, or -1.
     pub leader_id: i32,
-    /// Its epoch.
+    /// The leader epoch.
     pub leader_epoch: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -4,47 +4,47 @@ use bytes::Bytes;
 
 use crate::codec::{UnknownTags, Wire};
 
-/// A client's request that a broker passes on to the active controller.
+/// Forwards a client's request from a broker to the active controller.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 58, versions = 0..=0, flexible = 0..)]
 pub struct EnvelopeRequest {
     /// The embedded request: header and body.
     pub request_data: Bytes,
-    /// Who asked: an int16 version, then [`DefaultPrincipalData`].
+    /// The client's principal: an int16 version, then [`DefaultPrincipalData`].
     #[wire(default = Some(Bytes::new()))]
     pub request_principal: Option<Bytes>,
     /// The client's address, 4 or 16 bytes.
     pub client_host_address: Bytes,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// The answer to the embedded request.
+/// The response to a forwarded request.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 58, versions = 0..=0, flexible = 0..)]
 pub struct EnvelopeResponse {
     /// The embedded response: header and body.
     pub response_data: Option<Bytes>,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Who has sent an embedded request. An int16 version stands before it.
+/// The principal of a forwarded request. Its encoding is prefixed with an int16 version.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(versions = 0..=0, flexible = 0..)]
 pub struct DefaultPrincipalData {
-    /// What kind of principal it is, such as `User`.
+    /// The principal type, such as `User`.
     #[wire(name = "type")]
     pub kind: String,
-    /// Its name.
+    /// The principal name.
     pub name: String,
-    /// Whether a delegation token has authenticated it.
+    /// Whether the client authenticated with a delegation token.
     pub token_authenticated: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

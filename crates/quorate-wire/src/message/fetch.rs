@@ -3,11 +3,11 @@
 use crate::codec::{Records, UnknownTags, Uuid, Wire};
 use crate::message::Listener;
 
-/// Asks for records from an offset on.
+/// Fetches records from the leader's log.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 1, versions = 4..=18, flexible = 12..)]
 pub struct FetchRequest {
-    /// The cluster that the fetcher belongs to; absent for "any".
+    /// The expected cluster id; null skips the check.
     #[wire(since = 12, tag = 0, ignorable)]
     pub cluster_id: Option<String>,
     /// The fetching replica, or -1.
@@ -16,11 +16,11 @@ pub struct FetchRequest {
     /// The fetching replica.
     #[wire(since = 15, tag = 1)]
     pub replica_state: FetchReplicaState,
-    /// How long the answer may wait, in milliseconds.
+    /// The maximum time to wait for records, in milliseconds.
     pub max_wait_ms: i32,
-    /// How many bytes are worth an answer; a Raft leader ignores it.
+    /// The minimum number of bytes to wait for. A Raft leader ignores it.
     pub min_bytes: i32,
-    /// How many bytes the answer may have; one batch comes in any case.
+    /// The response size limit in bytes. The first batch is returned even if it is larger.
     #[wire(default = i32::MAX, ignorable)]
     pub max_bytes: i32,
     /// 0 for all records, 1 for committed transactions.
@@ -28,26 +28,27 @@ pub struct FetchRequest {
     /// A fetch session; 0 for none.
     #[wire(since = 7, ignorable)]
     pub session_id: i32,
-    /// Its epoch; -1 for none.
+    /// The fetch session epoch; -1 for none.
     #[wire(since = 7, default = -1, ignorable)]
     pub session_epoch: i32,
     /// The topics; for Raft exactly one.
     pub topics: Vec<FetchTopic>,
-    /// What leaves the session.
+    /// The partitions to remove from the fetch session.
     #[wire(since = 7)]
     pub forgotten_topics_data: Vec<ForgottenTopic>,
     /// The fetcher's rack.
     #[wire(since = 11, ignorable)]
     pub rack_id: String,
-    /// Where an observer listens that may become a voter. Private to Quorate: Kafka passes over a tag that it does not know.
+    /// The listeners of an observer that may become a voter. Private to Quorate; Kafka skips the
+    /// unknown tag.
     #[wire(since = 12, tag = 31000, ignorable)]
     pub listeners: Vec<Listener>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Who fetches.
+/// The identity of the fetching replica.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct FetchReplicaState {
     /// The fetching replica, or -1.
@@ -56,7 +57,7 @@ pub struct FetchReplicaState {
     /// A broker's epoch, or -1.
     #[wire(default = -1)]
     pub replica_epoch: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -70,9 +71,9 @@ pub struct FetchTopic {
     /// The topic's id.
     #[wire(since = 13, ignorable)]
     pub topic_id: Uuid,
-    /// The partitions asked about; for Raft exactly one.
+    /// The partitions; Raft uses exactly one.
     pub partitions: Vec<FetchPartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -80,33 +81,33 @@ pub struct FetchTopic {
 /// A partition of a [`FetchRequest`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct FetchPartition {
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
     /// The fetcher's epoch, or -1.
     #[wire(since = 9, default = -1, ignorable)]
     pub current_leader_epoch: i32,
-    /// The first offset wanted: the fetcher's log end.
+    /// The first offset to return, which is the fetcher's log end offset.
     pub fetch_offset: i64,
-    /// The epoch of the record before it, or -1.
+    /// The epoch of the record before `fetch_offset`, or -1.
     #[wire(since = 12, default = -1)]
     pub last_fetched_epoch: i32,
     /// The fetcher's log start, or -1.
     #[wire(since = 5, default = -1, ignorable)]
     pub log_start_offset: i64,
-    /// How many bytes; a Raft leader ignores it.
+    /// The size limit for this partition in bytes. A Raft leader ignores it.
     pub partition_max_bytes: i32,
-    /// The fetcher's log directory; zero if unknown.
+    /// The fetcher's directory id; zero if unknown.
     #[wire(since = 17, tag = 0, ignorable)]
     pub replica_directory_id: Uuid,
-    /// The fetcher's high watermark, -1 if it knows none, the default if it says nothing.
+    /// The fetcher's high watermark: -1 if unknown, `i64::MAX` if not reported.
     #[wire(since = 18, tag = 1, default = i64::MAX, ignorable)]
     pub high_watermark: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A topic that leaves the session.
+/// A topic with partitions to remove from the fetch session.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct ForgottenTopic {
     /// The topic's name.
@@ -115,20 +116,20 @@ pub struct ForgottenTopic {
     /// The topic's id.
     #[wire(since = 13, ignorable)]
     pub topic_id: Uuid,
-    /// Its partitions.
+    /// The partition indexes.
     pub partitions: Vec<i32>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Records, or why there are none.
+/// The response to a [`FetchRequest`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 1, versions = 4..=18, flexible = 12..)]
 pub struct FetchResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error of the whole request.
+    /// The top-level error code.
     #[wire(since = 7, ignorable)]
     pub error_code: i16,
     /// The fetch session; 0 for none.
@@ -136,10 +137,10 @@ pub struct FetchResponse {
     pub session_id: i32,
     /// The topics.
     pub responses: Vec<FetchableTopicResponse>,
-    /// Where the leaders named below listen.
+    /// The endpoints of the leaders named in this response.
     #[wire(since = 16, tag = 0)]
     pub node_endpoints: Vec<FetchNodeEndpoint>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -155,7 +156,7 @@ pub struct FetchableTopicResponse {
     pub topic_id: Uuid,
     /// The partitions.
     pub partitions: Vec<FetchPartitionData>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -163,41 +164,41 @@ pub struct FetchableTopicResponse {
 /// A partition of a [`FetchResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct FetchPartitionData {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// An error of this partition.
+    /// The partition-level error code.
     pub error_code: i16,
     /// The leader's high watermark, or -1.
     pub high_watermark: i64,
-    /// The end of decided transactions, or -1.
+    /// The last stable offset, or -1.
     #[wire(default = -1, ignorable)]
     pub last_stable_offset: i64,
     /// The leader's log start, or -1.
     #[wire(since = 5, default = -1, ignorable)]
     pub log_start_offset: i64,
-    /// Where the logs part; -1 both if they do not.
+    /// The point at which the logs diverge. Both fields are -1 if they do not.
     #[wire(since = 12, tag = 0)]
     pub diverging_epoch: EpochEndOffset,
-    /// The answering node's leader and epoch.
+    /// The leader and epoch known to the responding node.
     #[wire(since = 12, tag = 1)]
     pub current_leader: LeaderIdAndEpoch,
-    /// The snapshot to fetch in place of records; -1 both for none.
+    /// The snapshot to fetch instead of records. Both fields are -1 if there is none.
     #[wire(since = 12, tag = 2)]
     pub snapshot_id: SnapshotId,
     /// Aborted transactions; none in Raft.
     #[wire(default = Some(Vec::new()), ignorable)]
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
-    /// Where to read from, or -1.
+    /// The replica that a consumer should read from, or -1.
     #[wire(since = 11, default = -1)]
     pub preferred_read_replica: i32,
     /// Record batches.
     pub records: Option<Records>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// An epoch and where it ends.
+/// An epoch and its end offset.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct EpochEndOffset {
     /// The epoch, or -1.
@@ -206,7 +207,7 @@ pub struct EpochEndOffset {
     /// The offset after its last record, or -1.
     #[wire(default = -1)]
     pub end_offset: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -217,15 +218,15 @@ pub struct LeaderIdAndEpoch {
     /// The leader, or -1.
     #[wire(default = -1)]
     pub leader_id: i32,
-    /// Its epoch, or -1.
+    /// The leader epoch, or -1.
     #[wire(default = -1)]
     pub leader_epoch: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Which snapshot.
+/// The id of a snapshot.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct SnapshotId {
     /// The offset after the snapshot's last record.
@@ -234,7 +235,7 @@ pub struct SnapshotId {
     /// The epoch of that record.
     #[wire(default = -1)]
     pub epoch: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -242,27 +243,27 @@ pub struct SnapshotId {
 /// An aborted transaction.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct AbortedTransaction {
-    /// Its producer.
+    /// The producer id.
     pub producer_id: i64,
-    /// Its first offset.
+    /// The transaction's first offset.
     pub first_offset: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Where a node listens; its port has 32 bits here.
+/// A node's endpoint in a Fetch response, which uses a 32-bit port.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct FetchNodeEndpoint {
-    /// Which node.
+    /// The node id.
     pub node_id: i32,
     /// A host name or address.
     pub host: String,
     /// A port.
     pub port: i32,
-    /// Its rack.
+    /// The broker's rack.
     pub rack: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -3,22 +3,22 @@
 use crate::codec::{Records, UnknownTags, Uuid, Wire};
 use crate::message::NodeEndpoint;
 
-/// Asks for a slice of a snapshot.
+/// Fetches a chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 59, versions = 0..=1, flexible = 0..)]
 pub struct FetchSnapshotRequest {
-    /// The cluster that the fetcher belongs to; absent for "any".
+    /// The expected cluster id; null skips the check.
     #[wire(tag = 0)]
     pub cluster_id: Option<String>,
     /// The fetching replica, or -1.
     #[wire(default = -1)]
     pub replica_id: i32,
-    /// How many bytes the slice may have.
+    /// The maximum chunk size in bytes.
     #[wire(default = i32::MAX)]
     pub max_bytes: i32,
     /// The topics; exactly one.
     pub topics: Vec<FetchSnapshotRequestTopic>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -30,7 +30,7 @@ pub struct FetchSnapshotRequestTopic {
     pub name: String,
     /// The partitions; exactly one.
     pub partitions: Vec<FetchSnapshotRequestPartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -38,49 +38,49 @@ pub struct FetchSnapshotRequestTopic {
 /// A partition of a [`FetchSnapshotRequest`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct FetchSnapshotRequestPartition {
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
     /// The fetcher's epoch.
     pub current_leader_epoch: i32,
-    /// Which snapshot.
+    /// The id of a snapshot.
     pub snapshot_id: FetchSnapshotId,
-    /// From which byte on.
+    /// The chunk's byte position in the snapshot.
     pub position: i64,
-    /// The fetcher's log directory; zero if unknown.
+    /// The fetcher's directory id; zero if unknown.
     #[wire(since = 1, tag = 0, ignorable)]
     pub replica_directory_id: Uuid,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Which snapshot; unlike Fetch's, its numbers default to 0.
+/// The id of a snapshot. Its fields default to 0, unlike those in Fetch.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct FetchSnapshotId {
     /// The offset after the snapshot's last record.
     pub end_offset: i64,
     /// The epoch of that record.
     pub epoch: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A slice of a snapshot.
+/// A chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 59, versions = 0..=1, flexible = 0..)]
 pub struct FetchSnapshotResponse {
     /// How long the request was throttled, in milliseconds.
     #[wire(ignorable)]
     pub throttle_time_ms: i32,
-    /// An error of the whole request.
+    /// The top-level error code.
     pub error_code: i16,
     /// The topics.
     pub topics: Vec<FetchSnapshotResponseTopic>,
-    /// Where the leaders named below listen.
+    /// The endpoints of the leaders named in this response.
     #[wire(since = 1, tag = 0, ignorable)]
     pub node_endpoints: Vec<NodeEndpoint>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -92,7 +92,7 @@ pub struct FetchSnapshotResponseTopic {
     pub name: String,
     /// The partitions.
     pub partitions: Vec<FetchSnapshotResponsePartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -100,34 +100,34 @@ pub struct FetchSnapshotResponseTopic {
 /// A partition of a [`FetchSnapshotResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct FetchSnapshotResponsePartition {
-    /// The partition.
+    /// The partition index.
     pub index: i32,
-    /// An error of this partition.
+    /// The partition-level error code.
     pub error_code: i16,
-    /// Which snapshot.
+    /// The id of a snapshot.
     pub snapshot_id: FetchSnapshotId,
-    /// The answering node's leader and epoch; say -1 and the epoch where there is none.
+    /// The leader and epoch known to the responding node. Set the leader id to -1 if it is unknown.
     #[wire(tag = 0)]
     pub current_leader: FetchSnapshotLeader,
     /// The size of the whole snapshot in bytes.
     pub size: i64,
-    /// Where the slice begins.
+    /// The chunk's byte position in the snapshot.
     pub position: i64,
-    /// The slice, cut anywhere; empty in errors.
+    /// The chunk, which need not align with batch boundaries. Empty on error.
     pub unaligned_records: Records,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A leader and its epoch; unlike Fetch's, its numbers default to 0.
+/// A leader and its epoch. The fields default to 0, unlike those in Fetch.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct FetchSnapshotLeader {
     /// The leader, or -1.
     pub leader_id: i32,
-    /// Its epoch.
+    /// The leader epoch.
     pub leader_epoch: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -6,32 +6,33 @@ use crate::codec::{Message, UnknownTags, Wire};
 use crate::error::{DecodeError, DecodeErrorKind};
 use crate::message::{ApiKey, request_header_version};
 
-/// Precedes every request; v2 before flexible bodies.
+/// The header of a request. Flexible versions use v2.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(versions = 1..=2, flexible = 2..)]
 pub struct RequestHeader {
-    /// Which API is asked.
+    /// The API key.
     pub request_api_key: i16,
-    /// At which version.
+    /// The API version.
     pub request_api_version: i16,
-    /// Comes back in the answer.
+    /// An id that the response echoes.
     pub correlation_id: i32,
-    /// What the client calls itself.
+    /// The client id.
     #[wire(default = Some(String::new()), never_flexible)]
     pub client_id: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
 impl RequestHeader {
-    /// Reads the header off the front of a frame, at the version that its own first bytes name.
+    /// Decodes the header and advances `frame` past it. The API key and version in the first four
+    /// bytes determine the header version.
     ///
-    /// A version of the API that is not built is no error here: ApiVersions must be answered all the
-    /// same, and its header keeps its shape.
+    /// An unsupported API version is not an error here, because an ApiVersions request needs a
+    /// response at any version.
     ///
     /// # Errors
-    /// If the API is not known or the header does not decode.
+    /// If the API key is unknown or the header is malformed.
     pub fn read(frame: &mut Bytes) -> Result<RequestHeader, DecodeError> {
         let (key, version) = peek(frame).map_err(|error| error.of(RequestHeader::NAME))?;
         let api = ApiKey::from_code(key).ok_or_else(|| {
@@ -52,13 +53,13 @@ fn peek(frame: &Bytes) -> Result<(i16, i16), DecodeError> {
     }
 }
 
-/// Precedes every response; v1 before flexible bodies, but never before ApiVersions.
+/// The header of a response. Flexible versions use v1, except for ApiVersions.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(versions = 0..=1, flexible = 1..)]
 pub struct ResponseHeader {
-    /// The request's.
+    /// The correlation id of the request.
     pub correlation_id: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

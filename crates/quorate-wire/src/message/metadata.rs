@@ -9,16 +9,16 @@ pub struct MetadataRequest {
     /// The topics; null for all.
     #[wire(default = Some(Vec::new()), nullable_since = 1)]
     pub topics: Option<Vec<MetadataRequestTopic>>,
-    /// Whether a topic that is missing may be made.
+    /// Whether missing topics may be created automatically.
     #[wire(since = 4, default = true)]
     pub allow_auto_topic_creation: bool,
-    /// Whether to tell what the client may do with the cluster.
+    /// Whether to return the client's authorized operations on the cluster.
     #[wire(since = 8, until = 10)]
     pub include_cluster_authorized_operations: bool,
-    /// Whether to tell what the client may do with each topic.
+    /// Whether to return the client's authorized operations on each topic.
     #[wire(since = 8)]
     pub include_topic_authorized_operations: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -29,10 +29,10 @@ pub struct MetadataRequestTopic {
     /// The topic's id.
     #[wire(since = 10, ignorable)]
     pub topic_id: Uuid,
-    /// The topic's name; null if the id counts.
+    /// The topic's name; null to select the topic by id.
     #[wire(default = Some(String::new()), nullable_since = 10)]
     pub name: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -46,7 +46,7 @@ pub struct MetadataResponse {
     pub throttle_time_ms: i32,
     /// The brokers.
     pub brokers: Vec<MetadataResponseBroker>,
-    /// The cluster.
+    /// The cluster id.
     #[wire(since = 2, ignorable)]
     pub cluster_id: Option<String>,
     /// The active controller, or -1.
@@ -54,13 +54,13 @@ pub struct MetadataResponse {
     pub controller_id: i32,
     /// The topics.
     pub topics: Vec<MetadataResponseTopic>,
-    /// What the client may do with the cluster, a bit each; the lowest number if it did not ask.
+    /// A bit set of the authorized cluster operations; `i32::MIN` if not requested.
     #[wire(since = 8, until = 10, default = i32::MIN)]
     pub cluster_authorized_operations: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     #[wire(since = 13, ignorable)]
     pub error_code: i16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -68,16 +68,16 @@ pub struct MetadataResponse {
 /// A broker.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct MetadataResponseBroker {
-    /// Which node.
+    /// The node id.
     pub node_id: i32,
     /// A host name or address.
     pub host: String,
     /// A port.
     pub port: i32,
-    /// Its rack.
+    /// The broker's rack.
     #[wire(since = 1, ignorable)]
     pub rack: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -85,23 +85,23 @@ pub struct MetadataResponseBroker {
 /// A topic of a [`MetadataResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct MetadataResponseTopic {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// The topic's name; null if there is none under the id.
+    /// The topic's name; null if the requested id does not exist.
     #[wire(default = Some(String::new()), nullable_since = 12)]
     pub name: Option<String>,
     /// The topic's id.
     #[wire(since = 10, ignorable)]
     pub topic_id: Uuid,
-    /// Whether Kafka keeps it for itself.
+    /// Whether the topic is internal to Kafka.
     #[wire(since = 1, ignorable)]
     pub is_internal: bool,
     /// The partitions.
     pub partitions: Vec<MetadataResponsePartition>,
-    /// What the client may do with the topic, a bit each; the lowest number if it did not ask.
+    /// A bit set of the authorized topic operations; `i32::MIN` if not requested.
     #[wire(since = 8, default = i32::MIN)]
     pub topic_authorized_operations: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -109,9 +109,9 @@ pub struct MetadataResponseTopic {
 /// A partition of a [`MetadataResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct MetadataResponsePartition {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
     /// The leader, or -1.
     pub leader_id: i32,
@@ -125,7 +125,7 @@ pub struct MetadataResponsePartition {
     /// The replicas that are down.
     #[wire(since = 5, ignorable)]
     pub offline_replicas: Vec<i32>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -4,7 +4,7 @@
 
 use crate::codec::{UnknownTags, Uuid, Wire};
 
-/// A replica's memory of elections.
+/// A replica's persistent election state.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(versions = 0..=1, flexible = 0..)]
 pub struct QuorumStateData {
@@ -17,10 +17,10 @@ pub struct QuorumStateData {
     /// The epoch.
     #[wire(default = -1)]
     pub leader_epoch: i32,
-    /// Who got the vote of this epoch, or -1.
+    /// The candidate that this replica voted for in the epoch, or -1.
     #[wire(default = -1)]
     pub voted_id: i32,
-    /// Its log directory; zero if unknown.
+    /// The candidate's directory id; zero if unknown.
     #[wire(since = 1)]
     pub voted_directory_id: Uuid,
     /// Always 0.
@@ -29,7 +29,7 @@ pub struct QuorumStateData {
     /// The configured voters.
     #[wire(until = 0, default = Some(Vec::new()))]
     pub current_voters: Option<Vec<QuorumStateVoter>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -37,9 +37,9 @@ pub struct QuorumStateData {
 /// A voter in [`QuorumStateData`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct QuorumStateVoter {
-    /// Which replica.
+    /// The voter's node id.
     pub voter_id: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

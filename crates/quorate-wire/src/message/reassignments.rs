@@ -2,11 +2,11 @@
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Asks to move replicas, or to stop moving them.
+/// Starts or cancels partition reassignments.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 45, versions = 0..=1, flexible = 0..)]
 pub struct AlterPartitionReassignmentsRequest {
-    /// How long it may take, in milliseconds.
+    /// The request timeout in milliseconds.
     #[wire(default = 60000)]
     pub timeout_ms: i32,
     /// Whether the number of replicas may change.
@@ -14,7 +14,7 @@ pub struct AlterPartitionReassignmentsRequest {
     pub allow_replication_factor_change: bool,
     /// The topics.
     pub topics: Vec<ReassignableTopic>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -26,24 +26,24 @@ pub struct ReassignableTopic {
     pub name: String,
     /// The partitions.
     pub partitions: Vec<ReassignablePartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A partition and the replicas that it is to have.
+/// A partition and its target replicas.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct ReassignablePartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// The replicas that it is to have; null ends a reassignment.
+    /// The target replicas; null cancels the reassignment.
     pub replicas: Option<Vec<i32>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of each partition.
+/// The result for each partition.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 45, versions = 0..=1, flexible = 0..)]
 pub struct AlterPartitionReassignmentsResponse {
@@ -52,14 +52,14 @@ pub struct AlterPartitionReassignmentsResponse {
     /// Whether the number of replicas may change.
     #[wire(since = 1, default = true, ignorable)]
     pub allow_replication_factor_change: bool,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// What came of each.
+    /// The result for each requested item.
     pub responses: Vec<ReassignableTopicResponse>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -71,36 +71,36 @@ pub struct ReassignableTopicResponse {
     pub name: String,
     /// The partitions.
     pub partitions: Vec<ReassignablePartitionResponse>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of one partition.
+/// The result for one partition.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct ReassignablePartitionResponse {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Asks which replicas are being moved.
+/// Lists ongoing partition reassignments.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 46, versions = 0..=0, flexible = 0..)]
 pub struct ListPartitionReassignmentsRequest {
-    /// How long it may take, in milliseconds.
+    /// The request timeout in milliseconds.
     #[wire(default = 60000)]
     pub timeout_ms: i32,
-    /// The partitions asked about; null for all.
+    /// The partitions to list; null for all.
     pub topics: Option<Vec<ListPartitionReassignmentsTopics>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -112,25 +112,25 @@ pub struct ListPartitionReassignmentsTopics {
     pub name: String,
     /// The partitions.
     pub partition_indexes: Vec<i32>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// The replicas that are being moved.
+/// The ongoing reassignments.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 46, versions = 0..=0, flexible = 0..)]
 pub struct ListPartitionReassignmentsResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
     /// The topics.
     pub topics: Vec<OngoingTopicReassignment>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -142,7 +142,7 @@ pub struct OngoingTopicReassignment {
     pub name: String,
     /// The partitions.
     pub partitions: Vec<OngoingPartitionReassignment>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -150,7 +150,7 @@ pub struct OngoingTopicReassignment {
 /// A partition whose replicas are being moved.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct OngoingPartitionReassignment {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
     /// The replicas.
     pub replicas: Vec<i32>,
@@ -158,7 +158,7 @@ pub struct OngoingPartitionReassignment {
     pub adding_replicas: Vec<i32>,
     /// The replicas that are being removed.
     pub removing_replicas: Vec<i32>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

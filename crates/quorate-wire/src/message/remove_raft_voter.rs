@@ -2,34 +2,34 @@
 
 use crate::codec::{UnknownTags, Uuid, Wire};
 
-/// Asks the leader to make a voter an observer.
+/// Removes a replica from the voter set.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 81, versions = 0..=0, flexible = 0..)]
 pub struct RemoveRaftVoterRequest {
-    /// The cluster that the sender takes us for; absent for "any".
+    /// The expected cluster id; null skips the check.
     #[wire(default = Some(String::new()))]
     pub cluster_id: Option<String>,
-    /// Which replica.
+    /// The voter's node id.
     pub voter_id: i32,
-    /// Its log directory.
+    /// The voter's directory id.
     pub voter_directory_id: Uuid,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Whether the voter is gone.
+/// The result of removing a voter.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 81, versions = 0..=0, flexible = 0..)]
 pub struct RemoveRaftVoterResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -10,50 +10,50 @@ use crate::codec::{UnknownTags, Wire};
 pub struct SaslHandshakeRequest {
     /// The SASL mechanism.
     pub mechanism: String,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Which mechanisms are enabled.
+/// The result of a handshake, with the enabled mechanisms.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 17, versions = 0..=1)]
 pub struct SaslHandshakeResponse {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
     /// The SASL mechanisms that are enabled.
     pub mechanisms: Vec<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A round of the chosen mechanism.
+/// Performs one step of SASL authentication.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 36, versions = 0..=2, flexible = 2..)]
 pub struct SaslAuthenticateRequest {
-    /// What the mechanism has to say.
+    /// The mechanism-specific payload.
     pub auth_bytes: Bytes,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// The server's part of the round.
+/// The server's response to one authentication step.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 36, versions = 0..=2, flexible = 2..)]
 pub struct SaslAuthenticateResponse {
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// What the mechanism has to say.
+    /// The mechanism-specific payload.
     pub auth_bytes: Bytes,
-    /// After how many milliseconds the client must authenticate again; 0 for never.
+    /// The time until the client must reauthenticate, in milliseconds; 0 for never.
     #[wire(since = 1, ignorable)]
     pub session_lifetime_ms: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

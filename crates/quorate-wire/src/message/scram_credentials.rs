@@ -4,24 +4,24 @@ use bytes::Bytes;
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Asks which SCRAM credentials users have.
+/// Lists users' SCRAM credentials.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 50, versions = 0..=0, flexible = 0..)]
 pub struct DescribeUserScramCredentialsRequest {
     /// The users; null for all.
     #[wire(default = Some(Vec::new()))]
     pub users: Option<Vec<DescribedScramUser>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A user asked about.
+/// A user to describe.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct DescribedScramUser {
     /// The name.
     pub name: String,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -32,14 +32,14 @@ pub struct DescribedScramUser {
 pub struct DescribeUserScramCredentialsResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// What came of each.
+    /// The result for each requested item.
     pub results: Vec<DescribeUserScramCredentialsResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -49,14 +49,14 @@ pub struct DescribeUserScramCredentialsResponse {
 pub struct DescribeUserScramCredentialsResult {
     /// The user's name.
     pub user: String,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
     /// The user's credentials.
     pub credential_infos: Vec<ScramCredentialInfo>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -66,9 +66,9 @@ pub struct DescribeUserScramCredentialsResult {
 pub struct ScramCredentialInfo {
     /// The SASL mechanism.
     pub mechanism: i8,
-    /// How many iterations the hash has.
+    /// The iteration count.
     pub iterations: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -77,11 +77,11 @@ pub struct ScramCredentialInfo {
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 51, versions = 0..=0, flexible = 0..)]
 pub struct AlterUserScramCredentialsRequest {
-    /// The credentials that go.
+    /// The credentials to delete.
     pub deletions: Vec<ScramCredentialDeletion>,
     /// The credentials to be set.
     pub upsertions: Vec<ScramCredentialUpsertion>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -93,7 +93,7 @@ pub struct ScramCredentialDeletion {
     pub name: String,
     /// 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
     pub mechanism: i8,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -105,41 +105,41 @@ pub struct ScramCredentialUpsertion {
     pub name: String,
     /// 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
     pub mechanism: i8,
-    /// How many iterations the hash has.
+    /// The iteration count.
     pub iterations: i32,
     /// The salt.
     pub salt: Bytes,
     /// The hash of password and salt.
     pub salted_password: Bytes,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of each user.
+/// The result for each user.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 51, versions = 0..=0, flexible = 0..)]
 pub struct AlterUserScramCredentialsResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// What came of each.
+    /// The result for each requested item.
     pub results: Vec<AlterUserScramCredentialsResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of one user.
+/// The result for one user.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct AlterUserScramCredentialsResult {
     /// The user's name.
     pub user: String,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -2,19 +2,19 @@
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Asks to change the levels of features.
+/// Changes finalized feature levels.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 57, versions = 0..=2, flexible = 0..)]
 pub struct UpdateFeaturesRequest {
-    /// How long it may take, in milliseconds.
+    /// The request timeout in milliseconds.
     #[wire(default = 60000)]
     pub timeout_ms: i32,
     /// The features to be changed.
     pub feature_updates: Vec<FeatureUpdateKey>,
-    /// Whether to check alone and change nothing.
+    /// Whether to validate the request without applying it.
     #[wire(since = 1)]
     pub validate_only: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -24,49 +24,49 @@ pub struct UpdateFeaturesRequest {
 pub struct FeatureUpdateKey {
     /// The feature's name.
     pub feature: String,
-    /// The level wanted; 0 removes it.
+    /// The requested level; 0 disables the feature.
     pub max_version_level: i16,
-    /// Whether the level may go down.
+    /// Whether a downgrade is allowed.
     #[wire(until = 0)]
     pub allow_downgrade: bool,
     /// 1 upgrade, 2 safe downgrade, 3 unsafe downgrade.
     #[wire(since = 1, default = 1)]
     pub upgrade_type: i8,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Whether the features have changed; for all of them together since version 2.
+/// The result of a feature update. From version 2, one result covers all features.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 57, versions = 0..=2, flexible = 0..)]
 pub struct UpdateFeaturesResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// What came of each.
+    /// The result for each requested item.
     #[wire(until = 1, ignorable)]
     pub results: Vec<UpdatableFeatureResult>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// What came of one feature.
+/// The result for one feature.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct UpdatableFeatureResult {
     /// The feature's name.
     pub feature: String,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// Its text.
+    /// The error message.
     #[wire(default = Some(String::new()))]
     pub error_message: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

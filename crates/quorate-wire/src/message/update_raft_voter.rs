@@ -4,46 +4,46 @@ use crate::codec::{UnknownTags, Uuid, Wire};
 use crate::control::KRaftVersionFeature;
 use crate::message::Listener;
 
-/// A voter tells the leader where it listens and what it can run.
+/// Updates a voter's endpoints and supported `kraft.version` range.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 82, versions = 0..=0, flexible = 0..)]
 pub struct UpdateRaftVoterRequest {
-    /// The cluster that the sender takes us for; absent for "any".
+    /// The expected cluster id; null skips the check.
     #[wire(default = Some(String::new()))]
     pub cluster_id: Option<String>,
     /// The sender's epoch.
     pub current_leader_epoch: i32,
-    /// Which replica.
+    /// The voter's node id.
     pub voter_id: i32,
-    /// Its log directory.
+    /// The voter's directory id.
     pub voter_directory_id: Uuid,
-    /// Where it listens.
+    /// The node's listeners.
     pub listeners: Vec<Listener>,
-    /// The levels of kraft.version that it can run.
+    /// The `kraft.version` levels that the voter supports.
     #[wire(name = "kRaftVersionFeature")]
     pub kraft_version_feature: KRaftVersionFeature,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Whether the leader took it.
+/// The result of updating a voter.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 82, versions = 0..=0, flexible = 0..)]
 pub struct UpdateRaftVoterResponse {
     /// How long the request was throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// An error, or 0.
+    /// The error code, or 0 on success.
     pub error_code: i16,
-    /// The leader that the answering node knows.
+    /// The leader and epoch known to the responding node.
     #[wire(tag = 0)]
     pub current_leader: UpdateRaftVoterLeader,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// The leader, and where it listens.
+/// The current leader and its endpoint.
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct UpdateRaftVoterLeader {
     /// The leader, or -1.
@@ -56,7 +56,7 @@ pub struct UpdateRaftVoterLeader {
     pub host: String,
     /// A port.
     pub port: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

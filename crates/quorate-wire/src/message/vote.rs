@@ -3,18 +3,18 @@
 use crate::codec::{UnknownTags, Uuid, Wire};
 use crate::message::NodeEndpoint;
 
-/// Asks for a vote, or whether one would be granted.
+/// Requests a vote or pre-vote.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 52, versions = 0..=2, flexible = 0..)]
 pub struct VoteRequest {
-    /// The cluster that the sender belongs to; absent for "any".
+    /// The expected cluster id; null skips the check.
     pub cluster_id: Option<String>,
-    /// The voter that is asked, or -1.
+    /// The node id of the receiving voter, or -1.
     #[wire(since = 1, default = -1, ignorable)]
     pub voter_id: i32,
     /// The topics; for Raft exactly one.
     pub topics: Vec<VoteRequestTopic>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -24,9 +24,9 @@ pub struct VoteRequest {
 pub struct VoteRequestTopic {
     /// The topic's name.
     pub topic_name: String,
-    /// The partitions asked about; for Raft exactly one.
+    /// The partitions; Raft uses exactly one.
     pub partitions: Vec<VoteRequestPartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -34,42 +34,42 @@ pub struct VoteRequestTopic {
 /// A partition of a [`VoteRequest`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct VoteRequestPartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// The asking replica's epoch.
+    /// The candidate's epoch.
     pub replica_epoch: i32,
-    /// The asking replica.
+    /// The candidate's node id.
     pub replica_id: i32,
-    /// Its log directory; zero if unknown.
+    /// The candidate's directory id; zero if unknown.
     #[wire(since = 1, ignorable)]
     pub replica_directory_id: Uuid,
-    /// The log directory of the voter that is asked; zero if unknown.
+    /// The directory id of the receiving voter; zero if unknown.
     #[wire(since = 1, ignorable)]
     pub voter_directory_id: Uuid,
-    /// The epoch of the asking replica's last record.
+    /// The epoch of the candidate's last record.
     pub last_offset_epoch: i32,
-    /// Its log end offset.
+    /// The candidate's log end offset.
     pub last_offset: i64,
-    /// Whether this only asks how a vote would go.
+    /// Whether this is a pre-vote, which does not bind the voter (KIP-996).
     #[wire(since = 2)]
     pub pre_vote: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// How a vote was decided.
+/// The response to a [`VoteRequest`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 52, versions = 0..=2, flexible = 0..)]
 pub struct VoteResponse {
-    /// An error of the whole request.
+    /// The top-level error code.
     pub error_code: i16,
     /// The topics.
     pub topics: Vec<VoteResponseTopic>,
-    /// Where the leaders named below listen.
+    /// The endpoints of the leaders named in this response.
     #[wire(since = 1, tag = 0, ignorable)]
     pub node_endpoints: Vec<NodeEndpoint>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -79,9 +79,9 @@ pub struct VoteResponse {
 pub struct VoteResponseTopic {
     /// The topic's name.
     pub topic_name: String,
-    /// The partitions asked about; for Raft exactly one.
+    /// The partitions; Raft uses exactly one.
     pub partitions: Vec<VoteResponsePartition>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
@@ -89,17 +89,17 @@ pub struct VoteResponseTopic {
 /// A partition of a [`VoteResponse`].
 #[derive(Clone, Debug, PartialEq, Wire)]
 pub struct VoteResponsePartition {
-    /// The partition.
+    /// The partition index.
     pub partition_index: i32,
-    /// An error of this partition.
+    /// The partition-level error code.
     pub error_code: i16,
     /// The leader that the voter knows, or -1.
     pub leader_id: i32,
-    /// Its epoch.
+    /// The leader epoch.
     pub leader_epoch: i32,
     /// Whether the vote is granted.
     pub vote_granted: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

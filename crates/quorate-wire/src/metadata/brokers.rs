@@ -3,103 +3,103 @@
 use crate::codec::{UnknownTags, Uuid, Wire};
 use crate::message::{RegisteredFeature, RegisteredListener};
 
-/// A broker joins the cluster, or comes back to it.
+/// Registers or re-registers a broker.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 0, versions = 0..=4, flexible = 0..)]
 pub struct RegisterBrokerRecord {
-    /// Which broker.
+    /// The broker id.
     pub broker_id: i32,
-    /// A remnant of the migration from ZooKeeper.
+    /// A legacy flag for ZooKeeper migration.
     #[wire(since = 2)]
     pub is_migrating_zk_broker: bool,
-    /// Made up at each start of the process.
+    /// A random id generated each time the process starts.
     pub incarnation_id: Uuid,
     /// The broker's epoch: the offset of its registration.
     pub broker_epoch: i64,
-    /// Where it listens.
+    /// The node's listeners.
     pub end_points: Vec<RegisteredListener>,
-    /// The features that it can have.
+    /// The supported features.
     pub features: Vec<RegisteredFeature>,
-    /// Its rack.
+    /// The broker's rack.
     #[wire(default = Some(String::new()))]
     pub rack: Option<String>,
-    /// Whether it is fenced.
+    /// Whether the broker is fenced.
     #[wire(default = true)]
     pub fenced: bool,
-    /// Whether it is about to stop.
+    /// Whether the broker is in controlled shutdown.
     #[wire(since = 1)]
     pub in_controlled_shutdown: bool,
-    /// Its log directories that work.
+    /// The broker's online log directories.
     #[wire(since = 3, tag = 0)]
     pub log_dirs: Vec<Uuid>,
-    /// Log directories that take no new replicas; null if the broker never said.
+    /// Log directories that accept no new replicas; null if not reported.
     #[wire(since = 4, tag = 1)]
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A broker leaves the cluster for good.
+/// Removes a broker's registration.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 1, versions = 0..=0, flexible = 0..)]
 pub struct UnregisterBrokerRecord {
-    /// Which broker.
+    /// The broker id.
     pub broker_id: i32,
     /// The broker's epoch: the offset of its registration.
     pub broker_epoch: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A broker is fenced: it leads nothing and is in sync with nothing.
+/// Fences a broker, which makes it ineligible to lead a partition or join an ISR.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 7, versions = 0..=0, flexible = 0..)]
 pub struct FenceBrokerRecord {
-    /// Which broker.
+    /// The broker id.
     pub id: i32,
-    /// Its epoch.
+    /// The broker epoch.
     pub epoch: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A broker is fenced no longer.
+/// Unfences a broker.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 8, versions = 0..=0, flexible = 0..)]
 pub struct UnfenceBrokerRecord {
-    /// Which broker.
+    /// The broker id.
     pub id: i32,
-    /// Its epoch.
+    /// The broker epoch.
     pub epoch: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Something about a broker changes.
+/// Updates a broker's registration.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 17, versions = 0..=3, flexible = 0..)]
 pub struct BrokerRegistrationChangeRecord {
-    /// Which broker.
+    /// The broker id.
     pub broker_id: i32,
     /// The broker's epoch: the offset of its registration.
     pub broker_epoch: i64,
-    /// 1 if it is fenced now, -1 if it no longer is, 0 if that stays.
+    /// 1 to fence, -1 to unfence, 0 for no change.
     #[wire(tag = 0)]
     pub fenced: i8,
-    /// 1 if it is about to stop, 0 if that stays.
+    /// 1 to enter controlled shutdown, 0 for no change.
     #[wire(since = 1, tag = 1)]
     pub in_controlled_shutdown: i8,
-    /// Its log directories that work; empty if they stay.
+    /// The online log directories; empty for no change.
     #[wire(since = 2, tag = 2)]
     pub log_dirs: Vec<Uuid>,
-    /// Log directories that take no new replicas; null if they stay.
+    /// Log directories that accept no new replicas; null for no change.
     #[wire(since = 3, tag = 3)]
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -3,7 +3,7 @@
 use crate::codec::{UnknownTags, Wire};
 use crate::message::QuotaEntity;
 
-/// A configuration of a resource changes.
+/// Sets or removes a configuration entry.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 4, versions = 0..=0, flexible = 0..)]
 pub struct ConfigRecord {
@@ -16,29 +16,29 @@ pub struct ConfigRecord {
     /// The value; null removes it.
     #[wire(default = Some(String::new()))]
     pub value: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A quota changes.
+/// Sets or removes a client quota.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 14, versions = 0..=0, flexible = 0..)]
 pub struct ClientQuotaRecord {
     /// The parts of the entity.
     pub entity: Vec<QuotaEntity>,
-    /// Which quota.
+    /// The quota key.
     pub key: String,
     /// The value.
     pub value: f64,
-    /// Whether the quota goes.
+    /// Whether to remove the quota.
     pub remove: bool,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A block of producer ids is handed out.
+/// Allocates a block of producer ids to a broker.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 15, versions = 0..=0, flexible = 0..)]
 pub struct ProducerIdsRecord {
@@ -47,9 +47,9 @@ pub struct ProducerIdsRecord {
     /// The broker's epoch, or -1.
     #[wire(default = -1)]
     pub broker_epoch: i64,
-    /// The first id that is free.
+    /// The first unallocated producer id.
     pub next_producer_id: i64,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

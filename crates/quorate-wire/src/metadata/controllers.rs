@@ -3,32 +3,32 @@
 use crate::codec::{UnknownTags, Uuid, Wire};
 use crate::message::{RegisteredFeature, RegisteredListener};
 
-/// A controller says where it listens and what it can run.
+/// Registers a controller's endpoints and supported features.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 27, versions = 0..=0, flexible = 0..)]
 pub struct RegisterControllerRecord {
-    /// Which controller.
+    /// The controller's node id.
     pub controller_id: i32,
-    /// Made up at each start of the process.
+    /// A random id generated each time the process starts.
     pub incarnation_id: Uuid,
-    /// A remnant of the migration from ZooKeeper.
+    /// A legacy flag for ZooKeeper migration.
     pub zk_migration_ready: bool,
-    /// Where it listens.
+    /// The node's listeners.
     pub end_points: Vec<RegisteredListener>,
-    /// The features that it can have.
+    /// The supported features.
     pub features: Vec<RegisteredFeature>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A controller's registration is forgotten.
+/// Removes a controller's registration.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 29, versions = 0..=0, flexible = 0..)]
 pub struct UnregisterControllerRecord {
-    /// Which controller.
+    /// The controller's node id.
     pub controller_id: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -2,26 +2,26 @@
 
 use crate::codec::{UnknownTags, Wire};
 
-/// The level of a feature, `metadata.version` above all.
+/// Sets the finalized level of a feature, such as `metadata.version`.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 12, versions = 0..=0, flexible = 0..)]
 pub struct FeatureLevelRecord {
     /// The feature.
     pub name: String,
-    /// Its level; 0 removes it.
+    /// The level; 0 disables the feature.
     pub feature_level: i16,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// How far the migration from ZooKeeper is; in old clusters alone.
+/// Sets the ZooKeeper migration state. Only older clusters have this record.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 21, versions = 0..=0, flexible = 0..)]
 pub struct ZkMigrationStateRecord {
-    /// How far the migration is.
+    /// The migration state code.
     pub zk_migration_state: i8,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

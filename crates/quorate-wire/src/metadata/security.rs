@@ -4,11 +4,11 @@ use bytes::Bytes;
 
 use crate::codec::{UnknownTags, Uuid, Wire};
 
-/// An ACL is made.
+/// Creates an ACL.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 18, versions = 0..=0, flexible = 0..)]
 pub struct AccessControlEntryRecord {
-    /// Its id.
+    /// The unique id.
     pub id: Uuid,
     /// The type of the resource.
     pub resource_type: i8,
@@ -16,31 +16,31 @@ pub struct AccessControlEntryRecord {
     pub resource_name: String,
     /// 3 literal, 4 prefixed.
     pub pattern_type: i8,
-    /// Whom it is about.
+    /// The principal that the ACL applies to.
     pub principal: String,
     /// A host name or address.
     pub host: String,
-    /// What it allows or denies.
+    /// The ACL operation code.
     pub operation: i8,
     /// 2 deny, 3 allow.
     pub permission_type: i8,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// An ACL goes.
+/// Deletes an ACL.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 19, versions = 0..=0, flexible = 0..)]
 pub struct RemoveAccessControlEntryRecord {
-    /// Its id.
+    /// The unique id.
     pub id: Uuid,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A SCRAM credential is set.
+/// Sets a SCRAM credential.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 11, versions = 0..=0, flexible = 0..)]
 pub struct UserScramCredentialRecord {
@@ -54,14 +54,14 @@ pub struct UserScramCredentialRecord {
     pub stored_key: Bytes,
     /// SCRAM's ServerKey.
     pub server_key: Bytes,
-    /// How many iterations the hash has.
+    /// The iteration count.
     pub iterations: i32,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A SCRAM credential goes.
+/// Deletes a SCRAM credential.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 22, versions = 0..=0, flexible = 0..)]
 pub struct RemoveUserScramCredentialRecord {
@@ -69,41 +69,41 @@ pub struct RemoveUserScramCredentialRecord {
     pub name: String,
     /// 1 SCRAM-SHA-256, 2 SCRAM-SHA-512.
     pub mechanism: i8,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A delegation token is made, or renewed.
+/// Creates or renews a delegation token.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 10, versions = 0..=0, flexible = 0..)]
 pub struct DelegationTokenRecord {
     /// The owner's principal.
     pub owner: String,
-    /// The principal that asked for it.
+    /// The requester's principal.
     pub requester: String,
-    /// Who else may renew it.
+    /// The additional principals that may renew the token.
     pub renewers: Vec<String>,
-    /// When it was made, in milliseconds since 1970.
+    /// The issue time, in Unix milliseconds.
     pub issue_timestamp: i64,
-    /// Until when it can be renewed, in milliseconds since 1970.
+    /// The end of the token's maximum lifetime, in Unix milliseconds.
     pub max_timestamp: i64,
-    /// When it expires unless renewed, in milliseconds since 1970.
+    /// The expiry time unless the token is renewed, in Unix milliseconds.
     pub expiration_timestamp: i64,
     /// The token's id.
     pub token_id: String,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A delegation token goes.
+/// Deletes a delegation token.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 26, versions = 0..=0, flexible = 0..)]
 pub struct RemoveDelegationTokenRecord {
     /// The token's id.
     pub token_id: String,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -2,7 +2,7 @@
 
 use crate::codec::{UnknownTags, Uuid, Wire};
 
-/// A topic is made.
+/// Creates a topic.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 2, versions = 0..=0, flexible = 0..)]
 pub struct TopicRecord {
@@ -10,27 +10,27 @@ pub struct TopicRecord {
     pub name: String,
     /// The topic's id.
     pub topic_id: Uuid,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A topic and its partitions go.
+/// Deletes a topic and its partitions.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 9, versions = 0..=0, flexible = 0..)]
 pub struct RemoveTopicRecord {
     /// The topic's id.
     pub topic_id: Uuid,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A partition is made.
+/// Creates a partition.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 3, versions = 0..=2, flexible = 0..)]
 pub struct PartitionRecord {
-    /// The partition.
+    /// The partition index.
     #[wire(default = -1)]
     pub partition_id: i32,
     /// The topic's id.
@@ -46,34 +46,34 @@ pub struct PartitionRecord {
     /// The leader, or -1.
     #[wire(default = -1)]
     pub leader: i32,
-    /// 1 if the leader still recovers from an unclean election.
+    /// 1 if the leader is recovering from an unclean election, otherwise 0.
     #[wire(tag = 0)]
     pub leader_recovery_state: i8,
     /// The leader's epoch.
     #[wire(default = -1)]
     pub leader_epoch: i32,
-    /// The partition's epoch, which every change raises.
+    /// The partition epoch, which increases with every change.
     #[wire(default = -1)]
     pub partition_epoch: i32,
     /// The log directory of each replica.
     #[wire(since = 1)]
     pub directories: Vec<Uuid>,
-    /// Replicas out of sync that may lead nevertheless; null if there are none.
+    /// The eligible leader replicas (ELR): outside the ISR, but safe to elect. Null if none.
     #[wire(since = 2, tag = 1)]
     pub eligible_leader_replicas: Option<Vec<i32>>,
-    /// Replicas that were eligible before an unclean stop; null if there are none.
+    /// Replicas that left the ELR after an unclean shutdown; null if none.
     #[wire(since = 2, tag = 2)]
     pub last_known_elr: Option<Vec<i32>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Something about a partition changes.
+/// Updates a partition.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 5, versions = 0..=2, flexible = 0..)]
 pub struct PartitionChangeRecord {
-    /// The partition.
+    /// The partition index.
     #[wire(default = -1)]
     pub partition_id: i32,
     /// The topic's id.
@@ -81,7 +81,7 @@ pub struct PartitionChangeRecord {
     /// The in-sync replicas, if they change.
     #[wire(tag = 0)]
     pub isr: Option<Vec<i32>>,
-    /// The leader, -1 for none, -2 if it stays.
+    /// The new leader: -1 for none, -2 for no change.
     #[wire(tag = 1, default = -2)]
     pub leader: i32,
     /// The replicas, if they change.
@@ -93,30 +93,30 @@ pub struct PartitionChangeRecord {
     /// The replicas that are being added, if they change.
     #[wire(tag = 4)]
     pub adding_replicas: Option<Vec<i32>>,
-    /// As in [`PartitionRecord`]; -1 if it stays.
+    /// As in [`PartitionRecord`]; -1 for no change.
     #[wire(tag = 5, default = -1)]
     pub leader_recovery_state: i8,
     /// The log directory of each replica, if they change.
     #[wire(since = 1, tag = 8)]
     pub directories: Option<Vec<Uuid>>,
-    /// Replicas out of sync that may lead nevertheless, if they change.
+    /// The eligible leader replicas (ELR), if they change.
     #[wire(since = 2, tag = 6)]
     pub eligible_leader_replicas: Option<Vec<i32>>,
-    /// Replicas that were eligible before an unclean stop, if they change.
+    /// The last known ELR, if it changes.
     #[wire(since = 2, tag = 7)]
     pub last_known_elr: Option<Vec<i32>>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// A topic, or each if the name is empty, loses its eligible leader replicas.
+/// Clears the eligible leader replicas of a topic, or of all topics if the name is empty.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 28, versions = 0..=0, flexible = 0..)]
 pub struct ClearElrRecord {
     /// The topic's name.
     pub topic_name: String,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

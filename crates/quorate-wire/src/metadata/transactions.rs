@@ -2,44 +2,44 @@
 
 use crate::codec::{UnknownTags, Wire};
 
-/// Records from here on count together, once the transaction ends.
+/// Begins a transaction. The records that follow take effect together when it ends.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 23, versions = 0..=0, flexible = 0..)]
 pub struct BeginTransactionRecord {
-    /// What it is for.
+    /// A description of the transaction.
     #[wire(tag = 0)]
     pub name: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// The records of the transaction count.
+/// Commits the open transaction.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 24, versions = 0..=0, flexible = 0..)]
 pub struct EndTransactionRecord {
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// The records of the transaction do not count.
+/// Aborts the open transaction and discards its records.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 25, versions = 0..=0, flexible = 0..)]
 pub struct AbortTransactionRecord {
-    /// Why.
+    /// The reason for the abort.
     #[wire(tag = 0)]
     pub reason: Option<String>,
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }
 
-/// Nothing; a Java node skips what stands in its unknown tagged fields.
+/// A record with no effect. Kafka ignores the contents of its unknown tagged fields.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 20, versions = 0..=0, flexible = 0..)]
 pub struct NoOpRecord {
-    /// Tagged fields that we do not know.
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

@@ -25,7 +25,7 @@ type Parsed = [Result<Batch, BatchError>];
 
 fn sound(line: &Value, bytes: &Bytes, parsed: &Parsed) -> Result<(), String> {
     let exact = member(line, "encodeExact")?.as_bool() == Some(true);
-    let expected = member(line, "batches")?.as_array().ok_or("`batches` is no array")?;
+    let expected = member(line, "batches")?.as_array().ok_or("`batches` is not an array")?;
     same("number of batches", &parsed.len(), &expected.len())?;
     let mut position = 0;
     for (batch, expected) in parsed.iter().zip(expected) {
@@ -75,7 +75,7 @@ fn header(batch: &Batch, expected: &Value) -> Result<(), String> {
 }
 
 fn records(batch: &Batch, expected: &Value) -> Result<(), String> {
-    let expected = member(expected, "records")?.as_array().ok_or("`records` is no array")?;
+    let expected = member(expected, "records")?.as_array().ok_or("`records` is not an array")?;
     let records = match (batch.compression(), batch.records()) {
         (Compression::None, records) => records.map_err(|error| error.to_string())?,
         (other, Err(BatchError::Compressed(named))) if named == other => return Ok(()),
@@ -170,7 +170,9 @@ fn cut_short(batch: &Batch) -> Result<(), String> {
     for len in 0..batch.bytes().len() {
         match Batch::parse(&batch.bytes().slice(..len)) {
             Err(BatchError::Incomplete { available, .. }) if available == len => {}
-            other => return Err(format!("cut after {len} bytes it gives {other:?}")),
+            other => {
+                return Err(format!("unexpected result when truncated to {len} bytes: {other:?}"));
+            }
         }
     }
     Ok(())
@@ -229,8 +231,10 @@ fn verdict(line: &Value, parsed: &Parsed) -> Checked {
         ("ok", Some(error @ (BatchError::Compressed(_) | BatchError::Surplus { .. }))) => {
             Ok(Outcome::Stricter(error.to_string()))
         }
-        ("ok", Some(error)) => Err(format!("Java's Raft reader takes it, we do not: {error}")),
+        ("ok", Some(error)) => {
+            Err(format!("rejected a batch that Kafka's Raft reader accepts: {error}"))
+        }
         (_, Some(_)) => Ok(Outcome::Passed),
-        (java, None) => Err(format!("we take what Java's Raft reader refuses: {java}")),
+        (java, None) => Err(format!("accepted a batch that Kafka's Raft reader rejects: {java}")),
     }
 }

@@ -59,7 +59,7 @@ fn unframe(whole: &Bytes) -> Result<Bytes, String> {
     for len in 0..whole.len() {
         let mut part = BytesMut::from(whole.get(..len).unwrap_or_default());
         if next_frame(&mut part, MAX) != Ok(None) || part.len() != len {
-            return Err(format!("{len} bytes pass for the whole frame"));
+            return Err(format!("a prefix of {len} bytes was accepted as a complete frame"));
         }
     }
     let mut buf = BytesMut::from(whole.as_ref());

@@ -50,10 +50,10 @@ pub(super) fn both_ways<M: Message + Json + PartialEq>(
             .unknown_tags_at(&path)
             .ok_or_else(|| format!("nothing keeps unknown tags at {path:?}"))?;
         let number = member(tag, "tag")?.as_u64().and_then(|number| u32::try_from(number).ok());
-        tags.push(number.ok_or("a tag is no number")?, hex(tag, "hex")?);
+        tags.push(number.ok_or("a tag is not a number")?, hex(tag, "hex")?);
     }
     if built != decoded {
-        return Err("what is built from the JSON is not what is decoded".into());
+        return Err("the message built from JSON differs from the decoded message".into());
     }
     let mut encoded = BytesMut::new();
     built.encode(version, &mut encoded).map_err(|error| error.to_string())?;
@@ -141,8 +141,10 @@ impl Check for Edge {
             ("ok", Err(error)) if error.is_stricter_than_java() => {
                 Ok(Outcome::Stricter(error.to_string()))
             }
-            ("ok", Err(error)) => Err(format!("Java takes it, we do not: {error}")),
-            ("error", Ok(_)) => Err(format!("Java refuses it: {}", string(line, "error")?)),
+            ("ok", Err(error)) => Err(format!("rejected input that Kafka accepts: {error}")),
+            ("error", Ok(_)) => {
+                Err(format!("accepted input that Kafka rejects: {}", string(line, "error")?))
+            }
             (other, _) => Err(format!("`java` is {other}")),
         }
     }

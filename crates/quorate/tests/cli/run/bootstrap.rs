@@ -284,8 +284,8 @@ fn a_bootstrap_file_is_refused_where_it_is_needed_and_of_no_use() {
     let mut begun_before = Home::formatted("");
     begun(&mut begun_before);
     for (content, expected) in [
-        (&too_old[..], "its metadata.version is 3, and from 7 to 34 are known"),
-        (&too_new[..], "its metadata.version is 99"),
+        (&too_old[..], "unsupported metadata.version 3 (known levels: 7 to 34)"),
+        (&too_new[..], "unsupported metadata.version 99"),
         (&no_version[..], "there is no metadata.version"),
         (&bits[..], "bootstrap.checkpoint, position 0"),
         (b"", "the file ends without"),
