@@ -1,4 +1,4 @@
-//! `quorate dev`: a quorum of three real processes on this machine, to look at and to hurt.
+//! `quorate dev`: a local quorum of three processes for experiments.
 //!
 //! The children are `quorate run`, each with a directory and a configuration of its own. They end with this
 //! process, however it ends.
@@ -25,31 +25,32 @@ use crate::say;
 
 /// Runs three local controllers and shows how to attach a Kafka broker.
 ///
-/// On a terminal: a live table; the keys 1, 2 and 3 kill that node with SIGKILL, or start it again; q quits.
-/// Elsewhere: a line a second, and one at each change of leader.
+/// Use it for development and for trying out failover.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-It writes a broker.properties for Apache Kafka 4.0 or later, and prints the
-commands that start the broker. The broker's port is 9092 if that is free.
-The active controller appends 20 NoOp records a second, which brokers ignore.
+Writes a broker.properties for Apache Kafka 4.0 or later, and prints the commands that start the
+broker. The broker uses port 9092 if it is free. The active controller appends 20 NoOp records
+per second, which brokers ignore.
 
-On a terminal it shows a live table: the keys 1, 2 and 3 kill or restart that
-node, and q quits. Otherwise it prints a line every second.
+On a terminal, shows a live table: press 1, 2 or 3 to kill (SIGKILL) or restart that node, and q
+to quit. Otherwise, prints a line every second and at each leader change.
 
 Examples:
   quorate dev
-  quorate dev --dir ./quorum            keep the directory, and go on from it the next time
+  quorate dev --dir ./quorum    # keep the data for the next run
   quorate dev --json | jq .leaderId
 
-While it runs, any node can be asked: quorate quorum describe --bootstrap-controller HOST:PORT,
-with an address from the table or the first line.
+To inspect the running quorum, use an address from the output:
+  quorate quorum describe --bootstrap-controller HOST:PORT
 
-Exit codes: 0 ended by q, SIGINT or SIGTERM; 1 the directory or the nodes could not be set up.")]
+Exit codes:
+  0  stopped by q, SIGINT or SIGTERM
+  1  the directory or the nodes could not be set up")]
 pub(crate) struct Args {
-    /// Where the nodes live; made if it is not there, and kept [default: a new directory, removed at the end].
+    /// The data directory, created if needed and kept on exit [default: a temporary directory].
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// One JSON object a line, whatever stdout is.
+    /// Print one JSON object per line, even on a terminal.
     #[arg(long)]
     json: bool,
 }
@@ -64,8 +65,8 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         Some(_) => None,
         None => {
             Some(tempfile::Builder::new().prefix("quorate-dev-").tempdir().map_err(|error| {
-                Failure::new(format!("cannot make a temporary directory: {error}"))
-                    .next("give a directory with --dir")
+                Failure::new(format!("cannot create a temporary directory: {error}"))
+                    .next("specify a directory with --dir")
             })?)
         }
     };

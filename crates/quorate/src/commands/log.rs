@@ -1,4 +1,4 @@
-//! `quorate log`: what stands in the files of a metadata log, and whether they are sound.
+//! `quorate log`: commands for the files of a metadata log.
 
 mod batches;
 pub(super) mod dump;
@@ -13,7 +13,7 @@ use crate::failure::Failure;
 pub(crate) enum Command {
     /// Prints the batches and records of segments and checkpoints, as kafka-dump-log does.
     Dump(dump::Args),
-    /// Looks a directory over, changes nothing, and says what is damaged.
+    /// Checks a metadata log directory for damage, without changing it.
     Verify(verify::Args),
 }
 

@@ -15,16 +15,16 @@ use quorate_storage::{LOG_DIR, RealFs};
 use super::log::progress::Meter;
 use crate::failure::Failure;
 
-/// Makes snapshots of the metadata log, and looks at those that there are.
+/// Creates, lists, verifies and dumps metadata snapshots.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Has a running node make a snapshot of what it has applied, and waits until it is durable.
+    /// Creates a snapshot on a running node and waits until it is durable.
     Create(create::Args),
-    /// Lists the snapshots in a directory, and says which one a start begins with.
+    /// Lists the snapshots in a directory, and shows which one is loaded at startup.
     List(list::Args),
-    /// Reads the snapshots in a directory with every check, and says what is damaged.
+    /// Checks the snapshots in a directory for damage.
     Verify(verify::Args),
-    /// Prints the records of a snapshot, decoded.
+    /// Prints the decoded records of a snapshot.
     Dump(dump::Args),
 }
 
@@ -49,10 +49,10 @@ fn log_dir(dir: &Path) -> Result<PathBuf, Failure> {
         Ok(metadata) if !metadata.is_dir() => "is a file".to_owned(),
         Ok(_) => format!("has no {LOG_DIR}"),
         Err(error) if error.kind() == ErrorKind::NotFound => "does not exist".to_owned(),
-        Err(error) => format!("cannot be looked at: {error}"),
+        Err(error) => format!("cannot be accessed: {error}"),
     };
     Err(Failure::new(format!("{} {what}", dir.display())).next(
-        "give a metadata.log.dir (log.dirs): the directory that has meta.properties and the log",
+        "specify the metadata.log.dir (or log.dirs) directory, which contains meta.properties",
     ))
 }
 
@@ -78,15 +78,15 @@ fn check_file(path: &Path) -> Result<(), Failure> {
     let shown = path.display();
     if path.is_dir() {
         return Err(Failure::new(format!("{shown} is a directory"))
-            .next("give a checkpoint in it: `quorate snapshot list DIR` has the names"));
+            .next("specify a checkpoint file; `quorate snapshot list DIR` lists them"));
     }
     if !is_checkpoint(path) {
-        return Err(Failure::new(format!("{shown} is no checkpoint"))
-            .next("give a file that ends in .checkpoint; `quorate log dump` prints segments"));
+        return Err(Failure::new(format!("{shown} is not a checkpoint file"))
+            .next("specify a file that ends in .checkpoint; use `quorate log dump` for segments"));
     }
     match path.try_exists() {
         Ok(false) => Err(Failure::new(format!("{shown} does not exist"))
-            .next("`quorate snapshot list DIR` has the names of those that there are")),
+            .next("run `quorate snapshot list DIR` to see the available snapshots")),
         _ => Ok(()),
     }
 }

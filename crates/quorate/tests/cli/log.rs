@@ -116,7 +116,7 @@ fn a_dump_goes_as_far_as_it_can_and_says_so() {
     let zeros = quorate(["log", "dump", &segment("damaged-zero-tail")]);
     assert_eq!(zeros.status.code(), Some(0));
     let text = String::from_utf8(zeros.stdout).expect("text");
-    let said = "4096 zero bytes at the end of 00000000000000000198.log are room for more\n";
+    let said = "4096 zero bytes at the end of 00000000000000000198.log are preallocated space\n";
     assert!(text.ends_with(said), "{text}");
     let zeros = quorate(["log", "dump", "--json", &segment("damaged-zero-tail")]);
     let last = objects(&zeros).pop().expect("objects");
@@ -125,7 +125,7 @@ fn a_dump_goes_as_far_as_it_can_and_says_so() {
     let index = segment("damaged-zero-tail").replace(".log", ".index");
     let output = quorate(["log", "dump", &index]);
     assert_eq!(output.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("is no segment and no checkpoint"));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("is not a log segment or checkpoint"));
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn damage_is_found_where_it_was_put() {
 
         let text = quorate(["log", "verify", &dir]);
         let text = String::from_utf8(text.stdout).expect("text");
-        assert!(text.contains("a start cuts the log there: it then ends at offset "), "{text}");
+        assert!(text.contains("the node will truncate the log to offset "), "{text}");
     }
     assert_eq!(count, 7);
 }

@@ -27,10 +27,10 @@ fn refused(args: &[&str]) -> String {
 #[test]
 fn each_command_teaches() {
     for (command, taught) in [
-        ("create", "Exit codes: 0 the snapshot is durable"),
-        ("list", "--quick reads the names"),
-        ("verify", "Nothing is changed and no lock is taken"),
-        ("dump", "jq -c '.records[]"),
+        ("create", "0  the snapshot is durable"),
+        ("list", "unless --quick is given"),
+        ("verify", "0  all snapshots are valid"),
+        ("dump", "jq '.records[]"),
     ] {
         let output = quorate(["snapshot", command, "--help"]);
         assert!(output.status.success());

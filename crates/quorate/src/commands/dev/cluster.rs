@@ -75,10 +75,10 @@ impl Cluster {
     pub(super) fn prepare(dir: &Path) -> Result<Cluster, Failure> {
         let cannot = |what: &str, error: io::Error| {
             Failure::new(format!("{}: cannot {what}: {error}", dir.display()))
-                .next("give a directory that can be written with --dir")
+                .next("specify a writable directory with --dir")
         };
-        fs::create_dir_all(dir).map_err(|error| cannot("be made", error))?;
-        let dir = dir.canonicalize().map_err(|error| cannot("be found", error))?;
+        fs::create_dir_all(dir).map_err(|error| cannot("create the directory", error))?;
+        let dir = dir.canonicalize().map_err(|error| cannot("resolve the path", error))?;
         // log.dirs is a list, and the properties parser rejects surrogate pairs.
         let is_unusable = |c: char| c == ',' || c.is_control() || c.len_utf16() > 1;
         if !dir.join(FILE).exists() && dir.to_str().is_none_or(|path| path.contains(is_unusable)) {
@@ -106,7 +106,7 @@ impl Cluster {
         let mut nodes = Vec::new();
         for (id, port) in (1..).zip(&quorum.ports) {
             let home = dir.join(format!("node{id}"));
-            fs::create_dir_all(&home).map_err(|error| cannot("be written", error))?;
+            fs::create_dir_all(&home).map_err(|error| cannot("write to the directory", error))?;
             let config = home.join("controller.properties");
             let text = format!(
                 "process.roles=controller\nnode.id={id}\ncontroller.listener.names=CONTROLLER\n\
@@ -115,7 +115,7 @@ impl Cluster {
                 servers.join(","),
                 spell(&home.join("data"))
             );
-            fs::write(&config, text).map_err(|error| cannot("be written", error))?;
+            fs::write(&config, text).map_err(|error| cannot("write to the directory", error))?;
             let loaded = Config::load(&config)?;
             let plan = format::plan_release(&loaded, &quorum.cluster_id, &voters, &release)?;
             format::format(&plan, &mut io::sink())?;
@@ -136,7 +136,7 @@ impl Cluster {
             release,
         };
         let written = broker.write_config(&servers.join(","), &dir.join("broker"));
-        written.map_err(|error| cannot("be written", error))?;
+        written.map_err(|error| cannot("write to the directory", error))?;
         Ok(Cluster { dir, nodes, broker })
     }
 
@@ -268,8 +268,8 @@ impl Quorum {
                     quorum.ports.len() == NODES && quorum.directory_ids.len() == NODES
                 })
                 .ok_or_else(|| {
-                    Failure::new(format!("{name}: is not what `quorate dev` wrote"))
-                        .next("give another directory with --dir")
+                    Failure::new(format!("{name} is not a valid `quorate dev` state file"))
+                        .next("specify another directory with --dir")
                 }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let id = |_| uuid::random().map(|id| id.to_string());
@@ -286,20 +286,21 @@ impl Quorum {
                 let text = serde_json::to_vec_pretty(&quorum).unwrap_or_default();
                 let written = fs::write(&file, text);
                 written.map_err(|error| {
-                    Failure::new(format!("{name}: cannot be written: {error}"))
-                        .next("give a directory that can be written with --dir")
+                    Failure::new(format!("cannot write {name}: {error}"))
+                        .next("specify a writable directory with --dir")
                 })?;
                 Ok(quorum)
             }
-            Err(error) => Err(Failure::new(format!("{name}: cannot be read: {error}"))
-                .next("give another directory with --dir")),
+            Err(error) => Err(Failure::new(format!("cannot read {name}: {error}"))
+                .next("specify another directory with --dir")),
         }
     }
 }
 
 /// Ports that nobody listens on at this moment.
 fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
-    let cannot = |error: io::Error| Failure::new(format!("no port on 127.0.0.1 is free: {error}"));
+    let cannot =
+        |error: io::Error| Failure::new(format!("cannot find a free port on 127.0.0.1: {error}"));
     // All at once, or they could be the same.
     let listeners: Vec<TcpListener> = (0..count)
         .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))

@@ -98,7 +98,7 @@ impl Drop for Screen {
 }
 
 fn broken(error: io::Error) -> Failure {
-    Failure::new(format!("the terminal does not work: {error}"))
+    Failure::new(format!("cannot use the terminal: {error}"))
         .exit(Exit::Refused)
-        .next("run with stdout in a pipe for plain lines")
+        .next("redirect or pipe stdout to get plain text output")
 }

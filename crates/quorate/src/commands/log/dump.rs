@@ -16,24 +16,29 @@ use crate::say;
 /// Prints the batches and records of segments and checkpoints, as kafka-dump-log does.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Control and metadata records are decoded; the text is that of kafka-dump-log --cluster-metadata-decoder.
-With --json each batch is an object with the members of kafka-dump-log's lines, `file`, and `records`; a
-record has `type`, `version` and `data`, or `control` and `value`, or `error`. Damage is an object with
-`file`, `position` and `damage`. No lock is taken: the end of a live node's log may look torn.
+Decodes control and metadata records in the format of kafka-dump-log --cluster-metadata-decoder.
+A batch with a bad CRC is printed with `isvalid: false`, and a record of an unknown type as
+`unknown type N` with its bytes. Neither changes the exit code: use `quorate log verify` or
+`quorate snapshot verify` to check for damage.
 
+The directory is not locked, so the last batch of a running node may appear truncated.
+
+With --json, each batch is an object with kafka-dump-log's fields, `file` and `records`. A
+record has `type`, `version` and `data`; or `control` and `value`; or `error`. Unreadable data
+is reported as an object with `file`, `position` and `damage`.
+
+Examples:
   quorate log dump DIR/__cluster_metadata-0/00000000000000000000.log
-  quorate log dump --json DIR/__cluster_metadata-0/*.log | jq -c '.records[] | select(.type == \"TOPIC_RECORD\")'
+  quorate log dump --json FILE | jq -c '.records[] | select(.type == \"TOPIC_RECORD\")'
 
-Exit codes: 0 all was read, but for a last batch that is cut short, or zeros, which are room for more; 1 a file cannot be
-read on from some point.
-A batch with a wrong CRC is printed with `isvalid: false`; `quorate log verify` is the judge of a directory.
-A record of a type that this version does not know is printed as `unknown type N` with its bytes.
-For a checkpoint `quorate snapshot dump` also tells whether it is a whole snapshot.")]
+Exit codes:
+  0  all files were read, apart from a truncated last batch or preallocated space
+  1  a file could not be read to its end")]
 pub(crate) struct Args {
-    /// Segments (*.log) and checkpoints (*.checkpoint); deleted ones too.
+    /// Segments (*.log) and checkpoints (*.checkpoint), including those renamed to *.deleted.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// One JSON object a batch.
+    /// Print one JSON object per batch.
     #[arg(long)]
     json: bool,
 }
@@ -93,11 +98,13 @@ impl<W: Write> Dump<'_, W> {
         let name = self.name();
         if [".index", ".timeindex", ".snapshot"].iter().any(|suffix| name.contains(suffix)) {
             let path = self.path.display();
-            return Err(Failure::new(format!("{path} is no segment and no checkpoint"))
-                .next("give files that end in .log or .checkpoint"));
+            return Err(Failure::new(format!("{path} is not a log segment or checkpoint"))
+                .next("specify files that end in .log or .checkpoint"));
         }
         let mut batches = BatchFile::open(&RealFs, self.path, 0).map_err(|error| {
-            disk(error).next("give segments and checkpoints: __cluster_metadata-0/*.log and *.checkpoint in metadata.log.dir")
+            disk(error).next(
+                "specify *.log or *.checkpoint files from __cluster_metadata-0 in metadata.log.dir",
+            )
         })?;
         if !self.json {
             self.head(&name)?;
@@ -112,7 +119,7 @@ impl<W: Write> Dump<'_, W> {
                 let zeros = batches.size().map_err(disk)?.saturating_sub(batches.position());
                 if zeros > 0 && !self.json {
                     self.say(&format!(
-                        "{zeros} zero bytes at the end of {name} are room for more"
+                        "{zeros} zero bytes at the end of {name} are preallocated space"
                     ))?;
                 }
                 Ok(true)
@@ -124,14 +131,14 @@ impl<W: Write> Dump<'_, W> {
     /// as a start judges it.
     pub(crate) fn snapshot(&mut self) -> Result<Option<(u64, String)>, Failure> {
         let mut batches = BatchFile::open(&RealFs, self.path, 0).map_err(|error| {
-            disk(error).next("`quorate snapshot list DIR` has the names of those that there are")
+            disk(error).next("run `quorate snapshot list DIR` to see the available snapshots")
         })?;
         if !self.json {
             self.head(&self.name())?;
         }
         self.batches(&mut batches)?;
         let (position, damage) = match SnapshotFile::open(&RealFs, self.path).map_err(disk)? {
-            None => (0, "it was removed meanwhile".to_owned()),
+            None => (0, "the file was deleted while it was being read".to_owned()),
             Some(file) => match file.check(&mut |_| ()) {
                 Ok(_) => return Ok(None),
                 Err(StorageError::Corrupt { position, reason, .. }) => (position, reason),
@@ -204,7 +211,7 @@ impl<W: Write> Dump<'_, W> {
 
     fn object(&mut self, object: &impl Serialize) -> Result<(), Failure> {
         let line = serde_json::to_string(object)
-            .map_err(|error| Failure::new(format!("cannot be shown as JSON: {error}")))?;
+            .map_err(|error| Failure::new(format!("cannot encode the output as JSON: {error}")))?;
         self.say(&line)
     }
 
@@ -224,7 +231,7 @@ impl<W: Write> Dump<'_, W> {
             self.say(&format!("Found {left} invalid bytes at the end of {name}"))?;
         }
         if !is_torn {
-            let line = format!("{path}, position {position}: {reason}; {left} bytes are left");
+            let line = format!("{path}, position {position}: {reason}; {left} bytes were not read");
             // Nowhere to complain to if this fails.
             let _ = writeln!(std::io::stderr(), "{line}");
         }

@@ -12,20 +12,24 @@ use crate::commands::snapshot::with_name;
 use crate::failure::Failure;
 use crate::{say, units};
 
-/// Looks a directory over, changes nothing, and says what is damaged.
+/// Checks a metadata log directory for damage, without changing it.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Every batch of every segment and checkpoint is read: CRC, offsets without a gap, epochs, control records, the
-rules of Kafka's own log reader; and the small files. For each damage it says in which file, at which byte and
-offset, what a start of this node would do (cut the log there, refuse the directory, write the file anew,
-nothing), and what is lost if the log is cut there. Nothing is changed and no lock is taken.
+Reads every batch of every segment and checkpoint, and checks CRCs, offset continuity, epochs,
+control records and the rules of Kafka's log reader. Also checks the other files, such as
+meta.properties and quorum-state.
 
-Exit codes: 0 sound; 1 damage, which is listed, or the directory cannot be read.")]
+For each problem, reports the file, byte position and offset, what the node would do at startup,
+and how much a truncation would discard. The directory is not changed or locked.
+
+Exit codes:
+  0  no damage was found
+  1  damage was found, or the directory could not be read")]
 pub(crate) struct Args {
-    /// A metadata log directory, the one with meta.properties; or its __cluster_metadata-0 alone.
+    /// The metadata log directory (which contains meta.properties), or its __cluster_metadata-0.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// One JSON object instead of text.
+    /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
 }
@@ -34,8 +38,10 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let mut meter = Meter::new(true);
     let mut progress = |at: quorate_storage::verify::Progress<'_>| meter.at(at.path, at.bytes);
     let found = verify(&RealFs, &with_name(&args.dir), &mut progress).map_err(|error| {
-        Failure::new(error.to_string())
-            .next("give a metadata.log.dir (log.dirs): the directory that has meta.properties")
+        Failure::new(error.to_string()).next(
+            "specify the metadata.log.dir (or log.dirs) directory, which contains \
+                 meta.properties",
+        )
     })?;
     if args.json {
         say(out, &object(args, &found).to_string())?;
@@ -56,12 +62,12 @@ fn lines(args: &Args, found: &Verified) -> Vec<String> {
     let mut lines: Vec<String> = found.damage.iter().map(line).collect();
     lines.extend(found.remarks.iter().map(|remark| format!("remark: {remark}")));
     let verdict = match found.damage.len() {
-        0 => "sound".to_owned(),
+        0 => "no damage".to_owned(),
         1 => "DAMAGED in 1 place".to_owned(),
         n => format!("DAMAGED in {n} places"),
     };
     lines.push(format!(
-        "{dir}: {verdict}; offsets {} to {}, {}; {}, {}, {} bytes are sound",
+        "{dir}: {verdict}; offsets {} to {}, {}; {}, {}, {} bytes verified",
         found.log_start,
         found.log_end,
         units::count(u64::try_from(found.checkpoints).unwrap_or(u64::MAX), "checkpoint"),
@@ -76,21 +82,23 @@ fn line(damage: &Damage) -> String {
     let position = damage.position.map(|at| format!(", position {at}")).unwrap_or_default();
     let offset = damage.offset.map(|at| format!(", offset {at}")).unwrap_or_default();
     let at_start = match &damage.at_start {
-        AtStart::Refuses => "a start refuses the directory".to_owned(),
-        AtStart::Repairs => "a start writes the file anew from the log".to_owned(),
+        AtStart::Refuses => "the node will refuse to start".to_owned(),
+        AtStart::Repairs => "the node will rebuild the file at startup".to_owned(),
         AtStart::SetsAside => {
-            "a start renames the file and does without it: the log has its records too".to_owned()
+            "the node will quarantine the file at startup; its records are still available"
+                .to_owned()
         }
-        AtStart::Ignores => "a start goes on all the same".to_owned(),
+        AtStart::Ignores => "the node will start anyway".to_owned(),
         AtStart::Cuts(loss) => {
             let readable = match loss.readable_to {
                 Some(end) => {
-                    format!(", among them batches up to offset {end} that can still be read")
+                    format!(", including readable batches up to offset {end}")
                 }
-                None => ", none of which holds a batch that can still be read".to_owned(),
+                None => ", which contain no readable batch".to_owned(),
             };
             format!(
-                "a start cuts the log there: it then ends at offset {}, and {} bytes are lost{readable}",
+                "at startup the node will truncate the log to offset {} and discard {} \
+                     bytes{readable}",
                 loss.end, loss.bytes
             )
         }

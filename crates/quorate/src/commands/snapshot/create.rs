@@ -12,30 +12,38 @@ use serde_json::json;
 use crate::failure::Failure;
 use crate::{client, say, units};
 
-/// Has a running node make a snapshot of what it has applied, and waits until it is durable.
+/// Creates a snapshot on a running node and waits until it is durable.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Nodes make snapshots of their own accord: after metadata.log.max.record.bytes.between.snapshots bytes of records, or
-metadata.log.max.snapshot.interval.ms. This is for before: a copy to take away, or a log to shorten now.
+Nodes create snapshots automatically, according to
+metadata.log.max.record.bytes.between.snapshots and metadata.log.max.snapshot.interval.ms. Use
+this command to create one sooner, for example before a backup or to let the log shrink.
+
+The specified node snapshots its own applied state, and does not have to be the leader. It
+writes one snapshot at a time. If it has applied nothing since its latest snapshot, the command
+prints that snapshot, with `isNew` false in JSON.
+
+A node retains up to 8 snapshots requested since it started. It rejects further requests until
+metadata.max.retention.bytes or metadata.max.retention.ms deletes one.
+
+Progress is printed to stderr. The node finishes the snapshot even if this command is
+interrupted or loses its connection.
 
 Examples:
   quorate snapshot create --bootstrap-controller c1:9093
   quorate snapshot create --json --bootstrap-controller c1:9093 | jq -r .name
 
-The snapshot is made by the node that is asked, of its own state; leader or not makes no difference. There is one at a time,
-and no new one if nothing was applied since the last: then it names that, and `isNew` is false. A node keeps a few that it was
-asked for since its start, and makes others when metadata.max.retention.bytes or .ms have cleaned one of them. Progress is shown
-on stderr. A command that ends early, or loses its connection, leaves the node at work.
-
-Exit codes: 0 the snapshot is durable, and stdout has its name; 1 there is none: stderr says why, and what to do.")]
+Exit codes:
+  0  the snapshot is durable, and its name is on stdout
+  1  the request failed or timed out")]
 pub(crate) struct Args {
-    /// The node: HOST:PORT.
+    /// The node that creates the snapshot.
     #[arg(long, value_name = "HOST:PORT", required = true)]
     bootstrap_controller: String,
-    /// One JSON object instead of text.
+    /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
-    /// How long to wait for it, in seconds.
+    /// The maximum time to wait for the snapshot, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = clap::value_parser!(u64).range(1..=604_800))]
     timeout: u64,
 }
@@ -71,7 +79,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         return say(out, &object.to_string());
     }
     if !is_new {
-        return say(out, &format!("{name}: {bytes} bytes, the latest: nothing was applied since"));
+        return say(out, &format!("{name}: {bytes} bytes, already up to date"));
     }
     let records = records.map(|records| format!("{}, ", units::count(records, "record")));
     let took = ms.map(|ms| format!(", {ms} ms")).unwrap_or_default();
@@ -92,7 +100,7 @@ fn progress(answer: &SnapshotAnswer, waited: Duration) -> String {
     }
 }
 
-/// Why there is none, and what to do.
+/// Explains why no snapshot was created, with a next step.
 fn refusal(endpoint: &Endpoint, answer: &SnapshotAnswer) -> Failure {
     let name = |id: Option<OffsetAndEpoch>| {
         id.map_or("the latest snapshot".to_owned(), checkpoint::file_name)
@@ -100,49 +108,54 @@ fn refusal(endpoint: &Endpoint, answer: &SnapshotAnswer) -> Failure {
     let (what, next) = match &answer.outcome {
         SnapshotOutcome::NothingNew => (
             "nothing has been applied yet".to_owned(),
-            "`quorate quorum describe` tells why: there is no leader, nothing is committed, or a snapshot is being downloaded; ask \
-             again after that"
+            "run `quorate quorum describe`: the node may be waiting for a leader, a first \
+                 commit or a snapshot download"
                 .to_owned(),
         ),
         SnapshotOutcome::NoneToGive => (
-            "its state machine has no snapshot to give".to_owned(),
-            "within a transaction of the log ask again in a moment; otherwise its log tells which record it does not \
-             understand, or the program that embeds it makes none"
+            "the state machine cannot take a snapshot".to_owned(),
+            "retry in case a metadata transaction is open; otherwise check the node's log \
+                 for a record that it could not apply (an embedded node may not support \
+                 snapshots)"
                 .to_owned(),
         ),
         SnapshotOutcome::UnderWay => (
-            format!("{} is being written already: {}", name(answer.id), units::bytes(answer.bytes)),
-            "wait for it: `quorate quorum describe` shows when it is the latest; then ask again for a later one".to_owned(),
-        ),
-        SnapshotOutcome::TooMany => (
-            "it still keeps as many snapshots as may be asked for".to_owned(),
-            "lower metadata.max.retention.bytes or metadata.max.retention.ms, so that older ones are cleaned; the node goes on \
-             making snapshots of its own accord"
+            format!(
+                "{} is already being written ({} so far)",
+                name(answer.id),
+                units::bytes(answer.bytes)
+            ),
+            "wait until `quorate quorum describe` shows it, then retry if you need a newer one"
                 .to_owned(),
         ),
-        SnapshotOutcome::Busy => (
-            "too many wait for a snapshot already".to_owned(),
-            "ask again in a moment".to_owned(),
+        SnapshotOutcome::TooMany => (
+            "the node has reached its limit of requested snapshots".to_owned(),
+            "lower metadata.max.retention.bytes or metadata.max.retention.ms to delete older \
+                 ones; automatic snapshots are not affected"
+                .to_owned(),
         ),
+        SnapshotOutcome::Busy => {
+            ("too many snapshot requests are pending".to_owned(), "retry in a moment".to_owned())
+        }
         SnapshotOutcome::Failed(reason) => (
-            format!("the snapshot was given up: {reason}"),
-            "look at the disk of its metadata.log.dir, and at its log, which tells whether the node goes on".to_owned(),
+            format!("the snapshot failed: {reason}"),
+            "check the node's log and the disk that holds its metadata.log.dir".to_owned(),
         ),
         SnapshotOutcome::Overtaken => (
-            "a later snapshot came from the leader meanwhile, and took the place of the log".to_owned(),
-            "that one is the latest: `quorate quorum describe` shows it".to_owned(),
+            "the node installed a newer snapshot from the leader".to_owned(),
+            "use that snapshot; `quorate quorum describe` shows it".to_owned(),
         ),
         SnapshotOutcome::Unknown => (
-            format!("it knows nothing of {} any more: it was started anew", name(answer.id)),
-            "ask again".to_owned(),
+            format!("the node has no record of {}, so it has probably restarted", name(answer.id)),
+            "run the command again".to_owned(),
         ),
-        SnapshotOutcome::Stopping => {
-            ("it is stopping".to_owned(), "ask another controller, or this one when it is back".to_owned())
-        }
-        SnapshotOutcome::Made
-        | SnapshotOutcome::Writing | SnapshotOutcome::Waiting => (
-            format!("it answers `{}` without a snapshot", answer.outcome.name()),
-            "is its version a later one than that of this command?".to_owned(),
+        SnapshotOutcome::Stopping => (
+            "the node is shutting down".to_owned(),
+            "use another controller, or retry after this one has restarted".to_owned(),
+        ),
+        SnapshotOutcome::Made | SnapshotOutcome::Writing | SnapshotOutcome::Waiting => (
+            format!("unexpected response `{}` without a snapshot id", answer.outcome.name()),
+            "check that this command is at least as new as the node".to_owned(),
         ),
     };
     Failure::new(format!("{endpoint}: {what}")).next(next)
@@ -164,14 +177,10 @@ mod tests {
         let file = "00000000000000000042-0000000003.checkpoint";
         for (outcome, id, said) in [
             (SnapshotOutcome::NothingNew, None, "nothing has been applied yet".to_owned()),
-            (SnapshotOutcome::UnderWay, Some(id), format!("{file} is being written already")),
-            (
-                SnapshotOutcome::Failed("no room".to_owned()),
-                Some(id),
-                "given up: no room".to_owned(),
-            ),
-            (SnapshotOutcome::NoneToGive, None, "no snapshot to give".to_owned()),
-            (SnapshotOutcome::TooMany, None, "still keeps".to_owned()),
+            (SnapshotOutcome::UnderWay, Some(id), format!("{file} is already being written")),
+            (SnapshotOutcome::Failed("no room".to_owned()), Some(id), "failed: no room".to_owned()),
+            (SnapshotOutcome::NoneToGive, None, "cannot take a snapshot".to_owned()),
+            (SnapshotOutcome::TooMany, None, "reached its limit".to_owned()),
         ] {
             let text = with(outcome, id);
             assert!(text.starts_with("c1:9093: ") && text.contains(&said), "{text}");

@@ -7,27 +7,31 @@ use crate::commands::log::dump::Dump;
 use crate::commands::log::progress::Meter;
 use crate::failure::Failure;
 
-/// Prints the records of a snapshot, decoded.
+/// Prints the decoded records of a snapshot.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The form is that of `quorate log dump`, which is that of kafka-dump-log --cluster-metadata-decoder: a line for each batch
-and one for each record, control records too. With --json each batch is an object with `records`; a record has
-`type`, `version` and `data`, or `control` and `value`. A record of a type that this version does not know is printed as
-`unknown type N` with its bytes (`unknownType` and `bytes`), which is no error.
+Prints one line per batch and per record, including control records, in the format of `quorate
+log dump` and kafka-dump-log --cluster-metadata-decoder. The file is streamed, so it can have
+any size. If it is damaged, everything readable is printed, and a batch with a bad CRC has
+`isvalid: false`. A record of an unknown type is not an error: it is printed as `unknown type N`
+with its bytes.
 
+With --json, each batch is an object with `records`. A record has `type`, `version` and `data`;
+or `control` and `value`; or `unknownType` and `bytes`. For a damaged file, the last object has
+`position` and `damage`.
+
+Examples:
   quorate snapshot dump DIR/__cluster_metadata-0/00000000000000000208-0000000001.checkpoint
-  quorate snapshot dump --json FILE | jq -c '.records[] | select(.type == \"TOPIC_RECORD\") | .data.name'
+  quorate snapshot dump --json FILE | jq '.records[] | select(.type == \"TOPIC_RECORD\") | .data'
 
-The file is read a batch at a time, whatever its size. Of a damaged one all that can be read is printed, a batch with a wrong
-CRC with `isvalid: false`.
-
-Exit codes: 0 a whole snapshot; 1 it is damaged: the position and the reason are on stderr, and with --json
-the last object has `position` and `damage`.")]
+Exit codes:
+  0  the snapshot is valid
+  1  the snapshot is damaged or could not be read; stderr has the position and reason")]
 pub(crate) struct Args {
-    /// A checkpoint: FILE.checkpoint, also one that was deleted, set aside as damaged, or never finished.
+    /// A *.checkpoint file, or one that is marked as deleted, damaged or partial.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// One JSON object a batch.
+    /// Print one JSON object per batch.
     #[arg(long)]
     json: bool,
 }
@@ -44,8 +48,8 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         Some((position, reason)) => {
             let file = args.file.display();
             Err(Failure::new(format!("{file}, position {position}: {reason}")).next(
-                "`quorate snapshot verify DIR` says what a start makes of it; other controllers of the cluster have snapshots \
-                 to copy",
+                "run `quorate snapshot verify` on its directory to see whether the node \
+                     needs this file",
             ))
         }
     }

@@ -12,32 +12,36 @@ use serde_json::{Value, json};
 use crate::failure::Failure;
 use crate::{clock, say};
 
-/// Lists the snapshots in a directory, and says which one a start begins with.
+/// Lists the snapshots in a directory, and shows which one is loaded at startup.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A snapshot has the name of its end: OFFSET-EPOCH.checkpoint has what the records below OFFSET add up to, the last of
-which was of EPOCH. The time is that of the last record in it. Kinds:
-  snapshot         whole
-  DAMAGED          it has the name of a snapshot, and does not read
-  bootstrap        0-0 and bootstrap.checkpoint, which a formatter wrote: first voters and records, no snapshot of a log
-  part             written or received by a node that runs, or left by one that was killed; a start removes it
-  set aside        a start found it damaged, and had its records in the log: remove it when nobody wants to see it
-  deleted          by a node of Kafka, which removes it after a minute
-  removed at a start   older than the log's beginning
-  misnamed         not named as a checkpoint is: a start leaves it alone, and Kafka would not start
+OFFSET-EPOCH.checkpoint holds the state after applying all records below OFFSET. EPOCH and
+LastRecordTime are those of the last of these records.
 
-All of it is read, as a start does, and nothing is changed; no lock is taken. --quick reads the names and the first
-batch of each alone.
+Kinds:
+  snapshot     a valid snapshot
+  DAMAGED      a snapshot that fails verification
+  bootstrap    the initial voters and records, written by formatting
+  part         being written or downloaded, or left by a crash; deleted at startup
+  quarantined  renamed after damage was found, and kept for diagnosis (JSON: set-aside)
+  deleted      marked for deletion by Kafka, which removes it after a minute
+  obsolete     older than the log start; deleted at startup (JSON: removed-at-a-start)
+  misnamed     not a valid checkpoint name; Quorate ignores it, but Kafka would not start
 
-Exit codes: 0 listed, damaged ones too (`quorate snapshot verify` judges); 1 the directory cannot be read.")]
+Reads all snapshots and the log, unless --quick is given. The directory is not changed or
+locked.
+
+Exit codes:
+  0  the snapshots were listed, even if some are damaged (see `quorate snapshot verify`)
+  1  the directory could not be read")]
 pub(crate) struct Args {
-    /// A metadata log directory, the one with meta.properties; or its __cluster_metadata-0 alone.
+    /// The metadata log directory (which contains meta.properties), or its __cluster_metadata-0.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// One JSON object instead of text.
+    /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
-    /// Names, sizes and times alone: records are not counted, damage is not looked for.
+    /// Read only names, sizes and headers, without counting records or checking for damage.
     #[arg(long)]
     quick: bool,
 }
@@ -91,7 +95,7 @@ fn read(found: &Verified) -> Vec<Entry> {
             kind: match (id, &damage) {
                 (_, Some(_)) => "DAMAGED",
                 (checkpoint::BOOTSTRAP, None) => "bootstrap",
-                (id, None) if id.offset < found.log_start => "removed at a start",
+                (id, None) if id.offset < found.log_start => OBSOLETE,
                 _ => "snapshot",
             },
             damage,
@@ -156,7 +160,7 @@ pub(super) fn other_kind(name: &str) -> (Option<OffsetAndEpoch>, Option<&'static
     let kind = match id {
         Some(_) if name.ends_with(".checkpoint.part") => Some("part"),
         Some(_) if name.ends_with(".checkpoint.deleted") => Some("deleted"),
-        Some(_) if name.ends_with(".damaged") => Some("set aside"),
+        Some(_) if name.ends_with(".damaged") => Some(QUARANTINED),
         _ if checkpoint::parse_file_name(name).is_some() => None,
         _ => name.contains(".checkpoint").then_some(MISNAMED),
     };
@@ -164,6 +168,17 @@ pub(super) fn other_kind(name: &str) -> (Option<OffsetAndEpoch>, Option<&'static
 }
 
 pub(super) const MISNAMED: &str = "misnamed";
+const OBSOLETE: &str = "obsolete";
+const QUARANTINED: &str = "quarantined";
+
+/// The name of a kind in JSON output, which scripts depend on.
+fn json_kind(kind: &str) -> String {
+    match kind {
+        OBSOLETE => "removed-at-a-start".to_owned(),
+        QUARANTINED => "set-aside".to_owned(),
+        _ => kind.to_lowercase(),
+    }
+}
 
 /// The snapshot that a start begins with.
 fn start_of(found: &Verified) -> Option<OffsetAndEpoch> {
@@ -172,13 +187,18 @@ fn start_of(found: &Verified) -> Option<OffsetAndEpoch> {
 
 fn verdict(found: &Verified) -> String {
     match (found.is_refused(), found.latest_snapshot) {
-        (true, _) => "a start refuses this directory: see `quorate log verify`".to_owned(),
+        (true, _) => {
+            "the node will refuse to start; run `quorate log verify` for details".to_owned()
+        }
         (false, Some(id)) => format!(
-            "a start begins with {id}, and goes on with the log, offsets {} to {}",
+            "startup loads snapshot {id}; the log has offsets {} to {}",
             found.log_start, found.log_end
         ),
         (false, None) => {
-            format!("a start has the log alone, offsets {} to {}", found.log_start, found.log_end)
+            format!(
+                "startup loads no snapshot; the log has offsets {} to {}",
+                found.log_start, found.log_end
+            )
         }
     }
 }
@@ -193,7 +213,7 @@ fn table(entries: &[Entry], found: Option<&Verified>, out: &mut dyn Write) -> Re
         let is_start = begins.is_some() && begins == entry.id && entry.kind == "snapshot";
         let kind = match &entry.damage {
             Some((position, reason)) => format!("DAMAGED at position {position}: {reason}"),
-            None if is_start => format!("{}, a start begins with it", entry.kind),
+            None if is_start => format!("{}, loaded at startup", entry.kind),
             None => entry.kind.to_owned(),
         };
         [
@@ -231,7 +251,7 @@ fn object(args: &Args, entries: &[Entry], found: Option<&Verified>) -> Value {
             "bytes": entry.bytes,
             "records": entry.records,
             "lastContainedLogTimestamp": entry.timestamp,
-            "kind": entry.kind.to_lowercase().replace(' ', "-"),
+            "kind": json_kind(entry.kind),
         });
         if let Some((position, reason)) = &entry.damage {
             shown["damage"] = json!({ "position": position, "reason": reason });
@@ -251,4 +271,15 @@ fn object(args: &Args, entries: &[Entry], found: Option<&Verified>) -> Value {
         object["logEndOffset"] = found.log_end.0.into();
     }
     object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kinds_keep_their_json_names() {
+        let names = [OBSOLETE, QUARANTINED, "DAMAGED"].map(json_kind);
+        assert_eq!(names, ["removed-at-a-start", "set-aside", "damaged"]);
+    }
 }

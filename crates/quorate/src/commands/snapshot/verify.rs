@@ -11,20 +11,26 @@ use super::list;
 use crate::failure::Failure;
 use crate::{say, units};
 
-/// Reads the snapshots in a directory with every check, and says what is damaged.
+/// Checks the snapshots in a directory for damage.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Every batch of every checkpoint is read: its CRC, its place in the file, that a snapshot header is first and a footer last, and
-the rules of Kafka's own reader. For one that is damaged it says at which byte, what a start of this node would do, and what
-to do next. The log beside them is read as well, for only that tells whether a snapshot is needed; `quorate log verify` judges it.
-Nothing is changed and no lock is taken. A FILE is read alone.
+Reads every batch of every checkpoint, and checks CRCs, batch order, the snapshot header and
+footer, and the rules of Kafka's reader. For a damaged snapshot, reports the byte position, what
+the node would do at startup, and the next step.
 
-Exit codes: 0 all snapshots are whole; 1 one is damaged or cannot be read, or a start would refuse them and the log.")]
+Given a directory, also reads the log to find out which snapshots are needed; use `quorate log
+verify` to check the log itself. Given a file, reads only that file. Nothing is changed or
+locked.
+
+Exit codes:
+  0  all snapshots are valid
+  1  a snapshot is damaged or unreadable, or the node would refuse the snapshots and log")]
 pub(crate) struct Args {
-    /// A metadata log directory, the one with meta.properties; or its __cluster_metadata-0 alone; or one checkpoint.
+    /// The metadata log directory (which contains meta.properties), its __cluster_metadata-0, or a
+    /// single checkpoint file.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// One JSON object instead of text.
+    /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
 }
@@ -62,19 +68,18 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         }
         for path in misnamed {
             let path = path.display();
-            let next =
-                "it was not read, a start leaves it alone, and Kafka would not start: move it away";
-            say(out, &format!("remark: {path} is not named as a checkpoint is: {next}"))?;
+            let next = "Quorate ignores it, but Kafka would not start; move it elsewhere";
+            say(out, &format!("remark: {path} has an invalid checkpoint name: {next}"))?;
         }
         let damaged = judged.iter().filter(|judged| judged.contents.is_err()).count();
         let verdict = match (judged.len(), damaged) {
             (0, _) => String::new(),
-            (1, 0) => ", whole".to_owned(),
-            (_, 0) => ", all are whole".to_owned(),
+            (1, 0) => ", valid".to_owned(),
+            (_, 0) => ", all valid".to_owned(),
             (_, n) => format!(", DAMAGED: {n}"),
         };
         let all = units::count(u64::try_from(judged.len()).unwrap_or(u64::MAX), "checkpoint");
-        let refused = if refusals.is_empty() { "" } else { "; a start REFUSES the directory" };
+        let refused = if refusals.is_empty() { "" } else { "; the node will REFUSE to start" };
         say(out, &format!("{}: {all}{verdict}{refused}", args.dir.display()))?;
     }
     match refusals.is_empty() && judged.iter().all(|judged| judged.contents.is_ok()) {
@@ -150,7 +155,7 @@ impl Judged {
         let path = self.path.display();
         match &self.contents {
             Ok((batches, records)) => format!(
-                "whole: {path}: {}, {}, {}",
+                "valid: {path}: {}, {}, {}",
                 units::count(*batches, "batch"),
                 units::count(*records, "record"),
                 units::bytes(self.bytes)
@@ -165,17 +170,18 @@ impl Judged {
     fn next(&self) -> &'static str {
         match &self.at_start {
             // The reason has the next step.
-            Some(AtStart::Refuses) => "a start refuses the directory",
+            Some(AtStart::Refuses) => "the node will refuse to start",
             Some(AtStart::SetsAside) => {
-                "a start renames it and does without it, for the log has its records too: nothing is to be done but to look \
-                 at the disk, and to remove the renamed file when nobody wants to see it"
+                "the node will quarantine it at startup, because its records are still \
+                     available; check the disk, and delete the renamed file once you have \
+                     diagnosed it"
             }
             Some(_) => {
-                "a start does without it, for it needs it no more: remove it, and look at the disk"
+                "check the disk, and run `quorate log verify` to see how the node will recover"
             }
             None => {
-                "`quorate snapshot verify` on its directory tells what a start makes of it; other controllers of the cluster have \
-                 snapshots to copy"
+                "run `quorate snapshot verify` on its directory to see whether the node \
+                     needs this file"
             }
         }
     }

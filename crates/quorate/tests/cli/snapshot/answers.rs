@@ -105,17 +105,17 @@ fn what_ends_it_has_a_next_step() {
     for (answers, said) in [
         (
             vec![answer(SnapshotOutcome::UnderWay, 2)],
-            "is being written already: 2.0 MiB\n  wait for it",
+            "is already being written (2.0 MiB so far)\n  wait until",
         ),
-        (vec![SnapshotOutcome::NoneToGive.into()], "no snapshot to give\n  "),
+        (vec![SnapshotOutcome::NoneToGive.into()], "cannot take a snapshot\n  "),
         (
             vec![
                 answer(SnapshotOutcome::Writing, 1),
                 answer(SnapshotOutcome::Failed("no space left".to_owned()), 1),
             ],
-            "the snapshot was given up: no space left\n  look at the disk",
+            "the snapshot failed: no space left\n  check the node's log",
         ),
-        (vec![SnapshotOutcome::Stopping.into()], "it is stopping\n  ask another controller"),
+        (vec![SnapshotOutcome::Stopping.into()], "is shutting down\n  use another controller"),
     ] {
         let (output, _) = create(answers, &[]);
         assert_eq!(output.status.code(), Some(1));

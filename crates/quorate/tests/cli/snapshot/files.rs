@@ -115,11 +115,8 @@ fn a_list_has_what_is_there_and_what_a_start_takes() {
 
     let shown = text(&quorate(["snapshot", "list", &copy.dir()]).stdout);
     let line = shown.lines().find(|line| line.starts_with(LATEST)).expect("its line");
-    assert!(line.contains("2026-11-29T22:31:22.982Z") && line.ends_with("a start begins with it"));
-    assert!(
-        shown
-            .ends_with("a start begins with 334@1, and goes on with the log, offsets 223 to 355\n")
-    );
+    assert!(line.contains("2026-11-29T22:31:22.982Z") && line.ends_with("loaded at startup"));
+    assert!(shown.ends_with("startup loads snapshot 334@1; the log has offsets 223 to 355\n"));
 }
 
 #[test]
@@ -142,7 +139,7 @@ fn a_damaged_snapshot_is_listed_and_found_and_a_start_takes_another() {
     let said = text(&output.stdout);
     let damage = format!("damage: {}, position {position}: ", copy.file(LATEST));
     let line = said.lines().find(|line| line.starts_with(&damage)).expect("the damage");
-    assert!(line.contains("a start renames it and does without it"), "{line}");
+    assert!(line.contains("the node will quarantine it at startup"), "{line}");
     assert!(said.ends_with("3 checkpoints, DAMAGED: 1\n"), "{said}");
     let output = quorate(["snapshot", "verify", "--json", &copy.file(LATEST)]);
     assert_eq!(output.status.code(), Some(1), "the file alone");
@@ -161,7 +158,7 @@ fn a_damaged_snapshot_is_listed_and_found_and_a_start_takes_another() {
     assert_eq!(output.status.code(), Some(1));
     let said = text(&output.stdout);
     assert!(said.contains("copy the file of this name, or a later snapshot"), "{said}");
-    assert!(said.contains("a start refuses the directory"), "{said}");
+    assert!(said.contains("the node will refuse to start"), "{said}");
 }
 
 #[test]
@@ -192,8 +189,8 @@ fn a_file_with_another_name_is_told_but_not_read() {
     assert_eq!(output.status.code(), Some(0));
     let said = text(&output.stdout);
     let remark =
-        format!("remark: {} is not named as a checkpoint is", copy.file("hello.checkpoint"));
-    assert!(said.contains(&remark) && said.ends_with(": 3 checkpoints, all are whole\n"), "{said}");
+        format!("remark: {} has an invalid checkpoint name", copy.file("hello.checkpoint"));
+    assert!(said.contains(&remark) && said.ends_with(": 3 checkpoints, all valid\n"), "{said}");
     let output = object(&quorate(["snapshot", "verify", "--json", &copy.dir()]));
     assert_eq!(output["misnamed"][0], copy.file("hello.checkpoint"));
 }
@@ -204,13 +201,16 @@ fn what_is_no_directory_of_a_log_is_refused() {
     let dir = empty.path().display().to_string();
     for command in ["list", "verify"] {
         let said = refused(&["snapshot", command, &dir]);
-        assert!(said.contains("has no __cluster_metadata-0\n  give a metadata.log.dir"), "{said}");
+        assert!(
+            said.contains("has no __cluster_metadata-0\n  specify the metadata.log.dir"),
+            "{said}"
+        );
     }
     let file = format!("{dir}/file");
     fs::write(&file, "").expect("written");
     for args in [&["list", &file][..], &["list", "--quick", &file]] {
         let said = refused(&[&["snapshot"], args].concat());
-        assert!(said.contains("is a file\n  give a metadata.log.dir"), "{said}");
+        assert!(said.contains("is a file\n  specify the metadata.log.dir"), "{said}");
     }
     for (command, path) in [("list", "none"), ("verify", "none"), ("verify", "none/a.checkpoint")] {
         let said = refused(&["snapshot", command, &format!("{dir}/{path}")]);
@@ -221,13 +221,16 @@ fn what_is_no_directory_of_a_log_is_refused() {
         fs::write(&file, "").expect("written");
         for command in ["verify", "dump"] {
             let said = refused(&["snapshot", command, &file]);
-            assert!(said.contains("is no checkpoint\n  give a file"), "{command}: {said}");
+            assert!(
+                said.contains("is not a checkpoint file\n  specify a file"),
+                "{command}: {said}"
+            );
         }
     }
     let said = refused(&["snapshot", "dump", &dir]);
-    assert!(said.contains("is a directory\n  give a checkpoint in it"), "{said}");
+    assert!(said.contains("is a directory\n  specify a checkpoint file"), "{said}");
     let said = refused(&["snapshot", "dump", &format!("{dir}/00000000000000000000.log")]);
-    assert!(said.contains("is no checkpoint"), "{said}");
+    assert!(said.contains("is not a checkpoint file"), "{said}");
     let said = refused(&["snapshot", "dump", &format!("{dir}/none.checkpoint")]);
     assert!(said.contains("none.checkpoint"), "{said}");
 }
@@ -363,7 +366,7 @@ fn whole_snapshots_that_a_start_refuses_do_not_pass() {
     let output = quorate(["snapshot", "verify", &copy.dir()]);
     let said = text(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("contradicts it") && said.contains("a start REFUSES"), "{said}");
+    assert!(said.contains("contradicts it") && said.contains("will REFUSE"), "{said}");
     let found = object(&quorate(["snapshot", "verify", "--json", &copy.dir()]));
     assert_eq!(found["refusals"][0]["file"], copy.file(&other));
 }

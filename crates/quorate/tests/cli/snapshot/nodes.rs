@@ -74,7 +74,7 @@ fn a_node_makes_a_snapshot_when_it_is_asked_to() {
     // What is asked for is there.
     assert_eq!((&again["name"], &again["bytes"]), (&made["name"], &made["bytes"]));
     let output = quorate(["snapshot", "create", "--bootstrap-controller", &endpoint]);
-    let said = format!("{name}: {bytes} bytes, the latest: nothing was applied since\n");
+    let said = format!("{name}: {bytes} bytes, already up to date\n");
     assert_eq!((output.status.code(), text(&output.stdout)), (Some(0), said));
 
     let view = &describe(&home)["replicas"][0];
