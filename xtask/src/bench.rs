@@ -20,15 +20,15 @@ pub(crate) struct Options {
 
 #[derive(Subcommand)]
 enum What {
-    /// Commits of three processes with fsync, beside a model of the limit, etcd and Apache Kafka.
+    /// Measures durable commits on three processes, against a minimal model, etcd and Apache Kafka.
     Commit(commit::Options),
-    /// The core alone: three replicas in one thread, without disk, network and clock.
+    /// Measures the Raft core alone: three replicas in one thread, without I/O.
     Core(core::Options),
-    /// How long there is no leader after one was killed, or told to stop, beside Apache Kafka.
+    /// Measures the time without a leader after SIGKILL and SIGTERM, against Apache Kafka.
     Failover(failover::Options),
-    /// What grows with the log, the observers, the voters and the records.
+    /// Measures scaling with log length, observers, voters and record size.
     Growth(growth::Options),
-    /// How fast large snapshots are made, sent and loaded, and that logs stay small.
+    /// Measures creating, transferring and loading large snapshots, and checks log retention.
     Snapshot(snapshot::Options),
 }
 

@@ -14,10 +14,10 @@ use crate::step::{cargo, step, succeed, target};
 /// Flags of `cargo xtask ci`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Leaves out the documentation.
+    /// Skip building the documentation.
     #[arg(long)]
     quick: bool,
-    /// Leaves out the tests, for a caller that has just run them.
+    /// Skip the tests.
     #[arg(long)]
     no_tests: bool,
 }

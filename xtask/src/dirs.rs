@@ -18,7 +18,7 @@ mod opened;
 /// Flags of `cargo xtask dirs`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Trees in the form of testdata/dirs; without it, those.
+    /// The directory of fixtures [default: testdata/dirs].
     #[arg(long, value_name = "DIR")]
     golden: Option<PathBuf>,
 }

@@ -10,7 +10,7 @@ use crate::step::cargo;
 /// Flags of `cargo xtask explore`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// How far: ci, large, two-voters, observer or membership.
+    /// The bound to explore: ci, large, two-voters, observer or membership.
     #[arg(long, value_name = "NAME", default_value = "ci")]
     bound: String,
 }

@@ -18,10 +18,10 @@ mod seeds;
 /// Flags of `cargo xtask fuzz`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// One target instead of all.
+    /// Fuzz only this target.
     #[arg(long)]
     target: Option<String>,
-    /// How long each target is fuzzed.
+    /// The fuzzing time per target.
     #[arg(long, default_value_t = 60)]
     seconds: u32,
     /// Replays the corpus and fuzzes each target for a few seconds, from the same seed each time.
@@ -30,11 +30,11 @@ pub(crate) struct Options {
     /// Only builds the targets.
     #[arg(long, exclusive = true)]
     build: bool,
-    /// Runs this input alone.
+    /// Run only this input.
     #[arg(long, value_name = "FILE", requires = "target")]
     replay: Option<PathBuf>,
-    /// Makes the corpus in the tree anew: of it and of all that was found so far, the smallest inputs that cover what
-    /// the golden data do not.
+    /// Rebuild the committed corpus from the smallest known inputs that add coverage beyond the
+    /// golden data.
     #[arg(long, conflicts_with_all = ["smoke", "seconds", "replay"])]
     minimise: bool,
 }

@@ -19,7 +19,7 @@ use crate::step::target;
 /// Flags of `cargo xtask idle`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// For how long the nodes are watched.
+    /// The duration of the measurement.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
 }

@@ -59,11 +59,11 @@ enum What {
     Inherit(inherit::Options),
     /// A Quorate voter that never campaigns among Java controllers, with a broker attached.
     Follow(follow::Options),
-    /// A Quorate leader of Java followers, and leadership to and fro.
+    /// A Quorate leader with Java followers, and leader changes in both directions.
     Lead(lead::Options),
-    /// Snapshots from Java's leader for Quorate and from Quorate's for Java, and logs that begin there.
+    /// Snapshot transfers between Java and Quorate nodes, in both directions.
     Snapshots(snapshots::Options),
-    /// Voters of either make come and go, under a leader of the other.
+    /// Voter changes of each implementation under a leader of the other.
     Voters(voters::Options),
     /// Mutated frames against a quorum of Quorate nodes.
     Mutations(mutations::Options),

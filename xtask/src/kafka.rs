@@ -19,15 +19,15 @@ pub(crate) struct Options {
 
 #[derive(Subcommand)]
 enum What {
-    /// Brings releases from Maven Central; those that are there already stay.
+    /// Downloads missing Kafka releases from Maven Central.
     Get {
-        /// Which; all that we meet if none is named.
+        /// The releases to download [default: all tested releases].
         versions: Vec<String>,
     },
     /// Runs a controller or broker, or both in one, until it is interrupted.
     Run {
         version: String,
-        /// Its `.properties`.
+        /// The server's properties file.
         properties: PathBuf,
     },
     /// Formats directories, as kafka-storage does: `storage VERSION format -t ID -c FILE`.

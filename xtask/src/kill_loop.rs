@@ -1,4 +1,4 @@
-//! Kills voters of a real quorum under load, and checks that it keeps its promises.
+//! Kills voters under load, and checks that no acknowledged record is lost.
 //!
 //! Three `quorate run --workload` processes append through whoever leads, and say on their stdout what became
 //! of each record. *Acknowledged* is what we have read as such: a line that a killed process did not get out
@@ -38,23 +38,23 @@ use rounds::{Figures, Loop, NODES};
 /// Flags of `cargo xtask kill-loop`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// How many rounds to run.
+    /// The number of rounds.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Let SIGKILL lose what is not synced.
+    /// Simulate power loss: SIGKILL also discards unsynced writes.
     #[arg(long)]
     power_cut: bool,
-    /// Let nodes make snapshots all the time, and logs begin later and later: of each key that the load writes a snapshot
-    /// must have the last acknowledged record, and nodes must agree.
+    /// Take frequent snapshots and delete old segments. Checks that snapshots agree across nodes
+    /// and hold the last acknowledged record of each key.
     #[arg(long, conflicts_with = "plant")]
     snapshots: bool,
-    /// Chooses the victims and pauses; the processes' own timing stays as it falls.
+    /// The random seed for victims and pauses. Process timing is not reproducible.
     #[arg(long)]
     seed: Option<u64>,
-    /// Build with this fault, losing what is not synced, and expect to find it.
+    /// Build with this fault, simulate power loss, and expect the check to detect it.
     #[arg(long, value_name = "NAME")]
     plant: Option<Plant>,
-    /// Keep directories and logs even if all is well.
+    /// Keep directories and logs after a successful run.
     #[arg(long)]
     keep: bool,
 }

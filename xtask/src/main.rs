@@ -28,44 +28,44 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// Quorate's own tools.
+/// Development tasks for Quorate.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
 #[command(after_help = "Set QUORATE_BIN to check or measure that binary instead of building one.")]
 enum Check {
-    /// What CI runs: formatting, file lengths, licences, duplicate dependencies, clippy, tests, docs.
+    /// Checks formatting, file lengths, licences, duplicate dependencies, clippy, tests and docs.
     Ci(ci::Options),
-    /// The full form of every check that CI runs in a short form.
+    /// Runs the full form of every check that CI shortens.
     Nightly(nightly::Options),
     /// Formats the tree and applies clippy's suggestions.
     Fix,
-    /// The codec against golden vectors: bytes written by Kafka.
+    /// Checks the codec against bytes encoded by Kafka.
     Vectors(vectors::Options),
-    /// Directories written by Kafka: opened, read and described.
+    /// Checks storage and the log tools against directories written by Kafka.
     Dirs(dirs::Options),
-    /// Kills voters of a real quorum under load, and checks that it keeps its promises.
+    /// Kills voters under load, and checks that no acknowledged record is lost.
     KillLoop(kill_loop::Options),
-    /// What a node of an idle quorum costs: processor, wake-ups, memory.
+    /// Measures the CPU time, wake-ups and memory of an idle node.
     Idle(idle::Options),
-    /// Apache Kafka beside us: brings releases, runs their controllers, brokers and tools.
+    /// Downloads Apache Kafka, and runs its controllers, brokers and tools.
     Kafka(kafka::Options),
-    /// One quorum with Apache Kafka: Quorate follows, Quorate leads, snapshots go both ways.
+    /// Tests interoperability with Apache Kafka.
     Interop(interop::Options),
     /// Runs a Kafka broker on three Quorate controllers, and kills the active one.
     Demo(demo::Options),
     /// Checks the memory of three controllers that hold a million partitions.
     Partitions(partitions::Options),
-    /// Voters come and go in quorums of real processes, which go on committing.
+    /// Adds and removes voters in real quorums under load.
     Voters(voters::Options),
-    /// Seeded clusters on a simulated clock, network and disk, checked after every event.
+    /// Simulates clusters with injected faults, checking invariants after every event.
     Sim(sim::Options),
-    /// Benchmarks, beside a model of the limit and beside other systems.
+    /// Runs benchmarks.
     Bench(bench::Options),
-    /// Faults planted in a copy of the tree, which the simulator has to find.
+    /// Plants bugs in a copy of the source, and checks that the simulator or tests detect them.
     Planted(planted::Options),
-    /// Decoders, log directories and the core under bytes that coverage chooses.
+    /// Fuzzes the decoders, log recovery and the Raft core.
     Fuzz(fuzz::Options),
-    /// The core explored exhaustively: every order of events within a bound.
+    /// Model-checks the Raft core within a bound.
     Explore(explore::Options),
 }
 

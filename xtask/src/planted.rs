@@ -23,18 +23,18 @@ use patch::Patch;
 /// Flags of `cargo xtask planted`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// These alone, by name.
+    /// Run only the patches with these names.
     names: Vec<String>,
-    /// Another folder of patches than xtask/planted.
+    /// The directory of patches [default: xtask/planted].
     #[arg(long, value_name = "FOLDER")]
     dir: Option<PathBuf>,
-    /// How many seeds run at a time.
+    /// The number of seeds to run in parallel.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
     /// Lists the patches.
     #[arg(long)]
     list: bool,
-    /// Only sees whether all apply.
+    /// Only check that every patch applies.
     #[arg(long)]
     check: bool,
 }

@@ -12,7 +12,7 @@ use crate::step::{root, target};
 /// Flags of `cargo xtask vectors`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Files in the form of testdata/wire, one JSON object a line; without any, those of testdata/wire.
+    /// Vector files with one JSON object per line [default: those in testdata/wire].
     files: Vec<PathBuf>,
 }
 

@@ -31,19 +31,19 @@ pub(crate) struct Options {
 enum What {
     /// Grows a quorum from 1 voter to 3 and 5, and shrinks it to 1.
     Grow {
-        /// How often; by commands and by joining nodes in turn.
+        /// The number of rounds. They alternate between commands and auto-join.
         #[arg(long, default_value_t = 20)]
         rounds: u32,
     },
-    /// Has a second node join a quorum of one.
+    /// Joins a second node to a single-voter quorum.
     Join {
-        /// How often.
+        /// The number of rounds.
         #[arg(long, default_value_t = 50)]
         rounds: u32,
     },
     /// Replaces voters 1, 2 and 3 by 4, 5 and 6.
     Replace {
-        /// How often.
+        /// The number of rounds.
         #[arg(long, default_value_t = 1)]
         rounds: u32,
     },

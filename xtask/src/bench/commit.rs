@@ -42,43 +42,43 @@ use crate::step::{step, target};
 /// Flags of `cargo xtask bench commit`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// One round of a second, floor and Quorate alone, 1 and 64 in flight: whether all this works.
+    /// Smoke test: one 1-second round of the floor and Quorate, with 1 and 64 records in flight.
     #[arg(long)]
     quick: bool,
     /// What to measure.
     #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["floor", "quorate", "etcd", "kafka"])]
     systems: Vec<System>,
-    /// Records in flight, a row of the closed loop each.
+    /// The numbers of records in flight for the closed-loop runs.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', default_values_t = [1, 16, 64, 256, 1024], value_parser = clap::value_parser!(u32).range(1..=100_000))]
     inflight: Vec<u32>,
-    /// How often each row is measured.
+    /// The number of rounds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// How long each measurement takes.
+    /// The duration of each measurement, in seconds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// How long the load runs before that.
+    /// The warm-up time before each measurement.
     #[arg(long, value_name = "SECONDS", default_value_t = 1.0)]
     warm_up: f64,
-    /// Bytes of each record.
+    /// The record size in bytes.
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(32..=1 << 20))]
     record_bytes: u32,
-    /// Records that one append of Quorate's may have: 1 is a caller for each record. As many as are due unless told.
+    /// The maximum number of records per Quorate append [default: all that are due].
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     batch: Option<u32>,
-    /// Records a second, a row of the open loop each, for Quorate and Kafka; 100,20000,60000 if Kafka is measured, else none.
+    /// Records per second for the open-loop runs [default: 100,20000,60000 with Kafka, else none].
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     rates: Option<Vec<u32>>,
-    /// How often each row of Kafka's is measured; unless told as often as others where a target is judged by it, else once.
+    /// Rounds for Kafka [default: --rounds where a target depends on the result, else 1].
     #[arg(long, value_name = "ROUNDS")]
     kafka_rounds: Option<u32>,
-    /// How long Kafka's load runs until its figures are taken: they look back over a minute and more.
+    /// The duration of a Kafka run, in seconds. Its metrics cover more than the last minute.
     #[arg(long, value_name = "SECONDS", default_value_t = 95, value_parser = clap::value_parser!(u64).range(35..=3600))]
     kafka_seconds: u64,
-    /// Looks for the highest rate at which Quorate, and Kafka with linger 0, keep p99 below 50 ms, even if Kafka is not measured.
+    /// Search for the highest rate with p99 below 50 ms, even if Kafka is not measured.
     #[arg(long, conflicts_with = "no_ceiling")]
     ceiling: bool,
-    /// Does not look for it if Kafka is measured either.
+    /// Skip the search for the highest rate.
     #[arg(long)]
     no_ceiling: bool,
     /// Measures this `quorate` instead of building it.

@@ -17,24 +17,29 @@ use serde_json::{Value, json};
 use crate::step::{cargo, output, root, succeed, target};
 
 /// What `--help` ends with.
-const ABOUT: &str = "A round: so many records of 256 bytes, each proposed by itself, until every one of three replicas knows that they
-are committed. Its time includes what the caller pays for a proposal and for a Fetch answer's list of batches; batches are
-not encoded. Three programs of the package quorate-bench-core do the work.
+const ABOUT: &str = "\
+A round proposes 256-byte records one by one, and ends when all three replicas know that they
+are committed. It includes the caller's cost of building proposals and Fetch responses, but not
+batch encoding. The programs are in the package quorate-bench-core.
 
-Fails above 600 ns a record at 64 records a round, above one allocation a round in the core (the batch's records, which
-go to the driver; at 1 record a round that is one a record), above one a record and three a round in the core and its
-caller together (a proposal's vector; the batch's records and two Fetch answers' batches), and where instructions are 5 %
-above bench/core/instructions.json. Instructions need valgrind. What they are spent on:
-callgrind_annotate target/bench-core/append.out";
+The run fails if:
+  - a record takes more than 600 ns, at 64 records per round;
+  - the core allocates more than once per round (for the batch's records);
+  - core and caller together allocate more than once per record plus three times per round
+    (for each proposal, the batch and two Fetch responses);
+  - an instruction count is more than 5% above bench/core/instructions.json.
+
+Counting instructions needs valgrind. For a profile, run:
+  callgrind_annotate target/bench-core/append.out";
 
 /// Flags of `cargo xtask bench core`.
 #[derive(Args)]
 #[command(after_help = ABOUT)]
 pub(crate) struct Options {
-    /// Only what is the same on every run, allocations and instructions: CI's gate.
+    /// Check only the deterministic figures, allocations and instructions, as CI does.
     #[arg(long)]
     gate: bool,
-    /// Writes the instruction counts to bench/core/instructions.json instead of comparing them: for a rise that is meant.
+    /// Accept the instruction counts as the new baseline in bench/core/instructions.json.
     #[arg(long)]
     update: bool,
     /// Few and short repetitions.

@@ -27,16 +27,16 @@ use crate::step::{step, target};
 /// Flags of `cargo xtask bench failover`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// For Quorate alone, how often its leader ends by SIGKILL, and as often by SIGTERM.
+    /// The number of leader failures per signal, in a quorum of only Quorate nodes.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// The same where Java takes part, for a leader of each make.
+    /// The number of leader failures per signal and implementation, in quorums with Java nodes.
     #[arg(long, value_name = "ROUNDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     java_rounds: u32,
-    /// Which quorums; java1 and java2 have so many nodes of Apache Kafka, and Quorate's for the rest.
+    /// The quorums to measure. java1 and java2 are mixed quorums with one and two Java nodes.
     #[arg(long, value_name = "NAMES", value_delimiter = ',', default_values_t = SYSTEMS.map(|system| system.name.to_owned()))]
     systems: Vec<String>,
-    /// Three rounds of Quorate alone, to see that this works.
+    /// Smoke test: three rounds with only Quorate nodes.
     #[arg(long)]
     quick: bool,
     /// Writes every round to this file.

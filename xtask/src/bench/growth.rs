@@ -32,37 +32,37 @@ use crate::step::{root, target};
 /// Flags of `cargo xtask bench growth`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// The smallest points, one short round each: whether all this works.
+    /// Smoke test: small sizes and one short round each.
     #[arg(long)]
     quick: bool,
     /// What to measure.
     #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["records", "observers", "voters", "sizes"])]
     only: Vec<Sweep>,
-    /// Records in the log when it is measured.
+    /// The log lengths to measure, in records.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', default_values_t = [10_000, 100_000, 1_000_000, 10_000_000], value_parser = clap::value_parser!(u32).range(1..=1_000_000_000))]
     records: Vec<u32>,
-    /// Observers of the leader. None at all are measured in any case.
+    /// The observer counts to measure. Zero is always included.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', default_values_t = [10, 100, 500, 1000, 2000], value_parser = clap::value_parser!(u32).range(1..=4000))]
     observers: Vec<u32>,
-    /// Under which load observers are measured.
+    /// The loads under which to measure observers.
     #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["closed", "one", "rate"])]
     loads: Vec<Pressure>,
-    /// How long observers have to connect and to catch up before they are measured, in seconds.
+    /// The time for observers to connect and catch up before the measurement.
     #[arg(long, value_name = "SECONDS", default_value_t = 3.0)]
     gathering: f64,
-    /// Records a second where observers are measured at a rate.
+    /// Records per second for the `rate` load.
     #[arg(long, value_name = "PER-SECOND", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: u32,
-    /// Voters.
+    /// The number of voters.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', default_values_t = [1, 3, 5, 7], value_parser = clap::value_parser!(u32).range(1..=15))]
     voters: Vec<u32>,
-    /// Bytes of a record.
+    /// The record size in bytes.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', default_values_t = [64, 256, 1 << 10, 4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20], value_parser = clap::value_parser!(u32).range(32..=1 << 20))]
     sizes: Vec<u32>,
-    /// How often each point is measured.
+    /// The number of rounds.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// How long each measurement takes.
+    /// The duration of each measurement, in seconds.
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
     /// Measures this `quorate` instead of building it.
@@ -71,7 +71,7 @@ pub(crate) struct Options {
     /// Writes every figure of every round to this file.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Where the plots go.
+    /// The output directory for plots.
     #[arg(long, value_name = "DIR", default_value = "bench/plots")]
     out: PathBuf,
 }
@@ -79,13 +79,13 @@ pub(crate) struct Options {
 /// What grows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Sweep {
-    /// Records in the log, and the start of an empty node.
+    /// The log length, and the startup time of an empty node.
     Records,
     /// Observers of one leader.
     Observers,
-    /// Voters.
+    /// The number of voters.
     Voters,
-    /// Bytes of a record.
+    /// The record size in bytes.
     Sizes,
 }
 

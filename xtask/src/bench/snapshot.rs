@@ -24,28 +24,28 @@ use crate::step::target;
 /// Flags of `cargo xtask bench snapshot`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Of the snapshot, such as 1GiB or 64MiB.
+    /// The snapshot size, such as 1GiB or 64MiB.
     #[arg(long, value_name = "BYTES", default_value = "1GiB", value_parser = bytes)]
     size: u64,
-    /// Of the log behind it, where a start is measured.
+    /// The size of the log after the snapshot, for the startup measurement.
     #[arg(long, value_name = "BYTES", default_value = "200MiB", value_parser = bytes)]
     log: u64,
     /// What to measure.
     #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["transfer", "bounded", "start"])]
     what: Vec<What>,
-    /// How often a follower loses its disk.
+    /// The number of snapshot transfers.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// How often a node starts.
+    /// The number of startups.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     starts: u32,
-    /// Records that go through the bounded log.
+    /// The number of records appended in the retention measurement.
     #[arg(long, default_value_t = 2_000_000, value_parser = clap::value_parser!(u32).range(1..))]
     records: u32,
-    /// Records a second while a snapshot is made and sent.
+    /// Records per second while a snapshot is created and transferred.
     #[arg(long, value_name = "PER-SECOND", default_value_t = 2000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rate: u32,
-    /// Small ones, one round each: whether all this works.
+    /// Smoke test: small sizes and one short round each.
     #[arg(long)]
     quick: bool,
     /// Runs this `snapshot-node` instead of building it.
@@ -56,11 +56,11 @@ pub(crate) struct Options {
 /// What is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum What {
-    /// A snapshot to a follower without a log, under load.
+    /// Snapshot transfer to an empty follower, under load.
     Transfer,
-    /// The log directory over many records.
+    /// The size of the log directory under retention.
     Bounded,
-    /// A start with a large snapshot.
+    /// Startup with a large snapshot.
     Start,
 }
 

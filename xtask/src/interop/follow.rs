@@ -15,7 +15,7 @@ use crate::step::step;
 /// Flags of `cargo xtask interop follow`.
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// The releases of the second Java controller, in turn; the first one is of the newest release.
+    /// The Kafka releases for the second Java controller. The first runs the newest release.
     #[arg(long, value_name = "VERSIONS", value_delimiter = ',', default_values_t = VERSIONS.map(str::to_owned))]
     versions: Vec<String>,
     /// Fewer topics.

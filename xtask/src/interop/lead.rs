@@ -19,10 +19,10 @@ use crate::step::step;
 /// Flags of `cargo xtask interop lead`.
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// The releases of the Java followers, in turn; all but the first one quick.
+    /// The Kafka releases for the Java followers. All but the first run as with --quick.
     #[arg(long, value_name = "VERSIONS", value_delimiter = ',', default_values_t = VERSIONS.map(str::to_owned))]
     versions: Vec<String>,
-    /// Leads for 10 s instead of 60, and two takeovers instead of ten.
+    /// Lead for 10 s instead of 60, and change leaders twice instead of ten times.
     #[arg(long)]
     quick: bool,
 }

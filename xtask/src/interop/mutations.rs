@@ -25,10 +25,10 @@ use crate::step::step;
 /// Flags of `cargo xtask interop mutations`.
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// How many.
+    /// The number of mutated frames.
     #[arg(long, default_value_t = 200_000)]
     count: u64,
-    /// Chooses the mutations.
+    /// The random seed for the mutations.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }

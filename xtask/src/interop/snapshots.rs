@@ -24,10 +24,10 @@ use crate::step::step;
 /// Flags of `cargo xtask interop snapshots`.
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// The releases of Apache Kafka, in turn.
+    /// The Kafka releases to test.
     #[arg(long, value_name = "VERSIONS", value_delimiter = ',', default_values_t = ["4.4.0", "4.0.0"].map(str::to_owned))]
     versions: Vec<String>,
-    /// With the voters in the configuration, so that snapshots have none.
+    /// Use a static quorum, whose snapshots contain no voter set.
     #[arg(long = "static")]
     is_static: bool,
 }

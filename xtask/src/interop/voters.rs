@@ -15,7 +15,7 @@ use crate::step::step;
 /// Flags of `cargo xtask interop voters`.
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// The release of Apache Kafka. Nodes join by themselves from 4.2 on.
+    /// The release of Apache Kafka. Auto-join needs 4.2 or later.
     #[arg(long, value_name = "VERSION", default_value = "4.4.0")]
     version: String,
 }

@@ -20,7 +20,7 @@ pub(super) enum Plant {
     Fdatasync,
     /// A directory is not synced after a rename.
     DirSync,
-    /// The election state is reported as durable, and later writes are done, before it is written.
+    /// The election state is reported as durable, and later writes proceed, before it is written.
     Barrier,
 }
 

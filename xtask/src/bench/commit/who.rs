@@ -5,7 +5,7 @@ use clap::ValueEnum;
 /// What the command line names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum System {
-    /// The model of the limit.
+    /// A minimal model of replication, which gives a lower bound.
     Floor,
     Quorate,
     Etcd,
