@@ -9,25 +9,36 @@ use quorate_wire::metadata::{MetadataRecord, NoOpRecord};
 use tracing::warn;
 
 use crate::brokers::Brokers;
+use crate::tokens::Tokens;
 use crate::turn::Turn;
 
 /// The state of the active controller that is not in the log.
 pub(crate) struct Active {
     pub(crate) brokers: Brokers,
+    pub(crate) tokens: Tokens,
     next_no_op: Option<Instant>,
 }
 
 impl Active {
     pub(crate) fn new(turn: &mut Turn<'_, '_>) -> Active {
-        Active { brokers: Brokers::new(turn), next_no_op: next_no_op(turn) }
+        Active {
+            brokers: Brokers::new(turn),
+            tokens: Tokens::new(turn),
+            next_no_op: next_no_op(turn),
+        }
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.next_no_op.into_iter().chain(self.brokers.deadline()).min()
+        self.next_no_op
+            .into_iter()
+            .chain(self.brokers.deadline())
+            .chain(self.tokens.deadline())
+            .min()
     }
 
     pub(crate) fn on_tick(&mut self, turn: &mut Turn<'_, '_>) {
         self.brokers.on_tick(turn);
+        self.tokens.on_tick(turn);
         if self.next_no_op.is_some_and(|due| due <= turn.now()) {
             // KIP-835: regular records let every node measure its metadata lag.
             self.next_no_op = next_no_op(turn);

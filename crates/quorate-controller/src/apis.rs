@@ -13,7 +13,10 @@ use crate::active::Active;
 use crate::error::{ApiError, code};
 use crate::request::{Api, Reply, Responder};
 use crate::turn::Turn;
-use crate::{brokers, controllers, envelope, features, partitions, producer_ids, quorum, topics};
+use crate::{
+    acls, brokers, controllers, envelope, features, partitions, producer_ids, quorum, quotas,
+    scram, tokens, topics,
+};
 
 /// The APIs of a Java controller's listener, by key, except those that only the Raft layer sees.
 /// Unimplemented APIs are advertised too, because a broker hides an API from its clients unless the
@@ -23,24 +26,24 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         not_built_with::<SaslHandshakeRequest>(code::ILLEGAL_SASL_STATE),
         deferred(topics::create).forwardable(),
         deferred(topics::delete).forwardable(),
-        not_built::<DescribeAclsRequest>(),
-        not_built::<CreateAclsRequest>().forwardable(),
-        not_built::<DeleteAclsRequest>().forwardable(),
+        any_node(acls::describe),
+        Route::new(acls::create).forwardable(),
+        Route::new(acls::delete).forwardable(),
         not_built::<DescribeConfigsRequest>(),
         not_built::<AlterConfigsRequest>().forwardable(),
         not_built_with::<SaslAuthenticateRequest>(code::ILLEGAL_SASL_STATE),
         not_built::<CreatePartitionsRequest>().forwardable(),
-        not_built::<CreateDelegationTokenRequest>().forwardable(),
-        not_built::<RenewDelegationTokenRequest>().forwardable(),
-        not_built::<ExpireDelegationTokenRequest>().forwardable(),
+        Route::new(tokens::create).forwardable(),
+        Route::new(tokens::renew).forwardable(),
+        Route::new(tokens::expire).forwardable(),
         not_built::<DescribeDelegationTokenRequest>(),
         not_built::<ElectLeadersRequest>().forwardable(),
         not_built::<IncrementalAlterConfigsRequest>().forwardable(),
         not_built::<AlterPartitionReassignmentsRequest>().forwardable(),
         active(partitions::list_reassignments).forwardable(),
-        not_built::<AlterClientQuotasRequest>().forwardable(),
+        active(quotas::alter).forwardable(),
         not_built::<DescribeUserScramCredentialsRequest>(),
-        not_built::<AlterUserScramCredentialsRequest>().forwardable(),
+        active(scram::alter).forwardable(),
         raft::<DescribeQuorumRequest>(),
         deferred(partitions::alter_partition),
         any_node(features::update).forwardable(),
@@ -84,7 +87,10 @@ pub(crate) fn dispatch(
     if !route.spec.versions.contains(&request.version()) {
         return Err(code::UNSUPPORTED_VERSION);
     }
-    (route.handle)(role, turn, Reply { id, request, envelope, encode_error: route.encode_error });
+    let reply = Reply { id, request, envelope, encode_error: route.encode_error };
+    if let Some(reply) = reply.authorize(turn) {
+        (route.handle)(role, turn, reply);
+    }
     Ok(())
 }
 

@@ -1,10 +1,13 @@
 //! The controller's own settings, with the keys and defaults of Kafka's properties file.
 
+mod security;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::{Endpoints, NodeId};
 
+use self::security::SecurityConfig;
 use crate::configs::schema;
 use crate::configs::values::{parse_bool, parse_int};
 
@@ -42,6 +45,7 @@ pub struct ControllerConfig {
     pub step_partitions: usize,
     /// The static defaults of topic configs, by their broker-level key.
     pub(crate) topic_defaults: BTreeMap<&'static str, String>,
+    pub(crate) security: SecurityConfig,
 }
 
 /// A property with an invalid value.
@@ -106,13 +110,16 @@ impl ControllerConfig {
             unclean_election_interval: Duration::from_secs(300),
             step_partitions: 1000,
             topic_defaults: BTreeMap::new(),
+            security: SecurityConfig::default(),
         }
     }
 
     /// Lists the keys that [`set`](ControllerConfig::set) reads. They include the broker-level
     /// defaults of topic configs, such as `min.insync.replicas` and `log.retention.hours`.
     pub fn keys() -> impl Iterator<Item = &'static str> {
-        SETTERS.iter().map(|(key, _)| *key).chain(schema::synonyms().map(|(key, _)| key))
+        let own = SETTERS.iter().map(|(key, _)| *key);
+        own.chain(schema::synonyms().map(|(key, _)| key))
+            .chain(security::SETTERS.iter().map(|(key, _)| *key))
     }
 
     /// Applies one property. Returns `false`, and changes nothing, for a key that it does not read.
@@ -121,7 +128,8 @@ impl ControllerConfig {
     /// The value is invalid, or names a Java policy class.
     pub fn set(&mut self, key: &str, value: &str) -> Result<bool, ConfigError> {
         let error = |reason| ConfigError { key: key.to_owned(), value: value.to_owned(), reason };
-        if let Some((_, set)) = SETTERS.iter().find(|(name, _)| *name == key) {
+        let mut setters = SETTERS.iter().chain(security::SETTERS);
+        if let Some((_, set)) = setters.find(|(name, _)| *name == key) {
             set(self, value).map_err(error)?;
         } else if let Some((key, definition)) = schema::synonyms().find(|(name, _)| *name == key) {
             definition.check_static(value).map_err(error)?;

@@ -1,8 +1,10 @@
 //! The service: it applies the log to the image, and passes events to the domains.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quorate_core::{Epoch, Instant, Offset, OffsetAndEpoch};
-use quorate_driver::service::{ApiSpec, Context, Features, Service, ServiceEvent};
+use quorate_driver::service::{ApiSpec, Authorizer, Context, Features, Service, ServiceEvent};
 use quorate_driver::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
 use quorate_metadata::features::LATEST_PRODUCTION;
 use quorate_metadata::{ApplyError, BootstrapRecords, MetadataImage};
@@ -45,6 +47,7 @@ pub struct Controller {
     image: MetadataImage,
     /// The end of the last applied batch or loaded snapshot.
     applied: Option<OffsetAndEpoch>,
+    has_caught_up: bool,
     leadership: Leadership,
     role: Role,
     activation: Activation,
@@ -61,14 +64,15 @@ impl Controller {
     /// Creates a standby controller with an empty image.
     pub fn new(config: ControllerConfig) -> Controller {
         Controller {
+            requests: Requests::new(&config),
             config,
             image: MetadataImage::default(),
             applied: None,
+            has_caught_up: false,
             leadership: Leadership::default(),
             role: Role::Standby,
             activation: Activation::new(),
             registrar: Registrar::default(),
-            requests: Requests::default(),
             features_offset: None,
             reported: Statistics::default(),
             on_active: Box::new(|_| {}),
@@ -132,8 +136,19 @@ impl Controller {
         }
     }
 
+    /// Gives the authorizer the committed ACLs. An old or empty set could lack a DENY, so it gets
+    /// none during the replay at startup, or after a record has failed.
+    fn publish_acls(&self) {
+        if let Some(authorizer) = &self.requests.authorizer {
+            let committed = self.image.committed_summary();
+            let is_loaded = self.has_caught_up && committed.metadata_version().is_some();
+            authorizer.publish(is_loaded.then(|| committed.acls().clone()));
+        }
+    }
+
     fn on_replayed(&mut self, end: OffsetAndEpoch, result: Result<(), ApplyError>) {
         self.applied = Some(end);
+        self.publish_acls();
         if let Err(error) = result {
             error!(
                 error = ?error.to_string(),
@@ -195,7 +210,15 @@ impl StateMachine for Controller {
         }
     }
 
+    fn caught_up(&mut self) {
+        self.has_caught_up = true;
+        self.publish_acls();
+    }
+
     fn leader_changed(&mut self, leadership: &Leadership) {
+        if leadership.token.is_some() {
+            self.caught_up();
+        }
         if let Role::Active(_) = std::mem::replace(&mut self.role, Role::Standby) {
             info!("this node is now a standby controller");
         }
@@ -214,6 +237,10 @@ impl Service for Controller {
 
     fn features(&self) -> Features {
         features::published(self.image.committed_summary())
+    }
+
+    fn authorizer(&self) -> Option<Arc<dyn Authorizer>> {
+        Some(self.requests.authorizer.clone()?)
     }
 
     fn handle(&mut self, event: ServiceEvent, cx: &mut Context<'_>) {

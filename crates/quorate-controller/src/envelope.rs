@@ -36,18 +36,19 @@ fn embedded_request(
     envelope: &EnvelopeRequest,
     mut context: RequestContext,
 ) -> Result<ServiceRequest, i16> {
-    context.principal = principal(envelope).ok_or(code::PRINCIPAL_DESERIALIZATION_FAILURE)?;
+    let client = principal(envelope).ok_or(code::PRINCIPAL_DESERIALIZATION_FAILURE)?;
+    context.principal = Principal::new(&client.kind, &client.name);
+    context.is_token_authenticated = client.token_authenticated;
     context.address = address(&envelope.client_host_address).ok_or(code::INVALID_REQUEST)?;
     ServiceRequest::parse(envelope.request_data.clone(), context)
         .map_err(|_| code::UNSUPPORTED_VERSION)
 }
 
 /// Reads the format of Kafka's default principal builder: a version, then the data.
-fn principal(envelope: &EnvelopeRequest) -> Option<Principal> {
+fn principal(envelope: &EnvelopeRequest) -> Option<DefaultPrincipalData> {
     let mut bytes = envelope.request_principal.clone()?;
     let version = bytes.try_get_i16().ok()?;
-    let data = DefaultPrincipalData::decode(version, &mut bytes).ok()?;
-    Some(Principal::new(&data.kind, &data.name))
+    DefaultPrincipalData::decode(version, &mut bytes).ok()
 }
 
 fn address(bytes: &[u8]) -> Option<IpAddr> {

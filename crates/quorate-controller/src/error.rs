@@ -13,6 +13,10 @@ pub(crate) mod code {
     pub(crate) const REQUEST_TIMED_OUT: i16 = 7;
     pub(crate) const BROKER_NOT_AVAILABLE: i16 = 8;
     pub(crate) const INVALID_TOPIC_EXCEPTION: i16 = 17;
+    pub(crate) const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+    pub(crate) const GROUP_AUTHORIZATION_FAILED: i16 = 30;
+    pub(crate) const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
+    pub(crate) const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
     pub(crate) const ILLEGAL_SASL_STATE: i16 = 34;
     pub(crate) const UNSUPPORTED_VERSION: i16 = 35;
     pub(crate) const TOPIC_ALREADY_EXISTS: i16 = 36;
@@ -23,9 +27,21 @@ pub(crate) mod code {
     pub(crate) const NOT_CONTROLLER: i16 = 41;
     pub(crate) const INVALID_REQUEST: i16 = 42;
     pub(crate) const POLICY_VIOLATION: i16 = 44;
+    pub(crate) const SECURITY_DISABLED: i16 = 54;
+    pub(crate) const DELEGATION_TOKEN_AUTH_DISABLED: i16 = 61;
+    pub(crate) const DELEGATION_TOKEN_NOT_FOUND: i16 = 62;
+    pub(crate) const DELEGATION_TOKEN_OWNER_MISMATCH: i16 = 63;
+    pub(crate) const DELEGATION_TOKEN_REQUEST_NOT_ALLOWED: i16 = 64;
+    pub(crate) const DELEGATION_TOKEN_AUTHORIZATION_FAILED: i16 = 65;
+    pub(crate) const DELEGATION_TOKEN_EXPIRED: i16 = 66;
+    pub(crate) const INVALID_PRINCIPAL_TYPE: i16 = 67;
     pub(crate) const TOPIC_DELETION_DISABLED: i16 = 73;
     pub(crate) const FENCED_LEADER_EPOCH: i16 = 74;
     pub(crate) const STALE_BROKER_EPOCH: i16 = 77;
+    pub(crate) const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
+    pub(crate) const RESOURCE_NOT_FOUND: i16 = 91;
+    pub(crate) const DUPLICATE_RESOURCE: i16 = 92;
+    pub(crate) const UNACCEPTABLE_CREDENTIAL: i16 = 93;
     pub(crate) const INVALID_UPDATE_VERSION: i16 = 95;
     pub(crate) const PRINCIPAL_DESERIALIZATION_FAILURE: i16 = 97;
     pub(crate) const UNKNOWN_TOPIC_ID: i16 = 100;
@@ -62,6 +78,11 @@ impl ApiError {
     /// Creates an error without a message. Clients show the standard text of the code.
     pub(crate) fn bare(code: i16) -> ApiError {
         ApiError { code, message: None }
+    }
+
+    /// Returns the error code and message of an entry's result.
+    pub(crate) fn fields<T>(result: Result<T, ApiError>) -> (i16, Option<String>) {
+        result.map_or_else(|error| (error.code, error.message), |_| (code::NONE, None))
     }
 
     pub(crate) fn not_controller(leader: Option<i32>) -> ApiError {

@@ -13,9 +13,11 @@
 //! line of the table in `apis.rs`. `docs/reference/controller.md` lists the APIs, configuration
 //! keys, limits and differences from Kafka.
 
+mod acls;
 mod activation;
 mod active;
 mod apis;
+mod authorizer;
 mod brokers;
 mod config;
 mod configs;
@@ -24,11 +26,16 @@ mod controllers;
 mod envelope;
 mod error;
 mod features;
+mod hash_order;
 mod partitions;
 mod placement;
 mod producer_ids;
 mod quorum;
+mod quotas;
+mod records;
 mod request;
+mod scram;
+mod tokens;
 mod topics;
 mod turn;
 mod warnings;

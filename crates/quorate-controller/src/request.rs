@@ -1,6 +1,8 @@
 //! Decoding requests and sending their responses, directly or inside an Envelope.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,10 +13,12 @@ use quorate_wire::message::{ApiKey, Request};
 use quorate_wire::{DecodeError, DecodeErrorKind};
 use tracing::{error, warn};
 
-use crate::envelope;
+use crate::authorizer::{Access, StandardAuthorizer};
 use crate::error::{ApiError, code};
+use crate::quotas::{Buckets, MutationQuota};
 use crate::turn::Turn;
 use crate::warnings::RateLimit;
+use crate::{ControllerConfig, envelope};
 
 /// A request type of the controller's listener.
 pub(crate) trait Api: Request + Send + 'static {
@@ -36,6 +40,8 @@ pub(crate) fn decode<R: Api>(request: &ServiceRequest) -> Result<R, DecodeError>
 /// The state of the request layer.
 #[derive(Default)]
 pub(crate) struct Requests {
+    pub(crate) authorizer: Option<Arc<StandardAuthorizer>>,
+    pub(crate) buckets: Buckets,
     /// Requests that a handler of the active controller has not responded to yet.
     pub(crate) open: BTreeMap<ReplyId, Reply>,
     /// Requests that wait for the Raft layer.
@@ -47,6 +53,10 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
+    pub(crate) fn new(config: &ControllerConfig) -> Requests {
+        Requests { authorizer: StandardAuthorizer::new(config), ..Requests::default() }
+    }
+
     /// Marks the open requests for [`Requests::fail_abandoned`], which needs an event to run in.
     pub(crate) fn abandon(&mut self) {
         self.abandoned.extend(std::mem::take(&mut self.open).into_values());
@@ -83,13 +93,31 @@ impl Reply {
                 let error = ApiError::too_large(R::MAX_DECODED_BYTES, "bytes of decoded entries");
                 self.fail(turn.cx, &error);
             }
-            Err(error) => {
-                if turn.requests.malformed_warning.allow(turn.cx.now()) {
-                    let client = self.request.context().address;
-                    warn!(api = R::API.name(), %client, %error, "rejected a malformed request");
-                }
-                self.send(turn.cx, self.wrap(None));
+            Err(error) => self.reject_malformed(turn, &error),
+        }
+        None
+    }
+
+    /// Closes the client's connection, and warns about it.
+    pub(crate) fn reject_malformed(&self, turn: &mut Turn<'_, '_>, error: &dyn Display) {
+        if turn.requests.malformed_warning.allow(turn.cx.now()) {
+            let client = self.request.context().address;
+            warn!(api = self.request.api().name(), %client, %error, "rejected a malformed request");
+        }
+        self.send(turn.cx, self.wrap(None));
+    }
+
+    /// Applies the authorization rule of the API. After a denial, it fails the request and returns
+    /// `None`.
+    pub(crate) fn authorize(self, turn: &mut Turn<'_, '_>) -> Option<Reply> {
+        let is_from_broker = self.envelope.is_some() || self.request.api() == ApiKey::Envelope;
+        match Access::new(turn.requests.authorizer.as_ref(), &self.request).admit() {
+            Ok(()) => return Some(self),
+            // The ACLs are not loaded, so this node is not active. The broker can retry.
+            Err(error) if is_from_broker && error.code == code::UNKNOWN_SERVER_ERROR => {
+                self.fail(turn.cx, &ApiError::not_controller(None));
             }
+            Err(error) => self.fail(turn.cx, &error),
         }
         None
     }
@@ -161,6 +189,16 @@ impl<R: Api> Responder<R> {
 
     pub(crate) fn version(&self) -> i16 {
         self.reply.request.version()
+    }
+
+    /// The client's permissions, for the APIs that are authorized per resource.
+    pub(crate) fn access(&self, turn: &Turn<'_, '_>) -> Access {
+        Access::new(turn.requests.authorizer.as_ref(), &self.reply.request)
+    }
+
+    /// The client's quota of created and deleted partitions.
+    pub(crate) fn mutation_quota(&self, turn: &Turn<'_, '_>) -> MutationQuota {
+        MutationQuota::new(turn, &self.reply.request)
     }
 
     pub(crate) fn arrival(&self) -> Instant {

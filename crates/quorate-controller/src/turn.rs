@@ -9,6 +9,7 @@ use quorate_wire::metadata::MetadataRecord;
 use tracing::error;
 
 use crate::ControllerConfig;
+use crate::activation::unusable_error;
 use crate::error::{ApiError, code};
 use crate::request::Requests;
 
@@ -41,6 +42,12 @@ impl<'a> Turn<'a, '_> {
     /// written, and their encoding is the same at all levels.
     pub(crate) fn metadata_version(&self) -> MetadataVersion {
         self.latest().metadata_version().unwrap_or(features::LATEST_PRODUCTION)
+    }
+
+    /// Fails if the image is empty because a record could not be replayed.
+    pub(crate) fn check_readable(&self) -> Result<(), ApiError> {
+        let Some(failure) = self.image.failure() else { return Ok(()) };
+        Err(unusable_error(self.config, &format!("cannot replay {failure}")))
     }
 
     pub(crate) fn kraft_version(&self) -> i16 {

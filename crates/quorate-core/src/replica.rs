@@ -350,6 +350,16 @@ impl Replica {
         self.log.durable_end()
     }
 
+    /// The high watermark, if this replica leads, or follows and has all the records that its
+    /// leader last reported as committed.
+    pub fn quorum_high_watermark(&self) -> Option<Offset> {
+        self.high_watermark.filter(|_| match &self.role {
+            Role::Leader(_) => true,
+            Role::Follower(role) => !role.is_behind,
+            _ => false,
+        })
+    }
+
     /// Whether anything waits for this replica's own writes. A leader whose followers have yet to acknowledge what it appended
     /// need not be stepped with [`Durable`](crate::io::Input::Durable) before the next input.
     pub fn waits_for_disk(&mut self) -> bool {

@@ -149,6 +149,9 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
     /// or the [deadline](Applier::deadline) has passed.
     pub fn next_task(&mut self, now: Instant, queue: &mut ApplyQueue) -> Option<Task> {
         queue.position = self.position;
+        if queue.catch_up.take_if(|at| *at <= self.position).is_some() {
+            self.state_machine.caught_up();
+        }
         if let Some(has_failed) = queue.snapshot_failed.take() {
             self.trigger.on_ended(!has_failed, now);
         }

@@ -347,6 +347,7 @@ impl<R: Replies> Driver<R> {
         let (messages, events) = (self.output.messages.len(), self.output.events.len());
         self.replica.step(now, input, &mut self.output);
         self.finish_step(now, recorded, messages, events);
+        self.report_catch_up();
         self.unblock_service(now, events);
     }
 

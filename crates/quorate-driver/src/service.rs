@@ -24,11 +24,12 @@ mod tests;
 mod writer;
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::{Instant, Offset};
 pub use quorate_rpc::service::{
-    ApiSpec, Features, Principal, RequestContext, ResponseFormat, ServiceRequest,
+    ApiSpec, Authorizer, Features, Principal, RequestContext, ResponseFormat, ServiceRequest,
 };
 
 pub use self::context::{AppendError, Context};
@@ -46,6 +47,12 @@ pub trait Service: StateMachine {
     /// Returns the features to report until the first [`Context::publish_features`].
     fn features(&self) -> Features {
         Features::default()
+    }
+
+    /// Returns the authorizer of the Raft layer's APIs. Called once, before the node listens. The
+    /// service authorizes its own APIs, and the requests that it passes to [`Context::call_raft`].
+    fn authorizer(&self) -> Option<Arc<dyn Authorizer>> {
+        None
     }
 
     /// Handles one event. Nothing else is applied or handled meanwhile, so split long work into

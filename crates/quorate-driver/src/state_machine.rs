@@ -51,6 +51,11 @@ pub trait StateMachine: Send + 'static {
         let _ = records;
     }
 
+    /// Called once after a start, when the state has reached the first high watermark that the
+    /// node learned. Until then, it can be older than the state before the restart. This method
+    /// must return quickly, and does nothing by default.
+    fn caught_up(&mut self) {}
+
     /// The epoch or its leader changed. When this node leads, every record of older epochs has been applied,
     /// and the [token](Leadership::token) lets it append.
     fn leader_changed(&mut self, leadership: &Leadership);

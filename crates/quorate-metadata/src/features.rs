@@ -133,6 +133,16 @@ impl MetadataVersion {
         self >= SCRAM_SINCE
     }
 
+    /// Whether the log can hold delegation tokens (3.6-IV2).
+    pub fn supports_delegation_tokens(self) -> bool {
+        self.0 >= 14
+    }
+
+    /// Whether the host of an ACL can be a CIDR block (4.4-IV1).
+    pub fn supports_cidr_acls(self) -> bool {
+        self.0 >= 32
+    }
+
     /// Whether shrinking an ISR increments the leader epoch, as it did before KAFKA-15021.
     pub fn bumps_leader_epoch_on_isr_shrink(self) -> bool {
         self.0 < 12

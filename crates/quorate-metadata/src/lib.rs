@@ -84,6 +84,7 @@
 //! - Kafka abandons a snapshot if the `metadata.version` cannot express a record. The image writes
 //!   that record at the lowest version that can.
 
+mod acls;
 pub mod bootstrap;
 mod broker;
 mod error;
@@ -101,6 +102,7 @@ mod transaction;
 mod tree;
 mod versions;
 
+pub use acls::{Acl, AclPattern, Acls};
 pub use bootstrap::BootstrapRecords;
 pub use broker::Broker;
 pub use error::{ApplyError, ApplyErrorKind};

@@ -1,6 +1,7 @@
 //! The tables and indexes of a cluster's metadata, and the queries on them.
 
 mod check;
+mod security;
 mod write;
 
 use std::fmt;
@@ -150,6 +151,17 @@ impl Metadata {
                 key.resource_type == resource_type && *key.resource == *resource
             })
             .map(|(key, (value, _))| (&*key.name, &**value))
+    }
+
+    /// Lists the names of the resources of one type that have dynamic configurations.
+    pub fn config_resources(&self, resource_type: i8) -> impl Iterator<Item = &str> {
+        let next = move |last: Option<&str>| {
+            let last = (resource_type, last);
+            let skip = |key: &ConfigKey| (key.resource_type, Some(&*key.resource)) <= last;
+            let (key, _) = self.configs.seek_past(skip).next()?;
+            (key.resource_type == resource_type).then_some(&*key.resource)
+        };
+        std::iter::successors(next(None), move |last| next(Some(last)))
     }
 
     /// Looks up a partition.

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use quorate_core::Offset;
 use quorate_wire::metadata::{FeatureLevelRecord, RegisterControllerRecord};
 
+use crate::Acls;
 use crate::features::{ELIGIBLE_LEADER_REPLICAS, MetadataVersion};
 
-/// The features, controller registrations and counts of a [`Metadata`](crate::Metadata).
+/// The features, controller registrations, ACLs and counts of a [`Metadata`](crate::Metadata).
 ///
 /// Cloning takes constant time. Equality ignores [`Summary::features_offset`].
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -16,6 +17,7 @@ pub struct Summary {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) counts: Counts,
     pub(crate) next_producer_id: i64,
+    pub(crate) acls: Acls,
 }
 
 /// Small tables that rarely change, and are copied whole when they do.
@@ -76,6 +78,11 @@ impl Summary {
     /// Lists the registered controllers by id.
     pub fn controllers(&self) -> impl Iterator<Item = &RegisterControllerRecord> {
         self.cluster.controllers.values()
+    }
+
+    /// The ACLs.
+    pub fn acls(&self) -> &Acls {
+        &self.acls
     }
 
     /// The number of registered brokers, fenced or not.

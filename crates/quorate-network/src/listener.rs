@@ -347,6 +347,10 @@ impl Server {
         let (bytes, context) = (frame.bytes.clone(), self.context.borrow());
         let decoded = match &self.service {
             Some(route) => {
+                let denial = route.denial(&frame, &self.config.name, peer);
+                if let Some(response) = denial.map_err(|error| error.to_string())? {
+                    return Ok(Decoded::Answer(response));
+                }
                 decode_request_with_service(bytes, &context, &route.apis, &route.features.borrow())
             }
             None => decode_request(bytes, &context),

@@ -10,8 +10,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_core::ListenerName;
-use quorate_rpc::server::RequestError;
-use quorate_rpc::service::{ApiSpec, Features, RequestContext, ServiceRequest};
+use quorate_rpc::ApiKey;
+use quorate_rpc::server::{RequestError, encode_rejection};
+use quorate_rpc::service::{ApiSpec, Authorizer, Features, RequestContext, ServiceRequest};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
 use crate::frame::{Budget, Frame};
@@ -32,6 +33,7 @@ pub struct ServiceRoute {
     open_priority: Budget,
     clock: Instant,
     deliver: Arc<Deliver>,
+    authorizer: Option<Arc<dyn Authorizer>>,
 }
 
 impl ServiceRoute {
@@ -53,7 +55,35 @@ impl ServiceRoute {
             open_priority: Budget::new(limits.max_connections()),
             clock,
             deliver: Arc::new(deliver),
+            authorizer: None,
         }
+    }
+
+    /// Sets the authorizer of the requests that go to the Raft layer, except ApiVersions.
+    #[must_use]
+    pub fn with_authorizer(self, authorizer: Option<Arc<dyn Authorizer>>) -> ServiceRoute {
+        ServiceRoute { authorizer, ..self }
+    }
+
+    /// Returns the response frame if the authorizer denies a request for the Raft layer.
+    pub(crate) fn denial(
+        &self,
+        frame: &Frame,
+        listener: &ListenerName,
+        peer: SocketAddr,
+    ) -> Result<Option<Vec<Bytes>>, RequestError> {
+        let Some(authorizer) = &self.authorizer else { return Ok(None) };
+        let request = ServiceRequest::parse(frame.bytes.clone(), self.context(listener, peer))?;
+        if request.api() == ApiKey::ApiVersions {
+            return Ok(None);
+        }
+        let error = authorizer.authorize(request.api(), request.context()).err();
+        error.map(|error| encode_rejection(request.response_format(), error)).transpose()
+    }
+
+    fn context(&self, listener: &ListenerName, peer: SocketAddr) -> RequestContext {
+        let arrival = quorate_core::Instant::from_start(self.clock.elapsed());
+        RequestContext::anonymous(listener.clone(), peer.ip().to_canonical(), arrival)
     }
 
     pub(crate) fn find(&self, key: i16) -> Option<&ApiSpec> {
@@ -68,9 +98,7 @@ impl ServiceRoute {
         listener: &ListenerName,
         peer: SocketAddr,
     ) -> Result<Option<Bytes>, RequestError> {
-        let arrival = quorate_core::Instant::from_start(self.clock.elapsed());
-        let context =
-            RequestContext::anonymous(listener.clone(), peer.ip().to_canonical(), arrival);
+        let context = self.context(listener, peer);
         let request = ServiceRequest::parse(frame.bytes, context)?;
         let version = request.version();
         if !spec.versions.contains(&version) {

@@ -237,6 +237,7 @@ async fn build<F: FileSystem>(
     let (link, route) = ServiceLink::new(&service, &config, clock);
     let mut host_config = HostConfig::with_random_seed()?;
     host_config.max_batch_bytes = config.core.max_batch_bytes;
+    host_config.wall_clock = Some(crate::clock::wall_ms);
     let host = ServiceHost::new(service, host_config);
     let mut listeners = Vec::new();
     for listener in &config.listeners {

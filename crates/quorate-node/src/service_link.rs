@@ -51,7 +51,8 @@ impl ServiceLink {
         let deliver =
             move |request, reply| drop(inbox.send(ServiceMessage::Request(request, reply)));
         let route =
-            ServiceRoute::new(service.apis(), view, &config.limits, clock.origin(), deliver);
+            ServiceRoute::new(service.apis(), view, &config.limits, clock.origin(), deliver)
+                .with_authorizer(service.authorizer());
         let link = ServiceLink {
             messages,
             sender,
@@ -149,6 +150,10 @@ impl<M: StateMachine> StateMachine for Plain<M> {
 
     fn bootstrap(&mut self, records: &[Bytes]) {
         self.0.bootstrap(records);
+    }
+
+    fn caught_up(&mut self) {
+        self.0.caught_up();
     }
 
     fn leader_changed(&mut self, leadership: &Leadership) {

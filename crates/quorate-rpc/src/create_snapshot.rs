@@ -82,7 +82,7 @@ impl SnapshotOutcome {
         (SnapshotOutcome::Unknown, "unknown"),
         (SnapshotOutcome::Stopping, "stopping"),
     ];
-    const FAILED: &'static str = "failed";
+    pub(crate) const FAILED: &'static str = "failed";
 
     /// The name used on the wire and in JSON output.
     pub fn name(&self) -> &'static str {

@@ -10,7 +10,7 @@ use quorate_wire::message::{self as wire, ApiKey};
 use quorate_wire::{DecodeError, EncodeError, Message};
 
 use crate::create_snapshot::{SnapshotAnswer, SnapshotWish};
-use crate::service::{ApiSpec, Features};
+use crate::service::{ApiSpec, Features, ResponseFormat};
 use crate::{
     add_voter, alter_quorum, api_versions, begin_quorum_epoch, create_snapshot, describe_quorum,
     describe_replica, end_quorum_epoch, fetch, fetch_snapshot, remove_voter, update_features,
@@ -226,6 +226,22 @@ pub fn decode_request_with_service(
     Ok(Decoded::Request(request, format))
 }
 
+/// Encodes the frame that rejects a request for the Raft layer with a top-level error.
+///
+/// # Errors
+/// The Raft layer does not serve the API at this version.
+pub fn encode_rejection(
+    format: ResponseFormat,
+    error: ErrorCode,
+) -> Result<Vec<Bytes>, RequestError> {
+    let ResponseFormat { api, version, correlation_id } = format;
+    match refuse(AnswerFormat { api, version, correlation_id }, error) {
+        Ok(frame) => Ok(frame),
+        Err(AnswerError::OtherApi(_)) => Err(RequestError::NotServed { api }),
+        Err(AnswerError::Encode(_)) => Err(RequestError::UnsupportedVersion { api, version }),
+    }
+}
+
 impl AnswerFormat {
     fn answer<M: Message>(self, body: &M) -> Result<Decoded, RequestError> {
         Ok(Decoded::Answer(self.frame(body)?))
@@ -325,6 +341,12 @@ fn refuse(format: AnswerFormat, error: ErrorCode) -> Result<Vec<Bytes>, AnswerEr
             error_message: Some(error_message(error).to_owned()),
             ..Default::default()
         }),
+        ApiKey::CreateSnapshot => format.frame(&wire::CreateSnapshotResponse {
+            outcome: create_snapshot::SnapshotOutcome::FAILED.to_owned(),
+            error_code: error.0,
+            error_message: Some(error_message(error).to_owned()),
+            ..Default::default()
+        }),
         _ => Err(AnswerError::OtherApi(format.api)),
     }
 }
@@ -333,6 +355,7 @@ fn refuse(format: AnswerFormat, error: ErrorCode) -> Result<Vec<Bytes>, AnswerEr
 pub(crate) fn error_message(error: ErrorCode) -> &'static str {
     match error {
         ErrorCode::NONE => "",
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "Cluster authorization failed.",
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "this node does not host the topic-partition",
         ErrorCode::NOT_LEADER_OR_FOLLOWER => "this node does not lead the metadata quorum",
         ErrorCode::BROKER_NOT_AVAILABLE => "this node is shutting down",

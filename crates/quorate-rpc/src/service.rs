@@ -10,6 +10,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, LazyLock};
 
 use bytes::{Bytes, BytesMut};
+use quorate_core::message::ErrorCode;
 use quorate_core::{Instant, ListenerName};
 use quorate_wire::message::{ApiKey, RequestHeader, ResponseHeader, response_header_version};
 use quorate_wire::{DecodeError, EncodeError, Message};
@@ -109,6 +110,8 @@ impl fmt::Display for Principal {
 pub struct RequestContext {
     /// The client's identity.
     pub principal: Principal,
+    /// Whether the client authenticated with a delegation token.
+    pub is_token_authenticated: bool,
     /// The listener that received the request.
     pub listener: ListenerName,
     /// The client's address.
@@ -120,8 +123,18 @@ pub struct RequestContext {
 impl RequestContext {
     /// Creates the context of a request from an unauthenticated client.
     pub fn anonymous(listener: ListenerName, address: IpAddr, arrival: Instant) -> RequestContext {
-        RequestContext { principal: Principal::anonymous(), listener, address, arrival }
+        let principal = Principal::anonymous();
+        RequestContext { principal, is_token_authenticated: false, listener, address, arrival }
     }
+}
+
+/// Decides who may use the APIs of the Raft layer, including the private ones.
+pub trait Authorizer: Send + Sync {
+    /// Checks a request before it is decoded. It runs on the Raft thread and must not block.
+    ///
+    /// # Errors
+    /// The error code of the response, usually CLUSTER_AUTHORIZATION_FAILED.
+    fn authorize(&self, api: ApiKey, context: &RequestContext) -> Result<(), ErrorCode>;
 }
 
 /// A request with a decoded header and an undecoded body.
@@ -213,7 +226,7 @@ pub struct ResponseFormat {
     pub api: ApiKey,
     /// The API version.
     pub version: i16,
-    correlation_id: i32,
+    pub(crate) correlation_id: i32,
 }
 
 impl ResponseFormat {

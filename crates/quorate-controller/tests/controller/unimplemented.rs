@@ -59,16 +59,10 @@ fn every_unimplemented_api_fails_where_clients_look_and_warns_once_a_minute() {
     let reassign = AlterPartitionReassignmentsRequest { topics: vec![moved], ..Default::default() };
     let checked = [
         check(SaslHandshakeRequest::default(), |r| (r.error_code, None)),
-        check(DescribeAclsRequest::default(), |r| error!(r)),
-        entries!(CreateAclsRequest, creations, results),
-        entries!(DeleteAclsRequest, filters, filter_results),
         entries!(DescribeConfigsRequest, resources, results),
         entries!(AlterConfigsRequest, resources, responses),
         check(SaslAuthenticateRequest::default(), |r| error!(r)),
         entries!(CreatePartitionsRequest, topics, results),
-        check(CreateDelegationTokenRequest::default(), |r| (r.error_code, None)),
-        check(RenewDelegationTokenRequest::default(), |r| (r.error_code, None)),
-        check(ExpireDelegationTokenRequest::default(), |r| (r.error_code, None)),
         check(DescribeDelegationTokenRequest::default(), |r| (r.error_code, None)),
         check(elect, |r| error!(r.replica_election_results[0].partition_result[0])),
         entries!(IncrementalAlterConfigsRequest, resources, responses),
@@ -76,9 +70,7 @@ fn every_unimplemented_api_fails_where_clients_look_and_warns_once_a_minute() {
             assert_eq!(error!(r.responses[0].partitions[0]), error!(r));
             error!(r)
         }),
-        entries!(AlterClientQuotasRequest, entries, entries),
         check(DescribeUserScramCredentialsRequest::default(), |r| error!(r)),
-        entries!(AlterUserScramCredentialsRequest, upsertions, results),
         check(UnregisterBrokerRequest::default(), |r| error!(r)),
         check(UnregisterControllerRequest::default(), |r| error!(r)),
     ];

@@ -20,6 +20,8 @@ pub(crate) enum Notice {
     /// A snapshot from the leader replaced the log.
     Install(OffsetAndEpoch),
     Service(ServiceInput),
+    /// The first high watermark since the start.
+    CatchUp(Offset),
     SnapshotRequested(Requester),
     /// Withdraws the snapshot requests so far. The driver repeats those that are still open.
     SnapshotRequestsServed,
@@ -69,6 +71,8 @@ pub struct ApplyQueue {
     /// Leader changes, each with its place in the log.
     pub(super) leaders: VecDeque<(Offset, Leadership)>,
     service_inputs: Vec<ServiceInput>,
+    /// The position at which the state machine has caught up, until it is told so.
+    pub(super) catch_up: Option<Offset>,
     pub(super) load: Option<OffsetAndEpoch>,
     pub(super) requester: Option<Requester>,
     /// The number of the latest local snapshot request.
@@ -92,6 +96,7 @@ impl ApplyQueue {
         self.leaders.front().is_some_and(|(at, _)| *at <= self.position)
             || !self.service_inputs.is_empty()
             || self.load.is_some()
+            || self.catch_up.is_some_and(|at| at <= self.position)
             || self.requester.is_some()
             || self.snapshot_failed.is_some()
             || !self.batches.is_empty()
@@ -110,6 +115,7 @@ impl ApplyQueue {
         match notice {
             Notice::Leader { at, leadership } => self.leaders.push_back((at, leadership)),
             Notice::Service(input) => self.service_inputs.push(input),
+            Notice::CatchUp(at) => self.catch_up = Some(at),
             Notice::Install(id) => self.install(id),
             Notice::SnapshotRequested(by) => {
                 self.requester = self.requester.max(Some(by));

@@ -51,6 +51,7 @@ pub(super) struct ServiceState {
     proposals: u64,
     calls: BTreeMap<RequestId, (CallId, AnswerFormat, ServerContext)>,
     reported_version: Option<KRaftVersion>,
+    has_reported_catch_up: bool,
 }
 
 impl<R: Replies> Driver<R> {
@@ -97,6 +98,17 @@ impl<R: Replies> Driver<R> {
         if self.service.is_blocked && frees_capacity(&self.output.events[first..]) {
             self.service.is_blocked = false;
             self.propose_waiting(now);
+        }
+    }
+
+    /// Tells the applier the first high watermark. No event reports one that equals the end of
+    /// the snapshot.
+    pub(super) fn report_catch_up(&mut self) {
+        if !self.service.has_reported_catch_up
+            && let Some(at) = self.replica.quorum_high_watermark()
+        {
+            self.service.has_reported_catch_up = true;
+            self.notices.push(Notice::CatchUp(at));
         }
     }
 

@@ -88,6 +88,14 @@ impl Context<'_> {
         self.now
     }
 
+    /// The time in milliseconds since 1970, for timestamps in records. It can move backwards.
+    pub fn wall_ms(&self) -> i64 {
+        match self.state.config.wall_clock {
+            Some(clock) => clock(),
+            None => self.now.since_start().as_millis().try_into().unwrap_or(i64::MAX),
+        }
+    }
+
     /// Returns a random number. It is not suitable for secrets.
     pub fn random(&mut self) -> u64 {
         self.state.random.next_u64()

@@ -25,13 +25,20 @@ pub struct HostConfig {
     pub max_uncommitted_bytes: usize,
     /// The seed of [`Context::random`]. It must differ between nodes and between starts.
     pub seed: [u8; 32],
+    /// The source of [`Context::wall_ms`]. Without one, the host starts at the beginning of 1970.
+    pub wall_clock: Option<fn() -> i64>,
 }
 
 impl HostConfig {
     /// Creates a configuration with batches of up to 8 MiB and back-pressure at 4 MiB. A response
     /// waits for all earlier appends, so a higher limit delays priority requests under load.
     pub fn new(seed: [u8; 32]) -> HostConfig {
-        HostConfig { max_batch_bytes: 8 << 20, max_uncommitted_bytes: 4 << 20, seed }
+        HostConfig {
+            max_batch_bytes: 8 << 20,
+            max_uncommitted_bytes: 4 << 20,
+            seed,
+            wall_clock: None,
+        }
     }
 
     /// Like [`new`](HostConfig::new), with a seed from the operating system.
@@ -259,6 +266,10 @@ impl<S: Service> StateMachine for ServiceHost<S> {
 
     fn bootstrap(&mut self, records: &[Bytes]) {
         self.service.bootstrap(records);
+    }
+
+    fn caught_up(&mut self) {
+        self.service.caught_up();
     }
 
     fn leader_changed(&mut self, leadership: &Leadership) {

@@ -49,6 +49,9 @@ impl Metadata {
             self.topic(id.topic).ok_or_else(|| format!("partition {id} has no topic"))?;
             rebuilt.write(Write::Partition(*id, Some(row.to_vec())));
         }
+        for (key, value) in self.encoded.iter() {
+            rebuilt.write(Write::Encoded(key.clone(), Some(value.clone())));
+        }
         match self.index_difference(&rebuilt) {
             Some(index) => Err(format!("{index} does not match the tables")),
             None => Ok(()),
@@ -67,6 +70,9 @@ impl Metadata {
         }
         if self.summary.counts != other.summary.counts {
             return Some(format!("{:?}", self.summary.counts));
+        }
+        if self.acls() != other.acls() {
+            return Some("the ACL index".to_owned());
         }
         self.index.difference(&other.index)
     }

@@ -33,7 +33,13 @@ impl Metadata {
             Write::Partition(id, row) => *row = self.set_partition(*id, row.as_deref()),
             Write::Tags(key, tags) => *tags = self.tags.set(key, tags.as_ref()),
             Write::Config(key, value) => *value = self.configs.set(key, value.as_ref()),
-            Write::Encoded(key, value) => *value = self.encoded.set(key, value.as_ref()),
+            Write::Encoded(key, value) => {
+                let old = self.encoded.set(key, value.as_ref());
+                if let Key::Acl(_) = key {
+                    self.summary.acls.replace(old.as_ref(), value.as_ref());
+                }
+                *value = old;
+            }
         }
         write
     }

@@ -1,0 +1,184 @@
+//! The decisions of Kafka's StandardAuthorizer (KIP-801).
+//!
+//! The apply thread publishes the committed ACLs here. The listeners read them for the APIs of the
+//! Raft layer, and the controller for its own.
+
+mod denials;
+pub(crate) mod hosts;
+mod rules;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use quorate_core::message::ErrorCode;
+use quorate_driver::service::{Authorizer, Principal, RequestContext, ServiceRequest};
+use quorate_metadata::{Acl, Acls};
+use quorate_wire::message::ApiKey;
+
+use self::denials::Denials;
+use self::rules::Rule;
+pub(crate) use self::rules::{Operation, Resource};
+use crate::ControllerConfig;
+use crate::error::{ApiError, code};
+
+const NOT_LOADED: &str = "this node has not loaded the ACLs, so it allows only super.users, \
+                          which must include the controllers";
+
+/// The settings and the published ACLs.
+pub(crate) struct StandardAuthorizer {
+    super_users: BTreeSet<String>,
+    allows_without_acls: bool,
+    acls: Mutex<Option<Acls>>,
+    denials: Mutex<Denials>,
+}
+
+impl StandardAuthorizer {
+    /// Returns `None` if the configuration has no authorizer.
+    pub(crate) fn new(config: &ControllerConfig) -> Option<Arc<StandardAuthorizer>> {
+        config.security.has_authorizer.then(|| {
+            Arc::new(StandardAuthorizer {
+                super_users: config.security.super_users.clone(),
+                allows_without_acls: config.security.allows_without_acls,
+                acls: Mutex::default(),
+                denials: Mutex::default(),
+            })
+        })
+    }
+
+    /// Replaces the ACLs. With `None`, only super users are allowed.
+    pub(crate) fn publish(&self, acls: Option<Acls>) {
+        // Freeing the old set can take long, so it happens after the lock is released.
+        let _old = std::mem::replace(&mut *lock(&self.acls), acls);
+    }
+
+    fn client(&self, api: ApiKey, context: &RequestContext) -> Client {
+        let principal = principal_text(&context.principal);
+        let is_super_user = self.super_users.contains(&principal);
+        let acls = if is_super_user { None } else { lock(&self.acls).clone() };
+        Client { api, context: context.clone(), principal, is_super_user, acls }
+    }
+
+    /// Applies the rule of the client's API.
+    fn admit(&self, client: &Client) -> Result<(), ApiError> {
+        let name = client.api.name();
+        match rules::of(client.api) {
+            None => {
+                lock(&self.denials).log(client, None, "the API has no authorization rule");
+                let message = format!("Request {name} has no authorization rule.");
+                Err(ApiError::new(code::CLUSTER_AUTHORIZATION_FAILED, message))
+            }
+            Some(Rule::Open) => Ok(()),
+            Some(_) if !client.is_super_user && client.acls.is_none() => {
+                // Not an authorization error, which clients would treat as final.
+                lock(&self.denials).log(client, None, NOT_LOADED);
+                let message = "The controller has not loaded the ACLs. Try again later.";
+                Err(ApiError::new(code::UNKNOWN_SERVER_ERROR, message))
+            }
+            Some(Rule::Cluster(operation))
+                if !self.allows(client, operation, Resource::Cluster) =>
+            {
+                let message = format!("Request {name} needs {} permission.", operation.name());
+                Err(ApiError::new(code::CLUSTER_AUTHORIZATION_FAILED, message))
+            }
+            Some(Rule::Cluster(_) | Rule::InHandler) => Ok(()),
+        }
+    }
+
+    fn allows(&self, client: &Client, operation: Operation, resource: Resource<'_>) -> bool {
+        let Err(reason) = self.decide(client, operation, resource) else { return true };
+        lock(&self.denials).log(client, Some((operation, resource)), reason);
+        false
+    }
+
+    /// Returns the reason for a denial.
+    fn decide(
+        &self,
+        client: &Client,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), &'static str> {
+        if client.is_super_user {
+            return Ok(());
+        }
+        let acls = client.acls.as_ref().ok_or(NOT_LOADED)?;
+        let host = hosts::Host::new(client.context.address);
+        let mut patterns = acls.covering(resource.code(), resource.name()).peekable();
+        let mut is_allowed = self.allows_without_acls && patterns.peek().is_none();
+        for pattern in patterns {
+            let own = acls.of_pattern(pattern, Some(&client.principal));
+            for acl in own.chain(acls.of_pattern(pattern, Some("User:*"))) {
+                if operation.is_covered_by(acl) && host.matches(&acl.host) {
+                    if acl.permission_type != Acl::ALLOW {
+                        return Err("an ACL denies it");
+                    }
+                    is_allowed = true;
+                }
+            }
+        }
+        is_allowed.then_some(()).ok_or("no ACL allows it")
+    }
+}
+
+impl Authorizer for StandardAuthorizer {
+    fn authorize(&self, api: ApiKey, context: &RequestContext) -> Result<(), ErrorCode> {
+        self.admit(&self.client(api, context)).map_err(|error| ErrorCode(error.code))
+    }
+}
+
+/// The sender of a request, with the ACLs that apply to the whole request.
+struct Client {
+    api: ApiKey,
+    context: RequestContext,
+    principal: String,
+    is_super_user: bool,
+    acls: Option<Acls>,
+}
+
+/// The permissions of a request's client. Without an authorizer, it allows everything.
+pub(crate) struct Access(Option<(Arc<StandardAuthorizer>, Client)>);
+
+impl Access {
+    pub(crate) fn new(
+        authorizer: Option<&Arc<StandardAuthorizer>>,
+        request: &ServiceRequest,
+    ) -> Access {
+        Access(authorizer.map(|authorizer| {
+            (authorizer.clone(), authorizer.client(request.api(), request.context()))
+        }))
+    }
+
+    /// Checks the permission that the request needs as a whole.
+    pub(crate) fn admit(&self) -> Result<(), ApiError> {
+        self.0.as_ref().map_or(Ok(()), |(authorizer, client)| authorizer.admit(client))
+    }
+
+    /// Checks an operation, and logs a denial.
+    pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.0.iter().all(|(authorizer, client)| authorizer.allows(client, operation, resource))
+    }
+
+    /// Checks an operation that the request can do without.
+    pub(crate) fn allows_quietly(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        let Some((authorizer, client)) = &self.0 else { return true };
+        authorizer.decide(client, operation, resource).is_ok()
+    }
+
+    /// The allowed operations on the cluster, as bits (KIP-430).
+    pub(crate) fn cluster_operations(&self) -> i32 {
+        if !self.allows(Operation::Describe, Resource::Cluster) {
+            return 0;
+        }
+        let all = Operation::ON_CLUSTER.into_iter();
+        let allowed = all.filter(|operation| self.allows_quietly(*operation, Resource::Cluster));
+        allowed.map(|operation| 1 << operation as i32).sum()
+    }
+}
+
+/// Returns `Type:name` as ACLs and tokens store it, without the escaping of `Display`.
+pub(crate) fn principal_text(principal: &Principal) -> String {
+    [principal.kind(), principal.name()].join(":")
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
