@@ -1,8 +1,15 @@
 //! Request frames recorded from Apache Kafka, and random mutations of them.
+//!
+//! A node connects to endpoints that it learns from requests. Every endpoint in the frames that
+//! this module returns is therefore the [closed port](crate::closed_port) of 127.0.0.1.
+
+mod confine;
 
 use anyhow::{Context, Result, ensure};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
+
+use self::confine::confine;
 
 /// The ids of the clusters in which the frames were recorded.
 const RECORDED_CLUSTERS: [&str; 2] = ["1aQDHr_LSE2otbLmze5Ozg", "6UXafv9RQ2KAafqUFzv8Qw"];
@@ -26,7 +33,7 @@ pub fn recorded_requests(cluster_id: &str) -> Result<Vec<Vec<u8>>> {
                 frame[at..at + recorded.len()].copy_from_slice(cluster_id.as_bytes());
             }
         }
-        frames.push(frame);
+        frames.push(confine(&frame));
     }
     ensure!(!frames.is_empty(), "{} has no requests", path.display());
     Ok(frames)
@@ -41,7 +48,7 @@ fn find(frame: &[u8], text: &str) -> Option<usize> {
 pub struct Mutator(Xoshiro256PlusPlus);
 
 impl Mutator {
-    /// Creates a mutator. Equal seeds give equal mutations.
+    /// Creates a mutator. Equal seeds give equal mutations, apart from the closed port.
     pub fn new(seed: u64) -> Mutator {
         Mutator(Xoshiro256PlusPlus::seed_from_u64(seed))
     }
@@ -54,6 +61,10 @@ impl Mutator {
     /// Damages a copy of a frame. Half of the copies have one bit, byte or four-byte field changed,
     /// and usually still decode. The rest have up to four changes, which may alter their length.
     pub fn mutate(&mut self, frame: &[u8]) -> Vec<u8> {
+        confine(&self.damage(frame))
+    }
+
+    fn damage(&mut self, frame: &[u8]) -> Vec<u8> {
         let mut frame = frame.to_vec();
         let (changes, kinds) = if self.below(2) == 0 { (1, 3) } else { (1 + self.below(4), 6) };
         for _ in 0..changes {

@@ -9,12 +9,11 @@
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 use tokio::net::TcpSocket;
 
-/// Starts above the ports named in the recorded frames, which a node under test may connect to.
 const PORTS: Range<u16> = 23_000..32_000;
 const BLOCK: u16 = 50;
 
@@ -27,6 +26,20 @@ pub fn free_port() -> Result<u16> {
 /// Returns `count` ports from [`free_port`].
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     (0..count).map(|_| free_port()).collect()
+}
+
+/// Returns a port of 127.0.0.1 that refuses connections. This process keeps it bound, so a node
+/// that is told to connect to it cannot reach another program.
+///
+/// # Panics
+/// If no port can be bound.
+pub fn closed_port() -> u16 {
+    static SOCKET: LazyLock<TcpSocket> = LazyLock::new(|| {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
+        socket
+    });
+    SOCKET.local_addr().expect("the socket is bound").port()
 }
 
 struct Allocator {

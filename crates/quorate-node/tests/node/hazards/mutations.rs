@@ -4,8 +4,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::message::ErrorCode;
+use quorate_core::Endpoint;
+use quorate_core::message::{ErrorCode, KRaftVersion, Request as Raft};
 use quorate_rpc::client::decode_answer;
+use quorate_rpc::server::{Decoded, ServerContext, decode_request};
+use quorate_testkit::closed_port;
 use quorate_testkit::frames::{Mutator, recorded_requests};
 use quorate_wire::Message;
 use quorate_wire::message::*;
@@ -72,4 +75,36 @@ fn a_quorum_survives_mutated_frames() {
         }
         assert_eq!(commits, COUNT / 50);
     });
+}
+
+#[test]
+fn mutated_frames_name_only_the_closed_loopback_port() {
+    let context = ServerContext {
+        cluster_id: CLUSTER.to_owned(),
+        kraft_version: KRaftVersion(1),
+        listeners: Default::default(),
+    };
+    let frames = recorded_requests(CLUSTER).unwrap();
+    let (mut mutator, mut checked) = (Mutator::new(1), 0);
+    for frame in frames.iter().cycle().take(30_000) {
+        let mut stream = mutator.mutate(frame)[..].into();
+        while let Ok(Some(frame)) = quorate_wire::frame::next_frame(&mut stream, usize::MAX) {
+            let Ok(Decoded::Request(request, _)) = decode_request(frame, &context) else {
+                continue;
+            };
+            let endpoints = match request {
+                Raft::Fetch(request) => request.endpoints,
+                Raft::BeginQuorumEpoch(request) => request.endpoints,
+                Raft::EndQuorumEpoch(request) => request.endpoints,
+                Raft::AddVoter(request) => request.endpoints,
+                Raft::UpdateVoter(request) => request.endpoints,
+                _ => continue,
+            };
+            for endpoint in endpoints.values() {
+                assert_eq!(*endpoint, Endpoint::new("127.0.0.1", closed_port()));
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked > 200, "{checked}");
 }

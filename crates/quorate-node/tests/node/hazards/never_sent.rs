@@ -11,6 +11,7 @@ use quorate_core::message::{
 };
 use quorate_core::{Endpoint, Epoch, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use quorate_rpc::client::decode_answer;
+use quorate_testkit::closed_port;
 use quorate_wire::Uuid;
 use quorate_wire::batch::batches;
 use quorate_wire::frame::encode_request;
@@ -233,7 +234,7 @@ fn what_a_third_voter_sees() {
             let current = |epoch, leader| CurrentLeader {
                 epoch,
                 leader,
-                endpoint: Some(Endpoint::new("127.0.0.1", 9)),
+                endpoint: Some(Endpoint::new("127.0.0.1", closed_port())),
             };
             let response = match request {
                 Request::Vote(vote) => Response::Vote(VoteResponse {

@@ -6,6 +6,7 @@ use quorate_core::message::{
     CurrentLeader, ErrorCode, QuorumEpochResponse, Request, Response, VoteResponse,
 };
 use quorate_core::{Endpoint, Epoch, NodeId};
+use quorate_testkit::closed_port;
 use quorate_wire::message as wire;
 
 use super::fake::{Answer, Fake};
@@ -16,7 +17,7 @@ fn current(leader: i32, epoch: i32) -> CurrentLeader {
     CurrentLeader {
         epoch: Epoch(epoch),
         leader: (leader >= 0).then_some(NodeId(leader)),
-        endpoint: (leader >= 0).then(|| Endpoint::new("127.0.0.1", 9)),
+        endpoint: (leader >= 0).then(|| Endpoint::new("127.0.0.1", closed_port())),
     }
 }
 

@@ -5,6 +5,7 @@ use quorate_core::message::{
     FetchSnapshotRequest, FetcherHighWatermark, Received, Request, Response, VoteRequest,
 };
 use quorate_core::{Endpoints, Epoch, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
+use quorate_testkit::closed_port;
 
 use quorate_wire::Uuid;
 use quorate_wire::frame::encode_request;
@@ -33,7 +34,7 @@ fn end(leader: i32, epoch: i32) -> Request {
         leader: NodeId(leader),
         epoch: Epoch(epoch),
         preferred_candidates: Vec::new(),
-        endpoints: endpoints(9),
+        endpoints: endpoints(closed_port()),
     })
 }
 
@@ -121,7 +122,7 @@ fn each_is_refused_and_changes_nothing() {
                 ("the end of another leader's epoch", end(3, epoch)),
                 ("the end of an unknown leader's epoch", end(7, epoch)),
                 ("the end of epochs", end(3, last)),
-                ("the receiver leads", begin(own, epoch + 1, endpoints(9))),
+                ("the receiver leads", begin(own, epoch + 1, endpoints(closed_port()))),
                 ("the receiver resigned", end(own, epoch + 1)),
                 ("a Fetch of a negative offset", fetch(3, epoch, -1, epoch, 0, 1000)),
                 ("a Fetch of a negative last epoch", fetch(3, epoch, 0, -1, 0, 1000)),
@@ -135,7 +136,10 @@ fn each_is_refused_and_changes_nothing() {
                 ("a snapshot for the receiver itself", fetch_snapshot(own, 0, 0, 0)),
             ];
             if !is_leader {
-                hazards.push(("the receiver leads this epoch", begin(own, epoch, endpoints(9))));
+                hazards.push((
+                    "the receiver leads this epoch",
+                    begin(own, epoch, endpoints(closed_port())),
+                ));
                 hazards.push(("the receiver resigned this epoch", end(own, epoch)));
             }
             for (name, request) in hazards {
@@ -193,9 +197,9 @@ fn a_leader_of_a_higher_epoch_whom_nobody_can_reach() {
             Endpoints::new(),
             Endpoints::from([(
                 quorate_core::ListenerName::new("OTHER"),
-                quorate_core::Endpoint::new("127.0.0.1", 9),
+                quorate_core::Endpoint::new("127.0.0.1", closed_port()),
             )]),
-            endpoints(9),
+            endpoints(closed_port()),
         ] {
             let (_, token) = pair.leader().await;
             for target in &pair.nodes {
@@ -235,7 +239,7 @@ fn changes_of_the_voter_set() {
             listeners: vec![wire::Listener {
                 name: "CONTROLLER".to_owned(),
                 host: "127.0.0.1".to_owned(),
-                port: 9,
+                port: closed_port(),
                 ..Default::default()
             }],
             ..Default::default()
