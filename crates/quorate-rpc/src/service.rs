@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Weak};
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::message::ErrorCode;
@@ -145,6 +145,7 @@ pub struct ServiceRequest {
     client_id: Option<String>,
     frame: Bytes,
     body: Bytes,
+    client: Option<Weak<()>>,
 }
 
 impl ServiceRequest {
@@ -160,7 +161,28 @@ impl ServiceRequest {
             version: header.request_api_version,
             correlation_id: header.correlation_id,
         };
-        Ok(ServiceRequest { context, format, client_id: header.client_id, frame, body })
+        Ok(ServiceRequest {
+            context,
+            format,
+            client_id: header.client_id,
+            frame,
+            body,
+            client: None,
+        })
+    }
+
+    /// Returns a guard to hold while the client waits for the response. Dropping the guard marks
+    /// the request as [abandoned](ServiceRequest::is_abandoned).
+    #[must_use]
+    pub fn track_client(&mut self) -> impl Send + Sync + use<> {
+        let guard = Arc::new(());
+        self.client = Some(Arc::downgrade(&guard));
+        guard
+    }
+
+    /// Whether the client is known to have disconnected.
+    pub fn is_abandoned(&self) -> bool {
+        self.client.as_ref().is_some_and(|client| client.strong_count() == 0)
     }
 
     /// The API key.

@@ -211,6 +211,14 @@ impl<S: Service> ServiceHost<S> {
         while let Some(event) = self.internal.pop_front().or_else(|| self.priority.pop_front()) {
             self.handle(now, event);
         }
+        // A client that timed out sends its request again, so handling the old copy only adds load.
+        // Priority requests are exempt: a late heartbeat still shows that its sender is alive.
+        while let Some(ServiceEvent::Request { id, request }) = self.normal.front()
+            && request.is_abandoned()
+        {
+            self.state.actions.push(ServiceAction::Reply { id: *id, response: None });
+            self.normal.pop_front();
+        }
         if self.state.capacity() == 0 {
             return;
         }

@@ -83,12 +83,16 @@ impl Fixture {
     }
 
     fn send(&mut self, api: ApiKey, body: &str) {
+        let request = Fixture::request(api, body);
+        self.host.push(ServiceInput::Request { id: ReplyId::new(0), request });
+    }
+
+    fn request(api: ApiKey, body: &str) -> ServiceRequest {
         // Version 2, correlation id 0 and an empty client id.
         let frame = [&api.code().to_be_bytes()[..], &[0, 2], &[0; 6], body.as_bytes()].concat();
         let (listener, address) = (ListenerName::new("A"), [127, 0, 0, 1].into());
         let context = RequestContext::anonymous(listener, address, Instant::default());
-        let request = ServiceRequest::parse(frame.into(), context).unwrap();
-        self.host.push(ServiceInput::Request { id: ReplyId::new(0), request });
+        ServiceRequest::parse(frame.into(), context).unwrap()
     }
 
     /// Polls once and returns the responses and resignations.
@@ -191,4 +195,21 @@ fn priority_requests_precede_ticks_and_pass_back_pressure() {
     fixture.commit(10);
     fixture.poll();
     assert_eq!(fixture.host.service().seen[6..], ["Tick", "waits"]);
+}
+
+#[test]
+fn queued_requests_of_disconnected_clients_are_dropped_unless_they_have_priority() {
+    let Fixture { mut host, .. } = Fixture::new(Echo::default());
+    let requests = [(NORMAL, "gone"), (PRIORITY, "heartbeat"), (NORMAL, "waiting")];
+    let [gone, heartbeat, _waiting] = requests.map(|(api, body)| {
+        let mut request = Fixture::request(api, body);
+        let client = request.track_client();
+        host.push(ServiceInput::Request { id: ReplyId::new(0), request });
+        client
+    });
+    drop((gone, heartbeat));
+    host.poll(Instant::default());
+    assert_eq!(host.service().seen, ["Activated", "heartbeat", "waiting"]);
+    let is_close = |action| matches!(action, ServiceAction::Reply { response: None, .. });
+    assert!(host.take_actions().any(is_close), "the request's slot is released");
 }
