@@ -63,7 +63,8 @@ pub struct Config {
     pub hint_delay: Duration,
     /// How long a shutdown may take before the node stops waiting for its successor.
     pub shutdown_timeout: Duration,
-    /// The seed of all chance in this replica.
+    /// The seed of the replica's random choices, such as election timeouts. Voters with equal seeds
+    /// split their votes. `quorate-node` replaces the default, 0, with a random seed.
     pub seed: u64,
 }
 

@@ -17,6 +17,7 @@ pub mod config;
 mod hints;
 pub mod ids;
 pub mod io;
+mod link;
 mod log;
 pub mod message;
 mod outbox;

@@ -303,6 +303,23 @@ impl Outbox {
             .any(|slot| matches!(slot, Slot::Awaiting { id: awaited, .. } if *awaited == id))
     }
 
+    /// Postpones the timeout of a request in flight, and returns its destination.
+    pub(crate) fn extend_timeout(&mut self, of: CorrelationId, until: Instant) -> Option<NodeId> {
+        self.slots.iter_mut().find_map(|(to, slot)| match slot {
+            Slot::Awaiting { id, timeout, sent: Some(sent), .. } if *id == of => {
+                *timeout = until.since(*sent).max(*timeout);
+                Some(*to)
+            }
+            _ => None,
+        })
+    }
+
+    pub(crate) fn end_backoff(&mut self, to: NodeId) {
+        if self.is_backing_off(to) {
+            self.slots.remove(&to);
+        }
+    }
+
     pub(crate) fn back_off(&mut self, to: NodeId, until: Instant) {
         self.slots.insert(to, Slot::BackingOff { until });
     }

@@ -319,9 +319,21 @@ impl Replica {
     pub fn leader_endpoint(&self) -> Option<&crate::Endpoint> {
         match &self.role {
             Role::Leader(_) => self.config.endpoints.get(&self.config.default_listener),
-            Role::Follower(follower) => follower.endpoints.get(&self.config.default_listener),
+            Role::Follower(follower) => {
+                follower.fallback.as_ref().or(follower.endpoints.get(&self.config.default_listener))
+            }
             _ => None,
         }
+    }
+
+    /// The current epoch, if this replica is its leader and has not resigned.
+    pub fn leading_epoch(&self) -> Option<Epoch> {
+        matches!(self.role, Role::Leader(_)).then_some(self.epoch)
+    }
+
+    /// The time at which the oldest write that is not yet durable was requested.
+    pub fn oldest_pending_write(&self) -> Option<Instant> {
+        self.outbox.oldest_unfinished()
     }
 
     /// The log end.

@@ -249,6 +249,11 @@ impl<R: Replies> Driver<R> {
         self.step(now, Input::Response { id, response });
     }
 
+    /// Reports that more of a Fetch response has arrived. See [`Replica::on_fetch_progress`].
+    pub fn on_fetch_progress(&mut self, now: Instant, id: CorrelationId) {
+        self.replica.on_fetch_progress(now, id);
+    }
+
     /// Appends records in one batch, if the replica leads `epoch`.
     pub fn on_append(&mut self, now: Instant, epoch: Epoch, records: Vec<Bytes>, reply: R::Append) {
         if self.service.is_blocked {

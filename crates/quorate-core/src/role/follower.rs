@@ -1,7 +1,7 @@
 //! Follower: fetches from the leader of its epoch.
 
 use super::{Download, Early};
-use crate::ids::{Endpoints, Instant, NodeId};
+use crate::ids::{Endpoint, Endpoints, Instant, NodeId};
 use crate::io::SnapshotWrite;
 
 /// So many new connections are tried at once.
@@ -13,6 +13,8 @@ pub(crate) struct Follower {
     pub(crate) leader: NodeId,
     /// Never empty.
     pub(crate) endpoints: Endpoints,
+    /// The address to use while the advertised one is unreachable.
+    pub(crate) fallback: Option<Endpoint>,
     pub(crate) fetch_deadline: Instant,
     /// A leader that we have fetched from is alive: we refuse PreVotes against it (KIP-996).
     has_fetched: bool,
@@ -43,6 +45,7 @@ impl Follower {
         Follower {
             leader,
             endpoints,
+            fallback: None,
             fetch_deadline,
             has_fetched: false,
             handed_over: false,
@@ -55,6 +58,13 @@ impl Follower {
             tell_at: Instant::default(),
             has_introduced_itself: false,
             introduce_at: fetch_deadline,
+        }
+    }
+
+    /// Postpones the fetch timeout while a response from the leader is arriving.
+    pub(crate) fn on_receiving(&mut self, fetch_deadline: Instant) {
+        if !self.handed_over {
+            self.fetch_deadline = self.fetch_deadline.max(fetch_deadline);
         }
     }
 

@@ -27,7 +27,7 @@ impl Replica {
         let again_at = turn.now + self.config.fetch_timeout / 4;
         let Role::Follower(role) = &mut self.role else { return };
         role.tell_at = again_at;
-        let endpoint = role.endpoints.get(&self.config.default_listener);
+        let endpoint = role.fallback.as_ref().or(role.endpoints.get(&self.config.default_listener));
         let Some(endpoint) = endpoint.or_else(|| role.endpoints.values().next()) else { return };
         let to = Destination { id: Destination::LEADER, endpoint: endpoint.clone() };
         self.outbox.request(turn, to, request, self.config.request_timeout);

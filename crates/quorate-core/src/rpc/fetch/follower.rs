@@ -30,11 +30,13 @@ impl Replica {
                     .endpoints
                     .get(&self.config.default_listener)
                     .or_else(|| role.endpoints.values().next());
+                let endpoint = role.fallback.as_ref().or(endpoint);
                 endpoint.map(|endpoint| Destination { id: role.leader, endpoint: endpoint.clone() })
             }
             Role::Follower(_) | Role::Unattached(_) => self.bootstrap_server(),
             _ => return,
         };
+        self.forget_failed_fallback();
         let Some(to) = to else { return };
         if matches!(&self.role, Role::Follower(role) if role.leader == to.id && role.download.is_some())
         {
@@ -112,6 +114,7 @@ impl Replica {
         from: NodeId,
         response: FetchResponse<Received>,
     ) -> Handled {
+        self.learn_fallback(from, &response);
         match self.check_response(turn, from, response.error, &response.current) {
             Handled::GoOn => {}
             handled => return handled,
