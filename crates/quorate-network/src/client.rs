@@ -13,48 +13,51 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::connection::{Connection, Failure};
 use crate::frame::with_size;
-use crate::peers::response_max_bytes;
+use crate::resolver::Resolver;
 
-/// Why a tool's request has no answer. Each names the node that was asked.
+/// The size limit of a response. It equals Kafka's default limit for requests.
+const MAX_RESPONSE_BYTES: usize = 100 << 20;
+
+/// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No connection, or it broke.
+    /// The connection could not be opened, was closed or timed out.
     #[error("{endpoint}: {reason}")]
     Unreachable {
         /// The node.
         endpoint: Endpoint,
-        /// What happened.
+        /// The cause.
         reason: String,
     },
-    /// The node does not serve the API at a version that we speak.
-    #[error("{endpoint} does not serve {request} (API key {key}) at a version that we speak")]
+    /// The node and this client have no version of the API in common.
+    #[error("{endpoint} does not support {request} (API key {key}) at a compatible version")]
     Unsupported {
         /// The node.
         endpoint: Endpoint,
-        /// The message.
+        /// The name of the request.
         request: &'static str,
         /// Its API key.
         key: i16,
     },
-    /// The best common version cannot carry this request.
-    #[error("{endpoint} cannot be asked: {source}")]
+    /// The request cannot be encoded at the highest common version.
+    #[error("cannot encode the request to {endpoint}: {source}")]
     Encode {
         /// The node.
         endpoint: Endpoint,
-        /// What does not fit.
+        /// The cause.
         source: EncodeError,
     },
-    /// The answer does not decode.
-    #[error("{endpoint} answers what does not decode: {source}")]
+    /// The response cannot be decoded.
+    #[error("cannot decode the response from {endpoint}: {source}")]
     Decode {
         /// The node.
         endpoint: Endpoint,
-        /// What is wrong.
+        /// The cause.
         source: DecodeError,
     },
 }
 
-/// A connection from a tool to a node.
+/// A connection from a tool to a node. It accepts responses of up to 100 MiB.
 #[derive(Debug)]
 pub struct Client {
     endpoint: Endpoint,
@@ -64,20 +67,21 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects, and asks which versions the node serves. Each request gets as long as this: `timeout`.
+    /// Connects and sends ApiVersions. `timeout` applies to this step and to each later request.
     ///
     /// # Errors
-    /// The name does not resolve, nothing answers there in time, or what does is no Kafka node.
+    /// The host cannot be resolved or reached in time, or does not use the Kafka protocol.
     pub async fn connect(
         endpoint: &Endpoint,
         client_id: &str,
         timeout: Duration,
     ) -> Result<Client, ClientError> {
-        let max_bytes = response_max_bytes(0);
+        let resolver = Resolver::default();
         let deadline = Instant::now() + timeout;
-        let connection = Connection::open(endpoint, client_id, max_bytes, deadline)
-            .await
-            .map_err(|failure| unreachable(endpoint, &failure))?;
+        let connection =
+            Connection::open(&resolver, endpoint, client_id, MAX_RESPONSE_BYTES, deadline)
+                .await
+                .map_err(|failure| unreachable(endpoint, &failure))?;
         Ok(Client {
             endpoint: endpoint.clone(),
             client_id: client_id.to_owned(),
@@ -86,21 +90,21 @@ impl Client {
         })
     }
 
-    /// The node's address as it was given.
+    /// The endpoint that was passed to [`Client::connect`].
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    /// What the node serves.
+    /// The API versions that the node supports.
     pub fn versions(&self) -> &Versions {
         &self.connection.versions
     }
 
-    /// Sends a request at the highest common version and waits for its answer, which comes with that
-    /// version. After an error the connection is of no more use.
+    /// Sends a request at the highest common version. Returns the response and that version. After
+    /// an error the connection cannot be used again.
     ///
     /// # Errors
-    /// See [`ClientError`]. Error codes in the answer are none of ours.
+    /// See [`ClientError`]. The caller must check error codes inside the response.
     pub async fn call<Q: Request>(
         &mut self,
         request: &Q,
@@ -162,10 +166,7 @@ impl Client {
         };
         match timeout_at(Instant::now() + self.timeout, talk).await {
             Ok(result) => result.map_err(|failure| unreachable(&self.endpoint, &failure)),
-            Err(_) => {
-                let reason = format!("no answer to {name} within {:?}", self.timeout);
-                Err(ClientError::Unreachable { endpoint: self.endpoint.clone(), reason })
-            }
+            Err(_) => Err(unreachable(&self.endpoint, &Failure::timed_out(name, self.timeout))),
         }
     }
 }

@@ -5,6 +5,7 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::ids::Endpoint;
@@ -15,6 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 use crate::frame::{FrameError, FrameReader, write_all};
+use crate::resolver::Resolver;
 use crate::stream::{Stream, plaintext};
 
 /// Why a peer cannot be reached or does not answer.
@@ -29,6 +31,10 @@ pub(crate) struct Failure {
 impl Failure {
     pub(crate) fn new(kind: Unreachable, reason: impl fmt::Display) -> Failure {
         Failure { kind, reason: reason.to_string() }
+    }
+
+    pub(crate) fn timed_out(request: &str, after: Duration) -> Failure {
+        Failure::new(Unreachable::TimedOut, format!("{request} timed out after {after:?}"))
     }
 
     fn from_io(error: &io::Error) -> Failure {
@@ -66,12 +72,13 @@ pub(crate) struct Connection {
 impl Connection {
     /// Resolves, connects and agrees on versions, all by `deadline`.
     pub(crate) async fn open(
+        resolver: &Resolver,
         endpoint: &Endpoint,
         client_id: &str,
         response_max_bytes: usize,
         deadline: Instant,
     ) -> Result<Connection, Failure> {
-        let stream = connect(endpoint, deadline).await?;
+        let stream = connect(resolver, endpoint, deadline).await?;
         let mut connection = Connection {
             stream,
             reader: FrameReader::default(),
@@ -82,7 +89,7 @@ impl Connection {
         match timeout_at(deadline, connection.agree(client_id)).await {
             Ok(Ok(())) => Ok(connection),
             Ok(Err(failure)) => Err(failure),
-            Err(_) => Err(Failure::new(Unreachable::TimedOut, "no answer to ApiVersions in time")),
+            Err(_) => Err(Failure::new(Unreachable::TimedOut, "ApiVersions timed out")),
         }
     }
 
@@ -107,9 +114,9 @@ impl Connection {
                             "no common version of ApiVersions".to_owned()
                         }
                         Unreachable::TopLevel(code) => {
-                            format!("it answers ApiVersions with error {}", code.0)
+                            format!("ApiVersions failed with error {}", code.0)
                         }
-                        _ => "its answer to ApiVersions does not decode".to_owned(),
+                        _ => "cannot decode the ApiVersions response".to_owned(),
                     };
                     return Err(Failure::new(kind, reason));
                 }
@@ -125,7 +132,7 @@ impl Connection {
     }
 
     pub(crate) async fn write(&mut self, slices: &[Bytes]) -> Result<(), Failure> {
-        write_all(&mut self.stream, slices).await.map_err(|error| Failure::from_io(&error))
+        write_all(&mut self.stream, slices, None).await.map_err(|error| Failure::from_io(&error))
     }
 
     /// Waits for the answer under this id, header included. May be cancelled and asked again.
@@ -136,32 +143,44 @@ impl Connection {
             .await
             .map_err(|error| Failure::from_frame(&error))?;
         if correlation_id(&frame.bytes) != Some(id) {
-            return Err(Failure::new(Unreachable::Malformed, "an answer to no question of ours"));
+            return Err(Failure::new(
+                Unreachable::Malformed,
+                "the response has the wrong correlation id",
+            ));
         }
         Ok(frame.bytes)
     }
 
-    /// Ends when the peer closes the connection, or speaks without having been asked.
+    /// Waits for the first byte of a response.
+    pub(crate) async fn wait(&mut self) -> Result<(), Failure> {
+        self.reader.wait(&mut self.stream).await.map_err(|error| Failure::from_frame(&error))
+    }
+
+    /// The number of bytes received of an incomplete response.
+    pub(crate) fn buffered(&self) -> usize {
+        self.reader.buffered()
+    }
+
+    /// Waits until the peer closes an idle connection, or sends unexpected data on it.
     pub(crate) async fn ended(&mut self) -> Failure {
-        match self.reader.wait(&mut self.stream).await {
-            Ok(()) => Failure::new(Unreachable::Malformed, "an answer without a question"),
-            Err(error) => Failure::from_frame(&error),
+        match self.wait().await {
+            Ok(()) => Failure::new(Unreachable::Malformed, "received a response without a request"),
+            Err(failure) => failure,
         }
     }
 }
 
-/// Resolves the name anew, and tries its addresses in turn; each gets its part of the time left.
-async fn connect(endpoint: &Endpoint, deadline: Instant) -> Result<Stream, Failure> {
-    let resolve = tokio::net::lookup_host((&*endpoint.host, endpoint.port));
+/// Tries the addresses of the host in turn. Each gets an equal share of the remaining time.
+async fn connect(
+    resolver: &Resolver,
+    endpoint: &Endpoint,
+    deadline: Instant,
+) -> Result<Stream, Failure> {
     let unresolved = |reason: String| {
         let host = &endpoint.host;
         Failure::new(Unreachable::TimedOut, format!("cannot resolve {host}: {reason}"))
     };
-    let addresses: Vec<SocketAddr> = match timeout_at(deadline, resolve).await {
-        Ok(Ok(addresses)) => addresses.collect(),
-        Ok(Err(error)) => return Err(unresolved(error.to_string())),
-        Err(_) => return Err(unresolved("no answer in time".to_owned())),
-    };
+    let addresses = resolver.resolve(endpoint, deadline).await.map_err(unresolved)?;
     let mut failure = unresolved("no addresses".to_owned());
     let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
     for (left, address) in (1..=count).rev().zip(addresses) {
@@ -171,7 +190,8 @@ async fn connect(endpoint: &Endpoint, deadline: Instant) -> Result<Stream, Failu
             Ok(Ok(tcp)) => return plaintext(tcp).map_err(|error| Failure::from_io(&error)),
             Ok(Err(error)) => failure = refusal(address, &error),
             Err(_) => {
-                failure = Failure::new(Unreachable::TimedOut, format!("{address} does not answer"));
+                failure =
+                    Failure::new(Unreachable::TimedOut, format!("{address}: connection timed out"));
             }
         }
     }

@@ -1,12 +1,13 @@
 //! Kafka's frames: a length in four bytes, big end first, and as many bytes.
 //!
-//! Memory follows what has come, never what was announced: a frame gets its first 64 KiB when its
-//! length is known, and the rest only when those are there. Frames beyond the connection's own small
-//! buffer also need a share of a budget that all connections have in common.
+//! Memory follows the bytes received, not the announced size. A frame gets 64 KiB at first and up
+//! to 2 MiB once those have arrived; after that its buffer doubles whenever it is full. A request
+//! that exceeds its connection's own buffer also needs a share of a common budget.
 
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_wire::frame::{FrameError as SizeError, SIZE_LEN, frame_size};
@@ -17,6 +18,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) const OWN_BUFFER: usize = 4 << 10;
 /// What a larger frame gets at first.
 const FIRST_SHARE: usize = 64 << 10;
+/// The second allocation. A Fetch response of the default size fits without further copying.
+const SECOND_SHARE: usize = 2 << 20;
 /// How many slices one system call writes.
 const SLICES: usize = 64;
 
@@ -69,7 +72,10 @@ impl fmt::Display for FrameError {
         match self {
             FrameError::Closed => f.write_str("the connection was closed"),
             FrameError::CutShort { have, announced } => {
-                write!(f, "the connection ended after {have} bytes of a frame of {announced}")
+                write!(
+                    f,
+                    "the connection was closed after {have} bytes of a {announced}-byte frame"
+                )
             }
             FrameError::Size(SizeError::Tls) => {
                 f.write_str("looks like TLS on a plaintext listener")
@@ -109,9 +115,14 @@ impl FrameReader {
         Ok(())
     }
 
+    /// The number of bytes received and not yet returned in a frame.
+    pub(crate) fn buffered(&self) -> usize {
+        self.buffer.len()
+    }
+
     /// Whether [`FrameReader::fill`] can take in more without asking for memory. Never so while there
     /// is no buffer at all.
-    pub(crate) fn has_room(&self) -> bool {
+    fn has_room(&self) -> bool {
         self.buffer.len() < self.buffer.capacity()
     }
 
@@ -188,7 +199,11 @@ impl FrameReader {
                 }
             }
         }
-        self.buffer.reserve(target.saturating_sub(self.buffer.len()));
+        let received = self.buffer.len();
+        if received < FIRST_SHARE || !self.has_room() {
+            let capacity = target.min(SECOND_SHARE.max(received * 2));
+            self.buffer.reserve(capacity.saturating_sub(received));
+        }
     }
 
     async fn fill_or_end<S: AsyncRead + Unpin>(
@@ -224,10 +239,12 @@ pub(crate) fn with_size(mut parts: Vec<Bytes>) -> Result<Vec<Bytes>, String> {
     Ok(parts)
 }
 
-/// Writes all slices, as many as possible in one system call.
+/// Writes all slices, as many as possible in one system call. Fails with `TimedOut` if nothing
+/// can be written for `stall_timeout`.
 pub(crate) async fn write_all<S: AsyncWrite + Unpin>(
     stream: &mut S,
     slices: &[Bytes],
+    stall_timeout: Option<Duration>,
 ) -> io::Result<()> {
     let (mut index, mut offset) = (0, 0);
     while let Some(first) = slices.get(index) {
@@ -246,7 +263,11 @@ pub(crate) async fn write_all<S: AsyncWrite + Unpin>(
                 *slot = io::IoSlice::new(slice.get(from..).unwrap_or(&[]));
             })
             .count();
-        let mut written = stream.write_vectored(batch.get(..count).unwrap_or(&[])).await?;
+        let write = stream.write_vectored(batch.get(..count).unwrap_or(&[]));
+        let mut written = match stall_timeout {
+            Some(limit) => tokio::time::timeout(limit, write).await??,
+            None => write.await?,
+        };
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
@@ -303,11 +324,22 @@ mod tests {
         let mut reader = FrameReader::default();
         let budget = Budget::new(100 << 20);
         let read = reader.read(&mut far, 100 << 20, Some(&budget));
-        assert!(tokio::time::timeout(std::time::Duration::from_millis(20), read).await.is_err());
+        assert!(tokio::time::timeout(Duration::from_millis(20), read).await.is_err());
         assert!(reader.buffer.capacity() <= FIRST_SHARE + OWN_BUFFER);
         assert_eq!(budget.permits.available_permits(), budget.total() - FIRST_SHARE);
         drop(reader);
         assert_eq!(budget.permits.available_permits(), budget.total());
+    }
+
+    #[tokio::test]
+    async fn a_large_frame_grows_with_the_bytes_received() {
+        for received in [100 << 10, 5 << 20] {
+            let bytes = [(100i32 << 20).to_be_bytes().to_vec(), vec![0; received]].concat();
+            let mut reader = FrameReader::default();
+            let result = reader.read(&mut &bytes[..], 100 << 20, None).await;
+            assert!(matches!(result, Err(FrameError::CutShort { .. })));
+            assert!(reader.buffer.capacity() <= SECOND_SHARE.max(2 * received));
+        }
     }
 
     #[tokio::test]
@@ -319,7 +351,7 @@ mod tests {
         near.write_all(&frame(&[1; 100])).await.unwrap();
         assert_eq!(reader.read(&mut far, 1 << 20, Some(&budget)).await.unwrap().bytes.len(), 100);
         near.write_all(&frame(&[1; 9_000])).await.unwrap();
-        let wait = std::time::Duration::from_millis(20);
+        let wait = Duration::from_millis(20);
         let read = reader.read(&mut far, 1 << 20, Some(&budget));
         assert!(tokio::time::timeout(wait, read).await.is_err());
         drop(held);
@@ -332,7 +364,7 @@ mod tests {
             (0..200u8).map(|i| Bytes::from(vec![i; usize::from(i % 5)])).collect();
         let expected: Vec<u8> = slices.iter().flat_map(|slice| slice.to_vec()).collect();
         let (mut near, mut far) = tokio::io::duplex(7);
-        let writer = tokio::spawn(async move { write_all(&mut near, &slices).await });
+        let writer = tokio::spawn(async move { write_all(&mut near, &slices, None).await });
         let mut got = Vec::new();
         far.read_to_end(&mut got).await.unwrap();
         writer.await.unwrap().unwrap();

@@ -1,9 +1,10 @@
-//! Listeners and connections that speak Kafka's framing, on tokio.
+//! Listeners and connections for the Kafka protocol, on tokio.
 //!
-//! [`Listener`] takes requests in and writes answers, [`Peers`] sends requests and gets answers,
-//! [`Client`] holds one conversation for a tool. What frames mean is `quorate-rpc`'s; how long to wait
-//! and what to do about failures is the core's. Nothing here grows without a bound.
+//! [`Listener`] receives requests and writes responses. [`Peers`] sends a replica's requests to
+//! other replicas. [`Client`] is a single connection for tools. `quorate-rpc` decodes the frames,
+//! and `quorate-core` decides when to retry. All queues and buffers are bounded.
 
+mod admission;
 mod client;
 mod clock;
 mod connection;
@@ -12,12 +13,15 @@ mod limits;
 mod listener;
 mod peer;
 mod peers;
+mod resolver;
 mod route;
 mod stream;
+mod transfer;
 mod warn;
 
 pub use client::{Client, ClientError};
 pub use limits::Limits;
 pub use listener::{Incoming, Listener, ListenerConfig, Reply, SnapshotWanted};
-pub use peers::{PeerEvent, Peers, PeersConfig, response_max_bytes};
+pub use peers::{MAX_BATCH_BYTES, PeerEvent, Peers, PeersConfig, response_max_bytes};
+pub use resolver::Resolver;
 pub use route::{ServiceReply, ServiceRoute};

@@ -1,35 +1,43 @@
 //! Limits on connections and buffers, shared by all listeners of a process.
 
-use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Instant;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-use quorate_core::ListenerName;
+use bytes::Bytes;
+use quorate_core::{ListenerName, NodeId};
+use quorate_wire::message::RequestHeader;
+use tokio::sync::oneshot;
 use tracing::{debug, warn};
 
+use crate::admission::{Exceeded, Rate, Table};
 use crate::frame::Budget;
 use crate::warn::Complaints;
 
-/// Bounds that all listeners of a process share.
+/// How often a waiting connection checks for a free slot.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The connection and memory limits of a node's listeners. Clones share all state and settings.
+///
+/// A connection beyond a limit enters a small reserve, and its first request decides what happens:
+///
+/// - A [voter](Limits::set_voters) is served, so that clients cannot stop the quorum.
+/// - A client beyond the limit for its address is disconnected.
+/// - Any other client waits. At the total limit, it replaces the client that has been idle longest,
+///   once that one has been idle for 3 seconds.
+///
+/// When the reserve is full, the client that has waited longest is disconnected.
 #[derive(Clone, Debug)]
 pub struct Limits(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    max_connections: usize,
-    max_connections_per_ip: usize,
     requests: Budget,
     answers: Budget,
-    open: Mutex<Open>,
+    table: Mutex<Table>,
     complaints: Complaints,
-}
-
-#[derive(Debug, Default)]
-struct Open {
-    total: usize,
-    by_ip: HashMap<IpAddr, usize>,
+    limit_warnings: Complaints,
 }
 
 impl Limits {
@@ -43,23 +51,52 @@ impl Limits {
         answer_bytes: usize,
     ) -> Limits {
         Limits(Arc::new(Shared {
-            max_connections,
-            max_connections_per_ip,
             requests: Budget::new(request_bytes),
             answers: Budget::new(answer_bytes),
-            open: Mutex::default(),
+            table: Mutex::new(Table::new(max_connections, max_connections_per_ip)),
+            limit_warnings: Complaints::default(),
             complaints: Complaints::default(),
         }))
     }
 
-    /// The connection limit.
-    pub fn max_connections(&self) -> usize {
-        self.0.max_connections
+    /// Overrides the per-address limit for one address (`max.connections.per.ip.overrides`). An
+    /// address whose limit is 0 cannot connect, even as a voter.
+    pub fn set_address_limit(&self, address: IpAddr, max_connections: usize) {
+        self.table().address_limits.insert(address.to_canonical(), max_connections);
     }
 
-    /// The number of open connections.
+    /// Limits the connections of one listener (`listener.name.NAME.max.connections`).
+    pub fn set_listener_limit(&self, listener: ListenerName, max_connections: usize) {
+        self.table().listener_limits.insert(listener, max_connections);
+    }
+
+    /// Limits new client connections per second (`max.connection.creation.rate`), on one listener
+    /// or on all together. At least one per second is served.
+    pub fn set_creation_rate(&self, listener: Option<ListenerName>, per_second: u32) {
+        let rates = &mut self.table().rates;
+        rates.retain(|(scope, _)| *scope != listener);
+        rates.push((listener, Rate::new(per_second)));
+    }
+
+    /// Sets the number of connections allowed beyond the limits. The default is 64.
+    pub fn set_reserve(&self, connections: usize) {
+        self.table().max_reserve = connections;
+    }
+
+    /// Sets the current voters. A running node does this itself. A voter is recognized by the
+    /// client id `raft-client-ID`, which Kafka and Quorate send. This is not authentication.
+    pub fn set_voters(&self, voters: impl IntoIterator<Item = NodeId>) {
+        self.table().voters = voters.into_iter().collect();
+    }
+
+    /// The connection limit.
+    pub fn max_connections(&self) -> usize {
+        self.table().max_total
+    }
+
+    /// The number of open connections, including those in the reserve.
     pub fn connections(&self) -> usize {
-        self.0.open.lock().unwrap_or_else(PoisonError::into_inner).total
+        self.table().len()
     }
 
     pub(crate) fn requests(&self) -> &Budget {
@@ -70,32 +107,46 @@ impl Limits {
         &self.0.answers
     }
 
-    pub(crate) fn admit(&self, peer: IpAddr) -> Result<Admission, &'static str> {
-        let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if open.total >= self.0.max_connections {
-            return Err("too many connections (max.connections)");
-        }
-        let from_peer = open.by_ip.entry(peer).or_default();
-        if *from_peer >= self.0.max_connections_per_ip {
-            return Err("too many connections from its address (max.connections.per.ip)");
-        }
-        *from_peer += 1;
-        open.total += 1;
-        Ok(Admission { limits: self.clone(), peer })
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.0.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn warn_accept_failed(&self, listener: &ListenerName, error: &io::Error) {
+    /// Registers a connection. The receiver completes when it must close to free its slot.
+    pub(crate) fn admit(
+        &self,
+        listener: &ListenerName,
+        peer: SocketAddr,
+    ) -> Result<(Admission, oneshot::Receiver<()>), Exceeded> {
+        let (close, evicted) = oneshot::channel();
+        let (id, exceeded) =
+            self.table().open(Instant::now(), peer.ip(), listener.clone(), close)?;
+        if let Some(limit) = exceeded {
+            self.warn_exceeded(listener, peer, limit);
+        }
+        Ok((Admission { limits: self.clone(), id, is_in_reserve: exceeded.is_some() }, evicted))
+    }
+
+    fn warn_exceeded(&self, listener: &ListenerName, peer: SocketAddr, limit: Exceeded) {
+        let key = if let Exceeded::Address(_) = limit { peer.ip() } else { IpAddr::from([0; 4]) };
+        if self.0.limit_warnings.admit(key, Instant::now()).is_some() {
+            warn!(%listener, %peer, "{limit}; clients are delayed or disconnected");
+        }
+    }
+
+    pub(crate) fn on_accept_failed(&self, listener: &ListenerName, error: &io::Error) {
+        // The usual cause is a lack of file descriptors.
+        self.table().close_idlest(Instant::now());
         // No peer is at fault, so the unspecified address is the rate limit's key.
         if self.0.complaints.admit(IpAddr::from([0; 4]), Instant::now()).is_some() {
-            warn!(%listener, %error, "cannot accept connections");
+            warn!(%listener, %error, "cannot accept connections; check `ulimit -n`");
         }
     }
 
     pub(crate) fn complain(&self, listener: &ListenerName, peer: SocketAddr, reason: &str) {
         match self.0.complaints.admit(peer.ip(), Instant::now()) {
             Some(0) => warn!(%listener, %peer, "connection closed: {reason}"),
-            Some(withheld) => {
-                warn!(%listener, %peer, withheld, "connection closed: {reason}");
+            Some(suppressed) => {
+                warn!(%listener, %peer, suppressed, "connection closed: {reason}");
             }
             None => debug!(%listener, %peer, "connection closed: {reason}"),
         }
@@ -105,18 +156,39 @@ impl Limits {
 /// A connection's slot in the [`Limits`], released on drop.
 pub(crate) struct Admission {
     limits: Limits,
-    peer: IpAddr,
+    id: u64,
+    /// Whether the connection was beyond a limit when it was accepted.
+    pub(crate) is_in_reserve: bool,
+}
+
+impl Admission {
+    /// Waits until the connection's first request may be served.
+    pub(crate) async fn start(
+        &self,
+        mut request: Bytes,
+        listener: &ListenerName,
+        peer: SocketAddr,
+    ) -> Result<(), Exceeded> {
+        let client_id = RequestHeader::read(&mut request).ok().and_then(|header| header.client_id);
+        let replica = client_id.and_then(|id| id.strip_prefix("raft-client-")?.parse().ok());
+        loop {
+            let result = self.limits.table().start(Instant::now(), self.id, replica.map(NodeId));
+            match result {
+                Ok(()) | Err(Exceeded::Address(_)) => return result,
+                Err(limit) => self.limits.warn_exceeded(listener, peer, limit),
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Records the start or the end of a request.
+    pub(crate) fn set_busy(&self, is_busy: bool) {
+        self.limits.table().set_busy(Instant::now(), self.id, is_busy);
+    }
 }
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        let mut open = self.limits.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.total -= 1;
-        if let Some(from_peer) = open.by_ip.get_mut(&self.peer) {
-            *from_peer -= 1;
-            if *from_peer == 0 {
-                open.by_ip.remove(&self.peer);
-            }
-        }
+        self.limits.table().close(self.id);
     }
 }

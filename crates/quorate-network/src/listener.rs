@@ -1,8 +1,8 @@
-//! Accepts connections, reads requests and writes answers.
+//! Accepts connections, reads requests and writes responses.
 //!
-//! A connection has one request in flight: the next frame is read after the answer was written, so
-//! answers keep their order and a peer gets no more than its share. Whatever a peer does wrong ends
-//! its own connection and nothing else. Everything that peers can make grow has a bound in [`Limits`].
+//! A connection has one request in flight. The next request is read after the response has been
+//! written, which keeps responses in order. Invalid input closes only the connection that sent it.
+//! [`Limits`] bounds connections and memory.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,56 +26,58 @@ use tracing::{debug, info, warn};
 
 use crate::clock::now_ms;
 use crate::frame::{Budget, Frame, FrameError, FrameReader, OWN_BUFFER, with_size, write_all};
-use crate::limits::Limits;
+use crate::limits::{Admission, Limits};
 use crate::route::ServiceRoute;
 use crate::stream::{Stream, plaintext};
 
 /// How long the listener rests when the system has no socket to give.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// All brokers connect to a new leader at once. A full backlog would delay voters by a second.
+const BACKLOG: i32 = 4096;
 
-/// How one listener listens.
+/// The settings of a listener.
 #[derive(Clone, Debug)]
 pub struct ListenerConfig {
-    /// Its name.
+    /// The listener name, such as `CONTROLLER`.
     pub name: ListenerName,
     /// The name or address to bind to; empty for all addresses of this host.
     pub host: String,
     /// The TCP port; 0 for any free one.
     pub port: u16,
-    /// `connections.max.idle.ms`: a connection without a request for so long is closed.
+    /// `connections.max.idle.ms`: the time without a request after which a connection is closed.
     pub idle: Duration,
-    /// How long a frame may take from its first byte to its last, an answer until the peer has taken
-    /// it, and a new connection until its first request.
+    /// The timeout for a new connection's first request, for receiving the rest of a request, and
+    /// for a client that has stopped reading its response.
     pub patience: Duration,
-    /// `socket.request.max.bytes`. No request may be larger than the budget of [`Limits`] either.
+    /// `socket.request.max.bytes`. The request budget of [`Limits`] also limits the size.
     pub request_max_bytes: usize,
 }
 
 /// A request from a peer or a tool.
 #[derive(Debug)]
 pub struct Incoming {
-    /// The listener that it came in on.
+    /// The listener that received the request.
     pub via: Via,
-    /// Who sent it.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// What it asks.
+    /// The request.
     pub request: Request,
-    /// For the answer.
+    /// The destination of the response.
     pub reply: Reply,
 }
 
-/// A wish for a snapshot, from a tool. Dropping `reply` closes the tool's connection.
+/// A CreateSnapshot request. Dropping `reply` closes the client's connection.
 #[derive(Debug)]
 pub struct SnapshotWanted {
-    /// Who sent it.
+    /// The client's address.
     pub peer: SocketAddr,
-    /// What it asks.
+    /// The request.
     pub wish: SnapshotWish,
-    /// For the answer.
+    /// The destination of the response.
     pub reply: oneshot::Sender<SnapshotAnswer>,
 }
 
-/// Where the answer to one request goes. Dropping it closes the connection.
+/// The destination of one response. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct Reply(oneshot::Sender<Answer>);
 
@@ -86,20 +88,20 @@ struct Answer {
 }
 
 impl Reply {
-    /// Sends the answer; to Fetch with the batches that its range names, whole and in order. Nothing
-    /// happens if the peer has left.
+    /// Sends the response. For Fetch, `records` holds the whole batches of its range, in order.
+    /// Does nothing if the client has disconnected.
     pub fn send(self, response: Response<LogRange>, records: Vec<Bytes>) {
         // A peer that left needs no answer.
         drop(self.0.send(Answer { response, records }));
     }
 
-    /// Whether the peer has left, so that nobody will read the answer.
+    /// Whether the client has disconnected.
     pub fn is_closed(&self) -> bool {
         self.0.is_closed()
     }
 }
 
-/// A listener at work. Dropping it closes it and all its connections.
+/// A running listener. Dropping it closes its socket and all its connections.
 #[derive(Debug)]
 pub struct Listener {
     address: SocketAddr,
@@ -107,11 +109,12 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Binds and begins to accept. Requests that need the replica go to `inbox`; while it is full their
-    /// connections wait; wishes for snapshots to `snapshots` likewise. What needs no state is answered here, from `context`.
+    /// Binds the address and starts accepting connections. Raft requests go to `inbox`, and
+    /// CreateSnapshot requests to `snapshots`. Connections wait while these channels are full. The
+    /// listener handles ApiVersions and invalid requests itself, using `context`.
     ///
     /// # Errors
-    /// The address does not resolve or cannot be bound; the error names it.
+    /// The address cannot be resolved or bound.
     pub async fn bind(
         config: ListenerConfig,
         limits: Limits,
@@ -141,6 +144,7 @@ impl Listener {
                 format!("listener {name} cannot bind {host}:{port}: {error}"),
             )
         })?;
+        socket2::SockRef::from(&socket).listen(BACKLOG)?;
         let address = socket.local_addr()?;
         info!(listener = %config.name, %address, "listening");
         let task = tokio::spawn(accept(
@@ -150,7 +154,7 @@ impl Listener {
         Ok(Listener { address, task })
     }
 
-    /// The address that is bound.
+    /// The bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -173,7 +177,7 @@ async fn bind(host: &str, port: u16) -> io::Result<TcpListener> {
     }
 }
 
-const NO_ANSWER: &str = "the peer left, or there is no answer for it";
+const NO_ANSWER: &str = "the peer disconnected, or the request was dropped";
 
 /// Waits for a response; `None` if the peer disconnects first.
 async fn while_connected<A>(
@@ -187,7 +191,7 @@ async fn while_connected<A>(
             biased;
             response = &mut response => return Some(response),
             // Bytes of the next request may come early; they wait in the buffer.
-            more = reader.fill(stream), if reader.has_room() => {
+            more = reader.fill(stream), if reader.buffered() < OWN_BUFFER => {
                 if !matches!(more, Ok(1..)) {
                     return None;
                 }
@@ -219,18 +223,22 @@ async fn accept(socket: TcpListener, server: Server) {
             accepted = socket.accept() => match accepted {
                 Ok((tcp, peer)) => {
                     let server = server.clone();
-                    match server.limits.admit(peer.ip()) {
-                        Ok(admission) => {
-                            connections.spawn(async move {
-                                let _admission = admission;
-                                server.serve(tcp, peer).await;
-                            });
+                    match server.limits.admit(&server.config.name, peer) {
+                        Ok((admission, evicted)) => {
+                            let is_in_reserve = admission.is_in_reserve;
+                            connections.spawn(server.serve(tcp, peer, admission, evicted));
+                            if is_in_reserve {
+                                // Let an evicted connection release its descriptor first.
+                                tokio::task::yield_now().await;
+                            }
                         }
-                        Err(reason) => server.limits.complain(&server.config.name, peer, reason),
+                        Err(limit) => {
+                            server.limits.complain(&server.config.name, peer, &limit.to_string());
+                        }
                     }
                 }
                 Err(error) => {
-                    server.limits.warn_accept_failed(&server.config.name, &error);
+                    server.limits.on_accept_failed(&server.config.name, &error);
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             },
@@ -240,25 +248,41 @@ async fn accept(socket: TcpListener, server: Server) {
 }
 
 impl Server {
-    async fn serve(&self, tcp: TcpStream, peer: SocketAddr) {
+    async fn serve(
+        self: Arc<Self>,
+        tcp: TcpStream,
+        peer: SocketAddr,
+        admission: Admission,
+        evicted: oneshot::Receiver<()>,
+    ) {
         let name = &self.config.name;
-        match self.converse(tcp, peer).await {
+        let result = tokio::select! {
+            biased;
+            _ = evicted => Ok("its slot was needed for another connection"),
+            result = self.converse(tcp, peer, &admission) => result,
+        };
+        match result {
             Ok(reason) => debug!(listener = %name, %peer, reason, "connection ended"),
             Err(reason) => self.limits.complain(name, peer, &reason),
         }
     }
 
     /// Serves one connection to its end. `Ok` is an ordinary end, `Err` one to warn about.
-    async fn converse(&self, tcp: TcpStream, peer: SocketAddr) -> Result<&'static str, String> {
-        let Ok(mut stream) = plaintext(tcp) else { return Ok("it ended at once") };
+    async fn converse(
+        &self,
+        tcp: TcpStream,
+        peer: SocketAddr,
+        admission: &Admission,
+    ) -> Result<&'static str, String> {
+        let Ok(mut stream) = plaintext(tcp) else { return Ok("cannot set socket options") };
         let mut reader = FrameReader::default();
         let mut known = false;
         loop {
             let idle = if known { self.config.idle } else { self.config.patience };
             match timeout(idle, reader.wait(&mut stream)).await {
-                Ok(Ok(())) => {}
+                Ok(Ok(())) => admission.set_busy(true),
                 Ok(Err(_)) => return Ok("the peer closed it"),
-                Err(_) => return Ok("it was idle"),
+                Err(_) => return Ok("idle timeout"),
             }
             let read = timeout(self.config.patience, self.read(&mut reader, &mut stream));
             let (frame, destination) = match read.await {
@@ -267,14 +291,21 @@ impl Server {
                 Ok(Err(error)) => return Err(error.to_string()),
                 Err(_) => {
                     return Err(format!(
-                        "a frame was not complete after {:?}",
+                        "the request was still incomplete after {:?}",
                         self.config.patience
                     ));
                 }
             };
+            if !known {
+                let start = admission.start(frame.bytes.clone(), &self.config.name, peer);
+                match while_connected(&mut reader, &mut stream, start).await {
+                    Some(started) => started.map_err(|limit| limit.to_string())?,
+                    None => return Ok("the peer closed it"),
+                }
+            }
             let (slices, budget) = match destination {
                 None => match self.call_replica(&mut reader, &mut stream, frame, peer).await? {
-                    Some(slices) => (slices, Some(self.limits.responses())),
+                    Some(slices) => (slices, self.limits.responses()),
                     None => return Ok(NO_ANSWER),
                 },
                 Some((route, spec)) => {
@@ -282,15 +313,14 @@ impl Server {
                     let response = while_connected(&mut reader, &mut stream, call).await;
                     let response = response.transpose().map_err(|error| error.to_string())?;
                     let Some(response) = response.flatten() else { return Ok(NO_ANSWER) };
-                    // Small responses, such as heartbeats, pass while large ones wait unread.
-                    let budget = (response.len() > OWN_BUFFER).then_some(&route.response_bytes);
-                    (with_size(vec![response])?, budget)
+                    (with_size(vec![response])?, &route.response_bytes)
                 }
             };
             known = true;
             if !self.write(&mut stream, slices, budget).await? {
                 return Ok("the peer closed it");
             }
+            admission.set_busy(false);
         }
     }
 
@@ -362,25 +392,31 @@ impl Server {
         ) = &decoded
             && is_forced(frame.bytes.clone())
         {
-            warn!(%peer, %voter, "{} is asked with --force", format.api.name());
+            warn!(%peer, %voter, "{} was requested with --force", format.api.name());
         }
         Ok(decoded)
     }
 
-    /// Whether the peer took all of it.
+    /// Writes a response. Returns `false` if the client has disconnected.
     async fn write(
         &self,
         stream: &mut Stream,
         slices: Vec<Bytes>,
-        budget: Option<&Budget>,
+        budget: &Budget,
     ) -> Result<bool, String> {
         let bytes = slices.iter().map(Bytes::len).sum();
-        let no_room = || format!("no room for its answer of {bytes} bytes: others wait unread");
-        let _share = budget.map(|budget| budget.try_take(bytes).ok_or_else(no_room)).transpose()?;
-        match timeout(self.config.patience, write_all(stream, &slices)).await {
-            Ok(Ok(())) => Ok(true),
-            Ok(Err(_)) => Ok(false),
-            Err(_) => Err(format!("it did not read its answer within {:?}", self.config.patience)),
+        let is_full = || {
+            let limit = budget.total();
+            format!("response of {bytes} bytes exceeds the free buffer space (limit {limit} bytes)")
+        };
+        // Small responses, such as votes and heartbeats, pass while large ones wait unread.
+        let share = (bytes > OWN_BUFFER).then(|| budget.try_take(bytes).ok_or_else(is_full));
+        let _share = share.transpose()?;
+        match write_all(stream, &slices, Some(self.config.patience)).await {
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                Err(format!("the client did not read its response for {:?}", self.config.patience))
+            }
+            result => Ok(result.is_ok()),
         }
     }
 }

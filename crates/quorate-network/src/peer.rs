@@ -17,6 +17,8 @@ use tracing::{debug, info, warn};
 use crate::clock::now_ms;
 use crate::connection::{Connection, Failure};
 use crate::peers::{PeerEvent, PeersConfig};
+use crate::resolver::Resolver;
+use crate::transfer::Transfer;
 
 /// How long the answer to a request that nobody waits for any more may take before the connection is
 /// given up. A Fetch may be held on purpose; everything else is answered at once, and a new connection
@@ -45,6 +47,9 @@ pub(crate) struct Peer {
     config: Arc<PeersConfig>,
     events: mpsc::Sender<PeerEvent>,
     newest: Newest,
+    resolver: Resolver,
+    progress: watch::Sender<Option<CorrelationId>>,
+    transfer: Transfer,
     /// The number of the last request that was begun.
     begun: u64,
     link: Option<Link>,
@@ -52,6 +57,7 @@ pub(crate) struct Peer {
     may_reconnect: bool,
     trouble: Option<Trouble>,
     warned: Option<Instant>,
+    warned_slow: Option<Instant>,
     chance: u64,
 }
 
@@ -97,11 +103,16 @@ impl Peer {
         config: Arc<PeersConfig>,
         events: mpsc::Sender<PeerEvent>,
         newest: Newest,
+        resolver: Resolver,
+        progress: watch::Sender<Option<CorrelationId>>,
     ) -> Peer {
         // Only to spread reconnects: a number that differs between processes and peers.
         let chance = (u64::from(std::process::id()) << 32) | u64::from(to.0.unsigned_abs()) | 1;
         Peer {
             to,
+            resolver,
+            progress,
+            transfer: Transfer::new(config.request_timeout),
             config,
             events,
             newest,
@@ -110,6 +121,7 @@ impl Peer {
             may_reconnect: false,
             trouble: None,
             warned: None,
+            warned_slow: None,
             chance,
         }
     }
@@ -182,6 +194,7 @@ impl Peer {
                 return End::Answered(Err(trouble.last));
             }
             let open = Connection::open(
+                &self.resolver,
                 endpoint,
                 &self.config.client_id,
                 self.config.response_max_bytes,
@@ -213,19 +226,35 @@ impl Peer {
         let origin =
             Origin { client_id: &self.config.client_id, cluster_id: &self.config.cluster_id };
         let correlation = link.connection.correlation();
-        let Ok(slices) = encode_request(&outgoing.request, version, correlation, &origin) else {
+        let request = self.transfer.limit(&outgoing.request);
+        let Ok(slices) = encode_request(&request, version, correlation, &origin) else {
             return End::Answered(Err(Unreachable::UnsupportedVersion));
+        };
+        let request_timeout = self.config.request_timeout;
+        let timed_out = |_| Failure::timed_out(api.name(), request_timeout);
+        let on_progress = |received_bytes: usize, elapsed: Duration| {
+            self.progress.send_replace(Some(outgoing.id));
+            if elapsed > request_timeout && may_warn(&mut self.warned_slow) {
+                warn!(
+                    peer = %self.to, endpoint = %outgoing.endpoint, received_bytes, ?elapsed,
+                    "slow link: a Fetch response is taking longer than the request timeout",
+                );
+            }
         };
         let talked = {
             let mut talk = pin!(async {
-                link.connection.write(&slices).await?;
-                link.connection.read(correlation).await
+                let connection = &mut link.connection;
+                timeout_at(deadline, connection.write(&slices)).await.map_err(timed_out)??;
+                if api == ApiKey::Fetch {
+                    timeout_at(deadline, connection.wait()).await.map_err(timed_out)??;
+                    self.transfer.receive(connection, correlation, deadline, on_progress).await
+                } else {
+                    timeout_at(deadline, connection.read(correlation)).await.map_err(timed_out)?
+                }
             });
             tokio::select! {
                 biased;
-                answer = timeout_at(deadline, &mut talk) => Talked::InTime(answer.unwrap_or_else(
-                    |_| Err(Failure::new(Unreachable::TimedOut, "no answer in time")),
-                )),
+                response = &mut talk => Talked::InTime(response),
                 newer = newer_than(&mut self.newest, outgoing.number) => {
                     let grace = if api == ApiKey::Fetch { FETCH_GRACE } else { GRACE };
                     let late = timeout(grace, &mut talk).await;
@@ -247,19 +276,19 @@ impl Peer {
         };
         let response = decode_response(api, version, frame, now_ms());
         if let Err(Unreachable::Malformed) = response {
-            let reason = format!("its answer to {} version {version} is malformed", api.name());
+            let reason = format!("malformed {} response (version {version})", api.name());
             return End::Failed(Failure::new(Unreachable::Malformed, reason));
         }
         link.proven = true;
         if let Some(trouble) = self.trouble.take() {
             let after = trouble.since.elapsed();
-            info!(peer = %self.to, endpoint = %outgoing.endpoint, ?after, "peer answers again");
+            info!(peer = %self.to, endpoint = %outgoing.endpoint, ?after, "peer is reachable again");
         }
         if let Err(Unreachable::TopLevel(error)) = response
-            && self.may_warn()
+            && may_warn(&mut self.warned)
         {
             let endpoint = &outgoing.endpoint;
-            warn!(peer = %self.to, %endpoint, api = api.name(), error = error.0, "peer refuses our requests");
+            warn!(peer = %self.to, %endpoint, api = api.name(), error = error.0, "peer rejected a request");
         }
         End::Answered(response)
     }
@@ -270,6 +299,9 @@ impl Peer {
     fn lose_link(&mut self, endpoint: &Endpoint, failure: &Failure) {
         let proven = self.link.take().is_some_and(|link| link.proven);
         debug!(peer = %self.to, %endpoint, reason = %failure, proven, "connection failed");
+        if proven && failure.kind == Unreachable::TimedOut && may_warn(&mut self.warned_slow) {
+            warn!(peer = %self.to, %endpoint, reason = %failure, "request to peer timed out");
+        }
         let is_reset = failure.kind == Unreachable::Reset;
         let may_reconnect = std::mem::replace(&mut self.may_reconnect, proven);
         if (proven && failure.kind != Unreachable::Malformed) || (may_reconnect && is_reset) {
@@ -292,21 +324,22 @@ impl Peer {
         let percent = 80 + u32::try_from(self.chance % 41).unwrap_or(0);
         trouble.retry_at = now + trouble.backoff * percent / 100;
         let unreachable_for = trouble.since.elapsed();
-        if self.may_warn() {
+        if may_warn(&mut self.warned) {
             warn!(
                 peer = %self.to, %endpoint, reason = %failure, ?unreachable_for,
                 "cannot reach peer",
             );
         }
     }
+}
 
-    fn may_warn(&mut self) -> bool {
-        let due = self.warned.is_none_or(|warned| warned.elapsed() >= WARN_PERIOD);
-        if due {
-            self.warned = Some(Instant::now());
-        }
-        due
+/// Allows one warning per period.
+fn may_warn(last: &mut Option<Instant>) -> bool {
+    let due = last.is_none_or(|last| last.elapsed() >= WARN_PERIOD);
+    if due {
+        *last = Some(Instant::now());
     }
+    due
 }
 
 /// The newest request, once it is newer than this one; none when the sender is gone.
@@ -326,5 +359,5 @@ async fn moved(newest: &mut Newest, endpoint: &Endpoint) -> End {
 }
 
 fn forgotten() -> Failure {
-    Failure::new(Unreachable::Reset, "too many other destinations")
+    Failure::new(Unreachable::Reset, "closed because there are too many peers")
 }

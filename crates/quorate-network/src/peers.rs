@@ -1,8 +1,8 @@
 //! Outgoing requests: one task and one connection for each destination id.
 //!
-//! Each [`Peers::send`] ends in exactly one [`PeerEvent::Response`], unless a newer one to the same
-//! destination takes its place first. What the core makes of failures is its own affair (protocol
-//! reference 2.6); that a dead peer is not hammered is ours: see [`Peers`].
+//! Each [`Peers::send`] results in exactly one [`PeerEvent::Response`], unless a newer request to
+//! the same destination replaces it. The core decides when to retry; this module limits the rate of
+//! reconnects.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -16,36 +16,39 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::peer::{Outgoing, Peer};
+use crate::resolver::Resolver;
 
+/// The size of the largest batch that every replica can fetch. It is fixed in Kafka.
+pub const MAX_BATCH_BYTES: usize = 8 << 20;
 /// How many destinations are kept; the one that was used longest ago makes room for another. Ids come
 /// from the network, so their number needs a bound.
 const MAX_PEERS: usize = 128;
 /// How many events wait for the driver before connections wait for it too.
 const EVENTS: usize = 256;
 
-/// How this replica speaks to others.
+/// The settings of outbound connections.
 #[derive(Clone, Debug)]
 pub struct PeersConfig {
     /// The client id in request headers.
     pub client_id: String,
     /// The cluster id in requests.
     pub cluster_id: String,
-    /// `controller.quorum.request.timeout.ms`: a send ends by then, connecting included.
+    /// `controller.quorum.request.timeout.ms`, including the time to connect. For Fetch, the
+    /// timeout restarts whenever more of the response arrives.
     pub request_timeout: Duration,
-    /// The first pause after a connection failed, `reconnect.backoff.ms`. It doubles with each failure
-    /// up to `reconnect_backoff_max`, varies by a fifth either way, and is forgotten when a request is
-    /// answered.
+    /// `reconnect.backoff.ms`: the delay after a failed connection. It doubles with each failure up
+    /// to `reconnect_backoff_max`, has 20% jitter, and is reset by a response.
     pub reconnect_backoff: Duration,
-    /// The longest pause.
+    /// The maximum delay between connection attempts.
     pub reconnect_backoff_max: Duration,
-    /// A connection that carried nothing for so long is closed.
+    /// The time after which an unused connection is closed.
     pub idle: Duration,
-    /// The largest answer: see [`response_max_bytes`].
+    /// The size limit of a response. See [`response_max_bytes`].
     pub response_max_bytes: usize,
 }
 
 impl PeersConfig {
-    /// Kafka's defaults for a replica of this cluster.
+    /// Creates a configuration with Kafka's defaults.
     pub fn new(client_id: &str, cluster_id: &str) -> PeersConfig {
         PeersConfig {
             client_id: client_id.to_owned(),
@@ -59,47 +62,48 @@ impl PeersConfig {
     }
 }
 
-/// The largest answer that can come if we ask for so many bytes of records: a leader sends one batch
-/// in any case, of up to 8 MiB, and some bytes around it.
+/// Returns the size of the largest response to a Fetch for `fetch_max_bytes`. A leader always sends
+/// at least one batch, of up to [`MAX_BATCH_BYTES`].
 pub fn response_max_bytes(fetch_max_bytes: usize) -> usize {
-    const LARGEST_BATCH: usize = 8 << 20;
     const SLACK: usize = 64 << 10;
-    fetch_max_bytes.max(LARGEST_BATCH).saturating_add(SLACK)
+    fetch_max_bytes.max(MAX_BATCH_BYTES).saturating_add(SLACK)
 }
 
-/// What becomes known about peers.
+/// An event on an outbound connection.
 #[derive(Debug)]
 pub enum PeerEvent {
-    /// The end of a send.
+    /// A request has completed or failed.
     Response {
-        /// Which.
+        /// The id that was passed to [`Peers::send`].
         id: CorrelationId,
-        /// To whom it went.
+        /// The destination.
         to: NodeId,
-        /// The answer, or why there is none.
+        /// The response, or the reason why there is none.
         response: Result<Response<Received>, Unreachable>,
     },
-    /// An idle connection to this destination was ended by the other side: it may have died.
+    /// The peer closed an idle connection. It may have stopped.
     Closed {
-        /// Which.
+        /// The destination.
         to: NodeId,
     },
 }
 
-/// The destinations that this replica sends to.
+/// A replica's outbound connections, one per destination.
 ///
-/// While a destination is in backoff after a failed connection, a send to it fails at once with the
-/// reason of that failure. The core needs to know soon: its only outstanding Fetch must not wait for a
-/// dead bootstrap server (2.6, 2.9), and its own backoff paces what comes next.
+/// During the backoff after a failed connection, requests to that destination fail immediately with
+/// the same error. A replica has only one Fetch in flight, which must not wait for a dead bootstrap
+/// server.
 ///
-/// A connection carries one request at a time. If a newer one comes meanwhile, the answer to the older
-/// is awaited for a moment and dropped; a peer that holds it longer, as a leader does with Fetch, loses
-/// the connection for a new one.
+/// A connection carries one request at a time. When a newer request replaces it, the older response
+/// is awaited briefly and discarded. If it takes longer, as a parked Fetch does, the connection is
+/// replaced. On a slow link, Fetch requests are sent with a reduced `max_bytes`.
 #[derive(Debug)]
 pub struct Peers {
     config: Arc<PeersConfig>,
     events: mpsc::Sender<PeerEvent>,
     slots: HashMap<NodeId, Slot>,
+    resolver: Resolver,
+    progress: watch::Sender<Option<CorrelationId>>,
     sends: u64,
 }
 
@@ -111,15 +115,36 @@ struct Slot {
 }
 
 impl Peers {
-    /// No destinations yet. The events must be read, or connections stall.
+    /// Creates an empty set of connections. They stall unless the returned events are read.
     pub fn new(config: PeersConfig) -> (Peers, mpsc::Receiver<PeerEvent>) {
+        Peers::with_resolver(config, Resolver::default())
+    }
+
+    /// Like [`Peers::new`], with a custom resolver for host names.
+    pub fn with_resolver(
+        config: PeersConfig,
+        resolver: Resolver,
+    ) -> (Peers, mpsc::Receiver<PeerEvent>) {
         let (events, receiver) = mpsc::channel(EVENTS);
-        let peers = Peers { config: Arc::new(config), events, slots: HashMap::new(), sends: 0 };
+        let peers = Peers {
+            config: Arc::new(config),
+            events,
+            slots: HashMap::new(),
+            resolver,
+            progress: watch::Sender::new(None),
+            sends: 0,
+        };
         (peers, receiver)
     }
 
-    /// Sends a request, in place of an older one to the same destination that has not ended. Must be
-    /// called within a tokio runtime; returns at once.
+    /// Subscribes to the id of a Fetch whose response is arriving slowly. The id is sent again each
+    /// time that more has arrived. Pass it to [`quorate_core::Replica::on_fetch_progress`].
+    pub fn fetch_progress(&self) -> watch::Receiver<Option<CorrelationId>> {
+        self.progress.subscribe()
+    }
+
+    /// Sends a request, replacing any unfinished request to the same destination. Returns
+    /// immediately. Must be called within a tokio runtime.
     pub fn send(&mut self, to: &Destination, id: CorrelationId, request: Request) {
         self.sends += 1;
         if !self.slots.contains_key(&to.id) && self.slots.len() >= MAX_PEERS {
@@ -131,7 +156,14 @@ impl Peers {
             Entry::Occupied(slot) => slot.into_mut(),
             Entry::Vacant(vacant) => {
                 let (sender, receiver) = watch::channel(None);
-                let peer = Peer::new(to.id, self.config.clone(), self.events.clone(), receiver);
+                let peer = Peer::new(
+                    to.id,
+                    self.config.clone(),
+                    self.events.clone(),
+                    receiver,
+                    self.resolver.clone(),
+                    self.progress.clone(),
+                );
                 let task = tokio::spawn(peer.run());
                 vacant.insert(Slot { newest: sender, last_used: 0, task })
             }

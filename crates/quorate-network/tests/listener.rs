@@ -1,4 +1,4 @@
-//! A listener on a real socket, and everything that peers do to it (B134).
+//! A listener on a real socket, and everything that peers do to it.
 
 mod common;
 #[path = "listener/service.rs"]
@@ -298,7 +298,7 @@ async fn a_reader_that_does_not_read_is_left_and_holds_up_nobody() {
         assert!(start.elapsed() < LONG, "the slow reader is still there");
         sleep(Duration::from_millis(10)).await;
     }
-    assert_eq!(log.lines("did not read its answer").len(), 1);
+    assert_eq!(log.lines("did not read its response").len(), 1);
     assert!(ask_vote(&mut good, 2).await.is_some());
 }
 
@@ -317,7 +317,7 @@ async fn answers_that_nobody_reads_have_a_bound() {
     // There is no room for the second: it is closed long before patience with the first ends.
     let second = timeout(PATIENCE / 2, is_closed_soon(&mut streams[1])).await;
     assert_eq!(second, Ok(true));
-    assert_eq!(log.lines("no room for its answer").len(), 1);
+    assert_eq!(log.lines("exceeds the free buffer space").len(), 1);
 }
 
 #[tokio::test]

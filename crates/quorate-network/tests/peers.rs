@@ -1,4 +1,4 @@
-//! Outgoing requests against peers of every kind, on real sockets: each ends once, and none for ever (B129).
+//! Outgoing requests against peers of every kind, on real sockets: each ends once, and none for ever.
 
 mod common;
 
@@ -12,7 +12,7 @@ use common::*;
 use quorate_core::ids::{Endpoint, ListenerName, NodeId};
 use quorate_core::io::{CorrelationId, Destination};
 use quorate_core::message::*;
-use quorate_network::{Limits, Listener, ListenerConfig, PeerEvent, Peers, PeersConfig};
+use quorate_network::{Limits, Listener, ListenerConfig, PeerEvent, Peers, PeersConfig, Resolver};
 use quorate_rpc::server::{Decoded, decode_request, encode_response};
 use quorate_wire::frame::encode_response as wire_frame;
 use quorate_wire::message::{ApiKey, ApiVersion, ApiVersionsResponse, RequestHeader, VoteResponse};
@@ -32,7 +32,8 @@ struct Sender {
 impl Sender {
     fn new(request_timeout: Duration) -> Sender {
         let config = PeersConfig { request_timeout, ..PeersConfig::new("raft-client-1", CLUSTER) };
-        let (peers, events) = Peers::new(config);
+        let resolver = Resolver::new(|_| Err(std::io::Error::other("unknown host")));
+        let (peers, events) = Peers::with_resolver(config, resolver);
         Sender { peers, events, next: 0 }
     }
 
@@ -421,7 +422,7 @@ async fn a_peer_that_died_is_told_refused_and_found_again_when_it_is_back() {
         sleep(Duration::from_millis(10)).await;
     }
     assert!(back.elapsed() < Duration::from_millis(800), "{:?}", back.elapsed());
-    assert_eq!(log.lines("peer answers again").len(), 1);
+    assert_eq!(log.lines("peer is reachable again").len(), 1);
 }
 
 #[tokio::test]
@@ -527,4 +528,14 @@ async fn however_a_peer_behaves_each_request_ends_once() {
         }
         sleep(Duration::from_millis(10)).await;
     }
+}
+
+#[tokio::test]
+async fn a_timeout_on_a_working_connection_is_logged() {
+    let (log, _guard) = Log::start();
+    let peer = fake(Manner::HoldFetches).await;
+    let mut sender = Sender::new(Duration::from_secs(1));
+    assert_eq!(sender.ask(peer.port, vote(1, true)).await, Ok(vote_response(1)));
+    assert_eq!(sender.ask(peer.port, fetch(0)).await, Err(Unreachable::TimedOut));
+    assert_eq!(log.lines("Fetch timed out after 1s").len(), 1);
 }

@@ -4,15 +4,15 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use quorate_core::Instant;
-use quorate_driver::Leadership;
 use quorate_driver::apply::{Applier, ApplyQueue, Report, Taken, Task};
 use quorate_driver::driver::StopReason;
 use quorate_driver::service::{Service, ServiceHost};
 use quorate_storage::StorageError;
 use quorate_storage::fs::FileSystem;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 use crate::clock::Clock;
+use crate::leadership::Publisher;
 use crate::service_link::ServiceMessage;
 
 /// The driver's handle to the thread.
@@ -37,7 +37,7 @@ impl ApplyThread {
         applier: Applier<ServiceHost<S>, F>,
         queue: ApplyQueue,
         clock: Clock,
-        leadership: watch::Sender<Leadership>,
+        leadership: Publisher,
         actions: mpsc::UnboundedSender<ServiceMessage>,
     ) -> std::io::Result<(ApplyThread, mpsc::UnboundedReceiver<Taken>)> {
         // It holds at most one snapshot, and one result per request from the driver.
@@ -88,7 +88,7 @@ struct Worker<S, F: FileSystem> {
     shared: Arc<Shared>,
     applier: Applier<ServiceHost<S>, F>,
     clock: Clock,
-    leadership: watch::Sender<Leadership>,
+    leadership: Publisher,
     taken: mpsc::UnboundedSender<Taken>,
     actions: mpsc::UnboundedSender<ServiceMessage>,
 }
@@ -97,9 +97,7 @@ impl<S: Service, F: FileSystem> Worker<S, F> {
     fn run(mut self) {
         while let Some((now, task)) = self.wait() {
             match task.map_or(Ok(None), |task| self.applier.run(now, task)) {
-                Ok(Some(Report::Leader(change))) => {
-                    self.leadership.send_replace(change);
-                }
+                Ok(Some(Report::Leader(change))) => self.leadership.publish(change),
                 Ok(Some(Report::Loaded(id))) => {
                     let ms = self.clock.now().since(now).as_millis();
                     tracing::info!(snapshot = %id, ms, "the state machine has loaded a snapshot");

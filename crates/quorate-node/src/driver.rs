@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_core::io::{Snapshot, WriteId};
+use quorate_core::io::{CorrelationId, Snapshot, WriteId};
 use quorate_driver::apply::Taken;
 use quorate_driver::cold::ColdRead;
 use quorate_driver::driver::{Driver, NotTaken, Replies, StopReason};
@@ -20,6 +20,7 @@ use crate::apply::ApplyThread;
 use crate::clock::{Clock, wall_ms};
 use crate::cold::{FinishedReads, Reads};
 use crate::handle::Command;
+use crate::monitor::Monitor;
 use crate::service_link::{ServiceLink, ServiceMessage};
 use crate::snapshots::SnapshotThread;
 
@@ -66,6 +67,8 @@ pub(crate) struct DriverThread {
     pub(crate) snapshot_requests: mpsc::Receiver<SnapshotWanted>,
     pub(crate) peers: Peers,
     pub(crate) peer_events: mpsc::Receiver<PeerEvent>,
+    pub(crate) fetch_progress: watch::Receiver<Option<CorrelationId>>,
+    pub(crate) monitor: Monitor,
     pub(crate) commands: mpsc::Receiver<Command>,
     pub(crate) reads: Reads,
     pub(crate) finished_reads: FinishedReads,
@@ -99,16 +102,22 @@ impl DriverThread {
 
     /// Waits for the deadline or an input, and passes that input in.
     async fn wait(&mut self) {
-        let deadline = self.driver.deadline(self.clock.now());
+        let now = self.clock.now();
+        let next_check = self.monitor.check_disk(now, self.driver.replica());
+        let deadline = next_check.into_iter().fold(self.driver.deadline(now), Ord::min);
         tokio::select! {
             Ok(()) = self.store.changed() => {}
             Some(incoming) = self.requests.recv() => self.refresh().on_request(incoming),
             Some(event) = self.peer_events.recv() => self.refresh().on_peer_event(event),
+            Ok(()) = self.fetch_progress.changed() => self.on_fetch_progress(),
             Some(command) = self.commands.recv() => self.refresh().on_command(command),
             Some(event) = self.snapshot_events.recv() => self.refresh().on_snapshot_event(event),
             Some(message) = self.service.messages.recv() => self.refresh().on_service(message),
             Some(read) = self.finished_reads.recv() => self.on_read(read),
-            Some(taken) = self.taken.recv() => self.on_taken(taken),
+            // The channel closes when the apply thread fails, which must end the wait too.
+            taken = self.taken.recv(), if !self.driver.is_stopping() => {
+                taken.into_iter().for_each(|taken| self.on_taken(taken));
+            }
             Some(request) = self.snapshot_requests.recv() => self.on_create_snapshot(request),
             () = self.clock.sleep_until(deadline) => {}
         }
@@ -162,6 +171,12 @@ impl DriverThread {
         }
     }
 
+    fn on_fetch_progress(&mut self) {
+        if let Some(id) = *self.fetch_progress.borrow_and_update() {
+            self.driver.on_fetch_progress(self.clock.now(), id);
+        }
+    }
+
     fn on_command(&mut self, command: Command) {
         let now = self.clock.now();
         match command {
@@ -171,7 +186,10 @@ impl DriverThread {
             Command::Resign { epoch } => self.driver.on_resign(now, epoch),
             Command::Describe(reply) => drop(reply.send(self.driver.describe(now))),
             Command::Snapshot(reply) => self.driver.on_snapshot_request(reply),
-            Command::Shutdown => self.driver.on_shutdown(now),
+            Command::Shutdown => {
+                self.monitor.on_shutdown(now);
+                self.driver.on_shutdown(now);
+            }
         }
     }
 
@@ -202,6 +220,7 @@ impl DriverThread {
         self.driver.tick(self.clock.now());
         self.submit_writes();
         self.driver.flush(self.clock.now());
+        self.monitor.observe(self.driver.replica(), self.driver.is_stopping());
         self.dispatch();
         if self.driver.can_feed() {
             self.apply_thread.feed(|queue| self.driver.feed(queue));
@@ -273,6 +292,7 @@ impl DriverThread {
 
     /// Stops the inputs, gives every caller a result, and closes the directory.
     fn close(mut self, reason: StopReason) -> StopReason {
+        self.monitor.on_stopped(self.clock.now(), self.driver.replica());
         self.listeners.clear();
         self.commands.close();
         while let Ok(command) = self.commands.try_recv() {

@@ -1,4 +1,4 @@
-//! What the rest of a program holds of a node.
+//! The handle through which a program uses a running node.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -23,7 +23,7 @@ pub(crate) enum Command {
     Shutdown,
 }
 
-/// A node from outside; cheap to clone, usable from any runtime.
+/// A handle for appending to and controlling a running node. Cheap to clone; works on any runtime.
 #[derive(Clone, Debug)]
 pub struct Handle {
     pub(crate) commands: mpsc::Sender<Command>,
@@ -31,7 +31,7 @@ pub struct Handle {
     pub(crate) groups: Arc<AtomicU64>,
 }
 
-/// An append under way. Dropping it does not take the append back.
+/// The future outcome of an append. Dropping it does not cancel the append.
 #[derive(Debug)]
 pub struct Pending {
     outcome: oneshot::Receiver<Outcome>,
@@ -50,14 +50,16 @@ impl Future for Pending {
 }
 
 impl Handle {
-    /// Who leads, as the state machine on this node has been told.
+    /// Subscribes to leader changes, in the order in which the state machine sees them. The token
+    /// is withdrawn as soon as this node loses leadership or stops, even if the state machine is
+    /// behind. Keep borrows of the value short: they block the node at a leader change.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
 
-    /// Appends records to the log, all or none of them, in one batch. Appends through one handle are in order.
+    /// Appends records atomically, in one batch. Appends through one handle keep their order.
     ///
-    /// Never waits for room: when too much is waiting, the outcome is [`NotAppended::QueueFull`] at once.
+    /// Never blocks. If the queue is full, the outcome is [`NotAppended::QueueFull`].
     pub fn append(&self, token: &LeaderToken, records: Vec<Bytes>) -> Pending {
         let (outcome, pending) = oneshot::channel();
         let epoch = token.epoch();
@@ -74,26 +76,26 @@ impl Handle {
         Pending { outcome: pending, epoch }
     }
 
-    /// How many groups of writes this node has made durable since its start. Appends of one group share a sync.
+    /// Returns the number of group commits since the start. The appends of a group share one fsync.
     pub fn durable_groups(&self) -> u64 {
         self.groups.load(Ordering::Relaxed)
     }
 
-    /// Gives up the leadership of the token's epoch; another epoch is left alone. The node may win again.
+    /// Resigns, if this node still leads the token's epoch. It may be elected again.
     pub async fn resign(&self, token: &LeaderToken) {
         // A node that has stopped does not lead.
         let _ = self.commands.send(Command::Resign { epoch: token.epoch() }).await;
     }
 
-    /// What the replica believes at this moment; none once the node has stopped.
+    /// Returns the replica's current state, or `None` if the node has stopped.
     pub async fn describe(&self) -> Option<ReplicaDescription> {
         let (reply, description) = oneshot::channel();
         self.commands.send(Command::Describe(reply)).await.ok()?;
         description.await.ok()
     }
 
-    /// Has the state machine take a snapshot of what it has applied, and waits until it is durable. If nothing was applied since
-    /// the last one, that is it.
+    /// Takes a snapshot of the applied state and waits until it is durable. Returns the latest
+    /// snapshot if nothing was applied after it.
     ///
     /// # Errors
     /// See [`NotTaken`].
@@ -104,7 +106,7 @@ impl Handle {
         snapshot.await.unwrap_or(Err(NotTaken::Stopped))
     }
 
-    /// Asks the node to hand over and stop; [`Node::stopped`](crate::Node::stopped) tells when it has.
+    /// Starts a graceful shutdown. Use [`Node::stopped`](crate::Node::stopped) to wait for it.
     pub async fn shut_down(&self) {
         let _ = self.commands.send(Command::Shutdown).await;
     }

@@ -1,6 +1,6 @@
-//! A replica on real sockets and disks, and the library's API.
+//! Runs a KRaft replica inside a program, with real sockets and files.
 //!
-//! An embedder brings a [`StateMachine`] and gets a replicated log under it:
+//! Implement [`StateMachine`] and start a [`Node`] to replicate it:
 //!
 //! ```no_run
 //! use bytes::Bytes;
@@ -18,7 +18,8 @@
 //!
 //! # async fn example(options: quorate_storage::Options) -> Result<(), Box<dyn std::error::Error>> {
 //! let directory = Directory::open(RealFs, options)?;
-//! let config = NodeConfig::new(directory.id(), 1, "CONTROLLER", "127.0.0.1", 9093);
+//! let mut config = NodeConfig::new(directory.id(), 1, "CONTROLLER", "127.0.0.1", 9093);
+//! config.core.bootstrap_servers = config.core.endpoints.values().cloned().collect();
 //! let node = Node::start(directory, config, Count(0))?;
 //! let mut leadership = node.handle().leadership();
 //! let token = leadership.wait_for(|now| now.token.is_some()).await?.token.clone().expect("just seen");
@@ -32,16 +33,17 @@
 //! # }
 //! ```
 //!
-//! Each start begins with an empty state machine, and replays all that was committed since the latest snapshot, or ever.
-//! With [`snapshot`](StateMachine::snapshot) and [`load`](StateMachine::load) the log stays small, and nodes that were away for
-//! long catch up. [`conformance::check`] runs a state machine through all that it has to keep to; call it from a test.
+//! Each start begins with an empty state machine, loads the latest snapshot and replays the
+//! committed records after it. Implement [`snapshot`](StateMachine::snapshot) and
+//! [`load`](StateMachine::load) to keep the log small. Call [`conformance::check`] from a test to
+//! verify that a state machine meets its contract.
 //!
 //! To also serve requests on the node's listeners, implement [`service::Service`] and start it with
 //! [`Node::builder`].
 //!
-//! A node has a few threads of its own: the *driver* (tokio's current-thread runtime with the
-//! replica and all sockets), the *commit* thread of `quorate-storage`, one for cold reads, one that writes snapshots, and one
-//! on which the state machine applies. Only this crate reads a clock.
+//! A node has its own threads: one for the replica and all sockets, one that writes the log, one
+//! that reads from disk, one for snapshots, and one for the state machine. They log through
+//! `tracing`, so install a subscriber that does not block.
 
 #![forbid(unsafe_code)]
 
@@ -51,6 +53,8 @@ mod cold;
 mod config;
 mod driver;
 mod handle;
+mod leadership;
+mod monitor;
 mod node;
 mod service_link;
 mod snapshots;
@@ -64,3 +68,4 @@ pub use quorate_driver::{
     CommittedBatch, Directory, LeaderToken, Leadership, NotAppended, OpenError, Outcome, Retention,
     SnapshotReader, SnapshotRecords, StateMachine, conformance, random_directory_id, service,
 };
+pub use quorate_network::Resolver;

@@ -1,4 +1,4 @@
-//! A node's life: threads, runtime, start and stop.
+//! Starts and stops a node's threads and runtime.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,10 +11,10 @@ use quorate_driver::driver::{Driver, DriverConfig, StopReason};
 use quorate_driver::service::{HostConfig, Service, ServiceHost};
 use quorate_driver::snapshot_worker::SnapshotWorker;
 use quorate_driver::{Directory, Leadership, StateMachine};
-use quorate_network::{Listener, Peers, PeersConfig, response_max_bytes};
+use quorate_network::{Listener, Peers, PeersConfig, Resolver, response_max_bytes};
 use quorate_rpc::server::ServerContext;
 use quorate_storage::fs::FileSystem;
-use quorate_storage::{StorageError, StoreEvent, start as start_store};
+use quorate_storage::{StorageError, StoreEvent, meta_properties, start as start_store};
 use tokio::sync::{mpsc, watch};
 
 use crate::apply::ApplyThread;
@@ -23,6 +23,8 @@ use crate::cold;
 use crate::config::NodeConfig;
 use crate::driver::{DriverThread, StoreState};
 use crate::handle::Handle;
+use crate::leadership::Publisher;
+use crate::monitor::Monitor;
 use crate::service_link::{Plain, ServiceLink};
 use crate::snapshots::SnapshotThread;
 
@@ -31,20 +33,21 @@ use crate::snapshots::SnapshotThread;
 pub struct Node {
     handle: Handle,
     stopped: watch::Receiver<Option<StopReason>>,
+    shutdown_timed_out: Arc<AtomicBool>,
 }
 
-/// Why a node does not start.
+/// The reason why a node cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The directory is another node's.
-    #[error("the directory belongs to node {directory}, the configuration to node {configured}")]
+    /// The directory belongs to another node.
+    #[error("the directory belongs to node {directory}, but node.id is {configured}")]
     OtherNode {
         /// `node.id` in `meta.properties`.
         directory: NodeId,
         /// `node.id` in the configuration.
         configured: NodeId,
     },
-    /// Configuration and directory do not fit together.
+    /// The configuration does not match the contents of the directory.
     #[error(transparent)]
     Replica(#[from] quorate_core::StartError),
     /// A listener cannot be bound.
@@ -52,23 +55,22 @@ pub enum StartError {
         "cannot listen on {listener} ({address}): {source}; free the port, or correct `listeners`"
     )]
     Listen {
-        /// Its name.
+        /// The listener name.
         listener: String,
         /// `host:port`.
         address: String,
-        /// Why.
+        /// The cause.
         source: std::io::Error,
     },
-    /// Storage does not start.
+    /// Storage cannot start, or the configured directory id differs from the one on disk
+    /// ([`StorageError::Foreign`]).
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The operating system has no thread, or no runtime, to give.
-    #[error("cannot start a thread: {0}")]
+    /// The operating system refused a thread or another resource. If the error's kind is
+    /// [`InvalidInput`](std::io::ErrorKind::InvalidInput), a setting is out of range.
+    #[error("cannot start the node: {0}")]
     Thread(#[from] std::io::Error),
 }
-
-/// No more bytes of a snapshot are asked for at once: so many come in one frame in any case.
-const MAX_SLICE_BYTES: u32 = 8 << 20;
 
 /// How many requests wait for the driver; more wait on their sockets.
 const MAX_WAITING_REQUESTS: usize = 1024;
@@ -77,13 +79,14 @@ const MAX_WAITING_REQUESTS: usize = 1024;
 const MAX_WAITING_WISHES: usize = 64;
 
 impl Node {
-    /// Starts a node on a directory. It owns its threads; any runtime may hold the handle.
+    /// Starts a node on a directory. The node has its own threads, and can be used from any
+    /// runtime.
     ///
-    /// The state machine is to be as empty as on the first start of all: the node loads the latest snapshot into it, if there is
-    /// one, and applies all batches after that, from offset 0 without one. See [`StateMachine`] for those that keep state.
+    /// The state machine must be empty. The node loads the latest snapshot into it, if there is
+    /// one, and then applies all later batches. See [`StateMachine`] for state that persists.
     ///
     /// # Errors
-    /// See [`StartError`]; the directory is closed again then.
+    /// See [`StartError`]. The directory is closed.
     pub fn start<F: FileSystem>(
         directory: Directory<F>,
         config: NodeConfig,
@@ -94,15 +97,15 @@ impl Node {
 
     /// Prepares a node on a directory, for a state machine or a service.
     pub fn builder<F: FileSystem>(directory: Directory<F>, config: NodeConfig) -> NodeBuilder<F> {
-        NodeBuilder { directory, config }
+        NodeBuilder { directory, config, resolver: Resolver::default() }
     }
 
-    /// For appends and questions.
+    /// Returns the handle for appending to and controlling this node.
     pub fn handle(&self) -> &Handle {
         &self.handle
     }
 
-    /// Waits until the node has stopped, by itself or because it was asked to.
+    /// Waits until the node has stopped, after a shutdown or a failure.
     pub async fn stopped(&self) -> StopReason {
         let mut stopped = self.stopped.clone();
         match stopped.wait_for(Option::is_some).await {
@@ -111,10 +114,17 @@ impl Node {
         }
     }
 
-    /// Hands over to another voter if this node leads, closes the directory, and waits until all is done.
+    /// Stops the node and waits until its directory is closed. A leader first hands over to another
+    /// voter.
     pub async fn shutdown(&self) -> StopReason {
         self.handle.shut_down().await;
         self.stopped().await
+    }
+
+    /// Whether the node has stopped because `shutdown_timeout` passed before another voter became
+    /// leader. The stop reason is still [`StopReason::ShutDown`], and no data is lost.
+    pub fn shutdown_timed_out(&self) -> bool {
+        self.shutdown_timed_out.load(Ordering::Relaxed)
     }
 }
 
@@ -123,9 +133,15 @@ impl Node {
 pub struct NodeBuilder<F: FileSystem> {
     directory: Directory<F>,
     config: NodeConfig,
+    resolver: Resolver,
 }
 
 impl<F: FileSystem> NodeBuilder<F> {
+    /// Replaces the system's resolver for the host names that Raft requests are sent to.
+    pub fn resolver(self, resolver: Resolver) -> NodeBuilder<F> {
+        NodeBuilder { resolver, ..self }
+    }
+
     /// Starts the node with an empty state machine, as [`Node::start`] does.
     ///
     /// # Errors
@@ -139,19 +155,24 @@ impl<F: FileSystem> NodeBuilder<F> {
     /// # Errors
     /// See [`StartError`]. The directory is closed.
     pub fn start_service(self, service: impl Service) -> Result<Node, StartError> {
-        let NodeBuilder { directory, mut config } = self;
+        let NodeBuilder { directory, mut config, resolver } = self;
         if directory.node() != config.core.node {
             return Err(StartError::OtherNode {
                 directory: directory.node(),
                 configured: config.core.node,
             });
         }
-        // Every connection can park a Fetch. An early response would only bring the next one.
-        let connections = config.limits.max_connections();
-        config.core.max_parked_fetches = config.core.max_parked_fetches.max(connections);
-        // A snapshot chunk must fit into the response limit, which is sized for a batch.
-        let slice = &mut config.core.fetch_snapshot_max_bytes;
-        *slice = (*slice).min(MAX_SLICE_BYTES);
+        // Otherwise this disk could vote for a voter whose records it does not have.
+        if directory.id() != config.core.directory {
+            return Err(StartError::Storage(StorageError::Foreign {
+                field: "directory.id",
+                found: directory.id().to_string(),
+                expected: config.core.directory.to_string(),
+                next: "check that the right disk is mounted, and configure `Directory::id()`",
+                path: meta_properties::FILE_NAME.into(),
+            }));
+        }
+        config.prepare()?;
         let (commands, inbox) = mpsc::channel(config.max_waiting_proposals);
         let (leadership, leadership_view) = watch::channel(Leadership::default());
         let (stop, stopped) = watch::channel(None);
@@ -162,11 +183,11 @@ impl<F: FileSystem> NodeBuilder<F> {
         thread::Builder::new().name("quorate-driver".to_owned()).spawn(move || {
             // Reports the stop even if this thread panics.
             let stop = StopOnDrop(Some(stop));
-            let built =
-                runtime.block_on(build(directory, config, service, inbox, leadership, counted));
+            let built = runtime
+                .block_on(build(directory, config, resolver, service, inbox, leadership, counted));
             match built {
                 Ok(driver) => {
-                    if started.send(Ok(())).is_ok() {
+                    if started.send(Ok(driver.monitor.shutdown_timed_out.clone())).is_ok() {
                         let reason = runtime.block_on(driver.run());
                         // Close the sockets first, so that the address is free after the stop.
                         drop(runtime);
@@ -180,14 +201,12 @@ impl<F: FileSystem> NodeBuilder<F> {
         })?;
         // Blocks until the listeners are bound.
         match ready.recv() {
-            Ok(Ok(())) => {
+            Ok(Ok(shutdown_timed_out)) => {
                 let handle = Handle { commands, leadership: leadership_view, groups };
-                Ok(Node { handle, stopped })
+                Ok(Node { handle, stopped, shutdown_timed_out })
             }
             Ok(Err(error)) => Err(error),
-            Err(_) => {
-                Err(StartError::Thread(std::io::Error::other("the driver died at its start")))
-            }
+            Err(_) => Err(StartError::Thread(std::io::Error::other("the driver thread panicked"))),
         }
     }
 }
@@ -213,6 +232,7 @@ impl Drop for StopOnDrop {
 async fn build<F: FileSystem>(
     directory: Directory<F>,
     config: NodeConfig,
+    resolver: Resolver,
     service: impl Service,
     commands: mpsc::Receiver<crate::handle::Command>,
     leadership: watch::Sender<Leadership>,
@@ -222,6 +242,8 @@ async fn build<F: FileSystem>(
     let bootstrap = directory.bootstrap_records().to_vec();
     let (recovered, store) = directory.into_parts();
     let snapshots = store.snapshots();
+    let leadership = Publisher::new(leadership);
+    let monitor = Monitor::new(&config, store.dir().to_owned(), leadership.clone());
     let clock = Clock::start();
     let mut driver_config = DriverConfig::new(config.core.clone());
     driver_config.limits.tail_bytes = config.tail_bytes;
@@ -256,13 +278,14 @@ async fn build<F: FileSystem>(
             source,
         })?);
     }
-    let (peers, peer_events) = Peers::new(PeersConfig {
+    let peers_config = PeersConfig {
         request_timeout: config.core.request_timeout,
         response_max_bytes: response_max_bytes(
             usize::try_from(config.core.fetch_max_bytes).unwrap_or(usize::MAX),
         ),
         ..PeersConfig::new(&format!("raft-client-{}", config.core.node), &cluster)
-    });
+    };
+    let (peers, peer_events) = Peers::with_resolver(peers_config, resolver);
     let (store_in, store_view) = watch::channel(StoreState::default());
     let store_in = Arc::new(store_in);
     let waits_for_disk = Arc::new(AtomicBool::new(true));
@@ -295,6 +318,8 @@ async fn build<F: FileSystem>(
         waits_for_disk,
         requests,
         snapshot_requests: snapshot_wishes,
+        fetch_progress: peers.fetch_progress(),
+        monitor,
         peers,
         peer_events,
         commands,

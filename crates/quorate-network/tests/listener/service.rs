@@ -129,3 +129,20 @@ async fn requests_of_disconnected_clients_count_until_the_service_responds() {
     open.pop();
     assert_eq!(routed.next().await.0.api(), NORMAL);
 }
+
+#[tokio::test]
+async fn a_client_accepts_a_response_of_100_mebibytes_and_no_more() {
+    let mut routed = Routed::start(wide()).await;
+    let endpoint = Endpoint::new("127.0.0.1", routed.address.port());
+    let mut client = Client::connect(&endpoint, "tool", LONG * 6).await.unwrap();
+    for (size, is_accepted) in [(100 << 20, true), ((100 << 20) + 1, false)] {
+        let respond = async {
+            let (request, reply) = routed.next().await;
+            let mut response = vec![0; size];
+            response[..4].copy_from_slice(&request.frame()[4..8]);
+            reply.send(response.into());
+        };
+        let (response, ()) = tokio::join!(client.call_encoded(NORMAL, 2, Bytes::new()), respond);
+        assert_eq!(response.ok().map(|response| response.len()), is_accepted.then_some(size));
+    }
+}

@@ -2,7 +2,9 @@
 
 mod disks;
 mod hazards;
+mod host;
 mod quorum;
+mod safeguards;
 mod service;
 mod slow_and_foreign;
 mod slow_link;

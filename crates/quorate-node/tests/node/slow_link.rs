@@ -1,21 +1,15 @@
-//! A snapshot over a link on which a slice takes longer than any timeout (B082): it comes nevertheless, and nobody is elected.
+//! Replication over a link on which one response takes longer than the timeouts.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_node::{
     CommittedBatch, Leadership, NodeConfig, Outcome, SnapshotReader, SnapshotRecords, StateMachine,
 };
+use quorate_testkit::SlowLink;
 use quorate_testkit::local::{LocalCluster, endpoints, run, static_voters};
-
-/// 200 KB a second.
-const PIECE: usize = 2000;
-const PAUSE: Duration = Duration::from_millis(10);
 
 /// A state of 300 KB, whatever is applied.
 #[derive(Clone, Default)]
@@ -35,38 +29,6 @@ impl StateMachine for Machine {
     fn snapshot(&mut self) -> Option<SnapshotRecords> {
         Some(Box::new((0..300).map(|_| Bytes::from(vec![b'x'; 1000]))))
     }
-}
-
-/// Carries bytes both ways, those of the leader slowly. Returns the link's port and a count of
-/// the leader's bytes.
-fn slow_link(leader_port: u16) -> (u16, Arc<AtomicUsize>) {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-    let port = listener.local_addr().unwrap().port();
-    let carried = Arc::new(AtomicUsize::new(0));
-    let count = carried.clone();
-    thread::spawn(move || {
-        for client in listener.incoming().map_while(Result::ok) {
-            let Ok(leader) = TcpStream::connect(("127.0.0.1", leader_port)) else { continue };
-            let (up, down) = (client.try_clone().unwrap(), leader.try_clone().unwrap());
-            thread::spawn(move || carry(up, leader, Duration::ZERO, &AtomicUsize::new(0)));
-            let count = count.clone();
-            thread::spawn(move || carry(down, client, PAUSE, &count));
-        }
-    });
-    (port, carried)
-}
-
-fn carry(mut from: TcpStream, mut to: TcpStream, pause: Duration, count: &AtomicUsize) {
-    let mut piece = [0; PIECE];
-    while let Ok(len) = from.read(&mut piece)
-        && len > 0
-        && to.write_all(&piece[..len]).is_ok()
-    {
-        count.fetch_add(len, Ordering::Relaxed);
-        thread::sleep(pause);
-    }
-    let _ = from.shutdown(Shutdown::Both);
-    let _ = to.shutdown(Shutdown::Both);
 }
 
 fn configure(config: &mut NodeConfig, ports: [u16; 3], slow_port: u16) {
@@ -90,7 +52,8 @@ fn a_slice_that_takes_longer_than_the_timeouts_is_asked_for_in_parts() {
     run(async {
         let cluster = LocalCluster::<Machine>::new(3);
         let ports = [1, 2, 3].map(|id| cluster.port(id));
-        let (slow_port, carried) = slow_link(ports[0]);
+        let link = SlowLink::start(ports[0], 200_000).unwrap();
+        let slow_port = link.port();
         let mut cluster = cluster.configure(move |config| configure(config, ports, slow_port));
         cluster.start(1);
         cluster.start(3);
@@ -109,7 +72,7 @@ fn a_slice_that_takes_longer_than_the_timeouts_is_asked_for_in_parts() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         assert_eq!(machine.loaded.load(Ordering::Relaxed), 300);
-        assert!(carried.load(Ordering::Relaxed) > 300_000, "by the slow link");
+        assert!(link.carried() > 300_000, "by the slow link");
         let description = cluster.describe(2).await;
         assert_eq!(description.epoch, token.epoch(), "no election");
         assert_eq!(description.latest_snapshot, Some(snapshot));
@@ -117,4 +80,51 @@ fn a_slice_that_takes_longer_than_the_timeouts_is_asked_for_in_parts() {
             cluster.stop(id).await;
         }
     });
+}
+
+/// Commits batches of `size` bytes, and waits until node 2 has fetched them over a slow link with
+/// default timeouts. Returns the number of bytes that the link carried.
+async fn catch_up(batches: usize, size: usize, is_needed_for_majority: bool) -> usize {
+    let cluster = LocalCluster::<Machine>::new(3);
+    let link = SlowLink::start(cluster.port(1), 250_000).unwrap();
+    let ports = [link.port(), cluster.port(2), cluster.port(3)];
+    let mut cluster = cluster.configure(|config| {
+        config.core.campaigns = config.core.node.0 != 3;
+        config.core.shutdown_timeout = Duration::ZERO;
+    });
+    cluster.start(1);
+    cluster.start(3);
+    let (_, token) = cluster.leader().await;
+    for _ in 0..batches {
+        let outcome = cluster.node(1).handle().append(&token, vec![vec![1; size].into()]).await;
+        assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
+    }
+    let end = cluster.describe(1).await.log_end.offset;
+    cluster.stop(3).await;
+    cluster.stop(1).await;
+
+    let mut cluster = cluster.configure(move |config| {
+        config.core.static_voters = static_voters((1..).zip(ports));
+        if config.core.node.0 == 1 {
+            config.core.endpoints = endpoints(ports[0]);
+        }
+    });
+    (1..=if is_needed_for_majority { 2 } else { 3 }).for_each(|id| cluster.start(id));
+    while cluster.describe(2).await.log_end.offset < end {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    link.carried()
+}
+
+#[test]
+fn a_batch_that_takes_longer_than_the_timeouts_is_sent_once() {
+    let carried = run(catch_up(1, 1_000_000, false));
+    assert!((990_000..1_100_000).contains(&carried), "{carried}");
+}
+
+#[test]
+fn a_slow_voter_catches_up_while_the_leader_depends_on_it() {
+    let carried = run(catch_up(24, 50_000, true));
+    // At most the first response is lost to an election.
+    assert!((1_190_000..2_400_000).contains(&carried), "{carried}");
 }

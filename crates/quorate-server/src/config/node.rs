@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::DirectoryId;
-use quorate_network::{Limits, ListenerConfig};
+use quorate_network::ListenerConfig;
 use quorate_node::{NodeConfig, Retention, SnapshotTriggers};
 use quorate_storage::{Options, RollLimits};
 
@@ -11,7 +11,6 @@ use crate::{Config, Error, uuid};
 
 /// The buffer budgets of all connections together. Kafka has none by default.
 const MAX_REQUEST_BYTES: usize = 128 << 20;
-const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// The time allowed between the first and last byte of a frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 /// The idle timeout that stands for no timeout.
@@ -53,11 +52,10 @@ impl Config {
         Ok(NodeConfig {
             core: self.core(directory, seed),
             listeners: listeners.collect(),
-            limits: Limits::new(
+            limits: NodeConfig::limits(
                 max_connections,
                 bytes(network.max_connections_per_ip),
                 MAX_REQUEST_BYTES.max(request_max_bytes),
-                MAX_RESPONSE_BYTES,
             ),
             snapshots: SnapshotTriggers {
                 bytes_between: self.storage.bytes_between_snapshots,

@@ -1,0 +1,319 @@
+//! The table of inbound connections, and the rules that [`Limits`](crate::Limits) documents.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use quorate_core::{ListenerName, NodeId};
+use tokio::sync::oneshot;
+
+/// The idle time after which a client may lose its slot. Brokers send heartbeats every 2 s.
+const MIN_IDLE: Duration = Duration::from_secs(3);
+const DEFAULT_RESERVE: usize = 64;
+
+/// A connection limit that has been reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exceeded {
+    Address(usize),
+    Listener(usize),
+    Total(usize),
+    Rate(u32),
+}
+
+impl fmt::Display for Exceeded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("too many connections ")?;
+        match self {
+            Exceeded::Address(limit) => {
+                write!(f, "from this address (max.connections.per.ip or its override is {limit})")
+            }
+            Exceeded::Listener(limit) => {
+                write!(f, "on this listener (its max.connections is {limit})")
+            }
+            Exceeded::Total(limit) => {
+                write!(f, "(max.connections and the limit on open files allow {limit})")
+            }
+            Exceeded::Rate(limit) => {
+                write!(f, "per second (max.connection.creation.rate is {limit})")
+            }
+        }
+    }
+}
+
+/// A rate limit that allows a burst of one second.
+#[derive(Debug)]
+pub(crate) struct Rate {
+    per_second: u32,
+    used_until: Option<Instant>,
+}
+
+impl Rate {
+    pub(crate) fn new(per_second: u32) -> Rate {
+        Rate { per_second, used_until: None }
+    }
+
+    /// Returns the value of `used_until` after one more connection.
+    fn next(&self, now: Instant) -> Result<Instant, Exceeded> {
+        const SECOND: Duration = Duration::from_secs(1);
+        let next = self.used_until.map_or(now, |at| at.max(now)) + SECOND / self.per_second.max(1);
+        if next <= now + SECOND { Ok(next) } else { Err(Exceeded::Rate(self.per_second)) }
+    }
+}
+
+#[derive(Debug)]
+struct Entry {
+    address: IpAddr,
+    listener: ListenerName,
+    /// The node that the client id of the first request names.
+    replica: Option<NodeId>,
+    has_sent_request: bool,
+    is_busy: bool,
+    last_active: Instant,
+    /// Dropping this closes the connection.
+    _close: oneshot::Sender<()>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Table {
+    pub(crate) max_total: usize,
+    max_per_address: usize,
+    pub(crate) max_reserve: usize,
+    pub(crate) address_limits: HashMap<IpAddr, usize>,
+    pub(crate) listener_limits: HashMap<ListenerName, usize>,
+    /// Each rate applies to one listener, or to all together.
+    pub(crate) rates: Vec<(Option<ListenerName>, Rate)>,
+    pub(crate) voters: Vec<NodeId>,
+    /// Connections that count towards the limits.
+    admitted: BTreeMap<u64, Entry>,
+    /// Connections beyond a limit: voters, and clients that wait for a slot.
+    reserve: BTreeMap<u64, Entry>,
+    by_address: HashMap<IpAddr, usize>,
+    by_listener: HashMap<ListenerName, usize>,
+    last_id: u64,
+}
+
+impl Table {
+    pub(crate) fn new(max_total: usize, max_per_address: usize) -> Table {
+        Table { max_total, max_per_address, max_reserve: DEFAULT_RESERVE, ..Table::default() }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.admitted.len() + self.reserve.len()
+    }
+
+    /// Adds a connection. Returns its id, and the limit that put it into the reserve, if any.
+    pub(crate) fn open(
+        &mut self,
+        now: Instant,
+        address: IpAddr,
+        listener: ListenerName,
+        close: oneshot::Sender<()>,
+    ) -> Result<(u64, Option<Exceeded>), Exceeded> {
+        let entry = Entry {
+            address: address.to_canonical(),
+            listener,
+            replica: None,
+            has_sent_request: false,
+            is_busy: false,
+            last_active: now,
+            _close: close,
+        };
+        self.last_id += 1;
+        let (id, exceeded) = (self.last_id, self.exceeded(&entry));
+        match exceeded {
+            None => self.admit(id, entry),
+            // A limit of 0 is access control, which a client id must not get around.
+            Some(limit @ Exceeded::Address(max)) if max == 0 || self.voters.is_empty() => {
+                return Err(limit);
+            }
+            Some(limit) => {
+                if self.reserve.len() >= self.max_reserve {
+                    // A connection without a request may still turn out to be a voter's.
+                    let (&victim, _) = (self.reserve.iter())
+                        .min_by_key(|(_, e)| (self.is_voter(e), !e.has_sent_request, e.last_active))
+                        .ok_or(limit)?;
+                    self.close(victim);
+                }
+                self.reserve.insert(id, entry);
+            }
+        }
+        Ok((id, exceeded))
+    }
+
+    /// Decides whether the first request of a connection may be served now.
+    pub(crate) fn start(
+        &mut self,
+        now: Instant,
+        id: u64,
+        replica: Option<NodeId>,
+    ) -> Result<(), Exceeded> {
+        let closed = Exceeded::Total(self.max_total);
+        let entry = self.entry(id).ok_or(closed)?;
+        (entry.replica, entry.has_sent_request) = (replica, true);
+        let listener = entry.listener.clone();
+        let slot = self.promote(now, id);
+        if replica.is_some_and(|replica| self.voters.contains(&replica)) {
+            return Ok(());
+        }
+        slot?;
+        let applies = |scope: &Option<ListenerName>| scope.as_ref().is_none_or(|l| *l == listener);
+        for (_, rate) in self.rates.iter().filter(|(scope, _)| applies(scope)) {
+            rate.next(now)?;
+        }
+        for (_, rate) in self.rates.iter_mut().filter(|(scope, _)| applies(scope)) {
+            rate.used_until = rate.next(now).ok();
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_busy(&mut self, now: Instant, id: u64, is_busy: bool) {
+        if let Some(entry) = self.entry(id) {
+            (entry.is_busy, entry.last_active) = (is_busy, now);
+        }
+    }
+
+    pub(crate) fn close(&mut self, id: u64) {
+        self.reserve.remove(&id);
+        let Some(entry) = self.admitted.remove(&id) else { return };
+        self.by_listener.entry(entry.listener).and_modify(|count| *count -= 1);
+        if let Some(count @ 2..) = self.by_address.remove(&entry.address) {
+            self.by_address.insert(entry.address, count - 1);
+        }
+    }
+
+    /// Closes the client connection that has been idle longest. Returns whether there was one.
+    pub(crate) fn close_idlest(&mut self, now: Instant) -> bool {
+        let idle = self.admitted.iter().filter(|(_, e)| !e.is_busy && !self.is_voter(e));
+        match idle.min_by_key(|(_, entry)| entry.last_active) {
+            Some((&id, entry)) if entry.last_active + MIN_IDLE <= now => {
+                self.close(id);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Moves a connection out of the reserve, if it is there.
+    fn promote(&mut self, now: Instant, id: u64) -> Result<(), Exceeded> {
+        match self.reserve.get(&id).and_then(|entry| self.exceeded(entry)) {
+            Some(Exceeded::Total(_)) if self.close_idlest(now) => {}
+            Some(limit) => return Err(limit),
+            None => {}
+        }
+        if let Some(entry) = self.reserve.remove(&id) {
+            self.admit(id, entry);
+        }
+        Ok(())
+    }
+
+    fn admit(&mut self, id: u64, entry: Entry) {
+        *self.by_address.entry(entry.address).or_default() += 1;
+        *self.by_listener.entry(entry.listener.clone()).or_default() += 1;
+        self.admitted.insert(id, entry);
+    }
+
+    fn exceeded(&self, Entry { address, listener, .. }: &Entry) -> Option<Exceeded> {
+        let per_address = *self.address_limits.get(address).unwrap_or(&self.max_per_address);
+        let per_listener = *self.listener_limits.get(listener).unwrap_or(&usize::MAX);
+        if *self.by_address.get(address).unwrap_or(&0) >= per_address {
+            Some(Exceeded::Address(per_address))
+        } else if *self.by_listener.get(listener).unwrap_or(&0) >= per_listener {
+            Some(Exceeded::Listener(per_listener))
+        } else {
+            (self.admitted.len() >= self.max_total).then_some(Exceeded::Total(self.max_total))
+        }
+    }
+
+    fn entry(&mut self, id: u64) -> Option<&mut Entry> {
+        self.admitted.get_mut(&id).or_else(|| self.reserve.get_mut(&id))
+    }
+
+    fn is_voter(&self, entry: &Entry) -> bool {
+        entry.replica.is_some_and(|replica| self.voters.contains(&replica))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const VOTER: Option<NodeId> = Some(NodeId(2));
+    const BROKER: Option<NodeId> = Some(NodeId(101));
+
+    fn table(max_total: usize, max_per_address: usize) -> (Table, Instant) {
+        let table = Table::new(max_total, max_per_address);
+        (Table { voters: vec![NodeId(2)], max_reserve: 3, ..table }, Instant::now())
+    }
+
+    /// Opens a connection and sends its first request. Ids count from 1.
+    fn connect(
+        table: &mut Table,
+        now: Instant,
+        (address, listener): (&str, &str),
+        replica: Option<NodeId>,
+    ) -> Result<(), Exceeded> {
+        let (address, listener) = (address.parse().unwrap(), ListenerName::new(listener));
+        let (id, _) = table.open(now, address, listener, oneshot::channel().0)?;
+        table.start(now, id, replica)
+    }
+
+    const A: (&str, &str) = ("127.0.0.1", "A");
+    const B: (&str, &str) = ("127.0.0.2", "B");
+
+    #[test]
+    fn only_idle_clients_lose_their_slot_and_the_idlest_first() {
+        let (mut table, now) = table(4, 9);
+        for replica in [VOTER, BROKER, None, None] {
+            connect(&mut table, now, A, replica).unwrap();
+        }
+        table.set_busy(now, 2, true);
+        table.set_busy(now + MIN_IDLE, 3, false);
+        assert_eq!(connect(&mut table, now, A, None), Err(Exceeded::Total(4)));
+        assert_eq!(table.start(now + MIN_IDLE * 2, 5, None), Ok(()));
+        assert!(table.admitted.keys().eq(&[1, 2, 3, 5]));
+        (1..=5).for_each(|id| table.close(id));
+        assert!(table.len() == 0 && table.by_address.is_empty());
+    }
+
+    #[test]
+    fn a_voter_stays_in_the_bounded_reserve_while_clients_pass_through_it() {
+        for (mut table, now) in [table(1, 9), table(9, 1)] {
+            connect(&mut table, now, A, None).unwrap();
+            connect(&mut table, now, A, VOTER).unwrap();
+            assert!((0..20).all(|_| connect(&mut table, now, A, BROKER).is_err()));
+            assert!(table.entry(2).is_some());
+            assert!((0..20).all(|_| connect(&mut table, now, A, VOTER).is_ok()));
+            assert_eq!(table.len(), 4);
+        }
+    }
+
+    #[test]
+    fn an_allow_list_also_applies_to_voters_and_mapped_addresses() {
+        let (mut table, now) = table(9, 0);
+        table.address_limits.insert(A.0.parse().unwrap(), 1);
+        assert_eq!(connect(&mut table, now, ("::ffff:127.0.0.1", "A"), None), Ok(()));
+        assert_eq!(connect(&mut table, now, A, None), Err(Exceeded::Address(1)));
+        assert_eq!(connect(&mut table, now, B, VOTER), Err(Exceeded::Address(0)));
+    }
+
+    #[test]
+    fn a_client_waits_for_a_slot_of_its_own_listener() {
+        let (mut table, now) = table(9, 9);
+        table.listener_limits.insert(ListenerName::new("A"), 1);
+        let results = [A, A, B].map(|from| connect(&mut table, now, from, None));
+        assert_eq!(results, [Ok(()), Err(Exceeded::Listener(1)), Ok(())]);
+        table.close(1);
+        assert_eq!(table.start(now, 2, None), Ok(()));
+    }
+
+    #[test]
+    fn creation_rates_delay_clients_but_not_voters() {
+        let (mut table, now) = table(9, 9);
+        table.rates = vec![(None, Rate::new(2)), (Some(ListenerName::new("A")), Rate::new(1))];
+        let results = [A, A, B, B].map(|from| connect(&mut table, now, from, None));
+        assert_eq!(results, [Ok(()), Err(Exceeded::Rate(1)), Ok(()), Err(Exceeded::Rate(2))]);
+        assert_eq!(connect(&mut table, now, A, VOTER), Ok(()));
+        assert_eq!(table.start(now + Duration::from_secs(1), 2, None), Ok(()));
+    }
+}
