@@ -6,6 +6,7 @@
 //! - [`follow`]: Quorate votes and follows, and either side opens what the other wrote;
 //! - [`lead`]: Quorate leads Java followers, and leadership goes to and fro;
 //! - [`mutations`]: a quorum of Quorate alone, and frames that are almost right;
+//! - [`slow_link`]: a Quorate voter catches up from a Java leader over a slow link;
 //! - [`snapshots`]: logs that begin later than at 0, and snapshots from either side for the other;
 //! - [`voters`]: nodes of either side become voters of the other's quorum, and leave it;
 //! - [`admin`]: one admin client that makes and deletes topics;
@@ -23,6 +24,7 @@ mod inherit;
 mod lead;
 pub(crate) mod logs;
 mod mutations;
+mod slow_link;
 mod snapshots;
 mod tools;
 mod voters;
@@ -67,6 +69,8 @@ enum What {
     Voters(voters::Options),
     /// Mutated frames against a quorum of Quorate nodes.
     Mutations(mutations::Options),
+    /// A Quorate voter catches up from a Java leader over a link of 250 kB/s.
+    SlowLink(slow_link::Options),
 }
 
 impl Options {
@@ -81,6 +85,7 @@ impl Options {
             What::Snapshots(_) => "interop snapshots".to_owned(),
             What::Voters(_) => "interop voters".to_owned(),
             What::Mutations(_) => "interop mutations".to_owned(),
+            What::SlowLink(_) => "interop slow-link".to_owned(),
         }
     }
 }
@@ -96,6 +101,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         What::Snapshots(options) => snapshots::run(options, binary, dir),
         What::Voters(options) => voters::run(options, binary, dir),
         What::Mutations(options) => mutations::run(options, binary, dir),
+        What::SlowLink(options) => slow_link::run(options, binary, dir),
     })
 }
 

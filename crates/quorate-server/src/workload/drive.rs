@@ -210,7 +210,7 @@ async fn measure_and_print(
     token: LeaderToken,
     value: Bytes,
 ) -> Result<(), End> {
-    let (done, report) = oneshot::channel();
+    let (done, printed) = oneshot::channel();
     let thread = thread::Builder::new().name("workload".to_owned()).spawn(move || {
         let append = |records| handle.append(&token, records);
         let groups = || handle.durable_groups();
@@ -221,12 +221,13 @@ async fn measure_and_print(
                 Mark::Ends => "ends",
             });
         });
-        let _ = done.send(report);
+        // Printed here, because a blocked stdout must not block the runtime that handles signals.
+        let json = serde_json::to_string::<Report>(&report).map_err(io::Error::other);
+        let _ = done.send(json.and_then(|json| print(&json)));
     });
     thread.map_err(|_| End("cannot start a thread"))?;
-    let report: Report = report.await.map_err(|_| End("the thread that measures is gone"))?;
-    let json = serde_json::to_string(&report).map_err(|_| End("the report is no JSON"))?;
-    print(&json).map_err(|_| End("nobody reads stdout"))?;
+    let printed = printed.await.map_err(|_| End("the measuring thread stopped"))?;
+    printed.map_err(|_| End("nobody reads stdout"))?;
     Err(End("it was measured"))
 }
 

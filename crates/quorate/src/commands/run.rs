@@ -1,21 +1,22 @@
 //! `quorate run`: a controller, from its configuration until it is told to stop.
 
 mod logging;
+mod queue;
+mod signals;
 
 use std::path::PathBuf;
 
 use quorate_node::StopReason;
 use quorate_server::{Config, Server, Workload};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{info, warn};
 
 use crate::counts;
 use crate::failure::{Exit, Failure};
 
-/// Runs a controller until SIGTERM or SIGINT.
+/// Runs a controller until SIGTERM, SIGINT or SIGHUP.
 ///
-/// The directory must have been formatted, by `quorate format` or by Kafka. The log goes to stderr; a node
-/// that becomes leader logs a line with `leader epoch=N`.
+/// The directory must have been formatted by `quorate format` or by Kafka. Logs go to stderr; if it
+/// is blocked, lines are dropped and counted. A new leader logs `leader epoch=N`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -28,19 +29,19 @@ plugins, so a configuration that sets authorizer.class.name,
 create.topic.policy.class.name or alter.config.policy.class.name is refused.
 
 Exit codes:
-  0  stopped by SIGTERM or SIGINT, after it handed its leadership over
-  1  wrong arguments or configuration, or a listener's address is in use
-  2  the directory was refused: not formatted, another node's, in use by a process, or damaged beyond use
-  3  a write or a sync failed while it ran: it promised nothing from then on; look at the disk
-  4  an internal error: please report it")]
+  0  stopped by SIGTERM, SIGINT or SIGHUP (a leader first tries to hand over)
+  1  invalid arguments or configuration, or a listener's address is in use
+  2  the directory is unformatted, belongs to another node, is in use or is corrupt
+  3  storage failed while running; nothing was acknowledged after the failure
+  4  internal error; please report it")]
 pub(crate) struct Args {
     /// The node's configuration: a controller.properties of Kafka.
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
-    /// What to log: error, warn, info, debug, trace, or filters such as info,quorate_node=debug.
+    /// Log level: error, warn, info, debug, trace, or filters such as info,quorate_node=debug.
     #[arg(long, value_name = "LEVEL", env = "QUORATE_LOG", default_value = "info")]
     log: String,
-    /// How log lines look.
+    /// Log format.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     log_format: logging::Format,
     /// Append test records to the real metadata log. Never use this in production.
@@ -60,7 +61,7 @@ pub(crate) struct Args {
     /// Example: --workload inflight=64,size=256,seconds=3,warmup=1
     #[arg(long, value_name = "SPEC", help_heading = "Testing", verbatim_doc_comment)]
     workload: Option<Workload>,
-    /// Die when this process is gone; for `quorate dev`.
+    /// Exit when this process exits; for `quorate dev`.
     #[arg(long, value_name = "PID", hide = true)]
     die_with_parent: Option<i32>,
     /// Keep the broker and partition counts in this file; for `quorate dev`.
@@ -74,32 +75,38 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     }
     let config = Config::load(&args.config)?;
     config.check_can_run()?;
-    logging::start(&args.log, args.log_format)?;
+    let log = logging::Log::start(&args.log, args.log_format)?;
+    log.finish(run_node(args, &config))
+}
+
+fn run_node(args: &Args, config: &Config) -> Result<(), Failure> {
     for warning in &config.warnings {
         warn!("{warning}");
     }
-    // One thread: all the work is done by the node's own. Signals are caught before the node starts, so
-    // that it never dies half-way.
+    // The node has its own threads. This one only waits for signals.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| internal(format!("cannot start the runtime: {error}")))?;
-    let stopped = runtime.block_on(serve(args, &config))?;
+    let stopped = runtime.block_on(serve(args, config))?;
     match stopped {
         StopReason::ShutDown => {
             info!("stopped");
             Ok(())
         }
-        StopReason::StorageFailed(error) => Err(Failure::new(error.to_string())
-            .exit(Exit::Storage)
-            .next("the node promised nothing from then on; repair the disk, then start it again")),
-        StopReason::Died => Err(internal("the node died; the log has the reason".to_owned())),
+        StopReason::StorageFailed(error) => {
+            Err(Failure::new(error.to_string()).exit(Exit::Storage).next(
+                "nothing was acknowledged after this failure; fix the cause, then restart the node",
+            ))
+        }
+        StopReason::Died => {
+            Err(internal("the node stopped unexpectedly; see the log above".to_owned()))
+        }
     }
 }
 
 async fn serve(args: &Args, config: &Config) -> Result<StopReason, Failure> {
-    let catch =
-        |kind| signal(kind).map_err(|error| internal(format!("cannot catch signals: {error}")));
-    let mut stop_signals = (catch(SignalKind::terminate())?, catch(SignalKind::interrupt())?);
+    let mut stop_signals = signals::StopSignals::install()
+        .map_err(|error| internal(format!("cannot install signal handlers: {error}")))?;
     let server = Server::start(config, disk())?;
     if let Some(file) = &args.counts_file {
         tokio::spawn(counts::publish(file.clone(), server.statistics()));
@@ -107,7 +114,7 @@ async fn serve(args: &Args, config: &Config) -> Result<StopReason, Failure> {
     let work = args.workload.map(|workload| server.start_workload(workload)).transpose()?;
     let node = server.node();
     let reason = tokio::select! {
-        name = first(&mut stop_signals) => {
+        name = stop_signals.next() => {
             info!(signal = name, "stopping");
             node.shutdown().await
         }
@@ -119,13 +126,6 @@ async fn serve(args: &Args, config: &Config) -> Result<StopReason, Failure> {
     Ok(reason)
 }
 
-async fn first(signals: &mut (Signal, Signal)) -> &'static str {
-    tokio::select! {
-        _ = signals.0.recv() => "SIGTERM",
-        _ = signals.1.recv() => "SIGINT",
-    }
-}
-
 /// The disk of this machine.
 #[cfg(not(feature = "power-cut"))]
 fn disk() -> quorate_storage::RealFs {
@@ -135,7 +135,7 @@ fn disk() -> quorate_storage::RealFs {
 /// A disk that loses at SIGKILL what was not synced: a test build.
 #[cfg(feature = "power-cut")]
 fn disk() -> quorate_storage::power_cut::PowerCutFs {
-    warn!("this is a test build: what is not synced is lost when this process is killed");
+    warn!("this is a test build: unsynced writes are lost when the process is killed");
     quorate_storage::power_cut::PowerCutFs::from_env()
 }
 
@@ -147,10 +147,10 @@ fn internal(message: String) -> Failure {
 fn die_with(parent: i32) -> Result<(), Failure> {
     use rustix::process::{Signal, getppid, set_parent_process_death_signal};
     set_parent_process_death_signal(Some(Signal::KILL))
-        .map_err(|error| internal(format!("cannot bind this process to its parent: {error}")))?;
+        .map_err(|error| internal(format!("cannot set the parent death signal: {error}")))?;
     let now = getppid().map(|pid| pid.as_raw_nonzero().get());
     match now == Some(parent) {
         true => Ok(()),
-        false => Err(internal(format!("process {parent}, which started this node, is gone"))),
+        false => Err(internal(format!("process {parent}, which started this node, has exited"))),
     }
 }

@@ -10,9 +10,9 @@ use crate::support::{BINARY, Home, TIMEOUT};
 fn a_disk_that_fails_while_it_runs_ends_the_process_with_code_3() {
     let home = Home::formatted("");
 
-    // No file may grow beyond 256 KiB (512 where the shell counts in larger blocks): writes to the log fail then as on a full disk (EFBIG). The signal that the
-    // kernel sends with that error is ignored, in the shell and what it becomes.
-    let limited = r#"trap '' XFSZ; ulimit -f "$1"; shift; exec "$@""#;
+    // No file may grow beyond 256 KiB (512 KiB if the shell counts in larger blocks). Writes to the
+    // log then fail with EFBIG, as they would on a full disk.
+    let limited = r#"ulimit -f "$1"; shift; exec "$@""#;
     let blocks = (256 << 10) / 512;
     let mut command = Command::new("sh");
     command.args(["-c", limited, "sh", &blocks.to_string(), BINARY, "run", "-c", &home.config()]);
@@ -22,9 +22,7 @@ fn a_disk_that_fails_while_it_runs_ends_the_process_with_code_3() {
     let status = process.wait(TIMEOUT).unwrap();
     let log = home.log();
     assert_eq!(status.code(), Some(3), "{log}");
-    for expected in
-        ["File too large", ".log", "the node promised nothing from then on; repair the disk"]
-    {
+    for expected in ["File too large", ".log", "nothing was acknowledged after this failure"] {
         assert!(log.contains(expected), "no {expected:?} in\n{log}");
     }
 

@@ -3,6 +3,7 @@
 mod admin;
 mod disk_failure;
 mod format;
+mod host;
 mod log;
 mod run;
 mod server;

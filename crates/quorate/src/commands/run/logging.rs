@@ -1,31 +1,189 @@
-//! The log on stderr: a line an event, with fields as key=value or as JSON.
+//! The log on stderr, as text or JSON. Logging never blocks or stops the node, and text from
+//! outside can neither start a line nor control a terminal.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal as _};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, panic, process};
 
+use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
-use crate::failure::Failure;
+use super::queue::Queue;
+use crate::failure::{Exit, Failure};
 
-/// How log lines look.
+/// How long the process waits at exit for stderr to accept the last lines.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
     /// Time, level, module, message and key=value fields.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Starts logging. `level` is a level, or filters such as `info,quorate_core=debug`.
-pub(crate) fn start(level: &str, format: Format) -> Result<(), Failure> {
-    let filter = EnvFilter::try_new(level).map_err(|error| {
-        Failure::new(format!("--log {level}: {error}")).next(
-            "give error, warn, info, debug or trace, or filters such as info,quorate_node=debug",
-        )
-    })?;
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr);
-    match format {
-        Format::Text => log.with_ansi(io::stderr().is_terminal()).init(),
-        Format::Json => log.json().flatten_event(true).init(),
+/// The running log.
+#[derive(Clone)]
+pub(super) struct Log {
+    queue: Arc<Queue>,
+    format: Format,
+}
+
+impl Log {
+    /// Starts logging, and makes a panic on any thread exit with [`Exit::Internal`].
+    pub(super) fn start(level: &str, format: Format) -> Result<Log, Failure> {
+        let filter = parse_filter(level).map_err(|reason| {
+            Failure::new(format!("invalid --log or QUORATE_LOG value {level:?}: {reason}")).next(
+                "use error, warn, info, debug or trace, or filters such as info,quorate_node=debug",
+            )
+        })?;
+        let report = |total| {
+            tracing::warn!(total, "log lines were dropped because stderr was blocked or failing");
+        };
+        let queue = Queue::start(io::stderr(), report)
+            .map_err(|error| super::internal(format!("cannot start the log thread: {error}")))?;
+        let log = Log { queue, format };
+        let writer = log.clone();
+        let builder = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter);
+        let builder = builder.with_writer(move || writer.clone());
+        match format {
+            Format::Text => {
+                builder.with_ansi(io::stderr().is_terminal()).fmt_fields(EscapedFields).init();
+            }
+            Format::Json => builder.json().flatten_event(true).init(),
+        }
+        log.exit_on_panic();
+        Ok(log)
     }
-    Ok(())
+
+    /// Writes the remaining lines and the failure, if any. The returned failure has no message,
+    /// because printing it directly could block.
+    pub(super) fn finish(self, result: Result<(), Failure>) -> Result<(), Failure> {
+        let result = result.map_err(|failure| {
+            self.queue.push(format!("{failure}\n"));
+            Failure::new("").exit(failure.exit)
+        });
+        self.queue.flush(FLUSH_TIMEOUT);
+        result
+    }
+
+    fn exit_on_panic(&self) {
+        let queue = self.queue.clone();
+        panic::set_hook(Box::new(move |panic| {
+            let message = escape(&panic.to_string());
+            queue.push(format!("error: internal error, please report it: {message}\n"));
+            let backtrace = Backtrace::capture();
+            if backtrace.status() == BacktraceStatus::Captured {
+                queue.push(format!("{backtrace}\n"));
+            }
+            queue.flush(FLUSH_TIMEOUT);
+            process::exit(Exit::Internal as i32);
+        }));
+    }
+}
+
+/// The subscriber writes each event in one call.
+impl io::Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let line = String::from_utf8_lossy(bytes);
+        self.queue.push(match self.format {
+            // Its fields are already escaped, and its own colours must stay.
+            Format::Text => line.into_owned(),
+            // JSON itself escapes only the characters below U+0020.
+            Format::Json => escape(line.trim_end()) + "\n",
+        });
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Rejects a misspelled level, which `EnvFilter` would take for a module and then log nothing.
+fn parse_filter(filter: &str) -> Result<EnvFilter, String> {
+    let mut directives = filter.split(',').filter(|directive| !directive.is_empty()).peekable();
+    directives.peek().ok_or("it is empty")?;
+    let names_module = |word: &str| word.starts_with("quorate") || word.contains(['=', '[', ']']);
+    match directives.find(|word| !names_module(word) && word.parse::<LevelFilter>().is_err()) {
+        Some(word) => Err(format!("{word:?} is not a log level")),
+        None => EnvFilter::try_new(filter).map_err(|error| error.to_string()),
+    }
+}
+
+struct EscapedFields;
+
+impl<'a> FormatFields<'a> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut out: Writer<'a>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        out.write_str(&escape(&text))
+    }
+}
+
+/// Escapes control characters, line separators and bidirectional overrides in JSON's notation.
+fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        if c == '\n' {
+            escaped.push_str("\\n");
+        } else if c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{env, thread};
+
+    use clap::ValueEnum as _;
+
+    use super::*;
+
+    /// The log and the panic hook are global, so this test runs itself in a child process.
+    #[test]
+    fn outside_text_is_escaped_and_a_panic_exits_with_code_4() {
+        const CHILD: &str = "QUORATE_TEST_LOG_FORMAT";
+        let text = "a\nINFO forged\r\x1b[31m\x7f\u{9b}\u{2028}\u{202e}z";
+        if let Ok(format) = env::var(CHILD) {
+            Log::start("info", Format::from_str(&format, false).unwrap()).unwrap();
+            let _span = tracing::info_span!("span", %text).entered();
+            tracing::warn!(%text, plain = text, "{text}");
+            thread::spawn(move || panic!("{text}")).join().unwrap();
+        }
+        for format in ["text", "json"] {
+            let mut child = process::Command::new(env::current_exe().unwrap());
+            child.arg("a_panic_exits_with_code_4").env(CHILD, format);
+            let output = child.env("RUST_LIB_BACKTRACE", "0").output().unwrap();
+            let log = String::from_utf8(output.stderr).unwrap();
+            assert_eq!(output.status.code(), Some(4), "{log}");
+            assert!(log.chars().all(|c| matches!(c, '\n' | ' '..='~')), "{log:?}");
+            let [event, panic] = log.lines().collect::<Vec<_>>()[..] else { panic!("{log}") };
+            assert!(event.contains("a\\nINFO") && panic.starts_with("error: internal"), "{log}");
+            if format == "json" {
+                let event: serde_json::Value = serde_json::from_str(event).unwrap();
+                assert_eq!(event["text"], text);
+            }
+        }
+    }
+
+    #[test]
+    fn an_unknown_level_is_refused() {
+        for filter in ["warning", "fatal", "", ",", "info,verbose", "quorate=loud"] {
+            assert!(parse_filter(filter).is_err(), "{filter}");
+        }
+        for filter in ["WARN", "off", "info,", "error,quorate_node=debug", "quorate_node"] {
+            assert!(parse_filter(filter).is_ok(), "{filter}");
+        }
+    }
 }
