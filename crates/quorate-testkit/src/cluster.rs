@@ -176,13 +176,20 @@ impl ProcessCluster {
         })
     }
 
-    /// Returns the ERROR and FATAL lines that Java nodes have logged.
+    /// Returns the ERROR and FATAL lines that Java nodes have logged, each with its exception.
     pub fn java_errors(&self) -> Result<Vec<String>> {
         let mut found = Vec::new();
         for node in self.nodes().filter(|node| node.is_java() && node.log().exists()) {
-            let is_error = |line: &str| line.contains(" ERROR ") || line.contains("FATAL");
-            let lines = matching_lines(&node.log(), is_error)?;
-            found.extend(lines.into_iter().map(|line| format!("{}: {line}", node.name())));
+            let lines = matching_lines(&node.log(), |_| true)?;
+            for (index, line) in lines.iter().enumerate() {
+                if line.contains(" ERROR ") || line.contains("FATAL") {
+                    // A log line starts with the date, a stack trace with the exception.
+                    let next =
+                        lines.get(index + 1).filter(|it| it.starts_with(char::is_alphabetic));
+                    let exception = next.map(|it| format!(" ({it})")).unwrap_or_default();
+                    found.push(format!("{}: {line}{exception}", node.name()));
+                }
+            }
         }
         Ok(found)
     }

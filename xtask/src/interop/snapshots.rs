@@ -57,11 +57,11 @@ const SLICE_BYTES: u32 = 4 << 10;
 
 /// The errors that Java may log: a newly elected Java leader rejects requests until it is active,
 /// the last controllers to stop find no successor, and a busy machine is slow.
-const EXPECTED_ERRORS: [&str; 4] = [
-    "error handling request RequestHeader(apiKey=CONTROLLER_REGISTRATION",
-    "error handling request RequestHeader(apiKey=BROKER_HEARTBEAT",
-    "Graceful shutdown of RaftClient failed",
-    "Exceptionally slow controller event",
+const EXPECTED_ERRORS: [&[&str]; 4] = [
+    &["handling request RequestHeader(apiKey=CONTROLLER_REGISTRATION", "NotControllerException"],
+    &["handling request RequestHeader(apiKey=BROKER_HEARTBEAT", "NotControllerException"],
+    &["Graceful shutdown of RaftClient failed"],
+    &["Exceptionally slow controller event"],
 ];
 
 pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
@@ -186,7 +186,9 @@ impl Scenario {
             Ok(dumped.clone())
         })?;
         say_errors(&check, &self.quorum)?;
-        let unexpected = |line: &String| !EXPECTED_ERRORS.iter().any(|text| line.contains(text));
+        let unexpected = |line: &String| {
+            !EXPECTED_ERRORS.iter().any(|parts| parts.iter().all(|part| line.contains(part)))
+        };
         if let Some(line) = self.quorum.java_errors()?.into_iter().find(unexpected) {
             bail!("an error of Java's: {line}");
         }
