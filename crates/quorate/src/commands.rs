@@ -2,6 +2,7 @@
 
 pub(crate) mod dev;
 pub(crate) mod format;
+pub(crate) mod generate;
 pub(crate) mod info;
 pub(crate) mod log;
 pub(crate) mod quorum;

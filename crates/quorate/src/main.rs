@@ -57,6 +57,9 @@ enum Command {
     /// Creates, lists, verifies and dumps metadata snapshots.
     #[command(subcommand)]
     Snapshot(snapshot::Command),
+    /// Generates shell completions and man pages.
+    #[command(subcommand)]
+    Generate(commands::generate::Command),
 }
 
 fn main() -> ExitCode {
@@ -82,6 +85,7 @@ fn main() -> ExitCode {
         }
         Command::Quorum(command) => quorum::run(command, out),
         Command::Snapshot(command) => snapshot::run(command, out),
+        Command::Generate(command) => commands::generate::run(command, out),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
