@@ -50,7 +50,8 @@ fn demo(release: &Release, binary: &Path, dir: &Path) -> Result<String> {
     Ok(format!("Kafka {} kept working through a controller failure", release.version()))
 }
 
-fn round_trip(tools: &Tools, topic: &str, messages: &[&str]) -> Result<()> {
+/// Creates a topic, and checks that the messages produced to it can be consumed.
+pub(crate) fn round_trip(tools: &Tools, topic: &str, messages: &[&str]) -> Result<()> {
     tools.succeeds(&format!("kafka-topics --create --topic {topic}"), &["Created topic"])?;
     tools.produce(topic, messages)?;
     println!("Created the topic {topic:?} and produced: {}.", messages.join(", "));

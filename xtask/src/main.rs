@@ -6,8 +6,10 @@
 mod bench;
 mod binary;
 mod ci;
+mod compat;
 mod demo;
 mod dirs;
+mod dist;
 mod explore;
 mod fix;
 mod fuzz;
@@ -37,6 +39,10 @@ enum Check {
     Ci(ci::Options),
     /// Runs the full form of every check that CI shortens.
     Nightly(nightly::Options),
+    /// Builds a tarball and a Debian package.
+    Dist(dist::Options),
+    /// Checks that programs and data directories of the baseline release still work.
+    Compat(compat::Options),
     /// Formats the tree and applies clippy's suggestions.
     Fix,
     /// Checks the codec against bytes encoded by Kafka.
@@ -73,6 +79,8 @@ fn main() -> ExitCode {
     let (name, result) = match Check::parse() {
         Check::Ci(options) => ("ci".to_owned(), ci::run(&options)),
         Check::Nightly(options) => ("nightly".to_owned(), nightly::run(&options)),
+        Check::Dist(options) => ("dist".to_owned(), dist::run(&options)),
+        Check::Compat(options) => ("compat".to_owned(), compat::run(&options)),
         Check::Fix => ("fix".to_owned(), fix::run()),
         Check::Vectors(options) => ("vectors".to_owned(), vectors::run(&options)),
         Check::Dirs(options) => ("dirs".to_owned(), dirs::run(&options)),

@@ -1,0 +1,71 @@
+//! Checks that each way of installing yields a working controller. Nothing is installed on the
+//! system: everything goes to a temporary directory outside the checkout.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use quorate_testkit::kafka::VERSIONS;
+use quorate_testkit::{NodeSpec, ProcessCluster, Release, TIMEOUT, Tools, run};
+
+use crate::demo::round_trip;
+use crate::step::{cargo, root, succeed};
+
+/// Checks the Debian package, and that the tarball holds the same binary.
+pub(super) fn archives(tarball: &Path, package: &Path) -> Result<String> {
+    let dir = tempfile::tempdir()?;
+    let dir = dir.path();
+    succeed(Command::new("dpkg-deb").arg("--extract").arg(package).arg(dir))?;
+    succeed(
+        Command::new("tar").args(["--strip-components=1", "-xf"]).arg(tarball).current_dir(dir),
+    )?;
+    let binary = dir.join("usr/bin/quorate");
+    ensure!(fs::read(&binary)? == fs::read(dir.join("bin/quorate"))?, "the binaries differ");
+    verify_unit(dir)?;
+    serve_broker(&binary, &dir.join("etc/quorate/controller.properties"), dir)
+}
+
+/// Packages every crate and builds it from its archive.
+pub(super) fn cargo_package() -> Result<String> {
+    succeed(cargo().args(["package", "--workspace", "--locked"]))?;
+    Ok(String::new())
+}
+
+/// Installs the last commit from a git URL.
+pub(super) fn cargo_install() -> Result<String> {
+    let dir = tempfile::tempdir()?;
+    let dir = dir.path();
+    let mut install = cargo();
+    install.args(["install", "--locked", "--git", &format!("file://{}", root().display())]);
+    succeed(install.args(["quorate", "--root"]).arg(dir).current_dir(dir))?;
+    serve_broker(&dir.join("bin/quorate"), &root().join("packaging/controller.properties"), dir)
+}
+
+fn verify_unit(dir: &Path) -> Result<()> {
+    let unit = fs::read_to_string(dir.join("usr/lib/systemd/system/quorate.service"))?;
+    let relocated = dir.join("quorate.service");
+    fs::write(&relocated, unit.replace("ExecStart=", &format!("ExecStart={}", dir.display())))?;
+    let mut verify = Command::new("systemd-analyze");
+    let output = run(verify.args(["verify", "--man=no"]).arg(relocated), TIMEOUT)?;
+    // An unknown key is only a warning, so look at the output too.
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success() && !warnings.contains("quorate"), "systemd: {warnings}");
+    Ok(())
+}
+
+/// Runs a controller with the sample configuration, on another port and directory.
+fn serve_broker(binary: &Path, sample: &Path, dir: &Path) -> Result<String> {
+    let release = Release::install(VERSIONS[0])?;
+    let builder = ProcessCluster::builder(binary, dir).release(&release);
+    let mut cluster = builder.controllers([NodeSpec::quorate()]).format()?;
+    let node = cluster.node(1)?;
+    let config = fs::read_to_string(sample)?
+        .replace(":9093", &format!(":{}", node.port()))
+        .replace("/var/lib/quorate", &node.data().to_string_lossy());
+    fs::write(node.config(), config)?;
+    cluster.start(1)?;
+    cluster.launch_brokers(&[11], &NodeSpec::broker(&release, 1))?;
+    round_trip(&Tools::via_brokers(&release, &cluster), "installed", &["one", "two"])?;
+    Ok(format!("served a Kafka {} broker", release.version()))
+}
