@@ -42,4 +42,5 @@ pub(crate) enum Key {
         user: Box<str>,
     },
     Token(Box<str>),
+    ZkMigration,
 }

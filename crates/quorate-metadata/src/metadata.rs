@@ -112,6 +112,11 @@ impl Metadata {
         self.summary.next_producer_id
     }
 
+    /// Whether a migration from ZooKeeper (KIP-866) has started and was not finalized.
+    pub fn has_unfinished_zk_migration(&self) -> bool {
+        self.encoded.get(&Key::ZkMigration).is_some()
+    }
+
     /// Looks up a topic by id.
     pub fn topic(&self, id: Uuid) -> Option<Topic<'_>> {
         self.topics.get(id)

@@ -19,6 +19,10 @@ use crate::{Broker, Metadata, MetadataVersion, PartitionId, PartitionSet, broker
 
 type Result<T = ()> = std::result::Result<T, ApplyErrorKind>;
 
+/// The states of an unfinished migration from ZooKeeper (KIP-866).
+const MIGRATION: i8 = 1;
+const PRE_MIGRATION: i8 = 2;
+
 /// Turns records into writes.
 pub(crate) struct Replay<'a> {
     state: &'a mut Metadata,
@@ -111,8 +115,14 @@ impl<'a> Replay<'a> {
                 check_known(name, &record.unknown)?;
                 self.remove(Key::Token(record.token_id.into()))
             }
-            // The migration from ZooKeeper is over before Kafka 4.0, and with it its state.
-            MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => Ok(()),
+            // Differs from Kafka 4, which drops the state. Kafka 3.9 needs it to finish a migration.
+            MetadataRecord::ZkMigrationState(record) => match record.zk_migration_state {
+                MIGRATION | PRE_MIGRATION => {
+                    self.put(Key::ZkMigration, MetadataRecord::ZkMigrationState(record))
+                }
+                _ => self.remove(Key::ZkMigration),
+            },
+            MetadataRecord::NoOp(_) => Ok(()),
             MetadataRecord::BeginTransaction(_)
             | MetadataRecord::EndTransaction(_)
             | MetadataRecord::AbortTransaction(_) => Err(ApplyErrorKind::Transaction {

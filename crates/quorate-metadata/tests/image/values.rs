@@ -195,10 +195,25 @@ fn tokens_are_renewed_and_removed() {
 #[test]
 fn some_records_do_nothing() {
     let mut log = Log::at(NEWEST);
-    let migration = ZkMigrationStateRecord { zk_migration_state: 2, ..Default::default() };
+    let migration = ZkMigrationStateRecord { zk_migration_state: 0, ..Default::default() };
     let mut no_op = NoOpRecord::default();
     no_op.unknown.push(9, Bytes::from_static(b"?"));
     log.append([MetadataRecord::NoOp(no_op), MetadataRecord::ZkMigrationState(migration)]);
+    assert_eq!(log.kept(), []);
+}
+
+#[test]
+fn snapshots_keep_the_state_of_an_unfinished_zookeeper_migration() {
+    let state = |zk_migration_state| {
+        let record = ZkMigrationStateRecord { zk_migration_state, ..Default::default() };
+        MetadataRecord::ZkMigrationState(record)
+    };
+    let mut log = Log::at(21);
+    for unfinished in [2, 1] {
+        log.append([state(unfinished)]);
+        assert_eq!(log.kept(), [state(unfinished)]);
+    }
+    log.append([state(3)]);
     assert_eq!(log.kept(), []);
 }
 
