@@ -7,6 +7,7 @@ use quorate_wire::message as wire;
 use crate::common::changed;
 use crate::server::error_message;
 
+const UPGRADE: i8 = 1;
 const KRAFT_VERSION: &str = "kraft.version";
 /// From here on features have no results of their own.
 const TOP_LEVEL_SINCE: i16 = 2;
@@ -18,6 +19,18 @@ pub(crate) fn request_in(
     version: i16,
 ) -> Result<UpdateKRaftVersionRequest, wire::UpdateFeaturesResponse> {
     match request.feature_updates.as_slice() {
+        // An upgrade cannot be undone, so a downgrade request must never cause one.
+        [update]
+            if update.feature == KRAFT_VERSION
+                && update.upgrade_type != UPGRADE
+                && update.max_version_level > 0 =>
+        {
+            let message = "only an upgrade request can set kraft.version above 0";
+            Err(response_out(
+                &Changed::refused(ErrorCode::INVALID_UPDATE_VERSION, message),
+                version,
+            ))
+        }
         [update] if update.feature == KRAFT_VERSION => Ok(UpdateKRaftVersionRequest {
             version: KRaftVersion(update.max_version_level),
             validate_only: request.validate_only,
@@ -70,5 +83,20 @@ pub fn response_in(response: &wire::UpdateFeaturesResponse) -> Changed {
             changed(result.error_code, result.error_message.clone())
         }
         _ => changed(response.error_code, response.error_message.clone()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_upgrade_request_raises_the_level() {
+        let upgrade = UpdateKRaftVersionRequest { version: KRaftVersion(1), validate_only: false };
+        let mut request = request_out(&upgrade);
+        for (upgrade_type, error) in [(0, Some(95)), (1, None), (2, Some(95)), (3, Some(95))] {
+            request.feature_updates[0].upgrade_type = upgrade_type;
+            assert_eq!(request_in(&request, 2).err().map(|response| response.error_code), error);
+        }
     }
 }
