@@ -13,7 +13,7 @@ use quorate_core::{Instant, Offset};
 use quorate_driver::service::Ticket;
 use quorate_metadata::BootstrapRecords;
 use quorate_wire::metadata::{AbortTransactionRecord, MetadataRecord};
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use crate::ControllerConfig;
 use crate::active::Active;
@@ -125,6 +125,12 @@ impl Activation {
             _ => {
                 let version = turn.metadata_version().name();
                 info!(metadata.version = %version, "this node is the active controller");
+                if turn.latest().has_unfinished_zk_migration() {
+                    warn!(
+                        "the migration from ZooKeeper is unfinished, and this controller does not \
+                         write to ZooKeeper; finish the migration with Kafka 3.9 controllers"
+                    );
+                }
                 return Role::Active(Box::new(Active::new(turn)));
             }
         };

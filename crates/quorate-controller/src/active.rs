@@ -9,12 +9,14 @@ use quorate_wire::metadata::{MetadataRecord, NoOpRecord};
 use tracing::warn;
 
 use crate::brokers::Brokers;
+use crate::features::PendingUpdates;
 use crate::tokens::Tokens;
 use crate::turn::Turn;
 
 /// The state of the active controller that is not in the log.
 pub(crate) struct Active {
     pub(crate) brokers: Brokers,
+    pub(crate) feature_updates: PendingUpdates,
     pub(crate) tokens: Tokens,
     next_no_op: Option<Instant>,
 }
@@ -23,6 +25,7 @@ impl Active {
     pub(crate) fn new(turn: &mut Turn<'_, '_>) -> Active {
         Active {
             brokers: Brokers::new(turn),
+            feature_updates: PendingUpdates::new(),
             tokens: Tokens::new(turn),
             next_no_op: next_no_op(turn),
         }

@@ -22,12 +22,12 @@ use tracing::error;
 
 pub(crate) use self::heartbeat::heartbeat;
 use self::offsets::Offsets;
-pub(crate) use self::registration::register;
+pub(crate) use self::registration::{register, unregister};
 use self::removal::FenceReason;
 pub(crate) use self::removal::Removals;
 use self::sessions::Sessions;
 use crate::error::{ApiError, code};
-use crate::partitions::{PendingAlteration, Sweeps};
+use crate::partitions::{PendingAlteration, PendingElection, Sweeps};
 use crate::turn::Turn;
 use crate::warnings::RateLimit;
 
@@ -43,8 +43,9 @@ pub(crate) struct Brokers {
     removals: Removals,
     sweeps: Sweeps,
     alterations: VecDeque<PendingAlteration>,
+    elections: VecDeque<PendingElection>,
     /// The kinds of work, starting with the one that has waited longest.
-    rotation: [Work; 3],
+    rotation: [Work; 4],
     paused_until: Instant,
     /// Limits the warnings about rejected registrations, by error code.
     rejections: BTreeMap<i16, RateLimit>,
@@ -55,6 +56,7 @@ enum Work {
     Removal,
     Sweep,
     Alteration,
+    Election,
 }
 
 impl Brokers {
@@ -67,7 +69,8 @@ impl Brokers {
             removals: Removals::new(turn.latest()),
             sweeps: Sweeps::new(turn),
             alterations: VecDeque::new(),
-            rotation: [Work::Removal, Work::Sweep, Work::Alteration],
+            elections: VecDeque::new(),
+            rotation: [Work::Removal, Work::Sweep, Work::Alteration, Work::Election],
             paused_until: Instant::default(),
             rejections: BTreeMap::new(),
         }
@@ -135,6 +138,22 @@ impl Brokers {
         Ok(())
     }
 
+    /// Like [`Brokers::append`], in one batch.
+    pub(crate) fn append_atomic(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        records: Vec<MetadataRecord>,
+    ) -> Result<(), ApiError> {
+        if let Some(ticket) = turn.append_atomic(records)? {
+            self.offsets.on_append(ticket);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn queue_election(&mut self, election: PendingElection) {
+        self.elections.push_back(election);
+    }
+
     pub(crate) fn continue_later(&mut self, alteration: PendingAlteration) {
         self.alterations.push_back(alteration);
     }
@@ -144,6 +163,7 @@ impl Brokers {
             Work::Removal => (!self.removals.is_empty()).then_some(self.paused_until),
             Work::Sweep => self.sweeps.deadline().map(|due| due.max(self.paused_until)),
             Work::Alteration => (!self.alterations.is_empty()).then_some(Instant::default()),
+            Work::Election => (!self.elections.is_empty()).then_some(Instant::default()),
         }
     }
 
@@ -157,6 +177,12 @@ impl Brokers {
             Work::Alteration => {
                 if let Some(alteration) = self.alterations.pop_front() {
                     alteration.step(self, turn);
+                }
+                Ok(())
+            }
+            Work::Election => {
+                if let Some(rest) = self.elections.pop_front().and_then(|it| it.step(self, turn)) {
+                    self.elections.push_front(rest);
                 }
                 Ok(())
             }

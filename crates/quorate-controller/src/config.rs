@@ -40,6 +40,11 @@ pub struct ControllerConfig {
     /// `unclean.leader.election.interval.ms`: the time between attempts to elect leaders for
     /// offline partitions that allow unclean elections.
     pub unclean_election_interval: Duration,
+    /// `unstable.feature.versions.enable`: whether feature levels in development are supported.
+    pub unstable_feature_versions: bool,
+    /// The ids in `controller.quorum.voters`. In a static quorum, feature levels can change only
+    /// when all of them have registered.
+    pub static_voters: Vec<NodeId>,
     /// The number of partitions in one step of a long operation, such as fencing a broker. Other
     /// requests are handled between steps, so larger steps delay them for longer.
     pub step_partitions: usize,
@@ -78,6 +83,11 @@ const SETTERS: &[(&str, Setter)] = &[
     ("remote.log.storage.system.enable", |config, text| {
         boolean(text).map(|value| config.remote_storage_enable = value)
     }),
+    ("unstable.feature.versions.enable", |config, text| {
+        boolean(text).map(|value| config.unstable_feature_versions = value)
+    }),
+    // No API of the controller's listener has an unstable version in Kafka 4.4.
+    ("unstable.api.versions.enable", |_, text| boolean(text).map(drop)),
     ("auto.leader.rebalance.enable", |config, text| {
         boolean(text).map(|value| config.auto_leader_rebalance_enable = value)
     }),
@@ -108,6 +118,8 @@ impl ControllerConfig {
             auto_leader_rebalance_enable: true,
             leader_imbalance_check_interval: Duration::from_secs(300),
             unclean_election_interval: Duration::from_secs(300),
+            unstable_feature_versions: false,
+            static_voters: Vec::new(),
             step_partitions: 1000,
             topic_defaults: BTreeMap::new(),
             security: SecurityConfig::default(),

@@ -236,7 +236,7 @@ impl Service for Controller {
     }
 
     fn features(&self) -> Features {
-        features::published(self.image.committed_summary())
+        features::published(&self.config, self.image.committed_summary())
     }
 
     fn authorizer(&self) -> Option<Arc<dyn Authorizer>> {
@@ -277,9 +277,14 @@ impl Service for Controller {
             }
             ServiceEvent::Appended { ticket, offsets } => role.on_appended(ticket, offsets),
             ServiceEvent::Response { call, response } => {
-                match turn.requests.raft_calls.remove(&call) {
-                    Some(reply) => quorum::on_response(turn.cx, &reply, response),
-                    None => registrar.on_response(turn.now(), call, response),
+                if let Some(reply) = turn.requests.raft_calls.remove(&call) {
+                    quorum::on_response(turn.cx, &reply, response);
+                } else if let Role::Active(active) = role
+                    && let Some(responder) = active.feature_updates.remove(&call)
+                {
+                    features::on_raft_response(turn, responder, response);
+                } else {
+                    registrar.on_response(turn.now(), call, response);
                 }
             }
             ServiceEvent::Tick => {

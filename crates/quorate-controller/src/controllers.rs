@@ -5,9 +5,13 @@ mod registrar;
 use quorate_wire::UnknownTags;
 use quorate_wire::message::{
     ControllerRegistrationRequest, ControllerRegistrationResponse, DescribeClusterBroker,
-    DescribeClusterRequest, DescribeClusterResponse,
+    DescribeClusterRequest, DescribeClusterResponse, UnregisterControllerRequest,
+    UnregisterControllerResponse,
 };
-use quorate_wire::metadata::{MetadataRecord, RegisterControllerRecord};
+use quorate_wire::metadata::{
+    MetadataRecord, RegisterControllerRecord, UnregisterControllerRecord,
+};
+use tracing::info;
 
 pub(crate) use self::registrar::Registrar;
 use crate::activation::unusable_error;
@@ -62,6 +66,32 @@ fn check_registration(request: &ControllerRegistrationRequest) -> Result<(), Str
         }
     }
     Ok(())
+}
+
+/// Handles UnregisterController (KIP-1312). A controller that is still running registers again.
+pub(crate) fn unregister(
+    _: &mut Active,
+    turn: &mut Turn<'_, '_>,
+    request: &UnregisterControllerRequest,
+) -> Result<UnregisterControllerResponse, ApiError> {
+    let controller_id = request.controller_id;
+    if controller_id == turn.config.node.0 {
+        let message = "Controller cannot unregister itself while it is active.";
+        return Err(ApiError::new(code::INVALID_REQUEST, message));
+    }
+    if !turn.metadata_version().supports_controller_unregistration() {
+        let message =
+            "The current MetadataVersion is too old to support controller unregistration.";
+        return Err(ApiError::new(code::UNSUPPORTED_VERSION, message));
+    }
+    if turn.latest().controller(controller_id).is_none() {
+        let message = format!("Controller ID {controller_id} is not currently registered.");
+        return Err(ApiError::new(code::CONTROLLER_ID_NOT_REGISTERED, message));
+    }
+    let record = UnregisterControllerRecord { controller_id, ..Default::default() };
+    turn.append_atomic([MetadataRecord::UnregisterController(record)])?;
+    info!(controller = controller_id, "unregistered controller");
+    Ok(UnregisterControllerResponse::default())
 }
 
 /// Handles DescribeCluster, from the committed registrations.

@@ -4,6 +4,10 @@
 /// fit into a protocol string.
 const MAX_MESSAGE_BYTES: usize = 1024;
 
+/// Entries of a response beyond this count get their code without a message, to keep the size of
+/// the response in proportion to the request.
+pub(crate) const MAX_MESSAGES: usize = 20_000;
+
 /// Kafka's error codes.
 pub(crate) mod code {
     pub(crate) const UNKNOWN_SERVER_ERROR: i16 = -1;
@@ -38,6 +42,10 @@ pub(crate) mod code {
     pub(crate) const TOPIC_DELETION_DISABLED: i16 = 73;
     pub(crate) const FENCED_LEADER_EPOCH: i16 = 74;
     pub(crate) const STALE_BROKER_EPOCH: i16 = 77;
+    pub(crate) const PREFERRED_LEADER_NOT_AVAILABLE: i16 = 80;
+    pub(crate) const ELIGIBLE_LEADERS_NOT_AVAILABLE: i16 = 83;
+    pub(crate) const ELECTION_NOT_NEEDED: i16 = 84;
+    pub(crate) const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
     pub(crate) const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
     pub(crate) const RESOURCE_NOT_FOUND: i16 = 91;
     pub(crate) const DUPLICATE_RESOURCE: i16 = 92;
@@ -53,6 +61,7 @@ pub(crate) mod code {
     pub(crate) const MISMATCHED_ENDPOINT_TYPE: i16 = 114;
     pub(crate) const UNSUPPORTED_ENDPOINT_TYPE: i16 = 115;
     pub(crate) const INVALID_REGISTRATION: i16 = 119;
+    pub(crate) const CONTROLLER_ID_NOT_REGISTERED: i16 = 136;
 }
 
 /// The failure of a request, or of one of its entries.

@@ -1,20 +1,57 @@
 //! Feature levels (KIP-584): their report in ApiVersions, and UpdateFeatures.
+//!
+//! The Raft layer owns `kraft.version` (KIP-853). It checks the voters, but does not know the
+//! brokers. So the whole request is validated here first, then the Raft layer upgrades its feature,
+//! and then the other levels are validated again and written in one batch.
 
-use quorate_core::message::KRaftVersion;
-use quorate_driver::service::Features;
-use quorate_metadata::Summary;
-use quorate_metadata::features::{KRAFT_VERSION, supported_ranges};
-use quorate_wire::message::UpdateFeaturesRequest;
+mod validation;
 
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use quorate_driver::service::{CallError, CallId, Features, ServiceRequest};
+use quorate_metadata::features::{
+    ELIGIBLE_LEADER_REPLICAS, KRAFT_VERSION, METADATA_VERSION, supported_ranges,
+};
+use quorate_metadata::{BROKER_RESOURCE, MetadataVersion, Summary};
+use quorate_wire::frame::{SIZE_LEN, encode_request};
+use quorate_wire::message::{
+    FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
+};
+use quorate_wire::metadata::{ConfigRecord, FeatureLevelRecord, MetadataRecord};
+use tracing::info;
+
+use self::validation::{UPGRADE, failure, validate};
+use crate::active::Active;
+use crate::configs::schema::MIN_INSYNC_REPLICAS;
 use crate::error::{ApiError, code};
-use crate::quorum;
+use crate::quorum::decode_response;
 use crate::request::Responder;
 use crate::turn::Turn;
+use crate::{ControllerConfig, configs};
+
+/// The version of the UpdateFeatures request to the Raft layer.
+const RAFT_REQUEST_VERSION: i16 = 2;
+
+/// The requests that wait for the Raft layer.
+pub(crate) type PendingUpdates = BTreeMap<CallId, Responder<UpdateFeaturesRequest>>;
+
+/// Lists the levels that this node supports. Only `metadata.version` has an unstable level.
+pub(crate) fn supported(
+    config: &ControllerConfig,
+) -> impl Iterator<Item = (&'static str, RangeInclusive<i16>)> {
+    let (lowest, unstable) = MetadataVersion::levels();
+    supported_ranges().map(move |(name, range)| match name {
+        METADATA_VERSION if config.unstable_feature_versions => (name, lowest..=unstable),
+        _ => (name, range),
+    })
+}
 
 /// Returns the supported and the committed feature levels.
-pub(crate) fn published(committed: &Summary) -> Features {
+pub(crate) fn published(config: &ControllerConfig, committed: &Summary) -> Features {
     let mut features = Features::default();
-    features.supported.extend(supported_ranges().map(|(name, range)| (name.to_owned(), range)));
+    features.supported.extend(supported(config).map(|(name, range)| (name.to_owned(), range)));
     if committed.metadata_version().is_some() {
         let levels = committed.features().map(|(name, level)| (name.to_owned(), level));
         features.finalized.extend(levels);
@@ -23,43 +60,126 @@ pub(crate) fn published(committed: &Summary) -> Features {
     features
 }
 
-/// Handles UpdateFeatures. The Raft layer owns `kraft.version` (KIP-853). It checks the leadership
-/// and the voters, but it does not know the brokers.
-pub(crate) fn update(turn: &mut Turn<'_, '_>, responder: Responder<UpdateFeaturesRequest>) {
-    match responder.request().feature_updates.as_slice() {
-        [update] if update.feature == KRAFT_VERSION => {
-            match check_brokers(turn, update.max_version_level) {
-                Ok(()) => quorum::call(turn, responder),
-                Err(error) => responder.respond(turn, Err(error)),
-            }
+/// Handles UpdateFeatures.
+pub(crate) fn update(
+    active: &mut Active,
+    turn: &mut Turn<'_, '_>,
+    responder: Responder<UpdateFeaturesRequest>,
+) {
+    let updates = match validate(turn, responder.request()) {
+        Ok(updates) => updates,
+        Err(error) => return responder.respond(turn, Err(error)),
+    };
+    let kraft = updates.iter().find(|it| it.feature == KRAFT_VERSION && it.upgrade_type == UPGRADE);
+    let result = match kraft.map(|update| raft_request(&responder, update)) {
+        Some(Some(request)) => {
+            active.feature_updates.insert(turn.cx.call_raft(request), responder);
+            return;
         }
-        _ => {
-            let operation = "UpdateFeatures for anything but kraft.version alone";
-            responder.reply.fail_unimplemented(turn, code::INVALID_REQUEST, operation);
+        Some(None) => Err(ApiError::bare(code::UNKNOWN_SERVER_ERROR)),
+        None => write(turn, responder.request(), updates),
+    };
+    responder.respond(turn, result);
+}
+
+/// Continues a request after the Raft layer has handled its `kraft.version`.
+pub(crate) fn on_raft_response(
+    turn: &mut Turn<'_, '_>,
+    responder: Responder<UpdateFeaturesRequest>,
+    response: Result<Bytes, CallError>,
+) {
+    let result = check_raft_response(response)
+        .and_then(|()| validate(turn, responder.request()))
+        .and_then(|updates| write(turn, responder.request(), updates));
+    responder.respond(turn, result);
+}
+
+fn raft_request(
+    responder: &Responder<UpdateFeaturesRequest>,
+    update: &FeatureUpdateKey,
+) -> Option<ServiceRequest> {
+    let request = UpdateFeaturesRequest {
+        feature_updates: vec![FeatureUpdateKey {
+            feature: KRAFT_VERSION.to_owned(),
+            max_version_level: update.max_version_level,
+            ..Default::default()
+        }],
+        validate_only: responder.request().validate_only,
+        ..Default::default()
+    };
+    let frame = Bytes::from(encode_request(RAFT_REQUEST_VERSION, 0, "", &request).ok()?.concat());
+    ServiceRequest::parse(frame.slice(SIZE_LEN..), responder.reply.request.context().clone()).ok()
+}
+
+fn check_raft_response(response: Result<Bytes, CallError>) -> Result<(), ApiError> {
+    let frame = response.map_err(|_| ApiError::not_controller(None))?;
+    let response = decode_response::<UpdateFeaturesRequest>(RAFT_REQUEST_VERSION, &frame)
+        .ok_or(ApiError::bare(code::UNKNOWN_SERVER_ERROR))?;
+    match response.error_code {
+        code::NONE => Ok(()),
+        code::NOT_LEADER_OR_FOLLOWER | code::BROKER_NOT_AVAILABLE => {
+            Err(ApiError::not_controller(None))
         }
+        code => Err(failure(code, &response.error_message.unwrap_or_default())),
     }
 }
 
-/// Checks that every registered broker supports an upgrade of `kraft.version` to `level`.
-fn check_brokers(turn: &Turn<'_, '_>, level: i16) -> Result<(), ApiError> {
-    let (_, KRaftVersion(highest)) = KRaftVersion::SUPPORTED;
-    if level <= turn.kraft_version() || level > highest {
-        return Ok(());
+/// Writes valid updates. As in Kafka, an unchanged level gets a record too.
+fn write(
+    turn: &mut Turn<'_, '_>,
+    request: &UpdateFeaturesRequest,
+    mut updates: Vec<&FeatureUpdateKey>,
+) -> Result<UpdateFeaturesResponse, ApiError> {
+    updates.retain(|update| update.feature != KRAFT_VERSION);
+    // The other features can depend on it.
+    updates.sort_by_key(|update| update.feature != METADATA_VERSION);
+    let enables_elr =
+        updates.iter().any(|it| it.feature == ELIGIBLE_LEADER_REPLICAS && it.max_version_level > 0);
+    let mut records = if enables_elr { uniform_min_isr(turn) } else { Vec::new() };
+    records.extend(updates.iter().map(|update| {
+        MetadataRecord::FeatureLevel(FeatureLevelRecord {
+            name: update.feature.clone(),
+            feature_level: update.max_version_level,
+            ..Default::default()
+        })
+    }));
+    if request.validate_only {
+        turn.check_atomic(records)?;
+    } else {
+        turn.append_atomic(records)?;
+        for FeatureUpdateKey { feature, max_version_level: level, .. } in updates {
+            info!(feature, level, "setting a feature level");
+        }
     }
-    for broker in turn.latest().brokers() {
-        let feature = broker.record().features.iter().find(|entry| entry.name == KRAFT_VERSION);
-        let range = feature.map(|entry| (entry.min_supported_version, entry.max_supported_version));
-        let reason = match range {
-            Some((min, max)) if (min..=max).contains(&level) => continue,
-            None | Some((_, 0)) => "does not support this feature.".to_owned(),
-            Some((min, max)) => format!("only supports versions {min}-{max}"),
-        };
-        let message = format!(
-            "The update failed for all features since the following feature had an error: \
-             Invalid update version {level} for feature {KRAFT_VERSION}. Broker {} {reason}",
-            broker.id()
-        );
-        return Err(ApiError::new(code::INVALID_UPDATE_VERSION, message));
-    }
-    Ok(())
+    let results = request.feature_updates.iter().map(|update| UpdatableFeatureResult {
+        feature: update.feature.clone(),
+        error_message: Some("NONE".to_owned()),
+        ..Default::default()
+    });
+    Ok(UpdateFeaturesResponse {
+        error_message: None,
+        results: results.collect(),
+        ..Default::default()
+    })
+}
+
+/// Returns the records that give all nodes the same default `min.insync.replicas`. The ELR is
+/// correct only if the controller knows the value that each partition leader uses (KIP-966).
+fn uniform_min_isr(turn: &Turn<'_, '_>) -> Vec<MetadataRecord> {
+    let (latest, name) = (turn.latest(), MIN_INSYNC_REPLICAS.name);
+    let is_set = |resource: &str| latest.config(BROKER_RESOURCE, resource, name).is_some();
+    let record = |resource: &str, value| {
+        MetadataRecord::Config(ConfigRecord {
+            resource_type: BROKER_RESOURCE,
+            resource_name: resource.to_owned(),
+            name: name.to_owned(),
+            value,
+            ..Default::default()
+        })
+    };
+    let value = configs::static_min_insync_replicas(turn.config).to_string();
+    let default = (!is_set("")).then(|| record("", Some(value)));
+    let brokers =
+        latest.config_resources(BROKER_RESOURCE).filter(|id| !id.is_empty() && is_set(id));
+    default.into_iter().chain(brokers.map(|id| record(id, None))).collect()
 }

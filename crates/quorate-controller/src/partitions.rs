@@ -1,4 +1,4 @@
-//! Changes of existing partitions: leaders, ISRs, eligible leader replicas and directories.
+//! Changes of existing partitions: replicas, leaders, ISRs, ELRs and directories.
 //!
 //! Every change comes from a [`Planner`], which takes all unavailable brokers out of the ISR,
 //! whichever operation asked for the change. Operations can therefore overlap and visit
@@ -7,12 +7,16 @@
 mod alter;
 mod change;
 mod directories;
+mod elect;
 mod planner;
+mod reassign;
 mod reassignments;
 mod sweeps;
 
 pub(crate) use self::alter::{PendingAlteration, alter_partition};
 pub(crate) use self::directories::assign_directories;
+pub(crate) use self::elect::{PendingElection, elect_leaders};
 pub(crate) use self::planner::Planner;
+pub(crate) use self::reassign::reassign;
 pub(crate) use self::reassignments::list_reassignments;
 pub(crate) use self::sweeps::Sweeps;

@@ -5,7 +5,7 @@ use quorate_driver::service::{CallError, Context};
 use quorate_wire::Message;
 use quorate_wire::message::{
     AddRaftVoterRequest, ApiKey, DescribeQuorumRequest, RemoveRaftVoterRequest, Request,
-    ResponseHeader, UpdateFeaturesRequest, response_header_version,
+    ResponseHeader, response_header_version,
 };
 
 use crate::error::{ApiError, code};
@@ -51,9 +51,6 @@ fn error_code(api: ApiKey, version: i16, frame: &Bytes) -> Option<i16> {
         ApiKey::AddRaftVoter => decode_response::<AddRaftVoterRequest>(version, frame)?.error_code,
         ApiKey::RemoveRaftVoter => {
             decode_response::<RemoveRaftVoterRequest>(version, frame)?.error_code
-        }
-        ApiKey::UpdateFeatures => {
-            decode_response::<UpdateFeaturesRequest>(version, frame)?.error_code
         }
         ApiKey::DescribeQuorum => {
             let response = decode_response::<DescribeQuorumRequest>(version, frame)?;

@@ -1,26 +1,26 @@
-//! Creating and deleting topics.
+//! Creating and deleting topics, and adding partitions.
 
 mod assignment;
 mod create;
+mod create_partitions;
 mod delete;
 
 use std::collections::BTreeMap;
 
 use quorate_metadata::Metadata;
+use quorate_wire::Uuid;
 
+pub(crate) use self::assignment::Assigner;
 pub(crate) use self::create::create;
+pub(crate) use self::create_partitions::create_partitions;
 pub(crate) use self::delete::delete;
 use crate::error::{ApiError, code};
+use crate::turn::{MAX_BATCH_RECORDS, Turn};
 
 const MAX_NAME_LENGTH: usize = 249;
-const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Checks that a name is valid and available for a new topic.
 fn check_new_name(latest: &Metadata, name: &str) -> Result<(), ApiError> {
-    if name == METADATA_TOPIC {
-        let message = format!("Creation of internal topic {name} is prohibited.");
-        return Err(ApiError::new(code::INVALID_REQUEST, message));
-    }
     if latest.topic_by_name(name).is_some() {
         let message = format!("Topic '{name}' already exists.");
         return Err(ApiError::new(code::TOPIC_ALREADY_EXISTS, message));
@@ -50,6 +50,38 @@ fn name_error(name: &str) -> Option<String> {
         ),
         _ => return None,
     })
+}
+
+/// Checks the number of partitions that a request creates. `noun` is part of Kafka's message.
+fn check_partition_count(
+    counts: impl IntoIterator<Item = usize>,
+    noun: &str,
+) -> Result<(), ApiError> {
+    if counts.into_iter().fold(0, usize::saturating_add) <= MAX_BATCH_RECORDS {
+        return Ok(());
+    }
+    let text = format!("Excessively large number of {noun} per request.");
+    let message = format!("{text} The limit is {MAX_BATCH_RECORDS} partitions.");
+    Err(ApiError::new(code::POLICY_VIOLATION, message))
+}
+
+/// Checks lower bounds of a batch before any record is generated. A few bytes of a request can ask
+/// for millions of replicas.
+pub(crate) fn check_batch_size(
+    turn: &Turn<'_, '_>,
+    records: usize,
+    replicas: usize,
+    other_bytes: usize,
+) -> Result<(), ApiError> {
+    let has_directories = turn.metadata_version().supports_directories();
+    let replica_bytes = size_of::<i32>() + if has_directories { size_of::<Uuid>() } else { 0 };
+    if records > MAX_BATCH_RECORDS {
+        return Err(ApiError::too_large(MAX_BATCH_RECORDS, "records"));
+    }
+    if replicas * replica_bytes + other_bytes > turn.cx.max_append_bytes() {
+        return Err(ApiError::too_large(turn.cx.max_append_bytes(), "bytes"));
+    }
+    Ok(())
 }
 
 /// Keeps the first entry of each key, in order, with whether the key is repeated.

@@ -36,6 +36,9 @@ const RELEASES: [(&str, i16); 28] = [
     ("4.5-IV0", 34),
 ];
 
+/// The levels that changed the format of metadata records.
+const FORMAT_CHANGES: [i16; 11] = [7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
+
 /// The lowest level that Kafka 4 supports.
 pub const MINIMUM: MetadataVersion = MetadataVersion(7);
 
@@ -121,6 +124,13 @@ impl MetadataVersion {
         let defaults = FEATURES.iter().find(|(name, ..)| *name == feature).map(|entry| entry.2);
         let reached = defaults.unwrap_or(&[]).iter().rev().find(|(from, _)| *from <= self.0);
         reached.map_or(0, |(_, level)| *level)
+    }
+
+    /// The lowest level with the same record formats, to which a cluster can be downgraded.
+    pub fn lowest_downgrade(self) -> MetadataVersion {
+        let is_known = MetadataVersion::from_level(self.0).is_some();
+        let last_change = FORMAT_CHANGES.into_iter().rfind(|level| is_known && *level <= self.0);
+        last_change.map_or(self, MetadataVersion)
     }
 
     /// Whether a broker registration has the ZooKeeper migration flag (KIP-866).

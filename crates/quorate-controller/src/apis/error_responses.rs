@@ -8,12 +8,8 @@ use quorate_driver::service::ServiceRequest;
 use quorate_wire::codec::{Ctx, Reader, Wire, Writer};
 use quorate_wire::message::*;
 
-use crate::error::ApiError;
+use crate::error::{ApiError, MAX_MESSAGES};
 use crate::request::{Api, decode};
-
-/// Entries beyond this count get the code without the message, to keep the size of the response in
-/// proportion to the request.
-const MAX_MESSAGES: usize = 20_000;
 
 /// The memory limit for the arrays inside one entry.
 const MAX_ENTRY_BYTES: usize = 64 << 20;
@@ -125,8 +121,6 @@ impl Api for ElectLeadersRequest {
     /// A partition takes 4 bytes in the request and 40 in the response.
     const MAX_DECODED_BYTES: usize = 4 << 20;
 
-    /// Only partitions have a message, and clients skip them after a top-level error. So the
-    /// top-level code is set only if there are no partitions.
     fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option<Bytes> {
         let topics = decode::<Self>(request).ok().and_then(|request| request.topic_partitions);
         let mut response = ElectLeadersResponse::default();
@@ -142,8 +136,9 @@ impl Api for ElectLeadersRequest {
             let result = ReplicaElectionResult { topic, partition_result, ..Default::default() };
             response.replica_election_results.push(result);
         }
-        if count == 0 {
-            // Version 0 has no such field. It does not encode, and the connection is closed.
+        // Version 0 has no such field. If no partition carries the error either, the response does
+        // not encode and the connection is closed, which avoids reporting success.
+        if request.version() >= 1 || count == 0 {
             response.error_code = error.code;
         }
         request.response_format().encode(&response).ok()

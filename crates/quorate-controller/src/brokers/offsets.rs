@@ -61,6 +61,12 @@ impl Offsets {
         }
     }
 
+    /// Drops the marks of an unregistered broker.
+    pub(super) fn forget(&mut self, broker: i32) {
+        self.marks.remove(&Mark::Registered(broker));
+        self.marks.remove(&Mark::HandedOver(broker));
+    }
+
     /// Whether the mark is set beyond the last offset that a broker has applied.
     pub(super) fn is_ahead_of(&self, mark: Mark, applied: i64) -> bool {
         self.marks.get(&mark).is_some_and(|end| match end {

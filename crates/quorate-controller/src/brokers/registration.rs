@@ -1,11 +1,13 @@
-//! BrokerRegistration: validates a broker and gives each incarnation a new epoch.
+//! BrokerRegistration, which gives each incarnation a new epoch, and UnregisterBroker.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use quorate_metadata::Metadata;
 use quorate_metadata::features::{KRAFT_VERSION, METADATA_VERSION};
-use quorate_wire::message::{BrokerRegistrationRequest, BrokerRegistrationResponse};
+use quorate_wire::message::{
+    BrokerRegistrationRequest, BrokerRegistrationResponse, UnregisterBrokerRequest,
+};
 use quorate_wire::metadata::{MetadataRecord, RegisterBrokerRecord};
 use quorate_wire::{UnknownTags, Uuid};
 use tracing::{info, warn};
@@ -44,6 +46,21 @@ pub(crate) fn register(
     if let Some(abandoned) = brokers.removals.register(responder, is_unclean) {
         abandoned.respond_now(turn, Err(ApiError::bare(code::REQUEST_TIMED_OUT)));
     }
+}
+
+/// Handles UnregisterBroker. The broker leaves its ISRs, but stays in the replica lists.
+pub(crate) fn unregister(
+    active: &mut Active,
+    turn: &mut Turn<'_, '_>,
+    responder: Responder<UnregisterBrokerRequest>,
+) {
+    let id = responder.request().broker_id;
+    if turn.latest().broker(id).is_none() {
+        let message = format!("Broker ID {id} is not currently registered");
+        return responder
+            .respond(turn, Err(ApiError::new(code::BROKER_ID_NOT_REGISTERED, message)));
+    }
+    active.brokers.removals.unregister(responder);
 }
 
 impl Brokers {

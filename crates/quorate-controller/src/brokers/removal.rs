@@ -1,5 +1,5 @@
 //! Takes a broker out of its ISRs in bounded steps: for fencing, controlled shutdown, a failed
-//! directory or a restart.
+//! directory, a restart or an unregistration.
 //!
 //! - From the start of a removal, the affected replicas cannot lead or join an ISR, and those of an
 //!   unclean restart cannot join an ELR. One pass therefore finds them all.
@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_metadata::{Broker, Metadata, PartitionId, PartitionSet};
 use quorate_wire::Uuid;
-use quorate_wire::message::BrokerRegistrationRequest;
-use quorate_wire::metadata::MetadataRecord;
+use quorate_wire::message::{BrokerRegistrationRequest, UnregisterBrokerRequest};
+use quorate_wire::metadata::{MetadataRecord, UnregisterBrokerRecord};
 use tracing::{info, warn};
 
 use super::offsets::Mark;
@@ -48,6 +48,8 @@ struct Removal {
     fence: Option<FenceReason>,
     /// The request of a new incarnation.
     registration: Option<Responder<BrokerRegistrationRequest>>,
+    /// The requests to unregister the current incarnation.
+    unregistrations: Vec<Responder<UnregisterBrokerRequest>>,
     /// The previous incarnation did not shut down cleanly, so the broker may have lost messages.
     is_unclean: bool,
     /// The set being visited and the last partition visited in it. `None` before the first step.
@@ -67,9 +69,13 @@ impl Removals {
         removals
     }
 
-    /// Whether a broker is unfenced, not in controlled shutdown, and not being fenced or replaced.
+    /// Whether a broker is unfenced, not in controlled shutdown, and not being fenced or removed.
     pub(crate) fn is_active(&self, latest: &Metadata, broker: i32) -> bool {
-        let stays = |removal: &Removal| removal.fence.is_none() && removal.registration.is_none();
+        let stays = |removal: &Removal| {
+            removal.fence.is_none()
+                && removal.registration.is_none()
+                && removal.unregistrations.is_empty()
+        };
         latest.broker(broker).is_some_and(Broker::is_active)
             && self.by_broker.get(&broker).is_none_or(stays)
     }
@@ -133,6 +139,16 @@ impl Removals {
         };
         removal.is_unclean |= is_unclean;
         removal.registration.replace(responder)
+    }
+
+    /// Holds an unregistration until the broker is removed. A resent request keeps the progress.
+    pub(super) fn unregister(&mut self, responder: Responder<UnregisterBrokerRequest>) {
+        let broker = responder.request().broker_id;
+        let removal = match self.by_broker.get_mut(&broker) {
+            Some(removal) if !removal.unregistrations.is_empty() => removal,
+            _ => self.start(broker),
+        };
+        removal.unregistrations.push(responder);
     }
 
     fn start(&mut self, broker: i32) -> &mut Removal {
@@ -201,6 +217,15 @@ impl Brokers {
             Some(FenceReason::Shutdown) => info!(broker, "fenced broker: it can now shut down"),
             None => {}
         }
+        if !removal.unregistrations.is_empty() {
+            self.sessions.end(broker);
+            self.stopped.remove(&broker);
+            self.offsets.forget(broker);
+            info!(broker, "unregistered broker");
+        }
+        for responder in removal.unregistrations {
+            responder.respond(turn, Ok(Default::default()));
+        }
         if let Some(responder) = removal.registration {
             let result = self.append_registration(turn, responder.request());
             responder.respond(turn, result);
@@ -220,6 +245,13 @@ impl Removal {
         }
         if self.fence.is_some() {
             records.push(registration_change(broker, |record| record.fenced = FENCE));
+        }
+        if !self.unregistrations.is_empty() {
+            records.push(MetadataRecord::UnregisterBroker(UnregisterBrokerRecord {
+                broker_id: broker.id(),
+                broker_epoch: broker.epoch(),
+                ..Default::default()
+            }));
         }
         records
     }

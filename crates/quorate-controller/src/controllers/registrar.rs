@@ -7,13 +7,13 @@ use bytes::Bytes;
 use quorate_core::{Instant, NodeId};
 use quorate_driver::service::{CallError, CallId};
 use quorate_metadata::Metadata;
-use quorate_metadata::features::supported_ranges;
 use quorate_wire::Uuid;
 use quorate_wire::message::{ControllerRegistrationRequest, RegisteredFeature, RegisteredListener};
 use tracing::warn;
 
 use crate::active::Active;
 use crate::error::code;
+use crate::features::supported;
 use crate::quorum::decode_response;
 use crate::turn::Turn;
 use crate::warnings::RateLimit;
@@ -104,7 +104,7 @@ impl Registrar {
             security_protocol: PLAINTEXT,
             ..Default::default()
         });
-        let features = supported_ranges().map(|(name, range)| RegisteredFeature {
+        let features = supported(turn.config).map(|(name, range)| RegisteredFeature {
             name: name.to_owned(),
             min_supported_version: *range.start(),
             max_supported_version: *range.end(),

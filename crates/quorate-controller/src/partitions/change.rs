@@ -7,7 +7,7 @@
 use quorate_metadata::{MetadataVersion, NO_LEADER, Partition};
 use quorate_wire::metadata::PartitionChangeRecord;
 
-use super::reassignments;
+use super::reassignments::Assignment;
 
 /// The leader recovery states of KIP-704.
 pub(super) const RECOVERED: i8 = 0;
@@ -25,14 +25,13 @@ pub(super) struct Rules {
 pub(super) struct Change<'a> {
     current: Partition<'a>,
     rules: Rules,
-    pub replicas: Vec<i32>,
+    pub assignment: Assignment,
     pub isr: Vec<i32>,
     pub elr: Vec<i32>,
     pub leader: i32,
     pub recovery_state: i8,
     /// The new leader may lack committed messages.
     pub is_unclean: bool,
-    completes_reassignment: bool,
 }
 
 impl<'a> Change<'a> {
@@ -40,13 +39,12 @@ impl<'a> Change<'a> {
         Change {
             current,
             rules,
-            replicas: current.replicas().to_vec(),
+            assignment: Assignment::of(current),
             isr: current.isr().to_vec(),
             elr: current.elr().to_vec(),
             leader: current.leader(),
             recovery_state: current.leader_recovery_state(),
             is_unclean: false,
-            completes_reassignment: false,
         }
     }
 
@@ -55,7 +53,7 @@ impl<'a> Change<'a> {
         let previous = std::mem::replace(&mut self.isr, isr);
         // Differs from Kafka: the cap is this partition's replica count, not that of partition 0.
         // The partition's leader uses this count for its high watermark.
-        let min_isr = self.rules.min_isr.min(self.replicas.len());
+        let min_isr = self.rules.min_isr.min(self.assignment.replicas.len());
         // If the feature was disabled while the ISR was empty, the ELR is all that is left.
         if self.isr.len() >= if self.rules.elr_enabled { min_isr } else { 1 } {
             self.elr.clear();
@@ -66,7 +64,9 @@ impl<'a> Change<'a> {
                 self.elr.insert(self.elr.partition_point(|&other| other < replica), replica);
             }
         }
-        self.elr.retain(|replica| !self.isr.contains(replica) && self.replicas.contains(replica));
+        self.elr.retain(|replica| {
+            !self.isr.contains(replica) && self.assignment.replicas.contains(replica)
+        });
     }
 
     /// Takes a replica out of the ISR. Without the ELR feature, the last member stays.
@@ -78,19 +78,24 @@ impl<'a> Change<'a> {
 
     /// Completes a reassignment if the ISR allows it.
     pub(super) fn complete_reassignment(&mut self) {
-        if let Some((replicas, isr)) = reassignments::completed(self.current, &self.isr) {
-            self.completes_reassignment = true;
-            self.replicas = replicas;
+        if let Some((assignment, isr)) = self.assignment.completed(&self.isr) {
+            self.assignment = assignment;
+            // No leader ever uses the ISR from before the completion, so that ISR must not clear
+            // the ELR.
+            self.elr = self.current.elr().to_vec();
+            self.isr = self.current.isr().to_vec();
             self.set_isr(isr);
         }
     }
 
     /// Keeps the leader or elects another. With `prefers_first`, the first replica takes over.
     pub(super) fn elect(&mut self, prefers_first: bool, can_lead: impl Fn(i32) -> bool) {
-        let can_lead = |replica: &i32| self.replicas.contains(replica) && can_lead(*replica);
+        let can_lead =
+            |replica: &i32| self.assignment.replicas.contains(replica) && can_lead(*replica);
         let complete = if self.isr.is_empty() { &self.elr } else { &self.isr };
-        let preferred = self.replicas.first().filter(|_| prefers_first);
-        let mut candidates = preferred.into_iter().chain(Some(&self.leader)).chain(&self.replicas);
+        let preferred = self.assignment.replicas.first().filter(|_| prefers_first);
+        let mut candidates =
+            preferred.into_iter().chain(Some(&self.leader)).chain(&self.assignment.replicas);
         if let Some(&leader) = candidates.find(|id| complete.contains(id) && can_lead(id)) {
             self.leader = leader;
             if self.isr.is_empty() {
@@ -102,9 +107,13 @@ impl<'a> Change<'a> {
             [leader] if complete.is_empty() => Some(leader),
             _ => None,
         };
-        let others = self.replicas.iter().filter(|_| self.rules.allows_unclean);
+        let others = self.assignment.replicas.iter().filter(|_| self.rules.allows_unclean);
         let Some(leader) = last_known.into_iter().chain(others).copied().find(can_lead) else {
             self.leader = NO_LEADER;
+            // A cancelled reassignment can remove the whole ISR, which only the ELR feature allows.
+            if !self.rules.elr_enabled && self.isr.is_empty() && !self.current.isr().is_empty() {
+                self.isr.extend(self.assignment.replicas.first());
+            }
             return;
         };
         self.leader = leader;
@@ -120,15 +129,18 @@ impl<'a> Change<'a> {
         let changed = |next: &[i32], current: &[i32]| (next != current).then(|| next.to_vec());
         let mut record = PartitionChangeRecord {
             isr: changed(&self.isr, current.isr()),
-            replicas: changed(&self.replicas, current.replicas()),
+            replicas: changed(&self.assignment.replicas, current.replicas()),
+            adding_replicas: changed(&self.assignment.adding, current.adding_replicas()),
+            removing_replicas: changed(&self.assignment.removing, current.removing_replicas()),
             eligible_leader_replicas: changed(&self.elr, current.elr()),
             last_known_elr: changed(&self.last_known_leader(), current.last_known_elr()),
             ..Default::default()
         };
+        let is_removed = |replica| !self.assignment.replicas.contains(replica);
         // The leader field raises the leader epoch, even if it names the same leader.
         if self.leader != current.leader()
             || self.is_unclean
-            || record.replicas.is_some()
+            || (record.replicas.is_some() && current.replicas().iter().any(is_removed))
             || (version.bumps_leader_epoch_on_isr_shrink()
                 && current.isr().iter().any(|replica| !self.isr.contains(replica)))
         {
@@ -137,25 +149,24 @@ impl<'a> Change<'a> {
         if self.recovery_state != current.leader_recovery_state() {
             record.leader_recovery_state = self.recovery_state;
         }
-        if self.completes_reassignment {
-            record.adding_replicas = changed(&[], current.adding_replicas());
-            record.removing_replicas = changed(&[], current.removing_replicas());
-        }
         record
     }
 
     /// The next value of `LastKnownElr`, in which Kafka stores the last leader.
     fn last_known_leader(&self) -> Vec<i32> {
         let current = self.current;
+        // A cancelled reassignment can remove the last leader, which then deletes its log.
+        let is_replica = |id: &i32| self.assignment.replicas.contains(id);
+        let loses_leader = self.rules.elr_enabled && current.leader() != NO_LEADER;
+        // The partition lost its leader before the feature was enabled.
+        let loses_isr = self.isr.is_empty() && current.last_known_elr().is_empty();
         if self.leader != NO_LEADER {
             Vec::new()
-        } else if self.rules.elr_enabled && current.leader() != NO_LEADER {
-            vec![current.leader()]
-        } else if self.isr.is_empty() && current.last_known_elr().is_empty() {
-            // The partition lost its leader before the feature was enabled.
-            current.isr().iter().copied().take(1).collect()
+        } else if loses_leader || loses_isr {
+            let in_sync = [current.leader()].into_iter().chain(current.isr().iter().copied());
+            in_sync.filter(is_replica).take(1).collect()
         } else {
-            current.last_known_elr().to_vec()
+            current.last_known_elr().iter().copied().filter(is_replica).collect()
         }
     }
 }

@@ -10,7 +10,7 @@ use quorate_wire::message::{
     AssignReplicasToDirsResponseTopic,
 };
 
-use super::planner::{Planner, Target};
+use super::planner::{Election, Planner, Target};
 use crate::active::Active;
 use crate::error::{ApiError, code};
 use crate::placement::UNASSIGNED_DIRECTORY;
@@ -41,7 +41,7 @@ pub(crate) fn assign_directories(
         return Err(ApiError::bare(code::UNSUPPORTED_VERSION));
     }
     let (latest, broker) = (turn.latest(), request.broker_id);
-    active.brokers.check_epoch(latest, broker, request.broker_epoch)?;
+    let registration = active.brokers.check_epoch(latest, broker, request.broker_epoch)?;
     let topics = request.directories.iter().flat_map(|directory| &directory.topics);
     let count: usize = topics.map(|topic| topic.partitions.len().max(1)).sum();
     if count.max(request.directories.len()) > MAX_ASSIGNMENTS {
@@ -85,7 +85,9 @@ pub(crate) fn assign_directories(
 
     let mut planner = Planner::new(turn, active.brokers.removals());
     for (partition, directory) in assignments.into_values() {
-        let target = Target { directory: Some((broker, directory)), ..Target::default() };
+        let election =
+            if is_online(registration, directory) { Election::Clean } else { Election::Configured };
+        let target = Target { directory: Some((broker, directory)), election, ..Target::default() };
         planner.change(partition, target);
     }
     let records = planner.into_records();

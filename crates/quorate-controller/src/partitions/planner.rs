@@ -7,8 +7,10 @@ use tracing::warn;
 
 use super::change::{Change, Rules};
 use super::directories::is_online;
+use super::reassignments::Assignment;
 use crate::brokers::Removals;
 use crate::configs;
+use crate::placement::default_directory;
 use crate::turn::Turn;
 
 /// The changes that an operation requests, beyond those that broker availability requires.
@@ -18,7 +20,22 @@ pub(super) struct Target<'a> {
     pub recovery_state: Option<i8>,
     /// A replica and its new directory.
     pub directory: Option<(i32, Uuid)>,
-    pub elects_preferred: bool,
+    pub assignment: Option<&'a Assignment>,
+    pub election: Election,
+}
+
+/// The replicas that can become the leader.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Election {
+    /// `Clean` or `Unclean`, as the topic's `unclean.leader.election.enable` says.
+    #[default]
+    Configured,
+    /// The ISR, then the ELR, then the last known leader.
+    Clean,
+    /// Like `Clean`, but the first replica also takes over from a working leader.
+    Preferred,
+    /// Like `Clean`, then any available replica.
+    Unclean,
 }
 
 /// Collects the records of one step. They are not replayed yet, so change each partition once.
@@ -77,10 +94,19 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         target: Target<'_>,
     ) -> Option<&PartitionChangeRecord> {
         let id = partition.id();
-        let mut change = Change::new(partition, self.rules(id.topic));
+        let mut rules = self.rules(id.topic);
+        if target.election != Election::Configured {
+            rules.allows_unclean = target.election == Election::Unclean;
+        }
+        let mut change = Change::new(partition, rules);
+        if let Some(assignment) = target.assignment {
+            change.assignment.clone_from(assignment);
+        }
         let directory = |replica| match target.directory {
             Some((moved, directory)) if moved == replica => directory,
-            _ => partition.directory_of(replica).unwrap_or_default(),
+            _ => partition
+                .directory_of(replica)
+                .unwrap_or_else(|| default_directory(self.turn.latest(), replica)),
         };
         let is_online = |id| self.broker(id).is_some_and(|it| is_online(it, directory(id)));
         let is_available = |replica| self.is_available(replica, directory(replica));
@@ -103,18 +129,21 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         for &replica in &leaving {
             change.remove_from_isr(replica);
         }
-        change.elr.retain(|&replica| !self.removals.is_unclean(replica));
-        if !change.isr.iter().any(|replica| leaving.contains(replica)) {
+        if target.assignment.is_some()
+            || !change.isr.iter().any(|replica| leaving.contains(replica))
+        {
             change.complete_reassignment();
         }
-        change.elect(target.elects_preferred, |id| is_available(id) && is_online(id));
+        change.elr.retain(|&replica| !self.removals.is_unclean(replica));
+        let prefers_first = target.election == Election::Preferred;
+        change.elect(prefers_first, |id| is_available(id) && is_online(id));
 
         let version = self.turn.metadata_version();
         let mut record = change.to_record(version);
         if version.supports_directories()
             && (record.replicas.is_some() || target.directory.is_some())
         {
-            let directories = change.replicas.iter().map(|&replica| directory(replica));
+            let directories = change.assignment.replicas.iter().map(|&replica| directory(replica));
             if directories.clone().ne(partition.directories()) {
                 record.directories = Some(directories.collect());
             }

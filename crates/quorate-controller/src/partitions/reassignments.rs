@@ -1,6 +1,6 @@
-//! Reassignments in progress: ListPartitionReassignments and the rule for completion (KIP-455).
+//! Reassignments in progress: their replica lists, and ListPartitionReassignments (KIP-455).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_metadata::{Partition, PartitionId, PartitionSet};
 use quorate_wire::message::{
@@ -59,22 +59,66 @@ fn describe(partition: &Partition<'_>) -> OngoingPartitionReassignment {
     }
 }
 
-/// Returns the final replicas and ISR if `isr` completes the partition's reassignment.
-///
-/// As in Kafka 4.3, the new replicas must be in sync, and all others too if the count shrinks.
-pub(super) fn completed(partition: Partition<'_>, isr: &[i32]) -> Option<(Vec<i32>, Vec<i32>)> {
-    if !partition.is_reassigning() {
-        return None;
+/// The replicas of a partition. During a reassignment, `replicas` includes the other two lists.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Assignment {
+    pub replicas: Vec<i32>,
+    pub adding: Vec<i32>,
+    pub removing: Vec<i32>,
+}
+
+impl Assignment {
+    pub(super) fn of(partition: Partition<'_>) -> Assignment {
+        Assignment {
+            replicas: partition.replicas().to_vec(),
+            adding: partition.adding_replicas().to_vec(),
+            removing: partition.removing_replicas().to_vec(),
+        }
     }
-    let removing = partition.removing_replicas();
-    let remaining = |ids: &[i32]| -> Vec<i32> {
-        ids.iter().copied().filter(|id| !removing.contains(id)).collect()
-    };
-    let (replicas, isr) = (remaining(partition.replicas()), remaining(isr));
-    // Differs from Kafka: an overridden reassignment can list a replica as both added and removed,
-    // and Kafka then waits for it forever.
-    let adding = remaining(partition.adding_replicas());
-    let required = if adding.len() < removing.len() { &replicas } else { &adding };
-    let is_complete = !isr.is_empty() && required.iter().all(|id| isr.contains(id));
-    is_complete.then_some((replicas, isr))
+
+    /// The replicas that remain when the reassignment completes.
+    pub(super) fn target(&self) -> Vec<i32> {
+        without(&self.replicas, &self.removing)
+    }
+
+    /// Starts a reassignment, or replaces the one in progress.
+    pub(super) fn moved_to(&self, target: &[i32]) -> Assignment {
+        // Differs from Kafka, which keeps the previous list if this one is empty, and then removes
+        // replicas that are in the new target.
+        let mut removing = without(&self.replicas, target);
+        let mut adding = without(target, &self.replicas);
+        removing.sort_unstable();
+        adding.sort_unstable();
+        if adding.is_empty() {
+            adding.clone_from(&self.adding);
+        }
+        Assignment { replicas: [target, &removing].concat(), adding, removing }
+    }
+
+    /// Drops the replicas that were being added.
+    pub(super) fn cancelled(&self) -> Assignment {
+        Assignment { replicas: without(&self.replicas, &self.adding), ..Assignment::default() }
+    }
+
+    /// Returns the final assignment and ISR if `isr` completes the reassignment.
+    ///
+    /// As in Kafka 4.3, the new replicas must be in sync, and all others too if the count shrinks.
+    pub(super) fn completed(&self, isr: &[i32]) -> Option<(Assignment, Vec<i32>)> {
+        if self.adding.is_empty() && self.removing.is_empty() {
+            return None;
+        }
+        let (replicas, isr) = (self.target(), without(isr, &self.removing));
+        // Differs from Kafka: an overridden reassignment can list a replica as both added and
+        // removed, and Kafka then waits for it forever.
+        let adding = without(&self.adding, &self.removing);
+        let required = if adding.len() < self.removing.len() { &replicas } else { &adding };
+        let is_complete = !isr.is_empty() && required.iter().all(|id| isr.contains(id));
+        is_complete.then_some((Assignment { replicas, ..Assignment::default() }, isr))
+    }
+}
+
+/// Returns the `ids` that are not `excluded`, in order.
+pub(super) fn without(ids: &[i32], excluded: &[i32]) -> Vec<i32> {
+    let excluded: BTreeSet<_> = excluded.iter().collect();
+    ids.iter().copied().filter(|id| !excluded.contains(id)).collect()
 }

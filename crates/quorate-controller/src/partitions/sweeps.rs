@@ -6,7 +6,7 @@ use quorate_core::Instant;
 use quorate_metadata::{PartitionId, PartitionSet};
 use quorate_wire::metadata::MetadataRecord;
 
-use super::planner::{Planner, Target};
+use super::planner::{Election, Planner, Target};
 use crate::brokers::Removals;
 use crate::turn::Turn;
 
@@ -80,7 +80,7 @@ impl Sweeps {
         } else if self.preferred.is_due(now) {
             let cursor = planner.visit(latest.partitions(self.preferred.cursor), |partition| {
                 (partition.replicas().first() != Some(&partition.leader()))
-                    .then_some(Target { elects_preferred: true, ..Target::default() })
+                    .then_some(Target { election: Election::Preferred, ..Target::default() })
             });
             let records = planner.into_records();
             let next_step = if records.is_empty() { now } else { now + REBALANCE_PAUSE };

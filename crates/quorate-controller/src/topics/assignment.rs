@@ -1,20 +1,24 @@
-//! The replicas of a new topic: given in the request, or chosen by the placer.
+//! The replicas of new partitions: given in the request, or chosen by the placer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_wire::message::CreatableTopic;
+use quorate_wire::Uuid;
+use quorate_wire::message::{CreatableTopic, CreatePartitionsTopic};
+use quorate_wire::metadata::{MetadataRecord, PartitionRecord};
 
 use crate::ControllerConfig;
 use crate::active::Active;
 use crate::error::{ApiError, code};
-use crate::placement::{Candidate, Placer, is_cordoned};
+use crate::placement::{Candidate, Placer, default_directory, is_cordoned};
 use crate::turn::Turn;
 
 /// The partition count or replication factor that selects the default.
 const DEFAULT: i16 = -1;
 
-/// The valid layout of a new topic. Automatic replicas are chosen later, after the size checks.
+/// The valid layout of new partitions. Automatic replicas are chosen later, after the size checks.
 pub(super) struct Layout<'a> {
+    /// The index of the first new partition.
+    first: i32,
     pub(super) partitions: usize,
     pub(super) replication_factor: usize,
     /// The replicas by partition index. Empty for an automatic assignment.
@@ -22,7 +26,7 @@ pub(super) struct Layout<'a> {
 }
 
 /// The registered brokers, as read once for a request.
-pub(super) struct Assigner {
+pub(crate) struct Assigner {
     registered: BTreeSet<i32>,
     cordoned: BTreeSet<i32>,
     active: BTreeSet<i32>,
@@ -40,7 +44,7 @@ pub(super) fn requested_partitions(config: &ControllerConfig, topic: &CreatableT
 }
 
 impl Assigner {
-    pub(super) fn new(controller: &Active, turn: &mut Turn<'_, '_>) -> Assigner {
+    pub(crate) fn new(controller: &Active, turn: &mut Turn<'_, '_>) -> Assigner {
         let seed = turn.random();
         let latest = turn.latest();
         let [mut registered, mut cordoned, mut active] = [const { BTreeSet::new() }; 3];
@@ -74,8 +78,7 @@ impl Assigner {
         } else if topic.num_partitions != i32::from(DEFAULT) {
             "numPartitions"
         } else {
-            let layout = self.manual(topic);
-            return layout.map_err(|text| ApiError::new(code::INVALID_REPLICA_ASSIGNMENT, text));
+            return self.manual(topic);
         };
         let message = format!(
             "A manual partition assignment was specified, but {conflict} was not set to -1."
@@ -83,14 +86,54 @@ impl Assigner {
         Err(ApiError::new(code::INVALID_REQUEST, message))
     }
 
-    /// Returns the replicas and the ISR of a partition. The ISR is never empty.
-    pub(super) fn assign(&mut self, layout: &Layout<'_>, partition: i32) -> (Vec<i32>, Vec<i32>) {
-        let replicas = match layout.manual.get(&partition) {
-            Some(replicas) => replicas.to_vec(),
-            None => self.placer.place(layout.replication_factor),
-        };
-        let isr = replicas.iter().copied().filter(|id| self.active.contains(id)).collect();
-        (replicas, isr)
+    /// Returns the layout of the partitions that CreatePartitions adds from index `first` on.
+    pub(super) fn extension<'a>(
+        &self,
+        topic: &'a CreatePartitionsTopic,
+        first: i32,
+        replication_factor: usize,
+    ) -> Result<Layout<'a>, ApiError> {
+        let mut manual = BTreeMap::new();
+        for (index, assignment) in (first..topic.count).zip(topic.assignments.iter().flatten()) {
+            self.check_new_partition(index, &assignment.broker_ids, replication_factor)?;
+            manual.insert(index, assignment.broker_ids.as_slice());
+        }
+        if topic.assignments.is_none() {
+            let result = self.placer.check(replication_factor);
+            result.map_err(|reason| ApiError::new(code::INVALID_REPLICATION_FACTOR, reason))?;
+        }
+        Ok(Layout { first, partitions: (first..topic.count).len(), replication_factor, manual })
+    }
+
+    /// Places the partitions of a layout and adds their records. No ISR is empty.
+    pub(super) fn add_records(
+        &mut self,
+        turn: &Turn<'_, '_>,
+        topic_id: Uuid,
+        layout: &Layout<'_>,
+        records: &mut Vec<MetadataRecord>,
+    ) {
+        let has_directories = turn.metadata_version().supports_directories();
+        for partition_id in (layout.first..).take(layout.partitions) {
+            let replicas = match layout.manual.get(&partition_id) {
+                Some(replicas) => replicas.to_vec(),
+                None => self.placer.place(layout.replication_factor),
+            };
+            let mut isr = replicas.clone();
+            isr.retain(|id| self.active.contains(id));
+            let directories = replicas.iter().map(|id| default_directory(turn.latest(), *id));
+            records.push(MetadataRecord::Partition(PartitionRecord {
+                partition_id,
+                topic_id,
+                directories: if has_directories { directories.collect() } else { Vec::new() },
+                leader: isr[0],
+                replicas,
+                isr,
+                leader_epoch: 0,
+                partition_epoch: 0,
+                ..Default::default()
+            }));
+        }
     }
 
     fn automatic(
@@ -116,35 +159,50 @@ impl Assigner {
             let message = format!("Unable to replicate the partition {factor} time(s): {reason}");
             ApiError::new(code::INVALID_REPLICATION_FACTOR, message)
         })?;
-        Ok(Layout { partitions, replication_factor, manual: BTreeMap::new() })
+        Ok(Layout { first: 0, partitions, replication_factor, manual: BTreeMap::new() })
     }
 
-    fn manual<'a>(&self, topic: &'a CreatableTopic) -> Result<Layout<'a>, String> {
+    fn manual<'a>(&self, topic: &'a CreatableTopic) -> Result<Layout<'a>, ApiError> {
         let replication_factor = topic.assignments[0].broker_ids.len();
         let mut manual = BTreeMap::new();
         for assignment in &topic.assignments {
             let (index, replicas) = (assignment.partition_index, assignment.broker_ids.as_slice());
             if manual.insert(index, replicas).is_some() {
-                return Err(format!(
+                return Err(invalid(format!(
                     "Found multiple manual partition assignments for partition {index}"
-                ));
+                )));
             }
-            self.check_replicas(replicas, replication_factor)
-                .map_err(|fault| format!("The manual partition assignment includes {fault}."))?;
-            if !replicas.iter().any(|id| self.active.contains(id)) {
-                return Err(format!(
-                    "All brokers specified in the manual partition assignment for partition \
-                     {index} are fenced or in controlled shutdown."
-                ));
-            }
+            self.check_new_partition(index, replicas, replication_factor)?;
         }
         if manual.keys().zip(0..).any(|(index, expected)| *index != expected) {
-            return Err("partitions should be a consecutive 0-based integer sequence".to_owned());
+            return Err(invalid("partitions should be a consecutive 0-based integer sequence"));
         }
-        Ok(Layout { partitions: manual.len(), replication_factor, manual })
+        Ok(Layout { first: 0, partitions: manual.len(), replication_factor, manual })
     }
 
-    fn check_replicas(&self, replicas: &[i32], expected: usize) -> Result<(), String> {
+    fn check_new_partition(
+        &self,
+        index: i32,
+        replicas: &[i32],
+        expected: usize,
+    ) -> Result<(), ApiError> {
+        self.check_replicas(replicas, expected)?;
+        if replicas.iter().any(|id| self.active.contains(id)) {
+            return Ok(());
+        }
+        Err(invalid(format!(
+            "All brokers specified in the manual partition assignment for partition {index} are \
+             fenced or in controlled shutdown."
+        )))
+    }
+
+    /// Checks that a list has `expected` different brokers that can receive replicas.
+    pub(crate) fn check_replicas(&self, replicas: &[i32], expected: usize) -> Result<(), ApiError> {
+        self.check_list(replicas, expected)
+            .map_err(|fault| invalid(format!("The manual partition assignment includes {fault}.")))
+    }
+
+    fn check_list(&self, replicas: &[i32], expected: usize) -> Result<(), String> {
         if replicas.is_empty() {
             return Err("an empty replica list".to_owned());
         }
@@ -171,4 +229,8 @@ impl Assigner {
         }
         Ok(())
     }
+}
+
+fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError::new(code::INVALID_REPLICA_ASSIGNMENT, message)
 }

@@ -6,20 +6,21 @@ use quorate_wire::message::{
     CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
     CreateTopicsResponse,
 };
-use quorate_wire::metadata::{
-    ClearElrRecord, ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord,
-};
+use quorate_wire::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord, TopicRecord};
 use tracing::info;
 
 use super::assignment::{Assigner, Layout, requested_partitions};
-use super::{check_new_name, deduplicate};
+use super::{check_batch_size, check_new_name, check_partition_count, deduplicate};
 use crate::active::Active;
+use crate::authorizer::{Operation, Resource};
 use crate::configs::schema::{MIN_INSYNC_REPLICAS, TOPIC_CONFIGS};
 use crate::configs::{self, Source, TopicConfigs, check_topic_configs};
 use crate::error::{ApiError, code};
-use crate::placement::default_directory;
+use crate::quotas::MutationQuota;
 use crate::request::Responder;
-use crate::turn::{MAX_BATCH_RECORDS, Turn};
+use crate::turn::Turn;
+
+const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// A topic that has passed validation.
 struct NewTopic<'a> {
@@ -35,32 +36,48 @@ pub(crate) fn create(
     turn: &mut Turn<'_, '_>,
     responder: Responder<CreateTopicsRequest>,
 ) {
-    let request = responder.request();
-    let result = responder.check_timeout(turn.now(), request.timeout_ms);
-    let result = result.and_then(|()| create_all(active, turn, request));
-    responder.respond(turn, result);
+    let mut quota = responder.mutation_quota(turn);
+    let result = create_all(active, turn, &responder, &mut quota);
+    let throttle_time_ms = quota.finish(turn);
+    responder.respond(turn, result.map(|it| CreateTopicsResponse { throttle_time_ms, ..it }));
 }
 
 fn create_all(
     active: &Active,
     turn: &mut Turn<'_, '_>,
-    request: &CreateTopicsRequest,
+    responder: &Responder<CreateTopicsRequest>,
+    quota: &mut MutationQuota,
 ) -> Result<CreateTopicsResponse, ApiError> {
-    // An invalid topic counts as one partition, which bounds the number of topics too.
-    let counts = request.topics.iter().map(|topic| requested_partitions(turn.config, topic).max(1));
-    if counts.fold(0, usize::saturating_add) > MAX_BATCH_RECORDS {
-        let text = "Excessively large number of partitions per request.";
-        let message = format!("{text} The limit is {MAX_BATCH_RECORDS} partitions.");
-        return Err(ApiError::new(code::POLICY_VIOLATION, message));
+    let (request, access) = (responder.request(), responder.access(turn));
+    check_partition_count([request.topics.len()], "partitions")?;
+    let may_create_all = access.allows_quietly(Operation::Create, Resource::Cluster);
+    let (mut allowed, mut refused) = (Vec::new(), Vec::new());
+    for (topic, is_repeated) in deduplicate(&request.topics, |&topic| &topic.name) {
+        let name = &topic.name;
+        let error = if is_repeated {
+            ApiError::new(code::INVALID_REQUEST, "Duplicate topic name.")
+        } else if name == METADATA_TOPIC {
+            let message = format!("Creation of internal topic {name} is prohibited.");
+            ApiError::new(code::INVALID_REQUEST, message)
+        } else if !may_create_all && !access.allows(Operation::Create, Resource::Topic(name)) {
+            ApiError::new(code::TOPIC_AUTHORIZATION_FAILED, "Authorization failed.")
+        } else {
+            allowed.push(topic);
+            continue;
+        };
+        refused.push((name, Err(error)));
     }
+    if !allowed.is_empty() {
+        responder.check_timeout(turn.now(), request.timeout_ms)?;
+    }
+    let counts = allowed.iter().map(|topic| requested_partitions(turn.config, topic));
+    check_partition_count(counts, "partitions")?;
 
     let mut assigner = Assigner::new(active, turn);
     let mut outcomes = Vec::new();
-    for (topic, is_repeated) in deduplicate(&request.topics, |&topic| &topic.name) {
-        let outcome = match is_repeated {
-            true => Err(ApiError::new(code::INVALID_REQUEST, "Duplicate topic name.")),
-            false => validate(turn, &assigner, topic),
-        };
+    for topic in allowed {
+        let outcome = validate(turn, &assigner, topic)
+            .and_then(|new| quota.charge(new.layout.partitions).map(|()| new));
         outcomes.push((&topic.name, outcome));
     }
 
@@ -78,8 +95,17 @@ fn create_all(
     }
 
     let defaults = default_configs(turn);
-    let results = outcomes.into_iter().map(|(name, outcome)| match outcome {
-        Ok(topic) => topic.result(&defaults),
+    let results = outcomes.into_iter().chain(refused).map(|(name, outcome)| match outcome {
+        Ok(topic) if access.allows_quietly(Operation::DescribeConfigs, Resource::Topic(name)) => {
+            topic.result(&defaults)
+        }
+        Ok(topic) => CreatableTopicResult {
+            name: name.clone(),
+            topic_id: topic.id,
+            error_message: None,
+            topic_config_error_code: code::TOPIC_AUTHORIZATION_FAILED,
+            ..Default::default()
+        },
         Err(error) => CreatableTopicResult {
             name: name.clone(),
             error_code: error.code,
@@ -113,24 +139,14 @@ fn validate<'a>(
     Ok(NewTopic { name: &topic.name, id: turn.random_uuid(), configs, layout })
 }
 
-/// Checks lower bounds of the batch before any record is generated. A few bytes of a request can
-/// ask for millions of replicas.
 fn check_size(turn: &Turn<'_, '_>, topics: &[&NewTopic<'_>]) -> Result<(), ApiError> {
-    let has_directories = turn.metadata_version().supports_directories();
-    let replica_bytes = size_of::<i32>() + if has_directories { size_of::<Uuid>() } else { 0 };
-    let (mut records, mut bytes) = (0, 0);
+    let (mut records, mut replicas, mut bytes) = (0, 0, 0);
     for NewTopic { configs, layout, .. } in topics {
         records += 1 + configs.len() + layout.partitions;
-        bytes += layout.partitions * layout.replication_factor * replica_bytes;
+        replicas += layout.partitions * layout.replication_factor;
         bytes += configs.values().map(|value| value.len()).sum::<usize>();
     }
-    if records > MAX_BATCH_RECORDS {
-        return Err(ApiError::too_large(MAX_BATCH_RECORDS, "records"));
-    }
-    if bytes > turn.cx.max_append_bytes() {
-        return Err(ApiError::too_large(turn.cx.max_append_bytes(), "bytes"));
-    }
-    Ok(())
+    check_batch_size(turn, records, replicas, bytes)
 }
 
 /// The effective configs of a topic that sets none, in the order of [`TOPIC_CONFIGS`].
@@ -175,22 +191,7 @@ impl NewTopic<'_> {
             let clear = ClearElrRecord { topic_name: self.name.to_owned(), ..Default::default() };
             records.push(MetadataRecord::ClearElr(clear));
         }
-        let has_directories = turn.metadata_version().supports_directories();
-        for partition_id in (0..).take(self.layout.partitions) {
-            let (replicas, isr) = assigner.assign(&self.layout, partition_id);
-            let directories = replicas.iter().map(|broker| default_directory(latest, *broker));
-            records.push(MetadataRecord::Partition(PartitionRecord {
-                partition_id,
-                topic_id,
-                directories: if has_directories { directories.collect() } else { Vec::new() },
-                leader: isr[0],
-                replicas,
-                isr,
-                leader_epoch: 0,
-                partition_epoch: 0,
-                ..Default::default()
-            }));
-        }
+        assigner.add_records(turn, topic_id, &self.layout, records);
     }
 
     /// Describes the topic with all its effective configs (KIP-525).

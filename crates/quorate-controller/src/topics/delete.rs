@@ -1,6 +1,6 @@
 //! DeleteTopics. One RemoveTopicRecord removes a topic with its partitions and configs.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use quorate_metadata::{Metadata, Topic};
 use quorate_wire::Uuid;
@@ -10,7 +10,9 @@ use tracing::info;
 
 use super::deduplicate;
 use crate::active::Active;
+use crate::authorizer::{Operation, Resource};
 use crate::error::{ApiError, code};
+use crate::quotas::MutationQuota;
 use crate::request::Responder;
 use crate::turn::{MAX_BATCH_RECORDS, Turn};
 
@@ -23,8 +25,10 @@ pub(crate) fn delete(
     turn: &mut Turn<'_, '_>,
     responder: Responder<DeleteTopicsRequest>,
 ) {
-    let result = check(turn, &responder).and_then(|()| delete_all(turn, responder.request()));
-    responder.respond(turn, result);
+    let mut quota = responder.mutation_quota(turn);
+    let result = check(turn, &responder).and_then(|()| delete_all(turn, &responder, &mut quota));
+    let throttle_time_ms = quota.finish(turn);
+    responder.respond(turn, result.map(|it| DeleteTopicsResponse { throttle_time_ms, ..it }));
 }
 
 fn check(turn: &Turn<'_, '_>, responder: &Responder<DeleteTopicsRequest>) -> Result<(), ApiError> {
@@ -34,43 +38,70 @@ fn check(turn: &Turn<'_, '_>, responder: &Responder<DeleteTopicsRequest>) -> Res
             ..3 => code::INVALID_REQUEST,
             _ => code::TOPIC_DELETION_DISABLED,
         };
-        return Err(ApiError::new(code, "Topic deletion is disabled."));
+        return Err(ApiError::bare(code));
     }
     if request.topics.len() + request.topic_names.len() > MAX_BATCH_RECORDS {
         return Err(ApiError::too_large(MAX_BATCH_RECORDS, "topics"));
     }
-    responder.check_timeout(turn.now(), request.timeout_ms)
+    Ok(())
 }
 
 fn delete_all(
     turn: &mut Turn<'_, '_>,
-    request: &DeleteTopicsRequest,
+    responder: &Responder<DeleteTopicsRequest>,
+    quota: &mut MutationQuota,
 ) -> Result<DeleteTopicsResponse, ApiError> {
+    let (request, access) = (responder.request(), responder.access(turn));
+    let may_delete_all = access.allows_quietly(Operation::Delete, Resource::Cluster);
+    let allows =
+        |operation, name: &str| may_delete_all || access.allows(operation, Resource::Topic(name));
+    let invalid = |target, message| result(target, ApiError::new(code::INVALID_REQUEST, message));
+
     let names = request.topic_names.iter().map(|name| (Some(name.as_str()), Uuid::ZERO));
     let entries = request.topics.iter().map(|topic| (topic.name.as_deref(), topic.topic_id));
-    let targets = deduplicate(names.chain(entries), |target| *target);
-    let all: BTreeSet<Target<'_>> = targets.iter().map(|(target, _)| *target).collect();
+    let (targets, malformed): (Vec<_>, Vec<_>) =
+        names.chain(entries).partition(|(name, id)| name.is_some() == (*id == Uuid::ZERO));
+    let mut responses = Vec::new();
+    for target in malformed {
+        responses.push(match target {
+            (None, _) => invalid(target, "Neither topic name nor id were specified."),
+            _ => invalid(target, "You may not specify both topic name and topic id."),
+        });
+    }
 
-    let (mut records, mut responses, mut conflicts) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for (target, is_repeated) in targets {
-        let topic = match find(turn.latest(), target, is_repeated) {
-            Ok(topic) => topic,
-            Err(error) => {
-                responses.push(result(target, error));
-                continue;
+    let (mut found, mut mentions) = (Vec::new(), BTreeMap::<Uuid, usize>::new());
+    for (target, is_repeated) in deduplicate(targets, |target| *target) {
+        match (target, is_repeated) {
+            ((Some(_), _), true) => responses.push(invalid(target, "Duplicate topic name.")),
+            ((None, id), true) => {
+                *mentions.entry(id).or_default() += 1;
+                responses.push(invalid(target, "Duplicate topic id."));
             }
-        };
-        let (name, topic_id) = (Some(topic.name()), topic.id());
-        if all.contains(&(name, Uuid::ZERO)) && all.contains(&(None, topic_id)) {
-            // One result with both the name and the id covers the two entries.
-            let message = "The provided topic name maps to an ID that was already supplied.";
-            let response = result((name, topic_id), ApiError::new(code::INVALID_REQUEST, message));
-            responses.extend(conflicts.insert(topic_id).then_some(response));
+            (_, false) => {
+                responder.check_timeout(turn.now(), request.timeout_ms)?;
+                match find(turn.latest(), target, allows) {
+                    Ok(topic) => {
+                        *mentions.entry(topic.id()).or_default() += 1;
+                        found.push(topic);
+                    }
+                    Err((target, error)) => responses.push(result(target, error)),
+                }
+            }
+        }
+    }
+
+    let mut records = Vec::new();
+    for (topic, _) in deduplicate(found, Topic::id) {
+        let target @ (_, topic_id) = (Some(topic.name()), topic.id());
+        responses.push(if mentions[&topic_id] > 1 {
+            invalid(target, "The provided topic name maps to an ID that was already supplied.")
+        } else if let Err(error) = quota.charge(topic.partition_count()) {
+            result(target, error)
         } else {
             let record = RemoveTopicRecord { topic_id, ..Default::default() };
             records.push(MetadataRecord::RemoveTopic(record));
-            responses.push(result((name, topic_id), ApiError::bare(code::NONE)));
-        }
+            result(target, ApiError::bare(code::NONE))
+        });
     }
     let topics = records.len();
     turn.append_atomic(records)?;
@@ -80,22 +111,31 @@ fn delete_all(
     Ok(DeleteTopicsResponse { responses, ..Default::default() })
 }
 
+/// Finds a topic that the client may delete. A client that may not describe a topic learns neither
+/// whether its name exists nor which name its id has.
 fn find<'a>(
     latest: &'a Metadata,
-    target: Target<'_>,
-    is_repeated: bool,
-) -> Result<Topic<'a>, ApiError> {
-    let invalid = |message| Err(ApiError::new(code::INVALID_REQUEST, message));
-    match target {
-        (None, Uuid::ZERO) => invalid("Neither topic name nor id were specified."),
-        (None, _) if is_repeated => invalid("Duplicate topic id."),
-        (None, id) => latest.topic(id).ok_or(ApiError::bare(code::UNKNOWN_TOPIC_ID)),
-        (Some(_), Uuid::ZERO) if is_repeated => invalid("Duplicate topic name."),
-        (Some(name), Uuid::ZERO) => {
-            latest.topic_by_name(name).ok_or(ApiError::bare(code::UNKNOWN_TOPIC_OR_PARTITION))
+    target: Target<'a>,
+    allows: impl Fn(Operation, &str) -> bool,
+) -> Result<Topic<'a>, (Target<'a>, ApiError)> {
+    let denied = || ApiError::new(code::TOPIC_AUTHORIZATION_FAILED, "Topic authorization failed.");
+    let unknown = |code, noun| {
+        (target, ApiError::new(code, format!("This server does not host this {noun}.")))
+    };
+    let topic = match target {
+        (Some(name), _) if !allows(Operation::Describe, name) => return Err((target, denied())),
+        (Some(name), _) => latest
+            .topic_by_name(name)
+            .ok_or_else(|| unknown(code::UNKNOWN_TOPIC_OR_PARTITION, "topic-partition"))?,
+        (None, id) => {
+            latest.topic(id).ok_or_else(|| unknown(code::UNKNOWN_TOPIC_ID, "topic ID"))?
         }
-        (Some(_), _) => invalid("You may not specify both topic name and topic id."),
+    };
+    if allows(Operation::Delete, topic.name()) {
+        return Ok(topic);
     }
+    let name = Some(topic.name()).filter(|name| allows(Operation::Describe, name));
+    Err(((name, target.1), denied()))
 }
 
 fn result((name, topic_id): Target<'_>, outcome: ApiError) -> DeletableTopicResult {

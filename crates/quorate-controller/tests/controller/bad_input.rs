@@ -1,6 +1,7 @@
 //! Oversized and mutated requests. The harness fails a test if the leader resigns.
 
 use bytes::Bytes;
+use quorate_driver::service::ServiceAction;
 use quorate_wire::Uuid;
 use quorate_wire::message::*;
 use rand_xoshiro::SplitMix64;
@@ -58,6 +59,35 @@ fn the_encoded_size_of_a_batch_is_limited_with_and_without_validate_only() {
 fn a_request_that_is_too_large_to_decode_gets_an_error_for_each_entry() {
     let request = creation((0..300_000).map(|n| topic(&n.to_string(), 1, 1)));
     assert_too_large(&mut cluster(), &request, "16777216 bytes");
+}
+
+#[test]
+fn oversized_partition_changes_write_nothing() {
+    let mut h = Harness::new();
+    add_brokers(&mut h, (1..=1000).map(broker));
+    create(&mut h, topic("wide", 1, 1000));
+    create(&mut h, topic("long", 1, 1));
+    assert_eq!(h.call(&growth("long", 10_001, None)).results[0].error_code, 0);
+    h.take_batches();
+    for (count, limit) in [(i32::MAX, "10000 partitions."), (10_001, "8388547 bytes.")] {
+        let result = h.call(&growth("wide", count, None)).results.remove(0);
+        assert_eq!(result.error_code, 44);
+        assert!(result.error_message.unwrap().ends_with(limit));
+    }
+    let moves: Vec<_> = (0..10_001).map(|index| (index, Some(&[1, 2][..]))).collect();
+    assert_eq!(h.call(&reassignment("long", &moves)).error_code, 44);
+    assert_eq!(h.take_records(), []);
+}
+
+#[test]
+fn a_long_topic_name_is_not_quoted_for_every_partition() {
+    let (mut h, name) = (cluster(), "x".repeat(2000));
+    let mut elected = h.call(&election(0, &[(&name, &vec![0; 20_001])])).replica_election_results;
+    let last = elected[0].partition_result.pop().unwrap();
+    assert_eq!((last.error_code, last.error_message), (3, None));
+    let mut moved = h.call(&reassignment(&name, &vec![(0, None); 20_001])).responses;
+    let last = moved[0].partitions.pop().unwrap();
+    assert_eq!((last.error_code, last.error_message), (3, None));
 }
 
 #[test]
@@ -124,6 +154,14 @@ fn valid_frames() -> Vec<Bytes> {
         request_frame(0, &envelope(&create)),
         request_frame(6, &deletion(&["a", "b", "c"].map(|name| (Some(name), Uuid::ZERO)))),
         request_frame(0, &registration(1, "CONTROLLER")),
+        request_frame(3, &growth("a", 5, None)),
+        request_frame(3, &growth("b", 3, Some(&[&[3, 1]]))),
+        request_frame(1, &reassignment("b", &[(0, Some(&[3, 2])), (1, Some(&[3]))])),
+        request_frame(0, &reassignment("b", &[(0, None), (1, Some(&[1, 2]))])),
+        request_frame(2, &election(0, &[("a", &[0, 1]), ("b", &[0, 1])])),
+        request_frame(2, &feature_update(2, &[(FEATURES[1].0, 0)])),
+        request_frame(0, &UnregisterBrokerRequest { broker_id: 3, ..Default::default() }),
+        request_frame(0, &UnregisterControllerRequest { controller_id: 1, ..Default::default() }),
         request_frame(4, &register),
         request_frame(2, &heartbeat),
     ]
@@ -159,6 +197,7 @@ fn mutated_requests_end_once_and_leave_the_controller_working() {
             h.settle();
             let (reply, has_written) = (h.replies.remove(&id), !h.take_batches().is_empty());
             // The only other possible action passes the request to the Raft layer.
+            h.actions.retain(|action| !matches!(action, ServiceAction::PublishFeatures(_)));
             assert_eq!(reply.iter().len() + h.actions.len(), 1, "seed {seed}");
             assert!(!has_written || reply.flatten().is_some(), "seed {seed}");
             writes += usize::from(has_written);

@@ -9,3 +9,5 @@ mod producer_ids;
 mod reassignments;
 mod registration;
 mod steps;
+mod unregistration;
+mod versions;

@@ -90,6 +90,59 @@ pub(crate) fn deletion(targets: &[(Option<&str>, Uuid)]) -> DeleteTopicsRequest 
     DeleteTopicsRequest { topics: topics.collect(), timeout_ms: 1000, ..Default::default() }
 }
 
+/// A request to raise the partition count of a topic.
+pub(crate) fn growth(name: &str, count: i32, lists: Option<&[&[i32]]>) -> CreatePartitionsRequest {
+    let assign = |ids: &&[i32]| CreatePartitionsAssignment {
+        broker_ids: ids.to_vec(),
+        ..Default::default()
+    };
+    let assignments = lists.map(|lists| lists.iter().map(assign).collect());
+    let topic =
+        CreatePartitionsTopic { name: name.into(), count, assignments, ..Default::default() };
+    CreatePartitionsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() }
+}
+
+/// A request to move partitions to these replicas, or to cancel their reassignments.
+pub(crate) fn reassignment(
+    name: &str,
+    moves: &[(i32, Option<&[i32]>)],
+) -> AlterPartitionReassignmentsRequest {
+    let partitions = moves.iter().map(|&(partition_index, replicas)| ReassignablePartition {
+        partition_index,
+        replicas: replicas.map(<[i32]>::to_vec),
+        ..Default::default()
+    });
+    let topic = ReassignableTopic {
+        name: name.into(),
+        partitions: partitions.collect(),
+        ..Default::default()
+    };
+    AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() }
+}
+
+pub(crate) fn election(election_type: i8, topics: &[(&str, &[i32])]) -> ElectLeadersRequest {
+    let topics = topics.iter().map(|&(name, partitions)| ElectLeadersTopic {
+        topic: name.into(),
+        partitions: partitions.to_vec(),
+        ..Default::default()
+    });
+    ElectLeadersRequest {
+        election_type,
+        topic_partitions: Some(topics.collect()),
+        ..Default::default()
+    }
+}
+
+pub(crate) fn feature_update(upgrade_type: i8, levels: &[(&str, i16)]) -> UpdateFeaturesRequest {
+    let updates = levels.iter().map(|&(name, max_version_level)| FeatureUpdateKey {
+        feature: name.into(),
+        max_version_level,
+        upgrade_type,
+        ..Default::default()
+    });
+    UpdateFeaturesRequest { feature_updates: updates.collect(), ..Default::default() }
+}
+
 /// Wraps a request frame as a Java broker does for an anonymous client.
 pub(crate) fn envelope_of(request_data: Bytes) -> EnvelopeRequest {
     EnvelopeRequest {

@@ -4,13 +4,12 @@ use bytes::Bytes;
 use quorate_driver::service::{CallError, ServiceAction, ServiceInput};
 use quorate_wire::Message;
 use quorate_wire::message::*;
-use quorate_wire::metadata::RegisterBrokerRecord;
 
 use crate::fixtures::*;
 use crate::harness::*;
 
 /// Sends a request, and responds in place of the Raft layer.
-fn relay<R: Request>(
+pub(crate) fn relay<R: Request>(
     h: &mut Harness,
     outer: &R,
     response: Result<impl Message, CallError>,
@@ -25,12 +24,6 @@ fn relay<R: Request>(
     h.host.push(ServiceInput::Response { call, response });
     h.settle();
     h.response(&sent).unwrap()
-}
-
-fn upgrade(feature: &str) -> UpdateFeaturesRequest {
-    let key =
-        FeatureUpdateKey { feature: feature.into(), max_version_level: 1, ..Default::default() };
-    UpdateFeaturesRequest { feature_updates: vec![key], ..Default::default() }
 }
 
 #[test]
@@ -99,34 +92,9 @@ fn raft_responses_are_relayed_unless_the_broker_must_find_the_leader() {
         error_code,
         ..Default::default()
     });
-    check(upgrade("kraft.version"), |error_code| UpdateFeaturesResponse {
-        error_code,
-        ..Default::default()
-    });
     check(DescribeQuorumRequest::default(), |error_code| {
         let partitions = vec![DescribeQuorumResponsePartition { error_code, ..Default::default() }];
         let topics = vec![DescribeQuorumResponseTopic { partitions, ..Default::default() }];
         DescribeQuorumResponse { topics, ..Default::default() }
     });
-}
-
-#[test]
-fn a_kraft_version_upgrade_needs_the_support_of_every_broker() {
-    let name = "kraft.version".to_owned();
-    let features = vec![RegisteredFeature { name, max_supported_version: 1, ..Default::default() }];
-    let mut h = Harness::new();
-    add_brokers(&mut h, [RegisterBrokerRecord { features, ..broker(1) }]);
-    for error_code in [0, 6] {
-        let response = UpdateFeaturesResponse { error_code, ..Default::default() };
-        assert_eq!(relay(&mut h, &upgrade("kraft.version"), Ok(response.clone())), response);
-    }
-    add_brokers(&mut h, [broker(2)]);
-    let response = h.call(&upgrade("kraft.version"));
-    assert_eq!(response.error_code, 95);
-    assert!(response.error_message.unwrap().ends_with("Broker 2 does not support this feature."));
-
-    let response = h.call(&upgrade("group.version"));
-    assert_eq!(response.error_code, 42);
-    assert!(response.error_message.unwrap().contains("not implemented yet"));
-    assert_eq!(h.take_records(), []);
 }

@@ -5,6 +5,8 @@ mod bad_input;
 mod brokers;
 mod configs;
 mod controllers;
+mod create_partitions;
+mod features;
 mod fixtures;
 mod forwarding;
 mod harness;

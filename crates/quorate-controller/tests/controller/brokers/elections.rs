@@ -1,8 +1,10 @@
 use std::time::Duration;
 
+use quorate_wire::message::ElectLeadersRequest;
 use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord};
 
 use super::cluster::*;
+use crate::fixtures::election;
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
@@ -144,4 +146,56 @@ fn leadership_returns_to_preferred_replicas_in_paced_steps_if_enabled() {
         cluster.pass(6, &ALL);
         assert_eq!(cluster.take_records(), []);
     }
+}
+
+#[test]
+fn a_newly_allowed_unclean_election_waits_for_its_own_timer() {
+    let mut cluster = Cluster::with(33, true, |config| {
+        config.leader_imbalance_check_interval = Duration::from_secs(1);
+        config.unclean_election_interval = Duration::from_secs(5);
+    });
+    cluster.create(1, vec![partition(&[1, 2], &[1])]);
+    cluster.fence(1);
+    cluster.pass(6, &[2]);
+    cluster.replicate(&[config(UNCLEAN, "true")]);
+    cluster.pass(3, &[2]);
+    assert_eq!(cluster.show(0), "leader -1 isr [] elr [1] last [1]");
+    cluster.pass(1, &[2]);
+    assert_eq!(cluster.show(0), "leader 2 isr [2] recovering");
+}
+
+/// Returns the index and error code of each partition in the response.
+fn elect(cluster: &mut Cluster, request: &ElectLeadersRequest) -> Vec<(i32, i16)> {
+    let topics = cluster.call(request).replica_election_results;
+    let results = topics.iter().flat_map(|topic| &topic.partition_result);
+    results.map(|result| (result.partition_id, result.error_code)).collect()
+}
+
+#[test]
+fn preferred_elections_have_the_same_results_at_every_step_size() {
+    for step in [1, 2, 3, 1000] {
+        let mut cluster = Cluster::with(33, true, |config| config.step_partitions = step);
+        let isrs: [&[i32]; 4] = [&[2, 1], &[1, 2], &[2], &[2, 1]];
+        cluster.create(1, isrs.map(|isr| partition(&[1, 2], isr)).into());
+        let listed = election(0, &[("t", &[0, 1, 2, 9]), ("empty", &[]), ("unknown", &[0])]);
+        assert_eq!(elect(&mut cluster, &listed), [(0, 0), (1, 84), (2, 80), (9, 3), (0, 3)]);
+        let all = ElectLeadersRequest { topic_partitions: None, ..listed };
+        assert_eq!(elect(&mut cluster, &all), [(2, 80), (3, 0)]);
+        assert_eq!([0, 1, 2, 3].map(|index| cluster.partition(index).leader), [1, 1, 2, 1]);
+    }
+}
+
+#[test]
+fn a_requested_unclean_election_overrides_the_topic_config() {
+    let mut cluster = leaderless();
+    let request = |election_type| election(election_type, &[("t", &[0, 0])]);
+    cluster.take_records();
+    assert_eq!(cluster.call(&request(2)).error_code, 42);
+    assert_eq!(elect(&mut cluster, &request(0)), [(0, 80); 2]);
+    assert_eq!(elect(&mut cluster, &request(1)), [(0, 0); 2]);
+    assert_eq!(cluster.show(0), "leader 3 isr [3] recovering");
+    assert_eq!(cluster.take_records().len(), 1);
+    assert_eq!(elect(&mut cluster, &request(1)), [(0, 84); 2]);
+    cluster.fence(3);
+    assert_eq!(elect(&mut cluster, &request(1)), [(0, 83); 2]);
 }

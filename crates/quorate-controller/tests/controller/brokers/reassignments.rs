@@ -2,6 +2,7 @@ use quorate_wire::message::{ListPartitionReassignmentsRequest, ListPartitionReas
 use quorate_wire::metadata::PartitionRecord;
 
 use super::cluster::*;
+use crate::fixtures::reassignment;
 
 fn moving(replicas: &[i32], isr: &[i32], adding: &[i32], removing: &[i32]) -> PartitionRecord {
     let (adding_replicas, removing_replicas) = (adding.to_vec(), removing.to_vec());
@@ -62,4 +63,69 @@ fn reassignments_are_listed_once_and_unknown_partitions_are_left_out() {
         assert_eq!(first.replicas, [2, 1]);
         assert_eq!([&first.adding_replicas, &first.removing_replicas], [&[2], &[1]]);
     }
+}
+
+/// Reassigns partition 0 and returns the error code.
+fn reassign(cluster: &mut Cluster, target: Option<&[i32]>) -> i16 {
+    cluster.call(&reassignment("t", &[(0, target)])).responses[0].partitions[0].error_code
+}
+
+#[test]
+fn a_reassignment_can_be_replaced_and_cancelled_and_only_removals_raise_the_leader_epoch() {
+    let mut cluster = Cluster::new();
+    cluster.create(1, vec![partition(&[1, 2], &[1, 2])]);
+    for (target, expected) in [
+        (Some(&[2, 1][..]), "[2, 1] +[] -[] leader 1@5"),
+        (Some(&[4, 3]), "[4, 3, 1, 2] +[3, 4] -[1, 2] leader 1@5"),
+        (Some(&ALL), "[1, 2, 3, 4] +[3, 4] -[] leader 1@5"),
+        (None, "[1, 2] +[] -[] leader 1@6"),
+        (Some(&[2]), "[2] +[] -[] leader 2@7"),
+    ] {
+        assert_eq!(reassign(&mut cluster, target), 0);
+        let it = cluster.partition(0);
+        let lists =
+            format!("{:?} +{:?} -{:?}", it.replicas, it.adding_replicas, it.removing_replicas);
+        assert_eq!(format!("{lists} leader {}@{}", it.leader, it.leader_epoch), expected);
+    }
+    assert_eq!(cluster.partition(0).directories, [directory(2, 0)]);
+}
+
+#[test]
+fn each_entry_is_validated_and_the_last_valid_one_of_a_partition_wins() {
+    let mut cluster = Cluster::new();
+    cluster.create(1, vec![partition(&[1], &[1])]);
+    let targets: [&[i32]; 6] = [&[2], &[3], &[], &[9], &[2, 2], &[1, 2]];
+    let moves = [&targets.map(|target| (0, Some(target)))[..], &[(0, None), (1, None)]].concat();
+    let mut request = reassignment("t", &moves);
+    request.allow_replication_factor_change = false;
+    let results = cluster.call(&request).responses.remove(0).partitions;
+    let codes: Vec<_> = results.iter().map(|result| result.error_code).collect();
+    assert_eq!(codes, [0, 0, 39, 39, 39, 38, 85, 3]);
+    assert_eq!((cluster.take_records().len(), cluster.partition(0).replicas), (1, vec![3, 1]));
+}
+
+#[test]
+fn a_cancellation_that_removes_the_whole_isr_needs_unclean_elections() {
+    for (elr, fenced, expected) in [
+        (true, 4, "leader 1 isr [1] recovering"),
+        (true, 1, "leader -1 isr []"),
+        (false, 1, "leader -1 isr [1]"),
+    ] {
+        let mut cluster = Cluster::with(33, elr, |_| {});
+        cluster.create(1, vec![moving(&[2, 3, 1], &[2], &[2, 3], &[1])]);
+        cluster.fence(fenced);
+        assert_eq!(reassign(&mut cluster, None), 39);
+        cluster.inherit(&[config("unclean.leader.election.enable", "true")]);
+        assert_eq!(reassign(&mut cluster, None), 0);
+        assert_eq!(cluster.show(0), expected);
+    }
+}
+
+#[test]
+fn a_completion_below_the_min_isr_keeps_the_eligible_replicas() {
+    let mut cluster = Cluster::new();
+    cluster.create(3, vec![moving(&ALL, &[1, 2, 4], &[3], &[4])]);
+    cluster.fence(2);
+    cluster.alter(0, &[1, 4, 3]);
+    assert_eq!(cluster.show(0), "leader 1 isr [1, 3] elr [2]");
 }

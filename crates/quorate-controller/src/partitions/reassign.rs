@@ -1,0 +1,152 @@
+//! AlterPartitionReassignments: starts, replaces and cancels reassignments in one batch (KIP-455).
+
+use std::collections::BTreeMap;
+
+use quorate_metadata::{Partition, PartitionId, Topic};
+use quorate_wire::message::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use tracing::info;
+
+use super::planner::{Election, Planner, Target};
+use super::reassignments::{Assignment, without};
+use crate::active::Active;
+use crate::configs;
+use crate::error::{ApiError, MAX_MESSAGES, code};
+use crate::request::Responder;
+use crate::topics::{Assigner, check_batch_size};
+use crate::turn::Turn;
+
+/// A valid entry of the request.
+struct Move<'a> {
+    partition: Partition<'a>,
+    assignment: Assignment,
+    /// The remaining ISR, if the entry cancels a reassignment.
+    isr: Option<Vec<i32>>,
+}
+
+/// Handles AlterPartitionReassignments.
+pub(crate) fn reassign(
+    active: &mut Active,
+    turn: &mut Turn<'_, '_>,
+    responder: Responder<AlterPartitionReassignmentsRequest>,
+) {
+    let request = responder.request();
+    if request.topics.is_empty() {
+        return responder.respond_now(turn, Ok(Default::default()));
+    }
+    let result = responder.check_timeout(turn.now(), request.timeout_ms);
+    let result = result.and_then(|()| reassign_all(active, turn, request));
+    responder.respond(turn, result);
+}
+
+fn reassign_all(
+    active: &mut Active,
+    turn: &mut Turn<'_, '_>,
+    request: &AlterPartitionReassignmentsRequest,
+) -> Result<AlterPartitionReassignmentsResponse, ApiError> {
+    let assigner = Assigner::new(active, turn);
+    let may_resize = request.allow_replication_factor_change;
+    let (mut moves, mut responses) = (BTreeMap::new(), Vec::new());
+    let (mut replicas, mut errors) = (0, 0);
+    for requested in &request.topics {
+        let name = requested.name.clone();
+        let topic = turn.latest().topic_by_name(&name).ok_or_else(|| {
+            let message = format!("Unable to find a topic named {name}.");
+            ApiError::new(code::UNKNOWN_TOPIC_OR_PARTITION, message)
+        });
+        let mut partitions = Vec::new();
+        for entry in &requested.partitions {
+            let mut result = ReassignablePartitionResponse {
+                partition_index: entry.partition_index,
+                error_message: None,
+                ..Default::default()
+            };
+            // The last valid entry of a partition wins. Kafka applies each to the same old state.
+            match topic.clone().and_then(|it| validate(turn, &assigner, it, entry, may_resize)) {
+                Ok(next) if next.assignment == Assignment::of(next.partition) => {
+                    moves.remove(&next.partition.id());
+                }
+                Ok(next) => {
+                    replicas += next.assignment.replicas.len();
+                    moves.insert(next.partition.id(), next);
+                    check_batch_size(turn, moves.len(), replicas, 0)?;
+                }
+                Err(error) => {
+                    errors += 1;
+                    result.error_code = error.code;
+                    result.error_message = error.message.filter(|_| errors <= MAX_MESSAGES);
+                }
+            }
+            partitions.push(result);
+        }
+        responses.push(ReassignableTopicResponse { name, partitions, ..Default::default() });
+    }
+
+    let mut planner = Planner::new(turn, active.brokers.removals());
+    for Move { partition, assignment, isr } in moves.values() {
+        let election = if isr.is_some() { Election::Configured } else { Election::Clean };
+        let (assignment, isr) = (Some(assignment), isr.as_deref());
+        planner.change(*partition, Target { assignment, isr, election, ..Target::default() });
+    }
+    let records = planner.into_records();
+    let partitions = records.len();
+    active.brokers.append_atomic(turn, records)?;
+    if partitions > 0 {
+        info!(partitions, "changing partition reassignments");
+    }
+    Ok(AlterPartitionReassignmentsResponse {
+        allow_replication_factor_change: may_resize,
+        error_message: None,
+        responses,
+        ..Default::default()
+    })
+}
+
+fn validate<'a>(
+    turn: &'a Turn<'_, '_>,
+    assigner: &Assigner,
+    topic: Topic<'_>,
+    entry: &ReassignablePartition,
+    may_resize: bool,
+) -> Result<Move<'a>, ApiError> {
+    let (name, index) = (topic.name(), entry.partition_index);
+    let Some(partition) = turn.latest().partition(PartitionId::new(topic.id(), index)) else {
+        let message = format!("Unable to find partition {name}:{index}.");
+        return Err(ApiError::new(code::UNKNOWN_TOPIC_OR_PARTITION, message));
+    };
+    let Some(target) = &entry.replicas else { return cancel(turn, name, partition) };
+    assigner.check_replicas(target, target.len())?;
+    let current = Assignment::of(partition);
+    let (old, new) = (current.target().len(), target.len());
+    if old != new && !may_resize {
+        let message = format!("The replication factor is changed from {old} to {new}");
+        return Err(ApiError::new(code::INVALID_REPLICATION_FACTOR, message));
+    }
+    Ok(Move { partition, assignment: current.moved_to(target), isr: None })
+}
+
+fn cancel<'a>(
+    turn: &Turn<'_, '_>,
+    topic: &str,
+    partition: Partition<'a>,
+) -> Result<Move<'a>, ApiError> {
+    if !partition.is_reassigning() {
+        return Err(ApiError::bare(code::NO_REASSIGNMENT_IN_PROGRESS));
+    }
+    let assignment = Assignment::of(partition).cancelled();
+    let isr = without(partition.isr(), partition.adding_replicas());
+    let message = if assignment.replicas.is_empty() {
+        "Invalid replica assignment: addingReplicas contains all replicas.".to_owned()
+    } else if isr.is_empty() && !configs::unclean_election_enabled(turn, topic) {
+        format!(
+            "Unable to revert partition assignment for {topic}:{} because it would require an \
+             unclean leader election.",
+            partition.id().index
+        )
+    } else {
+        return Ok(Move { partition, assignment, isr: Some(isr) });
+    };
+    Err(ApiError::new(code::INVALID_REPLICA_ASSIGNMENT, message))
+}
