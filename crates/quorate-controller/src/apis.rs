@@ -19,11 +19,10 @@ use crate::{
 };
 
 /// The APIs of a Java controller's listener, by key, except those that only the Raft layer sees.
-/// Unimplemented APIs are advertised too, because a broker hides an API from its clients unless the
-/// controller lists it.
+/// A broker hides a forwarded API from its clients unless the controller lists it.
 static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
     vec![
-        not_built_with::<SaslHandshakeRequest>(code::ILLEGAL_SASL_STATE),
+        refused::<SaslHandshakeRequest>(ApiError::bare(code::ILLEGAL_SASL_STATE)),
         deferred(topics::create).forwardable(),
         deferred(topics::delete).forwardable(),
         any_node(acls::describe),
@@ -31,18 +30,21 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         Route::new(acls::delete).forwardable(),
         not_built::<DescribeConfigsRequest>(),
         not_built::<AlterConfigsRequest>().forwardable(),
-        not_built_with::<SaslAuthenticateRequest>(code::ILLEGAL_SASL_STATE),
+        refused::<SaslAuthenticateRequest>(ApiError::new(
+            code::ILLEGAL_SASL_STATE,
+            "SaslAuthenticate request received after successful authentication",
+        )),
         deferred(topics::create_partitions).forwardable(),
         Route::new(tokens::create).forwardable(),
         Route::new(tokens::renew).forwardable(),
         Route::new(tokens::expire).forwardable(),
-        not_built::<DescribeDelegationTokenRequest>(),
+        refused::<DescribeDelegationTokenRequest>(ApiError::bare(code::UNKNOWN_SERVER_ERROR)),
         deferred(partitions::elect_leaders).forwardable(),
         not_built::<IncrementalAlterConfigsRequest>().forwardable(),
         deferred(partitions::reassign).forwardable(),
         active(partitions::list_reassignments).forwardable(),
         active(quotas::alter).forwardable(),
-        not_built::<DescribeUserScramCredentialsRequest>(),
+        refused::<DescribeUserScramCredentialsRequest>(ApiError::bare(code::UNKNOWN_SERVER_ERROR)),
         active(scram::alter).forwardable(),
         raft::<DescribeQuorumRequest>(),
         deferred(partitions::alter_partition),
@@ -167,6 +169,12 @@ fn any_node<R: Api>(handle: fn(&mut Turn<'_, '_>, Responder<R>)) -> Route {
 /// An API of the Raft layer, which reaches the controller only inside an Envelope.
 fn raft<R: Api>() -> Route {
     Route { is_direct: false, ..any_node(quorum::call::<R>).forwardable() }
+}
+
+/// An API that a Java controller advertises, but always fails on a listener without SASL.
+fn refused<R: Api>(error: ApiError) -> Route {
+    let route = Route::new(move |_, turn, it: Responder<R>| it.reply.fail(turn.cx, &error));
+    Route { is_built: false, ..route }
 }
 
 /// An API that is not implemented yet. Clients do not retry INVALID_REQUEST, and Kafka's tools

@@ -23,9 +23,6 @@ use crate::turn::Turn;
 const BROKER_ENDPOINTS: i8 = 1;
 const CONTROLLER_ENDPOINTS: i8 = 2;
 
-/// The ACL operations on a cluster, as bits: CREATE (5), and ALTER (7) to IDEMPOTENT_WRITE (12).
-const ALL_CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
-
 /// Handles ControllerRegistration. It replaces any earlier registration of the node.
 pub(crate) fn register(
     _: &mut Active,
@@ -165,7 +162,7 @@ fn describe(
         }
     }
     if responder.request().include_cluster_authorized_operations {
-        response.cluster_authorized_operations = ALL_CLUSTER_OPERATIONS;
+        response.cluster_authorized_operations = responder.access(turn).cluster_operations();
     }
     response
 }

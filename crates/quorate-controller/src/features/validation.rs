@@ -1,6 +1,5 @@
 //! The checks of UpdateFeatures, in Kafka's order and with its messages (KIP-778, KIP-1022).
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use quorate_metadata::MetadataVersion;
@@ -11,6 +10,7 @@ use quorate_wire::message::{FeatureUpdateKey, RegisteredFeature, UpdateFeaturesR
 
 use super::supported;
 use crate::error::{ApiError, code};
+use crate::hash_order;
 use crate::turn::Turn;
 
 pub(super) const UPGRADE: i8 = 1;
@@ -27,7 +27,9 @@ pub(super) fn validate<'a>(
     turn: &Turn<'_, '_>,
     request: &'a UpdateFeaturesRequest,
 ) -> Result<Vec<&'a FeatureUpdateKey>, ApiError> {
-    let updates = in_java_order(&request.feature_updates);
+    let named = request.feature_updates.iter().map(|update| (update.feature.as_str(), update));
+    let named = hash_order::collect(named, hash_order::DEFAULT_CAPACITY);
+    let updates: Vec<_> = named.into_iter().map(|(_, update)| update).collect();
     let current = turn.metadata_version();
     let requested = updates.iter().find(|update| update.feature == METADATA_VERSION);
     let proposed = requested.map_or(current.level(), |update| update.max_version_level);
@@ -40,21 +42,6 @@ pub(super) fn validate<'a>(
             .map_err(|reason| failure(code::INVALID_UPDATE_VERSION, &reason))?;
     }
     Ok(updates)
-}
-
-/// Orders updates as a Java hash map of 16 buckets does, because only the first error is reported.
-fn in_java_order(updates: &[FeatureUpdateKey]) -> Vec<&FeatureUpdateKey> {
-    let mut by_name = BTreeMap::new();
-    for (position, update) in updates.iter().enumerate() {
-        by_name.entry(&update.feature).or_insert((position, update)).1 = update;
-    }
-    let mut unique: Vec<_> = by_name.into_values().collect();
-    unique.sort_by_cached_key(|(position, update)| {
-        let units = update.feature.encode_utf16();
-        let hash = units.fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
-        ((hash ^ (hash >> 16)) % 16, *position)
-    });
-    unique.into_iter().map(|(_, update)| update).collect()
 }
 
 fn check_level(turn: &Turn<'_, '_>, update: &FeatureUpdateKey) -> Result<(), String> {

@@ -118,12 +118,13 @@ fn find<'a>(
     target: Target<'a>,
     allows: impl Fn(Operation, &str) -> bool,
 ) -> Result<Topic<'a>, (Target<'a>, ApiError)> {
-    let denied = || ApiError::new(code::TOPIC_AUTHORIZATION_FAILED, "Topic authorization failed.");
     let unknown = |code, noun| {
         (target, ApiError::new(code, format!("This server does not host this {noun}.")))
     };
     let topic = match target {
-        (Some(name), _) if !allows(Operation::Describe, name) => return Err((target, denied())),
+        (Some(name), _) if !allows(Operation::Describe, name) => {
+            return Err((target, Resource::Topic(name).denied()));
+        }
         (Some(name), _) => latest
             .topic_by_name(name)
             .ok_or_else(|| unknown(code::UNKNOWN_TOPIC_OR_PARTITION, "topic-partition"))?,
@@ -135,7 +136,7 @@ fn find<'a>(
         return Ok(topic);
     }
     let name = Some(topic.name()).filter(|name| allows(Operation::Describe, name));
-    Err(((name, target.1), denied()))
+    Err(((name, target.1), Resource::Topic(topic.name()).denied()))
 }
 
 fn result((name, topic_id): Target<'_>, outcome: ApiError) -> DeletableTopicResult {

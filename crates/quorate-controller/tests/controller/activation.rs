@@ -65,6 +65,16 @@ fn old_metadata_versions_get_no_transaction_and_no_registration() {
     }
 }
 
+/// KAFKA-14177: logs of Kafka 3.2 and earlier have no FeatureLevelRecord.
+#[test]
+fn a_log_with_data_but_no_metadata_version_gets_one_and_can_be_upgraded() {
+    let mut h = Harness::start(formatted(&[("metadata.version", 7)], config()), 8 << 20);
+    h.inherit(&[broker_config("", "flush.ms", Some("1"))]);
+    assert_eq!(take_types(&mut h), ["FeatureLevel"]);
+    assert_eq!(h.call(&feature_update(1, &[("metadata.version", 8)])).error_code, 0);
+    assert_eq!(h.state().config(4, "", "flush.ms"), Some("1"));
+}
+
 #[test]
 fn an_interrupted_bootstrap_is_aborted_and_repeated() {
     for committed in 1..=3 {

@@ -12,5 +12,5 @@ mod forwarding;
 mod harness;
 mod logs;
 mod placement;
+mod reference;
 mod topics;
-mod unimplemented;

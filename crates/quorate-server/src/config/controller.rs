@@ -18,6 +18,7 @@ impl Config {
     pub(crate) fn controller_config(&self, cluster_id: &str) -> Result<ControllerConfig, Error> {
         let file = self.file.display();
         let mut config = ControllerConfig::new(self.node, cluster_id, self.listeners.endpoints());
+        config.static_voters = self.static_voters.iter().map(|(id, _)| *id).collect();
         for (key, value) in &self.controller_settings {
             if *key == AUTHORIZER {
                 let value = value.escape_debug();

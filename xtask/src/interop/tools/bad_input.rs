@@ -1,11 +1,11 @@
-//! Invalid, oversized and unimplemented requests: each gets an error and writes nothing.
+//! Invalid and oversized requests: each gets an error and writes nothing.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_admin::block_on;
-use quorate_testkit::{ProcessCluster, TIMEOUT, Tools, matching_lines};
+use quorate_testkit::{ProcessCluster, TIMEOUT, Tools};
 use quorate_wire::message::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use quorate_wire::metadata::MetadataRecord;
 
@@ -38,7 +38,7 @@ pub(super) fn run(
     forwarded.succeeds("kafka-topics --create --topic existing", &[])?;
     let mut history = History::default();
     let before = history.update(cluster)?.entries.len();
-    step(check, "unimplemented APIs", || unimplemented(cluster, forwarded, direct))?;
+    step(check, "invalid changes", || invalid_changes(forwarded, direct))?;
     step(check, "invalid topics", || invalid(cluster, forwarded))?;
     step(check, "oversized requests", || oversized(cluster))?;
     for entry in &history.update(cluster)?.entries[before..] {
@@ -48,30 +48,17 @@ pub(super) fn run(
     Ok(())
 }
 
-fn unimplemented(
-    cluster: &mut ProcessCluster,
-    forwarded: &Tools,
-    direct: &Tools,
-) -> Result<String> {
+fn invalid_changes(forwarded: &Tools, direct: &Tools) -> Result<String> {
+    let election = "kafka-leader-election --election-type preferred --topic existing --partition 9";
     let cases = [
-        ("CreatePartitions", forwarded, "kafka-topics --alter --topic existing --partitions 2"),
-        (
-            "ElectLeaders",
-            forwarded,
-            "kafka-leader-election --election-type preferred --topic existing --partition 0",
-        ),
-        ("UpdateFeatures", direct, "kafka-features disable --feature group.version"),
+        (forwarded, "kafka-topics --alter --topic existing --partitions 20000", "Excessively"),
+        (forwarded, election, "No such partition as existing-9"),
+        (direct, "kafka-features upgrade --feature group.version=9", "only supports versions 0-1"),
     ];
-    let leader = cluster.wait_for_leader(0)?.leader;
-    let log = cluster.node(leader)?.log();
-    for (api, tools, line) in cases {
-        // The second request must not cause a second warning.
-        tools.fails(line, &[api])?;
-        tools.fails(line, &[api])?;
-        let warnings = matching_lines(&log, |line| line.contains(" WARN ") && line.contains(api))?;
-        ensure!(warnings.len() == 1, "expected one warning about {api}, found {warnings:?}");
+    for (tools, line, message) in cases {
+        tools.fails(line, &[message])?;
     }
-    Ok(format!("{} APIs, one warning each", cases.len()))
+    Ok(format!("{} rejected", cases.len()))
 }
 
 fn invalid(cluster: &ProcessCluster, tools: &Tools) -> Result<String> {
