@@ -33,7 +33,7 @@ fn the_valid_topics_of_a_request_are_written_in_one_batch() {
         let shapes = results.iter().map(|t| (t.error_code, t.num_partitions, t.replication_factor));
         assert_eq!(shapes.collect::<Vec<_>>(), [(0, 1, 1), (0, 2, 3), (42, -1, -1)]);
         assert_eq!(take_types(&mut h), expected);
-        assert_eq!(h.state().topic(results[2].topic_id).is_none(), request.validate_only);
+        assert_eq!(h.state().topic(results[1].topic_id).is_none(), request.validate_only);
         request.validate_only = false;
     }
 }
