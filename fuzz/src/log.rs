@@ -162,11 +162,25 @@ fn check_prefix(read: &[u8], written: &[Vec<u8>]) {
     }
 }
 
+/// Every batch occurs in one of these segments.
+fn check_written(read: &[u8], written: &[Vec<u8>]) {
+    for batch in batches(Bytes::copy_from_slice(read)) {
+        let bytes = batch.expect("what was read are batches").bytes().clone();
+        let mut places = written.iter().flat_map(|segment| segment.windows(bytes.len()));
+        assert!(places.any(|place| bytes == place), "the log has a batch that was not written");
+    }
+}
+
 /// What was recovered is a prefix of what was written, reads back, can be appended to, and outlasts a power cut.
 fn check_log(mut opened: Opened<MemFs>, fs: &MemFs, written: &[Vec<u8>], len: usize) {
     let start = opened.log_start;
     let read = read_all(&opened.store.reader(), start, opened.log_end);
-    check_prefix(&read, written);
+    if opened.notes.iter().any(|note| note.reason.contains("a snapshot covers the damage")) {
+        assert!(opened.snapshots.iter().any(|snapshot| snapshot.id.offset >= start));
+        check_written(&read, written);
+    } else {
+        check_prefix(&read, written);
+    }
     assert_eq!(scanned(fs, start), opened.log_end, "what scanning the files gives");
 
     let snapshot = opened.snapshots.last().map_or(Epoch(1), |latest| latest.id.epoch);
@@ -191,7 +205,8 @@ fn check_log(mut opened: Opened<MemFs>, fs: &MemFs, written: &[Vec<u8>], len: us
     assert_eq!(again.control, opened.control);
     assert!(again.epochs.starts_with(&opened.epochs));
     assert!(again.notes.iter().all(|note| note.bytes_lost == 0), "{:?}", again.notes);
-    again.store.close().expect("the disk is sound");
+    // This closes the store, and ends the repair if there is one.
+    again.store.accept_loss().expect("the disk is sound");
     let verified = verify(&crashed, &dir(), &mut |_| ()).expect("the disk is sound");
     for damage in &verified.damage {
         assert_eq!(damage.at_start, AtStart::Ignores, "after recovery and close: {damage:?}");

@@ -12,8 +12,11 @@ use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use crate::error::StorageError;
 use crate::fs::FileSystem;
 use crate::log::Log;
-use crate::quorum_state;
+use crate::presence;
+use crate::quorum_state::sealed;
 use crate::removed;
+use crate::repair::{self, Repair};
+use crate::synced::{Extent, SyncedFile};
 
 /// A write as storage does it: the core's `Write`, with every batch encoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +77,8 @@ pub struct Committer<F: FileSystem> {
     fs: F,
     log_dir: PathBuf,
     log: Log<F>,
+    synced: SyncedFile<F>,
+    repair: Option<Repair>,
     failed: Option<StorageError>,
 }
 
@@ -81,8 +86,13 @@ pub struct Committer<F: FileSystem> {
 const MAX_GROUP_BYTES: usize = 32 << 20;
 
 impl<F: FileSystem> Committer<F> {
-    pub(crate) fn new(fs: F, log_dir: PathBuf, log: Log<F>) -> Committer<F> {
-        Committer { fs, log_dir, log, failed: None }
+    pub(crate) fn new(log: Log<F>, synced: SyncedFile<F>, repair: Option<Repair>) -> Committer<F> {
+        let (fs, log_dir) = (log.fs().clone(), log.dir().to_owned());
+        Committer { fs, log_dir, log, synced, repair, failed: None }
+    }
+
+    pub(crate) fn repair(&self) -> Option<&Repair> {
+        self.repair.as_ref()
     }
 
     pub(crate) fn log(&self) -> &Log<F> {
@@ -104,19 +114,80 @@ impl<F: FileSystem> Committer<F> {
         self.unless_failed(|this| this.do_first(queue))
     }
 
-    /// Writes what may lag behind: the index files of rolled segments and `leader-epoch-checkpoint`.
-    /// Call it when there is nothing else to do.
+    /// Does [`flush_lagging`](Committer::flush_lagging) and releases preallocated space. Call it
+    /// when the store is idle.
     ///
     /// # Errors
     ///
     /// As [`run`](Committer::run).
     pub fn tidy(&mut self) -> Result<(), StorageError> {
-        self.unless_failed(|this| this.log.tidy())
+        self.unless_failed(|this| this.log.tidy().and_then(|()| this.synced.sync()))
+    }
+
+    /// Writes the files that may lag behind the log: the indexes of rolled segments,
+    /// `leader-epoch-checkpoint` and `quorate-synced`. Call it every few seconds.
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Committer::run).
+    pub fn flush_lagging(&mut self) -> Result<(), StorageError> {
+        self.unless_failed(|this| this.log.flush_lagging().and_then(|()| this.synced.sync()))
+    }
+
+    /// Checks that the store's files have not been deleted or replaced. Call it every few seconds.
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Committer::run): a missing file closes the committer like a failed write.
+    pub fn check_files(&mut self) -> Result<(), StorageError> {
+        self.unless_failed(|this| match presence::check(&this.fs, &this.log, &this.synced) {
+            Err(error) if error.is_out_of_descriptors() => Ok(()),
+            result => result,
+        })
+    }
+
+    /// Ends the repair durably, if there is one. The writes that restore the log must be done.
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Committer::run).
+    pub fn finish_repair(&mut self) -> Result<(), StorageError> {
+        self.unless_failed(|this| {
+            if this.repair.is_some() {
+                this.synced.update(|synced| synced.is_under_repair = false)?;
+                this.synced.sync()?;
+                repair::remove_marker(&this.fs, &this.log_dir)?;
+                this.repair = None;
+            }
+            Ok(())
+        })
+    }
+
+    /// Moves to the next epoch if a vote in the stored one may have been forgotten.
+    pub(crate) fn leave_uncertain_epoch(&mut self) -> Result<(), StorageError> {
+        if self.repair.as_ref().is_some_and(|repair| repair.is_vote_unknown)
+            && let Some(state) = self.synced.content().election.clone()
+            && let Some(epoch) = state.epoch.next()
+        {
+            let state = ElectionState { epoch, leader: None, voted: None, ..state };
+            return self.unless_failed(|this| this.write_election(state));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn write_election(&mut self, state: ElectionState) -> Result<(), StorageError> {
+        let sequence = self.synced.content().election_sequence.saturating_add(1);
+        sealed::write(&self.fs, &self.log_dir, &state, sequence)?;
+        self.synced.update(|synced| {
+            synced.election = Some(state);
+            synced.election_sequence = sequence;
+        })?;
+        self.synced.sync()
     }
 
     /// Whether [`tidy`](Committer::tidy) has something to do.
     pub fn is_untidy(&self) -> bool {
-        self.failed.is_none() && self.log.is_untidy()
+        self.failed.is_none() && (self.synced.is_dirty() || self.log.is_untidy())
     }
 
     /// Leaves the directory as Kafka does when it stops: with complete index files.
@@ -125,7 +196,7 @@ impl<F: FileSystem> Committer<F> {
     ///
     /// As [`run`](Committer::run).
     pub fn close(&mut self) -> Result<(), StorageError> {
-        self.unless_failed(|this| this.log.close())
+        self.unless_failed(|this| this.log.close().and_then(|()| this.synced.sync()))
     }
 
     fn unless_failed<T>(
@@ -148,13 +219,21 @@ impl<F: FileSystem> Committer<F> {
     ) -> Result<WriteId, StorageError> {
         let (mut last, first) = queue.pop_front().expect("there is a write to do");
         match first {
-            StoreWrite::ElectionState(state) => {
-                quorum_state::write(&self.fs, &self.log_dir, &state)?;
-            }
+            StoreWrite::ElectionState(state) => self.write_election(state)?,
             StoreWrite::Removed(at) => removed::write(&self.fs, &self.log_dir, at)?,
-            StoreWrite::Truncate { to } => self.log.truncate(to)?,
-            StoreWrite::Install { id } => self.log.install(id)?,
-            StoreWrite::MoveStart { to } => self.log.move_start(to)?,
+            StoreWrite::Truncate { to } => {
+                self.lower_position(self.log.extent(to.min(self.log.end())))?;
+                self.log.truncate(to)?;
+            }
+            StoreWrite::Install { id } => {
+                self.log.with_snapshot(id)?;
+                self.lower_position(Extent::after(id))?;
+                self.log.install(id)?;
+            }
+            StoreWrite::MoveStart { to } => {
+                self.log.move_start(to)?;
+                self.record_position()?;
+            }
             StoreWrite::Append(batch) => {
                 let mut bytes = batch.bytes.len();
                 let mut group = vec![batch];
@@ -167,8 +246,20 @@ impl<F: FileSystem> Committer<F> {
                     group.push(batch);
                 }
                 self.log.append(&group)?;
+                self.record_position()?;
             }
         }
         Ok(last)
+    }
+
+    /// Records the log end after a sync of the log.
+    fn record_position(&mut self) -> Result<(), StorageError> {
+        self.synced.update(|synced| synced.log = self.log.extent(self.log.end()))
+    }
+
+    /// Records durably what will remain, before records are removed on purpose.
+    fn lower_position(&mut self, extent: Extent) -> Result<(), StorageError> {
+        self.synced.update(|synced| synced.log = extent)?;
+        self.synced.sync()
     }
 }

@@ -4,6 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
+
 /// How a replica begins anew that can no longer stand by what it has acknowledged. The name of a voter is its directory, and
 /// only a majority without it can say that it counts no longer.
 pub(crate) const LEAVE: &str = "take this replica out of the quorum with `quorate quorum remove ID`, and let it join \
@@ -14,7 +17,7 @@ pub(crate) const LEAVE: &str = "take this replica out of the quorum with `quorat
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StorageError {
     /// The operating system refused.
-    #[error("cannot {action} {}: {source}", path.display())]
+    #[error("cannot {action} {}: {source}{}", path.display(), descriptor_advice(source))]
     Io {
         /// What was tried, as in *cannot …*.
         action: &'static str,
@@ -102,6 +105,29 @@ pub enum StorageError {
 }
 
 impl StorageError {
+    /// Whether a failed read means that stored data is damaged: it fails its checks, or the medium
+    /// cannot return it.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, StorageError::Corrupt { .. })
+            || matches!(self.errno(), Some(Errno::IO | Errno::BADMSG))
+    }
+
+    /// Whether the process or the system has run out of file descriptors. The disk is not at fault.
+    pub fn is_out_of_descriptors(&self) -> bool {
+        matches!(self.errno(), Some(Errno::MFILE | Errno::NFILE))
+    }
+
+    fn errno(&self) -> Option<Errno> {
+        match self {
+            StorageError::Io { source, .. } => Errno::from_io_error(source),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn missing(path: &Path) -> StorageError {
+        StorageError::corrupt(path, 0, "the file is missing")
+    }
+
     /// The binary file that is not as it must be, if that is what is wrong.
     pub(crate) fn path(&self) -> Option<&Path> {
         match self {
@@ -130,5 +156,18 @@ impl StorageError {
             field: field.to_string(),
             reason: reason.to_string(),
         }
+    }
+}
+
+fn descriptor_advice(error: &io::Error) -> String {
+    match (Errno::from_io_error(error), getrlimit(Resource::Nofile).current) {
+        (Some(Errno::MFILE), Some(limit)) => format!(
+            "; the process has reached its limit of {limit} open files (RLIMIT_NOFILE): raise it \
+             with `ulimit -n` or systemd's LimitNOFILE"
+        ),
+        (Some(Errno::NFILE), _) => {
+            "; the system has reached its limit of open files: raise fs.file-max".to_owned()
+        }
+        _ => String::new(),
     }
 }

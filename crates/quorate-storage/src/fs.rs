@@ -36,6 +36,10 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
     /// Takes the lock that a JVM takes on this file, creating it: an fcntl write lock over the whole file.
     /// `None` if another process holds it.
     fn lock(&self, path: &Path) -> io::Result<Option<Self::Lock>>;
+    /// Whether `path` still names this open file. The default only checks that the path exists.
+    fn is_same_file(&self, path: &Path, _file: &Self::File) -> io::Result<bool> {
+        self.open(path, OpenHow::Read).map(|_| true)
+    }
 }
 
 /// How a file is opened.

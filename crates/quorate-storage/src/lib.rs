@@ -14,9 +14,13 @@
 //! | `Append` that rolls | cut zeros off the old segment, sync it; create the new one with its index files; sync the directory; then as `Append` | the old segment, the new one, and the new one's directory entry are synced | the old segment and the directory are synced |
 //! | `ElectionState` | write `quorum-state.tmp`, sync it, rename it over `quorum-state`, sync the directory | all of it | **barrier**: all of it, and every append before it is synced first |
 //! | `Removed` | as `ElectionState`, with `removed-voter`; or unlink that, sync the directory | all of it | **barrier**: all of it, and every append before it is synced first |
-//! | `Truncate` | rewrite `leader-epoch-checkpoint` if it names an epoch that goes; unlink later segments, newest first, sync the directory; cut the segment, sync it | all of it | **barrier**: all of it, and every append before it is synced first |
+//! | `Truncate` | rewrite `leader-epoch-checkpoint` if it names an epoch that goes; unlink later segments, newest first, each with a sync of the directory; cut the segment, sync it | all of it | **barrier**: all of it, and every append before it is synced first |
 //! | `Install`, whose snapshot is frozen | empty `leader-epoch-checkpoint`, sync the directory; unlink the segments, newest first, each with a sync of the directory; create the new one with its index files, sync the directory; unlink older snapshots | all but the older snapshots | **barrier**: as before `Durable`, and every append before it is synced first |
 //! | `MoveStart`, whose snapshot is frozen | unlink the segments wholly below, oldest first, each with a sync of the directory; unlink older snapshots | all but the older snapshots | **barrier**: as `Install` |
+//!
+//! The file `quorate-synced` records what is durable, so that recovery can tell a torn write from
+//! lost data (see [`repair`]). It is overwritten without a sync after an `Append` or `MoveStart`,
+//! and with a sync after an `ElectionState` and before a `Truncate` or `Install`.
 //!
 //! Why barriers: an append of epoch 5 that survives without its election state lets a node win epoch 5 twice;
 //! an overwrite that survives without its truncation leaves a log that no leader ever had.
@@ -62,6 +66,8 @@ pub mod meta_properties;
 mod partition_metadata;
 #[cfg(any(test, feature = "power-cut"))]
 pub mod power_cut;
+mod presence;
+mod quarantine;
 pub mod quorum_state;
 #[cfg(any(test, feature = "testing", feature = "power-cut"))]
 mod random;
@@ -69,11 +75,14 @@ mod reader;
 mod real_fs;
 mod recovery;
 mod removed;
+pub mod repair;
 mod scan;
+mod scrub;
 mod segment;
 mod small_file;
 mod snapshot;
 mod store;
+mod synced;
 mod tail;
 mod thread;
 pub mod verify;
@@ -87,9 +96,12 @@ pub use reader::LogReader;
 pub use real_fs::{RealFile, RealFs, RealLock};
 pub use recovery::Note;
 pub use scan::LogBatch;
+pub use scrub::{ScrubStep, Scrubber};
+pub use segment::MAX_OPEN_SEGMENTS;
 pub use snapshot::{
-    ContentBatches, ContentError, Snapshot, SnapshotBatches, SnapshotContent, SnapshotFile,
-    SnapshotList, SnapshotReceiver, SnapshotSummary, SnapshotWriter, Snapshots, VerifiedSnapshot,
+    CheckedSnapshot, ContentBatches, ContentError, Snapshot, SnapshotBatches, SnapshotContent,
+    SnapshotFile, SnapshotList, SnapshotReceiver, SnapshotSummary, SnapshotWriter, Snapshots,
+    VerifiedSnapshot,
 };
 pub use store::{LOG_DIR, Opened, Options, Store};
 pub use tail::{Tail, TailRead};

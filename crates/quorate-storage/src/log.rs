@@ -16,6 +16,7 @@ use crate::fs::{File, FileSystem, OpenHow};
 use crate::scan::Scan;
 use crate::segment::{self, BatchPlace, Segment};
 use crate::small_file;
+use crate::synced::Extent;
 
 mod start;
 
@@ -96,6 +97,8 @@ pub(crate) struct Segments<F: FileSystem> {
     pub(crate) epochs: Vec<(Epoch, Offset)>,
     /// Counts truncations. What a reader read counts only if this is the same afterwards.
     pub(crate) generation: u64,
+    /// A snapshot is being installed, so the files in `list` may be gone.
+    pub(crate) is_installing: bool,
 }
 
 impl<F: FileSystem> Shared<F> {
@@ -133,7 +136,8 @@ impl<F: FileSystem> Log<F> {
         checkpointed: Vec<(Epoch, Offset)>,
     ) -> Log<F> {
         assert!(!segments.is_empty(), "a log has a segment");
-        let segments = RwLock::new(Segments { list: segments, epochs, generation: 0 });
+        let segments =
+            RwLock::new(Segments { list: segments, epochs, generation: 0, is_installing: false });
         let shared = Arc::new(Shared { segments });
         Log {
             fs,
@@ -160,6 +164,16 @@ impl<F: FileSystem> Log<F> {
         self.shared.read().active().end
     }
 
+    pub(crate) fn fs(&self) -> &F {
+        &self.fs
+    }
+
+    /// Describes the log below `end`.
+    pub(crate) fn extent(&self, end: Offset) -> Extent {
+        let segments = self.shared.read();
+        Extent::new(segments.list[0].base, end, &segments.epochs)
+    }
+
     /// Writes these batches and syncs them once, except where a segment is rolled in between.
     pub(crate) fn append(&mut self, batches: &[EncodedBatch]) -> Result<(), StorageError> {
         self.pace.count(batches.last().map_or(0, |batch| batch.max_timestamp));
@@ -179,6 +193,10 @@ impl<F: FileSystem> Log<F> {
     /// Cuts the log so that it ends here.
     pub(crate) fn truncate(&mut self, to: Offset) -> Result<(), StorageError> {
         let (position, gone) = self.find_cut(to)?;
+        let reopened = {
+            let segments = self.shared.read();
+            segments.list[segments.holding(to)].reopen(&self.fs, &self.dir)?
+        };
         let kept = |epochs: &[(Epoch, Offset)]| {
             epochs.iter().copied().filter(|(_, start)| *start < to).collect::<Vec<_>>()
         };
@@ -195,15 +213,15 @@ impl<F: FileSystem> Log<F> {
             let keep = segments.list.len() - gone.len();
             segments.list.truncate(keep);
             let active = segments.active_mut();
+            active.file = Some(reopened);
             let shrinks = position < active.file_len;
             active.truncate(to, position);
-            (active.file.clone(), shrinks)
+            (active.open_file(), shrinks)
         };
         self.unindexed.retain(|base| !gone.contains(base));
         for base in gone.iter().rev() {
             remove_segment(&self.fs, &self.dir, *base)?;
-        }
-        if !gone.is_empty() {
+            // One at a time: recovery takes a gap between segments for lost data.
             self.sync_dir()?;
         }
         if shrinks {
@@ -223,6 +241,11 @@ impl<F: FileSystem> Log<F> {
 
     pub(crate) fn tidy(&mut self) -> Result<(), StorageError> {
         self.give_room_back()?;
+        self.flush_lagging()
+    }
+
+    /// Writes the indexes of rolled segments and `leader-epoch-checkpoint`.
+    pub(crate) fn flush_lagging(&mut self) -> Result<(), StorageError> {
         while let Some(base) = self.unindexed.pop() {
             self.write_indexes(base)?;
         }
@@ -274,7 +297,7 @@ impl<F: FileSystem> Log<F> {
                 assert!(batch.end > batch.base, "a batch has a record");
                 end = batch.end;
             }
-            (active.file.clone(), active.size)
+            (active.open_file(), active.size)
         };
         self.make_room(
             &file,
@@ -329,7 +352,7 @@ impl<F: FileSystem> Log<F> {
         let (file, size, file_len) = {
             let segments = self.shared.read();
             let active = segments.active();
-            (active.file.clone(), active.size, active.file_len)
+            (active.open_file(), active.size, active.file_len)
         };
         if size < file_len {
             file.set_len(size).map_err(StorageError::io("cut", &self.active_path()))?;
@@ -340,7 +363,7 @@ impl<F: FileSystem> Log<F> {
     }
 
     fn sync_active(&mut self) -> Result<(), StorageError> {
-        let file = self.shared.read().active().file.clone();
+        let file = self.shared.read().active().open_file();
         file.sync_data().map_err(|error| StorageError::io("sync", &self.active_path())(error))?;
         self.is_cut_unsynced = false;
         Ok(())
@@ -355,7 +378,7 @@ impl<F: FileSystem> Log<F> {
         };
         let segment = Segment::create(&self.fs, &self.dir, end)?;
         self.sync_dir()?;
-        self.shared.write().list.push(segment);
+        segment::push(&mut self.shared.write().list, segment);
         self.has_no_room = false;
         self.unindexed.push(old);
         Ok(())
@@ -375,7 +398,7 @@ impl<F: FileSystem> Log<F> {
             }
             let path = segment::path(&self.dir, segment.base, segment::LOG);
             let start = segment.position_before(to);
-            (segment.file.clone(), path, segment.base, start, segment.size, gone)
+            (segment.reopen(&self.fs, &self.dir)?, path, segment.base, start, segment.size, gone)
         };
         if to == segment_base {
             return Ok((0, gone));

@@ -371,6 +371,10 @@ impl FileSystem for MemFs {
         Ok(disk.dir(path)?.current.keys().cloned().collect())
     }
 
+    fn is_same_file(&self, path: &Path, file: &MemFile) -> io::Result<bool> {
+        Ok(self.lock_disk().find(path)? == file.inode)
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Option<MemLock>> {
         drop(self.open(path, OpenHow::Create)?);
         let mut disk = self.lock_disk();

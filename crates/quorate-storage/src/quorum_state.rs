@@ -1,7 +1,7 @@
 //! The `quorum-state` file: epoch, leader and vote, so that no replica votes twice in an epoch.
 //!
 //! One line of JSON, version 0 while kraft.version is 0, else version 1 (KIP-595, KIP-853). A file that
-//! does not read is refused and never replaced: a fresh default could vote a second time.
+//! is damaged is refused, or puts the directory under repair: a default could vote a second time.
 
 use std::path::{Path, PathBuf};
 
@@ -14,6 +14,8 @@ use crate::error::{LEAVE, StorageError};
 use crate::fs::FileSystem;
 use crate::meta_properties::parse_uuid;
 use crate::small_file;
+
+pub(crate) mod sealed;
 
 /// The file's name in the log directory.
 pub const FILE_NAME: &str = "quorum-state";

@@ -2,6 +2,8 @@
 //!
 //! A batch's CRC covers neither its offset nor its epoch: both are compared with what the log knows of them.
 
+use std::io::ErrorKind;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,27 +12,31 @@ use quorate_core::{Epoch, Offset};
 use quorate_wire::batch::BatchHeader;
 
 use crate::error::StorageError;
-use crate::fs::FileSystem;
+use crate::fs::{File, FileSystem, OpenHow};
 use crate::log::{Log, Shared};
-use crate::scan::{LogBatch, Scan};
+use crate::scan::{LogBatch, Scan, find_batch};
 use crate::segment;
+
+/// How far a read searches behind damage: two batches of the largest size and an index interval.
+const SEARCH_BYTES: u64 = 17 << 20;
 
 /// Reads the log of an open store. Blocks on the disk, so it belongs on a thread of its own.
 #[derive(Debug)]
 pub struct LogReader<F: FileSystem> {
+    fs: F,
     shared: Arc<Shared<F>>,
     dir: PathBuf,
 }
 
 impl<F: FileSystem> Clone for LogReader<F> {
     fn clone(&self) -> LogReader<F> {
-        LogReader { shared: self.shared.clone(), dir: self.dir.clone() }
+        LogReader { fs: self.fs.clone(), shared: self.shared.clone(), dir: self.dir.clone() }
     }
 }
 
 impl<F: FileSystem> LogReader<F> {
     pub(crate) fn new(log: &Log<F>) -> LogReader<F> {
-        LogReader { shared: log.shared().clone(), dir: log.dir().to_owned() }
+        LogReader { fs: log.fs().clone(), shared: log.shared().clone(), dir: log.dir().to_owned() }
     }
 
     /// Reads whole batches from the one that holds `from` on, below `to`: at least one if it is written,
@@ -46,6 +52,17 @@ impl<F: FileSystem> LogReader<F> {
         from: Offset,
         to: Offset,
         max_bytes: usize,
+    ) -> Result<Vec<Bytes>, StorageError> {
+        self.read_batches(from, to, max_bytes, false)
+    }
+
+    /// As [`read`](LogReader::read), optionally after dropping the segment from the page cache.
+    pub(crate) fn read_batches(
+        &self,
+        from: Offset,
+        to: Offset,
+        max_bytes: usize,
+        drop_cache: bool,
     ) -> Result<Vec<Bytes>, StorageError> {
         let (file, path, position, size, generation, places) = {
             let segments = self.shared.read();
@@ -66,13 +83,62 @@ impl<F: FileSystem> LogReader<F> {
             };
             (segment.file.clone(), path, position, segment.size, segments.generation, places)
         };
-        let mut scan =
-            Scan::new(&*file, &path, position, size).in_pieces_of(max_bytes.saturating_add(8192));
-        let result = collect(&mut scan, &path, places, from, to, max_bytes);
+        let result = self.open(file, &path, from).and_then(|file| {
+            let Some(file) = file else { return Ok(Vec::new()) };
+            if drop_cache {
+                file.drop_cache().map_err(StorageError::io("read", &path))?;
+            }
+            let read = |position, places| {
+                let scan = Scan::new(&*file, &path, position, size);
+                let mut scan = scan.in_pieces_of(max_bytes.saturating_add(8192));
+                collect(&mut scan, &path, places, from, to, max_bytes)
+            };
+            let result = read(position, places.clone());
+            // The scan starts at an index entry, so the damage may lie before the wanted batch.
+            if let Err(StorageError::Corrupt { position: damage, .. }) = &result {
+                let nearby = damage + 1..size.min(damage + SEARCH_BYTES);
+                if let Some(position) = find_batch(&*file, &path, nearby, Some(from))? {
+                    return read(position, Places { next: Some(from), first_end: None, ..places });
+                }
+            }
+            result
+        });
         if self.shared.read().generation != generation {
             return Ok(Vec::new());
         }
         result
+    }
+
+    /// Opens the segment that holds `offset` if necessary; `None` if it has just left the log.
+    fn open(
+        &self,
+        file: Option<Arc<F::File>>,
+        path: &Path,
+        offset: Offset,
+    ) -> Result<Option<Arc<F::File>>, StorageError> {
+        if file.is_some() {
+            return Ok(file);
+        }
+        match self.fs.open(path, OpenHow::Read) {
+            Ok(file) => Ok(Some(Arc::new(file))),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let segments = self.shared.read();
+                let has_left = segments.is_installing || offset < segments.list[0].base;
+                if has_left { Ok(None) } else { Err(StorageError::missing(path)) }
+            }
+            Err(error) => Err(StorageError::io("open", path)(error)),
+        }
+    }
+
+    pub(crate) fn end(&self) -> Offset {
+        self.shared.read().list.last().map_or(Offset::ZERO, |segment| segment.end)
+    }
+
+    /// The offsets from `from` on in the first segment that has any.
+    pub(crate) fn rest_of_segment(&self, from: Offset) -> Option<Range<Offset>> {
+        let segments = self.shared.read();
+        let segment = segments.list.get(segments.holding(from))?;
+        Some(from.max(segment.base)..segment.end).filter(|rest| !rest.is_empty())
     }
 }
 
@@ -101,6 +167,7 @@ impl<F: FileSystem> LogReader<F> {
 }
 
 /// Where batches belong.
+#[derive(Clone)]
 struct Places {
     /// Each epoch with its first offset, ascending.
     epochs: Vec<(Epoch, Offset)>,
@@ -134,7 +201,7 @@ impl Places {
     }
 }
 
-fn collect<F: crate::fs::File>(
+fn collect<F: File>(
     scan: &mut Scan<'_, F>,
     path: &Path,
     mut places: Places,

@@ -49,7 +49,7 @@ fn has_room(file: &fs::File) -> bool {
 /// Whoever closes a removed file last waits for its blocks. After a while that is one thread, and nobody on the way of a commit.
 fn close_later(file: fs::File) {
     const WHILE: Duration = Duration::from_millis(100);
-    const MOST_FILES: usize = 128;
+    const MOST_FILES: usize = 8;
     static CLOSER: LazyLock<SyncSender<(Instant, fs::File)>> = LazyLock::new(|| {
         let (sender, files) = sync_channel::<(Instant, fs::File)>(MOST_FILES);
         let _ = thread::Builder::new().name("quorate-close".to_owned()).spawn(move || {
@@ -108,6 +108,11 @@ impl FileSystem for RealFs {
         fs::read_dir(path)?
             .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
             .collect()
+    }
+
+    fn is_same_file(&self, path: &Path, file: &RealFile) -> io::Result<bool> {
+        let (named, open) = (fs::metadata(path)?, file.0.metadata()?);
+        Ok((named.dev(), named.ino()) == (open.dev(), open.ino()))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<RealLock>> {

@@ -1,9 +1,12 @@
 //! Recovery: from whatever a crash left to a log without holes.
 //!
-//! Every batch of every segment is read. The log ends before the first one that is damaged, leaves a gap
-//! in the offsets, or bears an epoch that cannot follow; what comes after is cut off, durably, before
-//! anything else happens. If the log then does not reach the latest snapshot, it is replaced by that: so an install that a
-//! crash has interrupted is done again.
+//! Every batch of every segment is read. The log ends before the first batch that is damaged, leaves
+//! a gap in the offsets or has an impossible epoch, unless a snapshot covers that batch. If the log
+//! does not reach the latest snapshot, the snapshot replaces it, which completes an interrupted
+//! install.
+//!
+//! `survey` decides whether synced data was lost. This file applies the result in an order that is
+//! safe at every crash: the repair marker, the quarantine, the truncation, and `quorate-synced`.
 //!
 //! Differs from Kafka: it checks neither offsets nor epochs, and without an index file it cuts one segment but
 //! keeps the later ones, so that the log has a hole.
@@ -19,21 +22,32 @@ use quorate_wire::batch::HEADER_LEN;
 use quorate_wire::control::ControlRecord;
 
 use crate::checkpoint::{self, Checkpoint};
+use crate::commit::Committer;
 use crate::epoch_checkpoint;
 use crate::error::StorageError;
 use crate::fs::{File, FileSystem, OpenHow};
-use crate::log::{Log, RollLimits, add_epoch, remove_segment, replace_segments, write_index};
+use crate::log::{Log, RollLimits, add_epoch, replace_segments, write_index};
 use crate::log_files::MAX_RETRIES;
+use crate::meta_properties::MetaProperties;
+use crate::quarantine;
+use crate::quorum_state::sealed::StoredElection;
 use crate::removed;
-use crate::scan::{LogBatch, Scan, zeros_from};
+use crate::repair;
+use crate::scan::{LogBatch, Scan, find_batch, zeros_from};
 use crate::segment::{self, BatchPlace, Segment};
 use crate::small_file;
 use crate::snapshot::{Snapshot, Snapshots, remove_if_there};
-use crate::store::check_epochs;
+use crate::store::{LOG_DIR, last_epoch};
+use crate::synced::{Synced, SyncedFile};
 
+mod evidence;
 mod snapshots;
+mod survey;
 
+pub(crate) use evidence::Evidence;
 pub(crate) use snapshots::Standing;
+use survey::Covered;
+pub(crate) use survey::Survey;
 
 /// Something that was odd about a directory. None of it keeps a store from opening.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +66,7 @@ impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, position {}: {}", self.path.display(), self.position, self.reason)?;
         if self.bytes_lost > 0 {
-            write!(f, "; the log is cut there and {} bytes are lost", self.bytes_lost)?;
+            write!(f, "; the log is truncated there by {} bytes", self.bytes_lost)?;
         }
         Ok(())
     }
@@ -65,8 +79,8 @@ impl Note {
 
     fn zeros(Zeros { path, position, len, .. }: Zeros) -> Note {
         let reason = format!(
-            "{len} zero bytes are behind the last batch: room for more, from a node that was not stopped, or what a \
-             power cut has left of writes that nobody was told of; they are cut off"
+            "{len} zero bytes are behind the last batch and were truncated; preallocation or a \
+             power cut leaves them when a node does not stop cleanly"
         );
         Note { path, position, reason, bytes_lost: 0 }
     }
@@ -77,10 +91,8 @@ impl Note {
             StorageError::Corrupt { position, reason, .. } => (*position, reason.clone()),
             error => (0, error.to_string()),
         };
-        let reason = format!(
-            "{found}; the log has all that was in this snapshot, which is now named as damaged and \
-             not looked at any more: look at the disk, and remove the file when nobody wants to see it"
-        );
+        let reason =
+            format!("{found}; the snapshot was quarantined as a .damaged file: check the disk");
         Note { path, position, reason, bytes_lost: 0 }
     }
 
@@ -96,7 +108,8 @@ impl Note {
 /// A log that was recovered.
 #[derive(Debug)]
 pub(crate) struct Recovered<F: FileSystem> {
-    pub(crate) log: Log<F>,
+    pub(crate) committer: Committer<F>,
+    pub(crate) election: Option<ElectionState>,
     pub(crate) log_start: Offset,
     pub(crate) epochs: Vec<(Epoch, Offset)>,
     /// Of the log, from the end of the latest snapshot on.
@@ -115,61 +128,72 @@ pub(crate) struct Recovered<F: FileSystem> {
 /// or a snapshot goes.
 pub(crate) fn recover<F: FileSystem>(
     fs: &F,
-    dir: &Path,
+    data_dir: &Path,
     limits: RollLimits,
-    me: ReplicaKey,
-    election: Option<&ElectionState>,
+    meta: &MetaProperties,
+    evidence: &Evidence,
 ) -> Result<Recovered<F>, StorageError> {
+    let dir = &data_dir.join(LOG_DIR);
     let mut removed_at = removed::read(fs, dir)?;
-    let mut names = fs.list(dir).map_err(StorageError::io("list", dir))?;
-    names.sort_unstable();
-    let mut notes = Vec::new();
-    let bases = check_names(dir, &names, &mut notes)?;
+    let names = repair::names(fs, dir)?;
     let files = Snapshots::new(fs.clone(), dir);
-    let start = bases.first().copied().unwrap_or_default();
-    let mut standing =
-        Standing::find(dir, start, files.list()?.snapshots, &mut |id| match files.open(id)? {
-            Some(file) => file.check(&mut |_| ()).map(Some),
-            None => Ok(None),
-        })?;
+    let survey = Survey::new(fs, dir, &names, evidence, OpenHow::Write)?;
     // Where there is a snapshot, what a formatter wrote has long been read, and is in it.
-    let bootstrap = match standing.latest() {
+    let bootstrap = match survey.standing.latest() {
         None => {
             checkpoint::read(fs, &files.path(checkpoint::BOOTSTRAP)).map_err(checkpoint::needed)?
         }
         Some(_) => None,
     };
-    remove_leftovers(fs, dir, &names, &bases)?;
-
-    let mut found: Found<F> = standing.log();
-    for base in &bases {
-        if !found.is_cut() {
-            found.read_segment(fs, dir, *base, OpenHow::Write, &mut |_, _| ())?;
-        }
+    remove_leftovers(fs, dir, &names, &survey.bases)?;
+    if let Some(repair) = survey.repair.as_ref().filter(|_| survey.repair != evidence.marker) {
+        repair::write_marker(fs, dir, repair)?;
     }
-    let replacement = standing.judge(dir, &found)?;
-    if let Some(election) = election {
-        let epochs = if replacement.is_some() { &[] } else { found.epochs.as_slice() };
-        check_epochs(dir, election.epoch, epochs, standing.latest())?;
+    if let Some(covered) = &survey.covered {
+        let note = drop_prefix(fs, dir, &survey.bases, covered, survey.found.start)?;
+        drop(survey);
+        let evidence = Evidence::read(fs, dir, Some(meta))?;
+        let mut recovered = recover(fs, data_dir, limits, meta, &evidence)?;
+        recovered.notes.push(note);
+        return Ok(recovered);
     }
+    for base in survey.orphans.iter().rev() {
+        quarantine::segment(fs, dir, *base)?;
+    }
+    if survey.is_election_damaged && !matches!(evidence.election, StoredElection::Missing) {
+        quarantine::tail(fs, &dir.join(crate::quorum_state::FILE_NAME), 0)?;
+    }
+    let synced = Synced {
+        log: survey.extent(),
+        election: survey.election.clone(),
+        election_sequence: evidence.election_sequence(),
+        is_under_repair: survey.repair.is_some(),
+    };
+    let is_torn = survey.is_torn(evidence);
+    let is_sealed =
+        matches!(evidence.election, StoredElection::Sealed(..)) && !survey.is_election_damaged;
+    let Survey { bases, mut standing, mut found, replacement, election, repair, mut notes, .. } =
+        survey;
+    let me = ReplicaKey::new(meta.node, meta.directory);
     if let (Some((id, _)), None) = (&replacement, removed_at)
-        && standing.removes(me, election, &files, &found)?
+        && standing.removes(me, election.as_ref(), &files, &found)?
     {
         removed_at = Some(Offset(id.offset.0 - 1));
         removed::write(fs, dir, removed_at)?;
     }
     for (id, error) in &standing.damaged {
-        let (path, aside) = (files.path(*id), dir.join(damaged_name(*id)));
-        fs.rename(&path, &aside).map_err(StorageError::io("rename", &path))?;
-        notes.push(Note::set_aside(path, error));
+        quarantine::snapshot(fs, dir, *id)?;
+        notes.push(Note::set_aside(files.path(*id), error));
     }
     let checkpointed = match &replacement {
         Some(_) => empty_checkpoint(fs, dir)?,
-        None => repair_checkpoint(fs, dir, &found.epochs, start, &mut notes)?,
+        None => repair_checkpoint(fs, dir, &found.epochs, found.start, &mut notes)?,
     };
     notes.extend(std::mem::take(&mut found.zeros).into_iter().map(Note::zeros));
-    cut(fs, dir, &bases, &mut found, &mut notes)?;
+    cut(fs, dir, &bases, &mut found, is_torn, &mut notes)?;
     if let Some((id, why)) = replacement {
+        // The snapshot may end below the synced position of the log that it replaces.
+        SyncedFile::create(fs, data_dir, meta, synced.clone())?;
         notes.push(Note::odd(files.path(id), why));
         let bases: Vec<Offset> = found.segments.iter().map(|segment| segment.base).collect();
         found = Found::starting_at(id.offset);
@@ -191,8 +215,15 @@ pub(crate) fn recover<F: FileSystem>(
     let Found { start, segments, epochs, mut control, .. } = found;
     control.retain(|(offset, _)| *offset >= since);
     let log = Log::new(fs.clone(), dir.to_owned(), limits, segments, epochs.clone(), checkpointed);
+    let mut committer =
+        Committer::new(log, SyncedFile::create(fs, data_dir, meta, synced)?, repair);
+    // Last: a checksum in `quorum-state` declares the synced position to be current.
+    if let Some(state) = election.clone().filter(|_| !is_sealed) {
+        committer.write_election(state)?;
+    }
     Ok(Recovered {
-        log,
+        committer,
+        election,
         log_start: start,
         epochs,
         control,
@@ -204,9 +235,27 @@ pub(crate) fn recover<F: FileSystem>(
     })
 }
 
-/// What a damaged snapshot is renamed to. Neither Kafka nor a start of ours looks at such a file.
-pub(crate) fn damaged_name(id: OffsetAndEpoch) -> String {
-    checkpoint::file_name(id).replace(".checkpoint", ".damaged")
+/// Quarantines the log below `start`. Recovery after a crash in here finds the same start.
+fn drop_prefix<F: FileSystem>(
+    fs: &F,
+    dir: &Path,
+    bases: &[Offset],
+    covered: &Covered,
+    start: Offset,
+) -> Result<Note, StorageError> {
+    let path = |base| segment::path(dir, base, segment::LOG);
+    if let Some((base, position)) = covered.split {
+        quarantine::copy(fs, &path(base), position, &path(start))?;
+    }
+    for base in bases.iter().filter(|base| **base < start) {
+        quarantine::segment(fs, dir, *base)?;
+    }
+    let Cut { base, position, reason } = &covered.damage;
+    let reason = format!(
+        "{reason}; a snapshot covers the damage, so the log below offset {start} was quarantined \
+         in .damaged files: check the disk"
+    );
+    Ok(Note { path: path(*base), position: *position, reason, bytes_lost: 0 })
 }
 
 /// Finds the segments, and refuses names that cannot be. Changes nothing.
@@ -229,7 +278,7 @@ pub(crate) fn check_names(
                 path,
                 "is not named as a checkpoint is, and Kafka would not start",
             ));
-        } else if name.ends_with(".swap") {
+        } else if name.ends_with(".swap") && name != repair::MARKER_FILE {
             let reason = "a log that is never compacted has no such file; move it away";
             return Err(StorageError::unreadable(&path, "name", reason));
         } else if let Some((base, segment::LOG)) = segment::parse_name(name) {
@@ -259,6 +308,8 @@ fn remove_leftovers<F: FileSystem>(
         epoch_checkpoint::FILE_NAME,
         crate::partition_metadata::FILE_NAME,
         removed::FILE_NAME,
+        repair::MARKER_FILE,
+        quarantine::COPY,
     ];
     for name in names {
         let is_orphan = match segment::parse_name(name) {
@@ -294,6 +345,13 @@ pub(crate) struct Found<F: FileSystem> {
     epoch_before: Option<Epoch>,
     /// Offsets at which a snapshot ends, and no batch so far does.
     unaligned: BTreeSet<Offset>,
+    /// The entries of `epochs` that consist of one batch.
+    single_batch_epochs: Vec<(Epoch, Offset)>,
+    batches: u64,
+    /// The offset of a batch whose epoch is known to be wrong.
+    altered: Option<Offset>,
+    /// The segment and position of the first batch, if the log starts inside a segment.
+    split: Option<(Offset, u64)>,
 }
 
 /// The end of a segment, if that is zeros.
@@ -341,6 +399,10 @@ impl<F: FileSystem> Found<F> {
             cut: None,
             epoch_before: None,
             unaligned: BTreeSet::new(),
+            single_batch_epochs: Vec::new(),
+            batches: 0,
+            altered: None,
+            split: None,
         }
     }
 
@@ -358,6 +420,31 @@ impl<F: FileSystem> Found<F> {
         self.segments.last().map_or(self.start, |segment| segment.end)
     }
 
+    fn last_epoch(&self, snapshot: Option<OffsetAndEpoch>) -> Option<Epoch> {
+        last_epoch(&self.epochs, snapshot)
+    }
+
+    /// Whether there is a segment, and nothing but whole batches.
+    fn ends_cleanly(&self) -> bool {
+        !self.segments.is_empty() && !self.is_cut() && self.zeros.is_empty()
+    }
+
+    /// Reads these segments up to the first damage.
+    fn read(
+        mut self,
+        fs: &F,
+        dir: &Path,
+        bases: &[Offset],
+        how: OpenHow,
+    ) -> Result<Found<F>, StorageError> {
+        for base in bases {
+            if !self.is_cut() {
+                self.read_segment(fs, dir, *base, how, &mut |_, _| ())?;
+            }
+        }
+        Ok(self)
+    }
+
     /// Reads the next segment, up to where it is no longer good. `seen` gets every batch that is.
     pub(crate) fn read_segment(
         &mut self,
@@ -373,7 +460,8 @@ impl<F: FileSystem> Found<F> {
             self.cut = Some(Cut { base, position: 0, reason });
             return Ok(());
         }
-        let path = segment::path(dir, base, segment::LOG);
+        let (name, first) = self.split.filter(|_| base == self.start).unwrap_or((base, 0));
+        let path = segment::path(dir, name, segment::LOG);
         let file = fs.open(&path, how).map_err(StorageError::io("open", &path))?;
         if how == OpenHow::Write {
             // What is found now is relied on from here, so it must be what the medium has: a process before this one may
@@ -383,8 +471,9 @@ impl<F: FileSystem> Found<F> {
         }
         let size = file.size().map_err(StorageError::io("read", &path))?;
         let mut segment = Segment::<F>::new(base, file);
-        let file = segment.file.clone();
-        let mut scan = Scan::new(&*file, &path, 0, size);
+        segment.size = first;
+        let file = segment.open_file();
+        let mut scan = Scan::new(&*file, &path, first, size);
         let written = zeros_from(&*file, &path, 0, size)?;
         let mut retries = 0;
         loop {
@@ -429,7 +518,7 @@ impl<F: FileSystem> Found<F> {
             self.cut = Some(Cut { base, position, reason });
             break;
         }
-        self.segments.push(segment);
+        segment::push(&mut self.segments, segment);
         Ok(())
     }
 
@@ -444,8 +533,9 @@ impl<F: FileSystem> Found<F> {
         let (position, end) = (segment.size, segment.end);
         if position < size {
             if how == OpenHow::Write {
-                segment.file.set_len(position).map_err(StorageError::io("cut", path))?;
-                segment.file.sync_data().map_err(StorageError::io("sync", path))?;
+                let file = segment.open_file();
+                file.set_len(position).map_err(StorageError::io("cut", path))?;
+                file.sync_data().map_err(StorageError::io("sync", path))?;
             }
             self.zeros.push(Zeros { path: path.to_owned(), position, end, len: size - position });
         }
@@ -468,8 +558,18 @@ impl<F: FileSystem> Found<F> {
             let reason = format!("offset {end} is too far from the segment's first");
             return Err(Misfit::Offset(reason));
         }
+        if self.altered == Some(base) {
+            let reason = format!("the batch's epoch has changed to {}", batch.epoch());
+            return Err(Misfit::Offset(reason));
+        }
         let opens = matches!(records.first(), Some((_, ControlRecord::LeaderChange(_))));
         self.check_epoch(batch.epoch(), opens)?;
+        self.batches += 1;
+        if self.epochs.last().is_some_and(|(last, _)| *last == batch.epoch()) {
+            self.single_batch_epochs.pop_if(|(epoch, _)| *epoch == batch.epoch());
+        } else {
+            self.single_batch_epochs.push((batch.epoch(), base));
+        }
         self.opening = opens.then_some(Opening {
             segment: segment.base,
             offset: base,
@@ -514,12 +614,12 @@ impl<F: FileSystem> Found<F> {
     fn cut_epoch(&mut self, mut segment: Segment<F>, position: u64, reason: String) {
         let Some(opening) = self.opening.take() else {
             self.cut = Some(Cut { base: segment.base, position, reason });
-            self.segments.push(segment);
+            segment::push(&mut self.segments, segment);
             return;
         };
         if segment.base == opening.segment {
             segment.truncate(opening.offset, opening.position);
-            self.segments.push(segment);
+            segment::push(&mut self.segments, segment);
         } else if let Some(before) = self.segments.last_mut() {
             before.truncate(opening.offset, opening.position);
         }
@@ -530,15 +630,17 @@ impl<F: FileSystem> Found<F> {
     }
 }
 
-/// Cuts the log where it is no longer good, durably: later segments first, so that there never is a hole.
+/// Truncates the log at the damage, durably, later segments first. Quarantines everything that is
+/// removed, except a torn tail without a readable batch.
 fn cut<F: FileSystem>(
     fs: &F,
     dir: &Path,
     bases: &[Offset],
     found: &mut Found<F>,
+    is_torn: bool,
     notes: &mut Vec<Note>,
 ) -> Result<(), StorageError> {
-    let Some(Cut { base, position, reason }) = found.cut.take() else { return Ok(()) };
+    let Some(Cut { base, position, mut reason }) = found.cut.take() else { return Ok(()) };
     let kept: BTreeSet<Offset> = found.segments.iter().map(|segment| segment.base).collect();
     let mut bytes_lost = 0;
     let gone: Vec<Offset> = bases.iter().copied().filter(|base| !kept.contains(base)).collect();
@@ -547,17 +649,22 @@ fn cut<F: FileSystem>(
         let file = fs.open(&path, OpenHow::Read).map_err(StorageError::io("open", &path))?;
         let size = file.size().map_err(StorageError::io("read", &path))?;
         bytes_lost += written_to(&file, &path, 0, size)?;
-        remove_segment(fs, dir, *base)?;
+        quarantine::segment(fs, dir, *base)?;
     }
-    if !gone.is_empty() {
-        fs.sync_dir(dir).map_err(StorageError::io("sync", dir))?;
-    }
+    let mut is_quarantined = !gone.is_empty();
     if let Some(segment) = found.segments.iter().find(|segment| segment.base == base) {
-        let path = segment::path(dir, base, segment::LOG);
-        let size = segment.file.size().map_err(StorageError::io("read", &path))?;
-        bytes_lost += written_to(&*segment.file, &path, position, size)? - position;
-        segment.file.set_len(position).map_err(StorageError::io("cut", &path))?;
-        segment.file.sync_data().map_err(StorageError::io("sync", &path))?;
+        let (path, file) = (segment::path(dir, base, segment::LOG), segment.open_file());
+        let size = file.size().map_err(StorageError::io("read", &path))?;
+        bytes_lost += written_to(&*file, &path, position, size)? - position;
+        if !is_torn || find_batch(&*file, &path, position..size, None)?.is_some() {
+            quarantine::tail(fs, &path, position)?;
+            is_quarantined = true;
+        }
+        file.set_len(position).map_err(StorageError::io("truncate", &path))?;
+        file.sync_data().map_err(StorageError::io("sync", &path))?;
+    }
+    if is_quarantined {
+        reason.push_str("; the rest was quarantined in .damaged files");
     }
     notes.push(Note { path: segment::path(dir, base, segment::LOG), position, reason, bytes_lost });
     Ok(())
@@ -604,7 +711,7 @@ fn repair_checkpoint<F: FileSystem>(
         Err(reason) => reason,
     };
     small_file::replace(fs, &path, epoch_checkpoint::format(epochs).as_bytes())?;
-    notes.push(Note::odd(path, format!("{reason}; written anew from the log")));
+    notes.push(Note::odd(path, format!("{reason}; rebuilt from the log")));
     Ok(epochs.to_vec())
 }
 

@@ -1,6 +1,7 @@
 //! Reading batches one after another from a file, each checked.
 
 use std::fmt;
+use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use quorate_core::{Epoch, Offset};
 use quorate_wire::batch::{Batch, BatchError, BatchHeader, HEADER_LEN, control_records};
 use quorate_wire::control::ControlRecord;
 
+use crate::checkpoint::MAX_BATCH_BYTES;
 use crate::error::StorageError;
 use crate::fs::File;
 
@@ -205,6 +207,38 @@ impl<'a, F: File> Scan<'a, F> {
         self.ahead = Bytes::from(buffer);
         Ok(())
     }
+}
+
+/// Searches part of a damaged file for the first batch with a valid CRC and, if given, this base
+/// offset. Returns its position.
+pub(crate) fn find_batch<F: File>(
+    file: &F,
+    path: &Path,
+    within: Range<u64>,
+    base: Option<Offset>,
+) -> Result<Option<u64>, StorageError> {
+    const PIECE: usize = 64 << 10;
+    const MAGIC_POSITION: usize = 16;
+    let end = zeros_from(file, path, within.start, within.end)?;
+    let mut buffer = vec![0; PIECE + HEADER_LEN - 1];
+    for start in (within.start..end).step_by(PIECE) {
+        let len = file.read_at(&mut buffer, start).map_err(StorageError::io("read", path))?;
+        for (position, header) in (start..end).zip(buffer[..len].windows(HEADER_LEN)) {
+            let is_candidate = header[MAGIC_POSITION] == 2
+                && BatchHeader::parse(header).is_ok_and(|header| {
+                    base.is_none_or(|base| base.0 == header.base_offset)
+                        && header.total_len() <= MAX_BATCH_BYTES
+                });
+            if is_candidate {
+                match Scan::new(file, path, position, within.end).in_pieces_of(0).next() {
+                    Ok(Some(_)) => return Ok(Some(position)),
+                    Ok(None) | Err(StorageError::Corrupt { .. }) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// Where the zeros begin that are the last bytes of this part of a file; `to` if there are none.

@@ -29,7 +29,8 @@ pub(crate) struct Segment<F: FileSystem> {
     pub(crate) size: u64,
     /// The length of the `.log` file; zeros from `size` on.
     pub(crate) file_len: u64,
-    pub(crate) file: Arc<F::File>,
+    /// `None` for an older segment, which is opened for each read.
+    pub(crate) file: Option<Arc<F::File>>,
     /// Roll after this many milliseconds of record time, counted from here.
     pub(crate) first_timestamp: Option<i64>,
     /// For some batches, ascending: the last offset, and the position at which the batch starts.
@@ -39,6 +40,9 @@ pub(crate) struct Segment<F: FileSystem> {
     max_timestamp: Option<(i64, Offset)>,
     bytes_since_entry: u64,
 }
+
+/// The number of segments that a store keeps open. Older ones are opened for each read.
+pub const MAX_OPEN_SEGMENTS: usize = 8;
 
 /// Kafka's `index.interval.bytes`, which cannot be configured for this log.
 const INDEX_INTERVAL_BYTES: u64 = 4096;
@@ -50,7 +54,7 @@ impl<F: FileSystem> Segment<F> {
             end: base,
             size: 0,
             file_len: 0,
-            file: Arc::new(file),
+            file: Some(Arc::new(file)),
             first_timestamp: None,
             offsets: Vec::new(),
             times: Vec::new(),
@@ -69,6 +73,20 @@ impl<F: FileSystem> Segment<F> {
         let path = path(dir, base, LOG);
         let file = fs.open(&path, OpenHow::Truncate).map_err(StorageError::io("create", &path))?;
         Ok(Segment::new(base, file))
+    }
+
+    /// The file of a segment that is known to be open, such as the active one.
+    pub(crate) fn open_file(&self) -> Arc<F::File> {
+        self.file.clone().expect("the newest segment is open")
+    }
+
+    /// Returns the file for writing, and opens it if it is closed.
+    pub(crate) fn reopen(&self, fs: &F, dir: &Path) -> Result<Arc<F::File>, StorageError> {
+        if let Some(file) = &self.file {
+            return Ok(file.clone());
+        }
+        let path = path(dir, self.base, LOG);
+        fs.open(&path, OpenHow::Write).map(Arc::new).map_err(StorageError::io("open", &path))
     }
 
     /// Notes a batch at the end of the segment.
@@ -136,6 +154,14 @@ impl<F: FileSystem> Segment<F> {
             }
         }
         content
+    }
+}
+
+/// Adds the newest segment to a log, and closes the one that exceeds [`MAX_OPEN_SEGMENTS`].
+pub(crate) fn push<F: FileSystem>(segments: &mut Vec<Segment<F>>, segment: Segment<F>) {
+    segments.push(segment);
+    if let Some(old) = segments.iter_mut().nth_back(MAX_OPEN_SEGMENTS) {
+        old.file = None;
     }
 }
 

@@ -19,9 +19,11 @@ use crate::log_files::BatchFile;
 use crate::scan::LogBatch;
 use crate::small_file;
 
+mod checked;
 mod content;
 mod part;
 
+pub use checked::CheckedSnapshot;
 pub use content::{ContentBatches, ContentError, SnapshotContent};
 use part::Part;
 pub use quorate_core::io::Snapshot;
@@ -139,6 +141,18 @@ impl<F: FileSystem> Snapshots<F> {
         let path = self.path(id);
         remove_if_there(&self.fs, &path)?;
         small_file::sync_parent(&self.fs, &path)
+    }
+
+    /// Renames a damaged snapshot to `*.damaged`, durably, if it exists.
+    ///
+    /// # Errors
+    ///
+    /// An I/O error.
+    pub fn quarantine(&self, id: OffsetAndEpoch) -> Result<(), StorageError> {
+        match self.open(id)? {
+            Some(_) => crate::quarantine::snapshot(&self.fs, &self.log_dir, id),
+            None => Ok(()),
+        }
     }
 
     /// Removes all snapshots that end below this offset, the 0-0 checkpoint too, oldest first and not durably: whoever

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use quorate_core::io::ElectionState;
-use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
+use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
 use quorate_wire::control::ControlRecord;
 
 use crate::checkpoint::{BOOTSTRAP_FILE, Checkpoint};
@@ -15,7 +15,8 @@ use crate::meta_properties::{self, MetaProperties};
 use crate::partition_metadata;
 use crate::quorum_state;
 use crate::reader::LogReader;
-use crate::recovery::{self, Note};
+use crate::recovery::{self, Evidence, Note};
+use crate::repair::Repair;
 use crate::snapshot::{Snapshot, Snapshots};
 
 /// The directory of the metadata log in a metadata log directory.
@@ -75,6 +76,9 @@ pub struct Store<F: FileSystem> {
 impl<F: FileSystem> Store<F> {
     /// Opens a metadata log directory for writing: checks whose it is, locks it, recovers the log.
     ///
+    /// If synced data is damaged or missing, the directory opens under repair with the part that
+    /// is sound. Check [`repair`](Store::repair) before letting the replica vote.
+    ///
     /// # Errors
     ///
     /// A directory that is not formatted, belongs to another node, is open elsewhere, or holds a file that
@@ -89,35 +93,41 @@ impl<F: FileSystem> Store<F> {
         // found now is relied on from here, so it must outlast a power cut.
         fs.sync_dir(&dir).map_err(StorageError::io("sync", &dir))?;
         fs.sync_dir(&log_dir).map_err(StorageError::io("sync", &log_dir))?;
-        let election = quorum_state::read(&fs, &log_dir)?;
+        let evidence = Evidence::read(&fs, &log_dir, Some(&meta))?;
         partition_metadata::check(&fs, &log_dir)?;
-        let me = ReplicaKey::new(meta.node, meta.directory);
-        let recovered = recovery::recover(&fs, &log_dir, limits, me, election.as_ref())?;
-        let mut notes = recovered.notes;
-        let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
-        if let (None, Some(last)) = (&election, last_epoch(&recovered.epochs, latest)) {
-            notes.push(Note::no_election(&log_dir, last));
-        }
+        let recovered = recovery::recover(&fs, &dir, limits, &meta, &evidence)?;
         partition_metadata::write_if_missing(&fs, &log_dir)?;
         Ok(Opened {
             meta,
-            election,
+            election: recovered.election,
             removed_at: recovered.removed_at,
             log_start: recovered.log_start,
-            log_end: recovered.log.end(),
+            log_end: recovered.committer.log().end(),
             epochs: recovered.epochs,
             control: recovered.control,
             snapshots: recovered.snapshots,
             snapshot_control: recovered.snapshot_control,
             bootstrap: recovered.bootstrap,
-            notes,
-            store: Store {
-                committer: Committer::new(fs.clone(), log_dir, recovered.log),
-                fs,
-                dir,
-                lock,
-            },
+            notes: recovered.notes,
+            store: Store { committer: recovered.committer, fs, dir, lock },
         })
+    }
+
+    /// The repair in progress. While there is one, the replica must not vote or campaign.
+    pub fn repair(&self) -> Option<&Repair> {
+        self.committer.repair()
+    }
+
+    /// Ends the repair without restoring the log, and closes the store. The replica then votes with
+    /// the records it has left, which can erase acknowledged records on other voters.
+    ///
+    /// # Errors
+    ///
+    /// An I/O error.
+    pub fn accept_loss(mut self) -> Result<(), StorageError> {
+        self.committer.leave_uncertain_epoch()?;
+        self.committer.finish_repair()?;
+        self.close()
     }
 
     /// Does the writes.

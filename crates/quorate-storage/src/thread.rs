@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_core::io::WriteId;
 
@@ -37,6 +37,9 @@ const MAX_QUEUED_BYTES: usize = 2 << 30;
 
 /// How long the disk must be idle before index files and the epoch checkpoint are written.
 const TIDY_AFTER: Duration = Duration::from_secs(1);
+
+/// How often the files are checked and the lagging ones written, whether or not the disk is idle.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts the commit thread of a store. `on_event` is called on that thread and should return soon.
 ///
@@ -73,6 +76,16 @@ impl Submitter {
         queue.bytes += writes.iter().map(|(_, write)| write.bytes()).sum::<usize>();
         assert!(queue.bytes <= MAX_QUEUED_BYTES, "the core bounds what waits for the disk");
         queue.writes.extend(writes);
+        drop(queue);
+        self.lane.changed.notify_one();
+    }
+
+    /// Queues the end of the repair, after all earlier writes. It is durable before any later write
+    /// begins, and has no event of its own. Returns at once.
+    pub fn finish_repair(&self) {
+        let mut queue = self.lane.lock();
+        let earlier = queue.writes.len();
+        queue.finish_repair_after.get_or_insert(earlier);
         drop(queue);
         self.lane.changed.notify_one();
     }
@@ -115,8 +128,20 @@ struct Lane {
 struct Queue {
     writes: Vec<(WriteId, StoreWrite)>,
     bytes: usize,
+    /// The number of queued writes that precede the end of the repair.
+    finish_repair_after: Option<usize>,
     stopping: bool,
     failed: bool,
+}
+
+impl Queue {
+    /// Takes the queued writes, but none behind the end of a repair.
+    fn take(&mut self) -> Vec<(WriteId, StoreWrite)> {
+        match &mut self.finish_repair_after {
+            Some(count) => self.writes.drain(..std::mem::take(count)).collect(),
+            None => std::mem::take(&mut self.writes),
+        }
+    }
 }
 
 impl Lane {
@@ -129,28 +154,25 @@ impl Lane {
         self.changed.notify_one();
     }
 
-    /// Waits for writes, or for the time to tidy up.
-    fn next(&self, untidy: bool) -> Next {
+    /// Waits for work until `deadline`.
+    fn next(&self, deadline: Instant) -> Next {
         let mut queue = self.lock();
         loop {
-            if !queue.writes.is_empty() {
-                return Next::Writes(std::mem::take(&mut queue.writes));
+            let writes = queue.take();
+            if !writes.is_empty() {
+                return Next::Writes(writes);
+            }
+            if queue.finish_repair_after.take().is_some() {
+                return Next::FinishRepair;
             }
             if queue.stopping {
                 return Next::Stop;
             }
-            if !untidy {
-                queue = self.changed.wait(queue).unwrap_or_else(PoisonError::into_inner);
-                continue;
-            }
-            let (after, timeout) = self
-                .changed
-                .wait_timeout(queue, TIDY_AFTER)
-                .unwrap_or_else(PoisonError::into_inner);
-            queue = after;
-            if timeout.timed_out() && queue.writes.is_empty() && !queue.stopping {
-                return Next::Tidy;
-            }
+            let Some(wait) = deadline.checked_duration_since(Instant::now()) else {
+                return Next::Timeout;
+            };
+            queue =
+                self.changed.wait_timeout(queue, wait).unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 
@@ -158,7 +180,7 @@ impl Lane {
     fn take_more(&self, done: usize) -> Vec<(WriteId, StoreWrite)> {
         let mut queue = self.lock();
         queue.bytes -= done;
-        std::mem::take(&mut queue.writes)
+        queue.take()
     }
 
     /// From now on nothing is queued.
@@ -172,7 +194,8 @@ impl Lane {
 
 enum Next {
     Writes(Vec<(WriteId, StoreWrite)>),
-    Tidy,
+    FinishRepair,
+    Timeout,
     Stop,
 }
 
@@ -186,7 +209,7 @@ fn commit<F: FileSystem>(
         Ok(()) => store.close(),
         Err(error) => {
             lane.fail();
-            tracing::error!(%error, "the store is closed: a write or a sync failed");
+            tracing::error!(%error, "the store is closed after a storage failure");
             on_event(StoreEvent::Failed(error.clone()));
             Err(error)
         }
@@ -200,11 +223,20 @@ fn commit_until_stopped<F: FileSystem>(
 ) -> Result<(), StorageError> {
     let mut queue = VecDeque::new();
     let mut sizes = VecDeque::new();
+    let mut maintenance = Instant::now() + MAINTENANCE_INTERVAL;
     loop {
-        let mut writes = match lane.next(committer.is_untidy()) {
+        let is_untidy = committer.is_untidy();
+        let deadline = if is_untidy { Instant::now() + TIDY_AFTER } else { maintenance };
+        let mut writes = match lane.next(deadline) {
             Next::Writes(writes) => writes,
-            Next::Tidy => {
+            Next::FinishRepair => {
+                committer.finish_repair()?;
+                continue;
+            }
+            Next::Timeout => {
+                committer.check_files()?;
                 committer.tidy()?;
+                maintenance = Instant::now() + MAINTENANCE_INTERVAL;
                 continue;
             }
             Next::Stop => return Ok(()),
@@ -217,6 +249,11 @@ fn commit_until_stopped<F: FileSystem>(
             // What came in meanwhile may share the next sync with what is left.
             writes = lane.take_more(sizes.drain(..done).sum());
             on_event(StoreEvent::Durable(through));
+            if Instant::now() >= maintenance {
+                committer.check_files()?;
+                committer.flush_lagging()?;
+                maintenance = Instant::now() + MAINTENANCE_INTERVAL;
+            }
         }
     }
 }

@@ -17,8 +17,9 @@ use crate::log_files::{BatchFile, Unsound};
 use crate::meta_properties;
 use crate::partition_metadata;
 use crate::quorum_state;
-use crate::recovery::{self, Cut, Found, Note, Standing, Zeros};
+use crate::recovery::{self, Cut, Evidence, Found, Note, Standing, Survey, Zeros};
 use crate::removed;
+use crate::repair;
 use crate::scan::LogBatch;
 use crate::segment;
 use crate::snapshot::{Snapshot, SnapshotFile, SnapshotSummary, Snapshots};
@@ -95,9 +96,10 @@ pub enum AtStart {
     Cuts(Loss),
     /// It refuses the directory.
     Refuses,
-    /// It writes the file anew from the log.
+    /// It rebuilds the file from the log or, if the path is the log directory, repairs that from
+    /// a leader. See [`repair::inspect`].
     Repairs,
-    /// It renames the file, which is a snapshot whose records the log has too, and goes on without it.
+    /// It quarantines the file and continues without it.
     SetsAside,
     /// It goes on all the same.
     Ignores,
@@ -145,10 +147,17 @@ pub fn verify<F: FileSystem>(
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
         has(meta_properties::FILE_NAME) && !has(LOCK_FILE)
     });
+    let log_dir = if is_log_dir { dir.to_owned() } else { dir.join(LOG_DIR) };
+    // Errors in these files are reported below.
+    let meta = meta_properties::read(fs, above).ok().flatten();
+    let read_evidence = || Evidence::read(fs, &log_dir, meta.as_ref()).ok();
+    let evidence = read_evidence();
     let found = Verified::default();
-    let mut looking = Looking { fs, was_closed, has_data: false, found, progress };
+    let mut looking =
+        Looking { fs, was_closed, has_data: false, evidence, is_confirmed: false, found, progress };
     if is_log_dir {
         looking.log_dir(dir)?;
+        looking.apply_survey(dir, read_evidence())?;
         return Ok(looking.found);
     }
     match meta_properties::read(fs, dir) {
@@ -166,8 +175,9 @@ pub fn verify<F: FileSystem>(
         None => None,
     };
     if names.iter().any(|name| name == LOG_DIR) {
-        looking.log_dir(&dir.join(LOG_DIR))?;
+        looking.log_dir(&log_dir)?;
     }
+    looking.apply_survey(&log_dir, read_evidence())?;
     match bootstrap {
         Some(error) if looking.has_data => looking.corrupt(error, AtStart::Ignores)?,
         Some(error) => looking.refused(checkpoint::needed(error))?,
@@ -191,6 +201,9 @@ struct Looking<'a, F> {
     /// A state machine has records here, in the log, a snapshot or the 0-0 checkpoint: a start does without
     /// `bootstrap.checkpoint`.
     has_data: bool,
+    evidence: Option<Evidence>,
+    /// The log has everything that `evidence` expects.
+    is_confirmed: bool,
     found: Verified,
     progress: &'a mut dyn FnMut(Progress<'_>),
 }
@@ -277,6 +290,74 @@ impl<F: FileSystem> Looking<'_, F> {
             }
             (None, _) => {}
         }
+        Ok(())
+    }
+
+    /// Corrects the findings for damage that a start repairs or that a snapshot covers.
+    fn apply_survey(&mut self, dir: &Path, evidence: Option<Evidence>) -> Result<(), StorageError> {
+        let is_sound = self.is_confirmed && self.found.damage.is_empty();
+        let Some(evidence) = evidence.filter(|_| !is_sound) else { return Ok(()) };
+        let names = repair::names(self.fs, dir)?;
+        let mut survey = match Survey::new(self.fs, dir, &names, &evidence, OpenHow::Read) {
+            Ok(survey) if survey.repair.is_some() || survey.covered.is_some() => survey,
+            Err(error) if !self.found.is_refused() => return self.refused(error),
+            _ => return Ok(()),
+        };
+        let extent = survey.extent();
+        (self.found.log_start, self.found.log_end) = (extent.start, extent.end.offset);
+        self.found.latest_snapshot = survey.standing.latest();
+        let mut is_cut_reported = false;
+        for damage in &mut self.found.damage {
+            match &mut damage.at_start {
+                AtStart::Cuts(loss) if survey.covered.is_none() => {
+                    loss.end = extent.end.offset;
+                    is_cut_reported |=
+                        survey.found.cut.as_ref().map(|cut| cut.position) == damage.position;
+                }
+                AtStart::Cuts(_) => damage.at_start = AtStart::SetsAside,
+                AtStart::Refuses if is_repairable(&damage.path) => {
+                    // The rest is advice for a directory that is refused.
+                    damage.reason.truncate(damage.reason.find("; ").unwrap_or(usize::MAX));
+                    damage.at_start = AtStart::SetsAside;
+                }
+                _ => {}
+            }
+        }
+        if let Some(mut cut) = survey.found.cut.take().filter(|_| !is_cut_reported) {
+            if let Some((base, _)) = survey.covered.and_then(|covered| covered.split)
+                && cut.base == survey.found.start()
+            {
+                cut.base = base;
+            }
+            self.cut(dir, &bases(&names, segment::LOG), cut, survey.found.end())?;
+        }
+        let is_explained = self
+            .found
+            .damage
+            .iter()
+            .any(|damage| matches!(damage.at_start, AtStart::Cuts(_) | AtStart::SetsAside));
+        if let Some(repair) = survey.repair.filter(|_| !is_explained) {
+            self.damage(dir, repair.reason, AtStart::Repairs);
+        }
+        Ok(())
+    }
+
+    /// Reports the damage at which a start truncates the log.
+    fn cut(
+        &mut self,
+        dir: &Path,
+        bases: &BTreeSet<Offset>,
+        cut: Cut,
+        offset: Offset,
+    ) -> Result<(), StorageError> {
+        let loss = self.loss(dir, bases, &cut)?;
+        self.found.damage.push(Damage {
+            path: segment::path(dir, cut.base, segment::LOG),
+            position: Some(cut.position),
+            offset: Some(offset),
+            reason: cut.reason,
+            at_start: AtStart::Cuts(loss),
+        });
         Ok(())
     }
 
@@ -393,6 +474,10 @@ impl<F: FileSystem> Looking<'_, F> {
             }
         }
         self.found.damage.append(&mut not_raft);
+        self.is_confirmed = self
+            .evidence
+            .as_ref()
+            .is_some_and(|evidence| evidence.confirms(&log, standing.latest()));
         let replacement = match is_refused {
             true => self.not_judged(&standing, None)?,
             false => self.replacement(dir, &standing, &log)?,
@@ -405,14 +490,7 @@ impl<F: FileSystem> Looking<'_, F> {
             self.zeros(zeros);
         }
         if let Some(cut) = log.cut.take() {
-            let loss = self.loss(dir, &bases_found, &cut)?;
-            self.found.damage.push(Damage {
-                path: segment::path(dir, cut.base, segment::LOG),
-                position: Some(cut.position),
-                offset: Some(log.end()),
-                reason: cut.reason,
-                at_start: AtStart::Cuts(loss),
-            });
+            self.cut(dir, &bases_found, cut, log.end())?;
         }
         if replacement.is_some() {
             return Ok(Vec::new());
@@ -521,6 +599,14 @@ impl<F: FileSystem> Looking<'_, F> {
         self.damage(&path, reason, AtStart::Repairs);
         Ok(())
     }
+}
+
+/// Whether a leader can make up for the loss of this file.
+fn is_repairable(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name == quorum_state::FILE_NAME
+        || segment::parse_name(&name).is_some()
+        || checkpoint::parse_file_name(&name).is_some_and(|id| id != checkpoint::BOOTSTRAP)
 }
 
 /// The base offsets of the segments that have a file of this kind.

@@ -25,12 +25,14 @@ impl<F: FileSystem> Log<F> {
         }
         let bases: Vec<Offset> =
             self.shared.read().list.iter().map(|segment| segment.base).collect();
+        self.shared.write().is_installing = true;
         let segment = replace_segments(&self.fs, &self.dir, &bases, id.offset)?;
-        // Until here readers find the old log, whose files are open.
+        // Until here readers find the old log, as far as its files are open.
         let old = {
             let mut segments = self.shared.write();
             segments.generation += 1;
             segments.epochs.clear();
+            segments.is_installing = false;
             std::mem::replace(&mut segments.list, vec![segment])
         };
         // Closing the last descriptor of a large file takes its time.
@@ -63,7 +65,7 @@ impl<F: FileSystem> Log<F> {
     }
 
     /// The snapshots, with this one among them: nothing goes without it.
-    fn with_snapshot(&self, id: OffsetAndEpoch) -> Result<Snapshots<F>, StorageError> {
+    pub(crate) fn with_snapshot(&self, id: OffsetAndEpoch) -> Result<Snapshots<F>, StorageError> {
         let snapshots = Snapshots::new(self.fs.clone(), &self.dir);
         let path = snapshots.path(id);
         self.fs.open(&path, OpenHow::Read).map_err(StorageError::io("open", &path))?;

@@ -5,7 +5,7 @@
 //!
 //! The latest snapshot is read whole. If it is damaged, a log that has all its records serves as well, if it begins at 0
 //! or an older snapshot has what was before: the damaged file is set aside, under a name that neither Kafka nor we look
-//! at, since the medium may be failing and somebody may want to see it. Otherwise the directory is refused: with less than
+//! at, since the medium may be failing and somebody may want to see it. Otherwise the directory is repaired or refused: with less than
 //! was in the snapshot, this replica would go back behind what it has acknowledged.
 //!
 //! Differs from Kafka: it stops at any damage in the latest snapshot; and it keeps a log that ends below a snapshot of an older
@@ -98,8 +98,19 @@ impl Standing {
 
     /// Nothing yet of the log beside these snapshots.
     pub(crate) fn log<F: FileSystem>(&self) -> Found<F> {
-        let mut found = Found::starting_at(self.start);
-        let at_start = self.kept.iter().find(|snapshot| snapshot.id.offset == self.start);
+        self.log_from(self.start)
+    }
+
+    /// Forgets the snapshots below a new log start.
+    pub(super) fn move_start(&mut self, start: Offset) {
+        self.start = start;
+        self.kept.retain(|snapshot| snapshot.id.offset >= start);
+    }
+
+    /// An unread log that starts at `start`.
+    pub(super) fn log_from<F: FileSystem>(&self, start: Offset) -> Found<F> {
+        let mut found = Found::starting_at(start);
+        let at_start = self.kept.iter().find(|snapshot| snapshot.id.offset == start);
         found.epoch_before = at_start.map(|snapshot| snapshot.id.epoch);
         found.unaligned = self.kept.iter().map(|snapshot| snapshot.id.offset).collect();
         found
@@ -120,6 +131,20 @@ impl Standing {
                 return Err(needed(error.clone(), &why));
             }
         }
+        self.replacement(dir, found)
+    }
+
+    /// The damage in a snapshot whose records the log does not have.
+    pub(super) fn needed_damage<F: FileSystem>(&self, found: &Found<F>) -> Option<&StorageError> {
+        self.damaged.iter().find(|(id, _)| found.lacks(*id).is_some()).map(|(_, error)| error)
+    }
+
+    /// As [`judge`](Standing::judge), but ignores damaged snapshots.
+    pub(super) fn replacement<F: FileSystem>(
+        &self,
+        dir: &Path,
+        found: &Found<F>,
+    ) -> Result<Option<(OffsetAndEpoch, String)>, StorageError> {
         let Some(latest) = self.latest() else { return Ok(None) };
         let foreign = |id, why: &str| {
             let reason = format!(

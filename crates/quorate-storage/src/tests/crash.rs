@@ -135,6 +135,7 @@ impl History {
     fn check(&self, fs: &MemFs, durable: usize) -> Model {
         only_the_newest_segment_ends_in_zeros(fs);
         let mut opened = open_mem(fs).unwrap();
+        assert_eq!(opened.store.repair(), None, "a crash is not damage");
         let left = batches(fs, Path::new(DIR));
         let epoch = opened.election.as_ref().map_or(0, |state| state.epoch.0);
 

@@ -5,7 +5,9 @@ use std::path::Path;
 use bytes::Bytes;
 use quorate_core::{Epoch, Offset};
 
-use super::{DIR, batches, data, election, formatted, log_dir, log_file, open_mem, opening, run};
+use super::{
+    DIR, batches, data, election, formatted, log_dir, log_file, open_mem, opening, run, untracked,
+};
 use crate::mem_fs::MemFs;
 use crate::{FileSystem, StorageError, StoreWrite};
 
@@ -37,7 +39,7 @@ pub(super) fn small_log() -> MemFs {
     fs
 }
 
-fn segments(fs: &MemFs) -> Vec<String> {
+pub(super) fn segments(fs: &MemFs) -> Vec<String> {
     let mut names = fs.list(&log_dir()).unwrap();
     names.retain(|name| name.ends_with(".log"));
     names
@@ -63,6 +65,7 @@ fn every_flipped_bit_of_a_log_is_found() {
                 let opened = open_mem(&fs).unwrap_or_else(|error| panic!("{what}: {error}"));
                 let left = batches(&fs, Path::new(DIR));
                 assert!(left.len() < good.len() && good.starts_with(&left), "{what}");
+                assert!(opened.store.repair().is_some(), "{what}");
                 let cut = opened.notes.iter().find(|note| note.bytes_lost > 0).unwrap();
                 let length =
                     |batches: &[Bytes]| batches.iter().map(|b| b.len() as u64).sum::<u64>();
@@ -88,7 +91,7 @@ fn with_only_epoch(epoch: u8) -> MemFs {
 
 #[test]
 fn a_raised_epoch_of_the_last_batch_is_found_by_quorum_state() {
-    let fs = with_only_epoch(9);
+    let fs = untracked(with_only_epoch(9));
     let error = open_mem(&fs).unwrap_err();
     assert!(
         matches!(&error, StorageError::Unreadable { path, field, .. }
@@ -127,6 +130,7 @@ fn a_log_cut_at_any_byte_keeps_every_whole_batch_before_it() {
                 .last()
                 .map_or(0, |last| quorate_wire::batch::Batch::parse(last).unwrap().0.end_offset());
             assert_eq!(opened.log_end, Offset(end));
+            assert!(opened.store.repair().is_some(), "{name} at {len}");
         }
         before += content.len();
     }
@@ -197,7 +201,7 @@ fn a_missing_segment_ends_the_log() {
 
 #[test]
 fn a_missing_first_segment_is_not_taken_for_an_empty_log() {
-    let fs = small_log();
+    let fs = untracked(small_log());
     let names = segments(&fs);
     fs.remove(&log_file(&names[0])).unwrap();
     let error = open_mem(&fs).unwrap_err();

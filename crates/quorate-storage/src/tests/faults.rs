@@ -123,9 +123,13 @@ fn appends_in_a_row_share_one_write_and_one_sync() {
     let log = "00000000000000000000.log".to_owned();
     assert_eq!(
         trace(&fs, &[OperationKind::Write, OperationKind::SyncData, OperationKind::Create]),
-        [(OperationKind::Write, log.clone()), (OperationKind::SyncData, log)]
+        [
+            (OperationKind::Write, log.clone()),
+            (OperationKind::SyncData, log),
+            (OperationKind::Write, "quorate-synced".to_owned())
+        ]
     );
-    assert_eq!(fs.record().len(), 2, "and nothing else happens");
+    assert_eq!(fs.record().len(), 3, "and nothing else happens");
 }
 
 // B103: a new segment is lost after a power cut, data and all, unless its directory was synced.
@@ -145,6 +149,7 @@ fn a_roll_syncs_the_old_segment_the_directory_and_the_new_one() {
         (SyncDir, "__cluster_metadata-0"),
         (Write, "00000000000000000002.log"),
         (SyncData, "00000000000000000002.log"),
+        (Write, "quorate-synced"),
     ];
     let found = trace(&fs, &[Create, Write, SyncData, SyncDir]);
     let found: Vec<_> = found.iter().map(|(kind, name)| (*kind, name.as_str())).collect();
@@ -164,6 +169,9 @@ fn a_new_election_state_is_written_beside_synced_and_renamed() {
         (SyncData, "quorum-state.tmp"),
         (Rename, "quorum-state"),
         (SyncDir, "__cluster_metadata-0"),
+        (Write, "quorate-synced"),
+        (SyncData, "quorate-synced"),
+        (Write, "quorate-synced"),
     ];
     let found: Vec<_> = fs.record();
     let found: Vec<_> = found
@@ -198,6 +206,7 @@ fn a_truncation_takes_later_segments_first_newest_to_oldest() {
     let found: Vec<_> = found.iter().map(|(kind, name)| (*kind, name.as_str())).collect();
     let removed = |base: &'static [&'static str; 4]| base.map(|name| (Remove, name));
     let expected: Vec<_> = [
+        (SyncData, "quorate-synced"),
         // The checkpoint names epoch 2, which goes.
         (Create, "leader-epoch-checkpoint.tmp"),
         (SyncData, "leader-epoch-checkpoint.tmp"),
@@ -211,6 +220,7 @@ fn a_truncation_takes_later_segments_first_newest_to_oldest() {
         "00000000000000000003.timeindex",
         "00000000000000000003.snapshot",
     ]))
+    .chain([(SyncDir, "__cluster_metadata-0")])
     .chain(removed(&[
         "00000000000000000002.log",
         "00000000000000000002.index",

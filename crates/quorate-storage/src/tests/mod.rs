@@ -8,7 +8,9 @@ mod golden;
 mod ownership;
 mod power_cut;
 mod reading;
+mod repair;
 mod room;
+mod running;
 mod small_files;
 mod snapshot_crash;
 mod snapshot_start;
@@ -50,6 +52,20 @@ fn log_file(name: &str) -> PathBuf {
 fn formatted() -> MemFs {
     let fs = MemFs::new([DIR, &format!("{DIR}/{LOG_DIR}")]);
     fs.install(&Path::new(DIR).join("meta.properties"), META.as_bytes());
+    fs
+}
+
+fn synced_file() -> PathBuf {
+    Path::new(DIR).join(crate::synced::FILE_NAME)
+}
+
+/// The same directory as Kafka would have written it: no synced position and no checksum.
+fn untracked(fs: MemFs) -> MemFs {
+    crate::snapshot::remove_if_there(&fs, &synced_file()).unwrap();
+    fs.sync_dir(Path::new(DIR)).unwrap();
+    if let Ok(Some(state)) = crate::quorum_state::read(&fs, &log_dir()) {
+        crate::quorum_state::write(&fs, &log_dir(), &state).unwrap();
+    }
     fs
 }
 

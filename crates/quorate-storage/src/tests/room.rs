@@ -53,7 +53,8 @@ fn many_appends_get_room_and_few_do_not() {
     assert!(len > used && len <= used + ROOM, "{len} {used}");
     fs.start_record();
     run(&mut store, 40, [StoreWrite::Append(at(end, 1100))]).unwrap();
-    let kinds: Vec<_> = fs.record().iter().map(|operation| operation.kind).collect();
+    let on_log = fs.record().into_iter().filter(|operation| operation.path.ends_with(FIRST));
+    let kinds: Vec<_> = on_log.map(|operation| operation.kind).collect();
     assert_eq!(kinds, [OperationKind::Write, OperationKind::SyncData], "the file is long enough");
 
     // Two a second: one more second may pass before that shows.

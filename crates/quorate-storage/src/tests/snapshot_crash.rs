@@ -114,6 +114,7 @@ impl Scene<'_> {
             assert!(epochs.iter().all(|(_, at)| *at >= self.snapshot.offset), "{what}: {epochs:?}");
         }
         let opened = open_mem(fs).unwrap_or_else(|error| panic!("{what}: {error}"));
+        assert_eq!(opened.store.repair(), None, "{what}: a crash is not damage");
         let (start, end) = (opened.log_start, opened.log_end);
         let has = opened.snapshots.iter().any(|kept| kept.id == self.snapshot);
         assert!(has || done < Done::Frozen, "{what}: the snapshot is lost");

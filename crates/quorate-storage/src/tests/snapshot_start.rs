@@ -10,7 +10,7 @@ use quorate_wire::control::{ControlRecord, VotersRecord, VotersRecordVoter};
 
 use super::{
     DIR, appends, batches, content, data, election, formatted, freeze, id, in_tens, level, log_dir,
-    log_file, open, open_mem, opening, run, snapshot_file,
+    log_file, open, open_mem, opening, run, snapshot_file, untracked,
 };
 use crate::mem_fs::{MemFile, MemFs, MemLock};
 use crate::verify::{AtStart, verify};
@@ -64,9 +64,10 @@ fn start(fs: &MemFs) -> Result<Opened<MemFs>, StorageError> {
             assert_eq!(opened.snapshots, listed, "no other is left");
             assert!(ids.iter().all(|id| id.offset >= opened.log_start), "{ids:?}");
             assert!(ids.iter().all(|id| id.offset <= opened.log_end), "{ids:?}");
-            let aside = found.damage.iter().filter(|it| it.at_start == AtStart::SetsAside).count();
-            let damaged =
-                |names: &[String]| names.iter().filter(|it| it.ends_with(".damaged")).count();
+            let aside = found.damage.iter().filter(|it| it.at_start == AtStart::SetsAside);
+            let aside = aside.filter(|it| it.path.extension().unwrap() == "checkpoint").count();
+            let is_snapshot = |name: &&String| name.ends_with(".damaged") && !name.contains(".log");
+            let damaged = |names: &[String]| names.iter().filter(is_snapshot).count();
             assert_eq!(damaged(&names(fs)), damaged(&before) + aside);
         }
         Err(error) => {
@@ -101,7 +102,7 @@ fn goes_on(fs: &MemFs, opened: Opened<MemFs>) -> (i64, i64) {
 // B073, and section 13.3 of the layouts that Kafka opens.
 #[test]
 fn a_log_that_begins_above_0_needs_a_snapshot() {
-    let log = with_log(&in_tens(&[(1, 0), (2, 30)], 60));
+    let log = untracked(with_log(&in_tens(&[(1, 0), (2, 30)], 60)));
     // The first segment, the snapshots, and where the log begins and ends then.
     type Case<'a> = (i64, &'a [OffsetAndEpoch], Option<(i64, i64)>);
     let cases: [Case<'_>; 9] = [
@@ -228,8 +229,8 @@ fn damage_below_the_snapshot_leaves_what_it_has() {
     fs.damage(&log_file("00000000000000000020.log"), 100, 1);
     let opened = start(&fs).unwrap();
     let lost: Vec<bool> = opened.notes.iter().map(|note| note.bytes_lost > 0).collect();
-    assert_eq!(lost, [true, false], "{:?}", opened.notes);
-    assert_eq!(goes_on(&fs, opened), (40, 40));
+    assert_eq!(lost, [false], "{:?}", opened.notes);
+    assert_eq!(goes_on(&fs, opened), (40, 60));
 
     let fs = with_snapshots(with_log(&in_tens(&[(1, 0)], 60)), &[id(40, 1)]);
     fs.damage(&log_file("00000000000000000050.log"), 100, 1);
@@ -269,7 +270,7 @@ fn a_damaged_snapshot_is_set_aside_or_needed() {
             let opened = start(&fs).unwrap();
             let [note] = opened.notes.as_slice() else { panic!("{:?}", opened.notes) };
             assert!(note.path == snapshot_file(id(40, 1)), "{note}");
-            assert!(note.reason.contains("has all that was in this snapshot"), "{note}");
+            assert!(note.reason.contains("the snapshot was quarantined"), "{note}");
             assert_eq!(opened.snapshots.first().map(|kept| kept.id), older);
             let aside = log_file("00000000000000000040-0000000001.damaged");
             assert_eq!(fs.content(&aside).as_ref(), Some(kind));
@@ -283,7 +284,7 @@ fn a_damaged_snapshot_is_set_aside_or_needed() {
             with(with_snapshots(log.kill(), &[id(40, 1)]), id(70, 1)),
             with(formatted(), id(40, 1)),
         ];
-        for fs in refused {
+        for fs in refused.map(untracked) {
             let error = start(&fs).unwrap_err();
             let text = error.to_string();
             assert!(matches!(error, StorageError::Corrupt { .. }), "{text}");

@@ -64,7 +64,8 @@ fn a_start_cuts_what_is_said_to_be_cut() {
                 (&damage.path, damage.position),
                 "{what}"
             );
-            assert_eq!((note.bytes_lost, &note.reason), (loss.bytes, &damage.reason), "{what}");
+            assert_eq!(note.bytes_lost, loss.bytes, "{what}");
+            assert!(note.reason.starts_with(&damage.reason), "{what}");
             assert_eq!((opened.log_end, Some(opened.log_end)), (loss.end, damage.offset), "{what}");
             assert!(loss.readable_to.is_none_or(|end| end > loss.end), "{what}");
         }
@@ -74,7 +75,7 @@ fn a_start_cuts_what_is_said_to_be_cut() {
 #[test]
 fn small_files_are_looked_at_too() {
     let look_at = |name: &str, content: &[u8]| {
-        let fs = small_log();
+        let fs = super::untracked(small_log());
         fs.install(&log_file(name), content);
         let [damage] = look(&fs).damage.try_into().unwrap();
         assert!(damage.path.ends_with(name), "{damage:?}");

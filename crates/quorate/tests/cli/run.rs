@@ -105,6 +105,8 @@ fn a_directory_that_is_not_this_nodes_is_refused_with_its_own_code() {
     fs::write(home.config(), properties).expect("written");
 
     let state = home.data().join("__cluster_metadata-0/quorum-state");
+    // Without this file the directory may be a bad copy, and is refused instead of repaired.
+    fs::remove_file(home.data().join("quorate-synced")).expect("removed");
     fs::write(&state, "{").expect("written");
     let (code, message) = home.refused();
     assert!(code == Some(2) && message.contains("quorum-state"), "{code:?} {message}");

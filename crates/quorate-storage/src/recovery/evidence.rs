@@ -1,0 +1,206 @@
+//! The small files that tell recovery what must be in a directory.
+
+use std::path::Path;
+
+use quorate_core::io::ElectionState;
+use quorate_core::message::KRaftVersion;
+use quorate_core::{Epoch, Offset, OffsetAndEpoch};
+
+use super::Found;
+use crate::error::StorageError;
+use crate::fs::FileSystem;
+use crate::meta_properties::MetaProperties;
+use crate::quorum_state::sealed::{self, StoredElection};
+use crate::repair::{self, Repair};
+use crate::synced::{self, Extent, Stored, Synced};
+use crate::{partition_metadata, small_file};
+
+/// The contents of `quorate-synced`, `quorum-state` and the repair marker.
+#[derive(Debug)]
+pub(crate) struct Evidence {
+    stored: Stored,
+    pub(super) election: StoredElection,
+    pub(super) marker: Option<Repair>,
+    /// `partition.metadata` exists, so a node has started here and created a segment.
+    pub(super) has_started: bool,
+}
+
+impl Evidence {
+    /// Reads the files. Without `meta` the log directory stands alone.
+    pub(crate) fn read<F: FileSystem>(
+        fs: &F,
+        log_dir: &Path,
+        meta: Option<&MetaProperties>,
+    ) -> Result<Evidence, StorageError> {
+        // Read first: beside a running node, the other files must not be older than this one.
+        let stored = match meta.zip(log_dir.parent()) {
+            Some((meta, dir)) => synced::read(fs, dir, meta)?,
+            None => Stored::Missing,
+        };
+        let marker = repair::read_marker(fs, log_dir)?;
+        let has_started =
+            small_file::read(fs, &log_dir.join(partition_metadata::FILE_NAME))?.is_some();
+        let evidence =
+            Evidence { stored, election: sealed::read(fs, log_dir)?, marker, has_started };
+        match &evidence.election {
+            StoredElection::Unreadable(error) if !evidence.is_tracked() => Err(error.clone()),
+            _ => Ok(evidence),
+        }
+    }
+
+    /// Whether the directory is known to have been sound once. Otherwise it may be an incomplete
+    /// copy, which is better refused than quarantined.
+    pub(super) fn is_tracked(&self) -> bool {
+        self.stored != Stored::Missing
+            || self.marker.is_some()
+            || matches!(self.election, StoredElection::Sealed(..))
+    }
+
+    pub(super) fn synced(&self) -> Option<&Synced> {
+        match &self.stored {
+            Stored::Valid(synced) => Some(synced),
+            Stored::Missing | Stored::Damaged => None,
+        }
+    }
+
+    pub(super) fn synced_end(&self) -> Option<OffsetAndEpoch> {
+        self.synced().map(|synced| synced.log.end)
+    }
+
+    /// The epoch in which Kafka, or a build without `quorate-synced`, left the directory.
+    fn foreign_epoch(&self) -> Option<Epoch> {
+        match &self.election {
+            StoredElection::Plain(state) => Some(state.epoch),
+            _ => None,
+        }
+    }
+
+    /// Whether the last process to write the log kept the synced position up to date.
+    pub(super) fn is_position_current(&self) -> bool {
+        self.synced().is_some() && self.foreign_epoch().is_none()
+    }
+
+    /// Whether the log or the latest snapshot accounts for everything that was synced.
+    pub(super) fn is_reached<F: FileSystem>(
+        &self,
+        found: &Found<F>,
+        snapshot: Option<OffsetAndEpoch>,
+    ) -> bool {
+        let Some(synced) = self.synced_end() else { return true };
+        if snapshot.is_some_and(|id| id.offset >= synced.offset) {
+            return true;
+        }
+        let epoch = found.last_epoch(snapshot).unwrap_or_default();
+        if found.end() >= synced.offset && epoch >= synced.epoch {
+            return true;
+        }
+        // Another implementation truncates without lowering the position, but only for the leader
+        // of a later epoch. It leaves either a clean log end or records of that epoch.
+        let has_later_records = epoch > synced.epoch && synced.epoch > Epoch(0);
+        match self.foreign_epoch() {
+            Some(foreign) => has_later_records || foreign > synced.epoch && found.ends_cleanly(),
+            None => has_later_records && found.ends_cleanly(),
+        }
+    }
+
+    /// The offset of a batch whose epoch was altered. Neighbouring batches reveal such damage
+    /// unless the batch is the only one of its epoch.
+    pub(super) fn altered_epoch<F: FileSystem>(&self, found: &Found<F>) -> Option<Offset> {
+        let synced = self.synced().filter(|_| self.is_position_current())?.log;
+        let extent = Extent::new(found.start, found.end().min(synced.end.offset), &found.epochs);
+        let is_impossible = |epoch: Epoch| match &self.election {
+            StoredElection::Sealed(state, _) => epoch > state.epoch && !self.is_election_stale(),
+            _ => false,
+        };
+        let mut candidates = found.single_batch_epochs.iter().filter(|(_, at)| *at < found.end());
+        let altered =
+            candidates.find(|(epoch, at)| synced.differs_at(&extent, *at) || is_impossible(*epoch));
+        altered.map(|(_, at)| *at)
+    }
+
+    /// Describes the damage to `quorum-state`, given the last epoch of the log and snapshots.
+    pub(super) fn election_damage(&self, last: Option<Epoch>) -> Option<&'static str> {
+        match self.election {
+            StoredElection::Missing if self.has_joined_an_epoch(last) => Some("is missing"),
+            StoredElection::Altered => Some("does not match its checksum"),
+            StoredElection::Unreadable(_) => Some("is unreadable"),
+            _ => self.is_election_stale().then_some("is older than the last one written"),
+        }
+    }
+
+    /// The stored election state or, if that is damaged, the best lower bound.
+    pub(super) fn election(&self, last: Option<Epoch>) -> Option<ElectionState> {
+        if self.election_damage(last).is_none() {
+            return match &self.election {
+                StoredElection::Plain(state) | StoredElection::Sealed(state, _) => {
+                    Some(state.clone())
+                }
+                _ => None,
+            };
+        }
+        let epoch = last.unwrap_or_default();
+        let copy = self.election_copy().filter(|copy| copy.epoch >= epoch).cloned();
+        let (kraft_version, voters) = (KRaftVersion(0), Vec::new());
+        copy.or(Some(ElectionState { epoch, leader: None, voted: None, kraft_version, voters }))
+    }
+
+    /// The highest sequence number that `quorum-state` has had.
+    pub(super) fn election_sequence(&self) -> u64 {
+        let copy = self.synced().map_or(0, |synced| synced.election_sequence);
+        match self.election {
+            StoredElection::Sealed(_, sequence) => sequence.max(copy),
+            _ => copy,
+        }
+    }
+
+    /// The repair that the marker or `quorate-synced` calls for, whatever the log contains.
+    pub(super) fn repair(&self) -> Option<Repair> {
+        let reason = match &self.stored {
+            Stored::Damaged => Some("quorate-synced is unreadable, so the log cannot be checked"),
+            Stored::Valid(synced) if synced.is_under_repair && self.marker.is_none() => {
+                Some("the marker of an unfinished repair was deleted")
+            }
+            _ => None,
+        };
+        let new = reason.map(|reason| Repair::new(reason, None, true));
+        self.marker.clone().into_iter().chain(new).reduce(Repair::merge)
+    }
+
+    /// Whether the files agree with a log that was read without errors.
+    pub(crate) fn confirms<F: FileSystem>(
+        &self,
+        found: &Found<F>,
+        snapshot: Option<OffsetAndEpoch>,
+    ) -> bool {
+        self.repair().is_none()
+            && !found.segments.is_empty()
+            && self.is_reached(found, snapshot)
+            && self.altered_epoch(found).is_none()
+            && self.election_damage(found.last_epoch(snapshot)).is_none()
+    }
+
+    /// Records that were copied into a new directory do not count: it cannot have voted.
+    fn has_joined_an_epoch(&self, last: Option<Epoch>) -> bool {
+        match self.synced() {
+            Some(synced) => synced.election.is_some() || last > Some(synced.log.end.epoch),
+            None => self.has_started && last.is_some(),
+        }
+    }
+
+    fn election_copy(&self) -> Option<&ElectionState> {
+        self.synced()?.election.as_ref()
+    }
+
+    fn is_election_stale(&self) -> bool {
+        // Kafka may drop the vote once it knows the leader; either one prevents a second vote.
+        let progress =
+            |state: &ElectionState| (state.epoch, state.voted.is_some() || state.leader.is_some());
+        match (&self.election, self.election_copy()) {
+            (StoredElection::Sealed(state, sequence), Some(copy)) => {
+                *sequence < self.election_sequence() || state.epoch < copy.epoch
+            }
+            (StoredElection::Plain(state), Some(copy)) => progress(state) < progress(copy),
+            _ => false,
+        }
+    }
+}

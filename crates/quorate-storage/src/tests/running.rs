@@ -1,0 +1,160 @@
+//! Checks on an open store: scrubbing, checked reads, deleted files and descriptors.
+
+use std::fs;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use super::damage::{segments, small_log};
+use super::*;
+use crate::{MAX_OPEN_SEGMENTS, RealFs, ScrubStep, Scrubber, StoreEvent};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Runs one pass, and returns the steps that found damage.
+fn scrub(store: &Store<MemFs>, start: i64, snapshot: Option<OffsetAndEpoch>) -> Vec<ScrubStep> {
+    let mut scrubber = Scrubber::new(store.reader(), store.snapshots());
+    let mut damage = Vec::new();
+    for _ in 0..100 {
+        match scrubber.step(Offset(start), snapshot, 100).unwrap() {
+            ScrubStep::PassComplete => return damage,
+            ScrubStep::Checked { bytes } => assert!(bytes < 400),
+            step => damage.push(step),
+        }
+    }
+    panic!("the pass does not end");
+}
+
+fn real_store() -> (tempfile::TempDir, Store<RealFs>) {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("meta.properties"), META).unwrap();
+    let mut store = open(&RealFs, dir.path()).unwrap().store;
+    run(&mut store, 1, [election(1), StoreWrite::Append(opening(0, 1))]).unwrap();
+    (dir, store)
+}
+
+#[test]
+fn the_scrub_finds_every_damaged_byte_above_the_log_start() {
+    let fs = small_log();
+    let store = open_mem(&fs).unwrap().store;
+    assert!(scrub(&store, 0, None).is_empty());
+    for found in read_log(&fs.kill(), &log_dir()).unwrap().map(Result::unwrap) {
+        let position = usize::try_from(found.batch.position()).unwrap();
+        for at in position..position + found.batch.bytes().len() {
+            fs.damage(&found.path, at, 0);
+            let damage = scrub(&store, 0, None);
+            let base = found.batch.base();
+            let [ScrubStep::DamagedLog { offset, .. }] = damage[..] else { panic!("{damage:?}") };
+            assert_eq!(offset, base);
+            assert!(scrub(&store, found.batch.end().0, None).is_empty(), "byte {at} of {base}");
+            fs.damage(&found.path, at, 0);
+        }
+    }
+}
+
+#[test]
+fn a_damaged_snapshot_is_neither_served_nor_passed_by_the_scrub() {
+    let fs = small_log();
+    let store = open_mem(&fs).unwrap().store;
+    let id = freeze(&fs, id(9, 4)).unwrap().id;
+    let sound = fs.content(&snapshot_file(id)).unwrap();
+    let mut file = store.snapshots().open(id).unwrap().unwrap().checked();
+    for position in (0..=sound.len()).rev() {
+        let end = sound.len().min(position + 90);
+        assert_eq!(file.read_at(position as u64, 90).unwrap(), sound[position..end]);
+    }
+    assert!(scrub(&store, 0, Some(id)).is_empty());
+    let is_found = || matches!(scrub(&store, 0, Some(id))[..], [ScrubStep::DamagedSnapshot { .. }]);
+    let header = content(id, 5)[0].len();
+    for at in [header + 7, header + 80, sound.len() - 1] {
+        fs.damage(&snapshot_file(id), at, 0);
+        assert!(file.read_at(0, usize::MAX).unwrap_err().is_damage());
+        assert!(is_found());
+        fs.damage(&snapshot_file(id), at, 0);
+    }
+    for len in [0, header] {
+        fs.install(&snapshot_file(id), &sound[..len]);
+        assert!(is_found());
+    }
+    store.snapshots().quarantine(id).unwrap();
+    assert!(is_found() && store.snapshots().open(id).unwrap().is_none());
+}
+
+#[test]
+fn a_deleted_file_closes_the_store() {
+    let sound = small_log();
+    let others = [log_file("quorum-state"), synced_file(), Path::new(DIR).join("meta.properties")];
+    for path in segments(&sound).iter().map(|name| log_file(name)).chain(others) {
+        let fs = sound.kill();
+        let mut store = open_mem(&fs).unwrap().store;
+        store.committer().check_files().unwrap();
+        fs.remove(&path).unwrap();
+        let error = store.committer().check_files().unwrap_err().to_string();
+        assert!(error.contains(path.to_str().unwrap()) && error.contains("deleted"), "{error}");
+        assert!(run(&mut store, 1, [election(9)]).is_err());
+    }
+}
+
+#[test]
+fn an_idle_store_notices_a_segment_replaced_by_its_copy() {
+    let (dir, store) = real_store();
+    let (sender, events) = mpsc::channel();
+    let _running = crate::start(store, move |event| drop(sender.send(event))).unwrap();
+    let segment = dir.path().join(LOG_DIR).join("00000000000000000000.log");
+    fs::copy(&segment, dir.path().join("copy")).unwrap();
+    fs::rename(dir.path().join("copy"), segment).unwrap();
+    let event = events.recv_timeout(TIMEOUT).unwrap();
+    assert!(matches!(event, StoreEvent::Failed(error) if error.to_string().contains("replaced")));
+}
+
+#[test]
+fn a_store_that_is_never_idle_still_writes_the_epoch_checkpoint_and_indexes() {
+    let fs = formatted();
+    let mut store = open_mem(&fs).unwrap().store;
+    run(&mut store, 1, [election(1), StoreWrite::Append(opening(0, 1))]).unwrap();
+    let (submitter, _) = crate::start(store, |_| ()).unwrap();
+    let is_written = |name| fs.content(&log_file(name)).is_some_and(|content| !content.is_empty());
+    let started = Instant::now();
+    for base in 1u32.. {
+        let append = StoreWrite::Append(data(base.into(), 1, 1, 200));
+        submitter.submit(vec![(WriteId(u64::from(base) + 2), append)]);
+        if is_written("leader-epoch-checkpoint") && is_written("00000000000000000000.timeindex") {
+            break;
+        }
+        assert!(started.elapsed() < TIMEOUT);
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn many_segments_need_few_descriptors() {
+    let (dir, mut store) = real_store();
+    let open_segments = || {
+        let links = fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let targets = links.flat_map(|link| fs::read_link(link.path()));
+        targets.filter(|target| target.starts_with(dir.path().join(LOG_DIR))).count()
+    };
+    let log: Vec<_> = (1..60).map(|base| data(base, 1, 1, 200)).collect();
+    run(&mut store, 3, appends(&log)).unwrap();
+    assert_eq!(open_segments(), MAX_OPEN_SEGMENTS);
+    drop(store);
+    let mut store = open(&RealFs, dir.path()).unwrap().store;
+    for batch in &log {
+        assert_eq!(store.reader().read(batch.base, batch.end, 0).unwrap()[0], batch.bytes);
+    }
+    assert_eq!(open_segments(), MAX_OPEN_SEGMENTS);
+    let truncate = StoreWrite::Truncate { to: Offset(5) };
+    run(&mut store, 1, [truncate].into_iter().chain(appends(&log[4..]))).unwrap();
+    assert_eq!((batches(&RealFs, dir.path()).len(), open_segments()), (60, MAX_OPEN_SEGMENTS));
+    fs::remove_file(dir.path().join(LOG_DIR).join("00000000000000000000.log")).unwrap();
+    assert!(store.reader().read(Offset(0), Offset(1), 0).unwrap_err().is_damage());
+    assert!(store.committer().check_files().is_err());
+}
+
+#[test]
+fn running_out_of_descriptors_names_the_limit() {
+    let error = StorageError::io("create", Path::new("f"))(rustix::io::Errno::MFILE.into());
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap();
+    assert!(error.is_out_of_descriptors() && !error.is_damage());
+    assert!(error.to_string().contains(&format!("{limit} open files (RLIMIT_NOFILE)")), "{error}");
+}
