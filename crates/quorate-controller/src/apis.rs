@@ -14,8 +14,8 @@ use crate::error::{ApiError, code};
 use crate::request::{Api, Reply, Responder};
 use crate::turn::Turn;
 use crate::{
-    acls, brokers, controllers, envelope, features, partitions, producer_ids, quorum, quotas,
-    scram, tokens, topics,
+    acls, brokers, configs, controllers, envelope, features, partitions, producer_ids, quorum,
+    quotas, scram, tokens, topics,
 };
 
 /// The APIs of a Java controller's listener, by key, except those that only the Raft layer sees.
@@ -28,8 +28,8 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         any_node(acls::describe),
         Route::new(acls::create).forwardable(),
         Route::new(acls::delete).forwardable(),
-        not_built::<DescribeConfigsRequest>(),
-        not_built::<AlterConfigsRequest>().forwardable(),
+        any_node(configs::describe),
+        Route::new(configs::alter::<AlterConfigsRequest>).forwardable(),
         refused::<SaslAuthenticateRequest>(ApiError::new(
             code::ILLEGAL_SASL_STATE,
             "SaslAuthenticate request received after successful authentication",
@@ -40,7 +40,7 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         Route::new(tokens::expire).forwardable(),
         refused::<DescribeDelegationTokenRequest>(ApiError::bare(code::UNKNOWN_SERVER_ERROR)),
         deferred(partitions::elect_leaders).forwardable(),
-        not_built::<IncrementalAlterConfigsRequest>().forwardable(),
+        Route::new(configs::alter::<IncrementalAlterConfigsRequest>).forwardable(),
         deferred(partitions::reassign).forwardable(),
         active(partitions::list_reassignments).forwardable(),
         active(quotas::alter).forwardable(),
@@ -174,18 +174,5 @@ fn raft<R: Api>() -> Route {
 /// An API that a Java controller advertises, but always fails on a listener without SASL.
 fn refused<R: Api>(error: ApiError) -> Route {
     let route = Route::new(move |_, turn, it: Responder<R>| it.reply.fail(turn.cx, &error));
-    Route { is_built: false, ..route }
-}
-
-/// An API that is not implemented yet. Clients do not retry INVALID_REQUEST, and Kafka's tools
-/// print its message. For UNSUPPORTED_VERSION, some print advice about old releases instead.
-fn not_built<R: Api>() -> Route {
-    not_built_with::<R>(code::INVALID_REQUEST)
-}
-
-fn not_built_with<R: Api>(code: i16) -> Route {
-    let route = Route::new(move |_, turn, responder: Responder<R>| {
-        responder.reply.fail_unimplemented(turn, code, R::API.name());
-    });
     Route { is_built: false, ..route }
 }

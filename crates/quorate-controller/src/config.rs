@@ -8,8 +8,8 @@ use std::time::Duration;
 use quorate_core::{Endpoints, NodeId};
 
 use self::security::SecurityConfig;
-use crate::configs::schema;
 use crate::configs::values::{parse_bool, parse_int};
+use crate::configs::{groups, is_sensitive, schema};
 
 /// The settings of a [`Controller`](crate::Controller).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,8 +48,8 @@ pub struct ControllerConfig {
     /// The number of partitions in one step of a long operation, such as fencing a broker. Other
     /// requests are handled between steps, so larger steps delay them for longer.
     pub step_partitions: usize,
-    /// The static defaults of topic configs, by their broker-level key.
-    pub(crate) topic_defaults: BTreeMap<&'static str, String>,
+    /// The properties as text. The values of sensitive keys are empty.
+    pub(crate) properties: BTreeMap<String, String>,
     pub(crate) security: SecurityConfig,
 }
 
@@ -121,7 +121,7 @@ impl ControllerConfig {
             unstable_feature_versions: false,
             static_voters: Vec::new(),
             step_partitions: 1000,
-            topic_defaults: BTreeMap::new(),
+            properties: BTreeMap::new(),
             security: SecurityConfig::default(),
         }
     }
@@ -132,6 +132,7 @@ impl ControllerConfig {
         let own = SETTERS.iter().map(|(key, _)| *key);
         own.chain(schema::synonyms().map(|(key, _)| key))
             .chain(security::SETTERS.iter().map(|(key, _)| *key))
+            .chain(groups::static_keys())
     }
 
     /// Applies one property. Returns `false`, and changes nothing, for a key that it does not read.
@@ -143,13 +144,22 @@ impl ControllerConfig {
         let mut setters = SETTERS.iter().chain(security::SETTERS);
         if let Some((_, set)) = setters.find(|(name, _)| *name == key) {
             set(self, value).map_err(error)?;
-        } else if let Some((key, definition)) = schema::synonyms().find(|(name, _)| *name == key) {
+        } else if let Some((_, definition)) = schema::synonyms().find(|(name, _)| *name == key) {
             definition.check_static(value).map_err(error)?;
-            self.topic_defaults.insert(key, value.trim().to_owned());
+        } else if groups::static_keys().any(|name| name == key) {
+            groups::check_static(key, value).map_err(error)?;
         } else {
             return Ok(false);
         }
+        self.report(key, value);
         Ok(true)
+    }
+
+    /// Adds a property that [`set`](ControllerConfig::set) does not read to this node's
+    /// DescribeConfigs responses. The values of passwords and of unknown keys are hidden.
+    pub fn report(&mut self, key: &str, value: &str) {
+        let value = if is_sensitive(key) { "" } else { value.trim() };
+        self.properties.insert(key.to_owned(), value.to_owned());
     }
 }
 

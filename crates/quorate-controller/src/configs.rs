@@ -1,8 +1,17 @@
-//! Topic configs: their definitions, their validation and their effective values.
+//! Configs: their definitions, their validation, their APIs and their effective values.
 //!
-//! The effective value is the first of: the topic's own config, the dynamic config of this node,
+//! The effective value for a topic is the first of: its own config, the dynamic config of this node,
 //! the dynamic cluster default, this node's properties file, and Kafka's default.
 
+mod alter;
+mod catalog;
+mod change;
+mod client_metrics;
+mod describe;
+pub(crate) mod groups;
+mod loggers;
+mod node;
+mod resource;
 pub(crate) mod schema;
 mod validation;
 pub(crate) mod values;
@@ -11,6 +20,10 @@ use std::borrow::Cow;
 
 use quorate_metadata::{BROKER_RESOURCE, TOPIC_RESOURCE};
 
+pub(crate) use self::alter::alter;
+pub(crate) use self::describe::describe;
+pub use self::loggers::Loggers;
+pub(crate) use self::node::is_sensitive;
 use self::schema::{Definition, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};
 pub(crate) use self::validation::{TopicConfigs, check_topic_configs};
 use self::values::{parse_bool, parse_int};
@@ -25,6 +38,9 @@ pub(crate) enum Source {
     DynamicDefaultBroker = 3,
     StaticBroker = 4,
     Default = 5,
+    Logger = 6,
+    ClientMetrics = 7,
+    Group = 8,
 }
 
 /// The effective `min.insync.replicas` of a topic. It can exceed the replication factor.
@@ -70,7 +86,7 @@ fn static_value<'a>(
     config: &'a ControllerConfig,
     definition: &Definition,
 ) -> (Cow<'a, str>, Source) {
-    match definition.lookup(|key| config.topic_defaults.get(key).map(String::as_str)) {
+    match definition.lookup(|key| config.properties.get(key).map(String::as_str)) {
         Some(value) => (value, Source::StaticBroker),
         None => (definition.default.into(), Source::Default),
     }

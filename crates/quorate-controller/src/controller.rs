@@ -14,7 +14,7 @@ use crate::activation::{Activation, Role};
 use crate::controllers::Registrar;
 use crate::request::Requests;
 use crate::turn::Turn;
-use crate::{BootstrapError, ControllerConfig, apis, configs, features, quorum};
+use crate::{BootstrapError, ControllerConfig, Loggers, apis, configs, features, quorum};
 
 /// The role of a controller, and counts of its committed metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -106,6 +106,11 @@ impl Controller {
     /// block.
     pub fn on_statistics(&mut self, callback: impl FnMut(&Statistics) + Send + 'static) {
         self.on_statistics = Box::new(callback);
+    }
+
+    /// Lets clients read and change log levels. By default, the controller lists no loggers.
+    pub fn set_loggers(&mut self, loggers: Box<dyn Loggers>) {
+        self.requests.loggers = Some(loggers);
     }
 
     /// The metadata image.

@@ -42,5 +42,6 @@ mod warnings;
 
 pub use apis::unimplemented_apis;
 pub use config::{ConfigError, ControllerConfig};
+pub use configs::Loggers;
 pub use controller::{Controller, Statistics};
 pub use quorate_metadata::bootstrap::BootstrapError;

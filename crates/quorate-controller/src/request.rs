@@ -18,7 +18,7 @@ use crate::error::{ApiError, code};
 use crate::quotas::{Buckets, MutationQuota};
 use crate::turn::Turn;
 use crate::warnings::RateLimit;
-use crate::{ControllerConfig, envelope};
+use crate::{ControllerConfig, Loggers, envelope};
 
 /// A request type of the controller's listener.
 pub(crate) trait Api: Request + Send + 'static {
@@ -42,13 +42,13 @@ pub(crate) fn decode<R: Api>(request: &ServiceRequest) -> Result<R, DecodeError>
 pub(crate) struct Requests {
     pub(crate) authorizer: Option<Arc<StandardAuthorizer>>,
     pub(crate) buckets: Buckets,
+    pub(crate) loggers: Option<Box<dyn Loggers>>,
     /// Requests that a handler of the active controller has not responded to yet.
     pub(crate) open: BTreeMap<ReplyId, Reply>,
     /// Requests that wait for the Raft layer.
     pub(crate) raft_calls: BTreeMap<CallId, Reply>,
     /// Requests that were open when the leadership ended.
     abandoned: Vec<Reply>,
-    unimplemented_warnings: BTreeMap<ApiKey, RateLimit>,
     malformed_warning: RateLimit,
 }
 
@@ -125,21 +125,6 @@ impl Reply {
     /// Fails the whole request now.
     pub(crate) fn fail(&self, cx: &mut Context<'_>, error: &ApiError) {
         self.send(cx, self.error_frame(error));
-    }
-
-    /// Fails a request for an `operation` that is not implemented, and warns about it.
-    pub(crate) fn fail_unimplemented(&self, turn: &mut Turn<'_, '_>, code: i16, operation: &str) {
-        if self.envelope.is_some() && turn.leader != Some(turn.config.node.0) {
-            // The broker retries at the leader, which can be a Java controller.
-            return self.fail(turn.cx, &ApiError::not_controller(turn.leader));
-        }
-        let warning = turn.requests.unimplemented_warnings.entry(self.request.api()).or_default();
-        if warning.allow(turn.cx.now()) {
-            let client = self.request.context().address;
-            warn!(api = operation, %client, "rejected a request: the API is not implemented yet");
-        }
-        let message = format!("{operation} is not implemented yet by the Quorate controller.");
-        self.fail(turn.cx, &ApiError::new(code, message));
     }
 
     /// Sends an encoded response header and body now.

@@ -36,7 +36,7 @@ fn check_new_name(latest: &Metadata, name: &str) -> Result<(), ApiError> {
     Err(ApiError::new(code::INVALID_TOPIC_EXCEPTION, message))
 }
 
-fn name_error(name: &str) -> Option<String> {
+pub(crate) fn name_error(name: &str) -> Option<String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     Some(match name {
         "" => "the empty string is not allowed".to_owned(),

@@ -99,7 +99,8 @@ impl ServiceRoute {
         peer: SocketAddr,
     ) -> Result<Option<Bytes>, RequestError> {
         let context = self.context(listener, peer);
-        let request = ServiceRequest::parse(frame.bytes, context)?;
+        let mut request = ServiceRequest::parse(frame.bytes, context)?;
+        let _client = request.track_client();
         let version = request.version();
         if !spec.versions.contains(&version) {
             return Err(RequestError::UnsupportedVersion { api: spec.api, version });

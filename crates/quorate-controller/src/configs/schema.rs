@@ -13,7 +13,7 @@ pub(crate) struct Definition {
     pub(crate) kind: Kind,
     pub(crate) default: &'static str,
     /// The broker-level keys that set its default, in order of precedence.
-    synonyms: &'static [&'static str],
+    pub(super) synonyms: &'static [&'static str],
 }
 
 const fn define(

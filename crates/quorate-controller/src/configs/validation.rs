@@ -3,10 +3,13 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use super::node::NodeConfigs;
+use super::resource::{ResourceType, invalid_config};
 use super::values::{Invalid, parse_bool, parse_int, parse_list};
-use super::{schema, static_value};
+use super::{catalog, schema};
 use crate::ControllerConfig;
-use crate::error::{ApiError, code};
+use crate::error::ApiError;
+use crate::turn::Turn;
 
 /// A local retention with this value equals the total retention (KIP-405).
 const SAME_AS_TOTAL: i64 = -2;
@@ -16,26 +19,54 @@ pub(crate) type TopicConfigs<'a> = BTreeMap<&'a str, &'a str>;
 
 /// Checks the names, the values, and the rules that relate several configs.
 pub(crate) fn check_topic_configs(
-    config: &ControllerConfig,
+    turn: &Turn<'_, '_>,
     own: &TopicConfigs<'_>,
 ) -> Result<(), ApiError> {
-    Merged { config, own }.check().map_err(|message| ApiError::new(code::INVALID_CONFIG, message))
+    check_topic_change(turn, &TopicConfigs::new(), own)
 }
 
-/// A topic's configs on top of the static defaults.
+/// Like [`check_topic_configs`], for a topic that had the configs `old`.
+pub(super) fn check_topic_change(
+    turn: &Turn<'_, '_>,
+    old: &TopicConfigs<'_>,
+    own: &TopicConfigs<'_>,
+) -> Result<(), ApiError> {
+    let new =
+        Merged { config: turn.config, node: NodeConfigs::new(turn.config, turn.latest()), own };
+    new.check().map_err(invalid_config)?;
+    if old.get("remote.storage.enable").and_then(|text| parse_bool(text)) == Some(true)
+        && !new.flag("remote.storage.enable")
+        && !new.flag("remote.log.delete.on.disable")
+    {
+        return Err(invalid_config(
+            "It is invalid to disable remote storage without deleting remote data. If you want to \
+             keep the remote data and turn to read only, please set \
+             `remote.storage.enable=true,remote.log.copy.disable=true`. If you want to disable \
+             remote storage and delete all remote data, please set \
+             `remote.storage.enable=false,remote.log.delete.on.disable=true`.",
+        ));
+    }
+    Ok(())
+}
+
+/// A topic's configs on top of this node's defaults.
 struct Merged<'a> {
     config: &'a ControllerConfig,
+    node: NodeConfigs<'a>,
     own: &'a TopicConfigs<'a>,
 }
 
 impl Merged<'_> {
     fn check(&self) -> Result<(), String> {
-        let find = |name: &&str| {
-            schema::find(name).ok_or_else(|| format!("Unknown topic config name: {name}"))
-        };
-        let definitions = self.own.keys().map(find).collect::<Result<Vec<_>, _>>()?;
-        for (definition, (name, value)) in definitions.iter().zip(self.own) {
-            definition.kind.check(name, value).map_err(|invalid| invalid.message(name))?;
+        if let Some(name) = ResourceType::Topic.unknown_name(self.own) {
+            return Err(format!("Unknown topic config name: {name}"));
+        }
+        for name in catalog::entries(ResourceType::Topic).iter().map(|entry| entry.name) {
+            if let Some(value) = self.own.get(name)
+                && let Some(definition) = schema::find(name)
+            {
+                definition.kind.check(name, value).map_err(|invalid| invalid.message(name))?;
+            }
         }
         let (min, max) = (self.int("min.compaction.lag.ms"), self.int("max.compaction.lag.ms"));
         if min > max {
@@ -98,7 +129,7 @@ impl Merged<'_> {
     fn text(&self, name: &str) -> Cow<'_, str> {
         match self.own.get(name) {
             Some(value) => Cow::Borrowed(value),
-            None => static_value(self.config, schema::find(name).expect("a defined config")).0,
+            None => self.node.topic_default(schema::find(name).expect("a defined config")),
         }
     }
 

@@ -11,9 +11,11 @@ pub(crate) enum Kind {
     /// A 64-bit integer with an inclusive minimum.
     Long(i64),
     GzipLevel,
+    Double,
     /// A floating-point number from 0 to 1.
     Ratio,
     OneOf(&'static [&'static str]),
+    List,
     ListOf(&'static [&'static str]),
     /// `*`, or a list of `partition:broker`.
     Replicas,
@@ -54,18 +56,22 @@ impl Kind {
                 -1 | 1..=9 => Ok(()),
                 level => Err(Invalid::new(level, "Value must be between 1 and 9 or equal to -1")),
             },
+            Kind::Double => parse_double(text).map(drop).ok_or_else(|| not_a_number("DOUBLE")),
             Kind::Ratio => {
                 let value = parse_double(text).ok_or_else(|| not_a_number("DOUBLE"))?;
                 check_range(value, 0.0, 1.0, format_double)
             }
             Kind::OneOf(choices) => check_choice(trim(text), choices),
-            Kind::ListOf(choices) => parse_list(text).try_for_each(|item| match item {
-                "" => {
-                    let reason = format!("Configuration '{name}' values must not be empty.");
-                    Err(Invalid { value: None, reason })
-                }
-                _ => check_choice(item, choices),
-            }),
+            Kind::List | Kind::ListOf(_) => {
+                parse_list(text).try_for_each(|item| match (item, self) {
+                    ("", _) => {
+                        let reason = format!("Configuration '{name}' values must not be empty.");
+                        Err(Invalid { value: None, reason })
+                    }
+                    (_, Kind::ListOf(choices)) => check_choice(item, choices),
+                    _ => Ok(()),
+                })
+            }
             Kind::Replicas => check_replicas(name, text),
         }
     }
@@ -88,21 +94,21 @@ pub(super) fn parse_list(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Trims like Java: ASCII control characters and spaces, but no other Unicode white space.
-fn trim(text: &str) -> &str {
+pub(super) fn trim(text: &str) -> &str {
     text.trim_matches(|c| c <= ' ')
 }
 
 /// Parses Java's decimal syntax. Differs from Kafka: `NaN` and hexadecimal numbers are rejected.
-fn parse_double(text: &str) -> Option<f64> {
+pub(super) fn parse_double(text: &str) -> Option<f64> {
     let text = trim(text);
     let number = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
     let is_decimal = number.ends_with(|c: char| c.is_ascii_digit() || c == '.');
     number.parse().ok().filter(|_| is_decimal || text.ends_with("Infinity"))
 }
 
-/// Formats a number other than zero like Java.
-fn format_double(value: f64) -> String {
-    if (1e-3..1e7).contains(&value.abs()) {
+/// Formats a number like Java.
+pub(super) fn format_double(value: f64) -> String {
+    if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
         return format!("{value:?}");
     }
     let text = format!("{value:E}").replace("inf", "Infinity");

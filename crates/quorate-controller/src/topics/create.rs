@@ -134,7 +134,7 @@ fn validate<'a>(
         let message = format!("Null value not supported for topic configs: {}", nulls.join(","));
         return Err(ApiError::new(code::INVALID_CONFIG, message));
     }
-    check_topic_configs(turn.config, &configs)?;
+    check_topic_configs(turn, &configs)?;
     let layout = assigner.layout(turn.config, topic)?;
     Ok(NewTopic { name: &topic.name, id: turn.random_uuid(), configs, layout })
 }

@@ -10,7 +10,7 @@ use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use crate::controllers::registration;
 use crate::fixtures::*;
 use crate::harness::*;
-use crate::logs;
+use crate::{admin, logs};
 
 /// Checks that each topic fails with POLICY_VIOLATION, using memory in proportion to the request.
 fn assert_too_large(h: &mut Harness, request: &CreateTopicsRequest, limit: &str) {
@@ -103,7 +103,7 @@ fn a_malformed_request_closes_its_connection() {
 }
 
 /// Returns Kafka's encoding of each controller request at each version, with a header.
-fn golden_frames() -> Vec<Bytes> {
+pub(crate) fn golden_frames() -> Vec<Bytes> {
     let read = |name| {
         let path = format!("{}/../../testdata/wire/{name}.jsonl", env!("CARGO_MANIFEST_DIR"));
         std::fs::read_to_string(path).unwrap()
@@ -169,15 +169,15 @@ fn valid_frames() -> Vec<Bytes> {
 
 #[test]
 fn mutated_requests_end_once_and_leave_the_controller_working() {
-    let corpora = [golden_frames(), valid_frames()];
+    let corpora = [golden_frames(), valid_frames(), admin::valid_frames()];
     assert!(corpora[0].len() > 200);
     let mut writes = 0;
     for seed in 0..100 {
         let mut random = SplitMix64::seed_from_u64(seed);
         let mut below = |bound: usize| random.next_u32() as usize % bound;
-        let mut h = cluster();
+        let mut h = if seed % 2 == 0 { cluster() } else { admin::secured(&[]) };
         for _ in 0..100 {
-            let corpus = &corpora[below(2)];
+            let corpus = &corpora[below(corpora.len())];
             let mut frame = corpus[below(corpus.len())].to_vec();
             for _ in 0..below(4) {
                 let (at, byte) = (below(frame.len()), [0, 1, 2, 0x7f, 0x80, 0xff][below(6)]);

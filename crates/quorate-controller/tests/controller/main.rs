@@ -1,6 +1,7 @@
 //! The controller in a service host, driven by encoded requests.
 
 mod activation;
+mod admin;
 mod bad_input;
 mod brokers;
 mod configs;

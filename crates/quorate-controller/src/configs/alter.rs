@@ -1,0 +1,212 @@
+//! AlterConfigs and IncrementalAlterConfigs. Each resource is validated on its own, and the valid
+//! ones are written in one batch.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use quorate_wire::message::{
+    AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
+use quorate_wire::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
+
+use super::change::{self, Edit, Mode, SET};
+use super::loggers;
+use super::resource::{ResourceType, Target, invalid_request};
+use super::schema::MIN_INSYNC_REPLICAS;
+use crate::activation::Role;
+use crate::authorizer::{Access, Operation};
+use crate::error::{ApiError, code};
+use crate::records::Records;
+use crate::request::{Api, Responder};
+use crate::turn::Turn;
+
+type Results = Vec<AlterConfigsResourceResponse>;
+
+/// The differences between the two APIs.
+pub(crate) trait Alteration: Api {
+    const REPLACES_ALL: bool;
+
+    fn validate_only(&self) -> bool;
+
+    /// Lists the type, name and edits of each resource.
+    fn resources(&self) -> impl Iterator<Item = (i8, &str, Vec<Edit<'_>>)>;
+
+    fn response(results: Results) -> Self::Response;
+}
+
+impl Alteration for AlterConfigsRequest {
+    const REPLACES_ALL: bool = true;
+
+    fn validate_only(&self) -> bool {
+        self.validate_only
+    }
+
+    fn resources(&self) -> impl Iterator<Item = (i8, &str, Vec<Edit<'_>>)> {
+        self.resources.iter().map(|resource| {
+            let edits = resource.configs.iter().map(|config| Edit {
+                name: &config.name,
+                operation: SET,
+                value: config.value.as_deref(),
+            });
+            (resource.resource_type, resource.resource_name.as_str(), edits.collect())
+        })
+    }
+
+    fn response(responses: Results) -> AlterConfigsResponse {
+        AlterConfigsResponse { responses, ..Default::default() }
+    }
+}
+
+impl Alteration for IncrementalAlterConfigsRequest {
+    const REPLACES_ALL: bool = false;
+
+    fn validate_only(&self) -> bool {
+        self.validate_only
+    }
+
+    fn resources(&self) -> impl Iterator<Item = (i8, &str, Vec<Edit<'_>>)> {
+        self.resources.iter().map(|resource| {
+            let edits = resource.configs.iter().map(|config| Edit {
+                name: &config.name,
+                operation: config.config_operation,
+                value: config.value.as_deref(),
+            });
+            (resource.resource_type, resource.resource_name.as_str(), edits.collect())
+        })
+    }
+
+    fn response(responses: Results) -> IncrementalAlterConfigsResponse {
+        IncrementalAlterConfigsResponse { responses, ..Default::default() }
+    }
+}
+
+/// Handles both APIs. A standby responds too if no resource needs the active controller.
+pub(crate) fn alter<R: Alteration>(
+    role: &mut Role,
+    turn: &mut Turn<'_, '_>,
+    responder: Responder<R>,
+) {
+    let request = responder.request();
+    let Screened { mut results, changes, levels } = screen(turn, &responder.access(turn), request);
+    let is_local = changes.is_empty();
+    if !is_local {
+        if let Err(error) = role.active(turn) {
+            return responder.respond_now(turn, Err(error));
+        }
+        let is_forwarded = responder.reply.envelope.is_some();
+        let mode = Mode { replaces_all: R::REPLACES_ALL, is_forwarded };
+        let written =
+            generate(turn, &changes, mode, &mut results).and_then(|records| {
+                match request.validate_only() {
+                    true => records.validate(turn),
+                    false => records.append(turn, "altering configs"),
+                }
+            });
+        if let Err(error) = written {
+            return responder.respond(turn, Err(error));
+        }
+    }
+    if !request.validate_only() {
+        loggers::apply(turn, &levels);
+    }
+    match is_local {
+        true => responder.respond_now(turn, Ok(R::response(results))),
+        false => responder.respond(turn, Ok(R::response(results))),
+    }
+}
+
+/// A request after the checks that need no metadata.
+#[derive(Default)]
+struct Screened<'a> {
+    /// The results of all resources other than `changes`.
+    results: Results,
+    changes: Vec<(Target<'a>, Vec<Edit<'a>>)>,
+    /// The valid edits of log levels.
+    levels: Vec<Edit<'a>>,
+}
+
+fn screen<'a, R: Alteration>(turn: &Turn<'_, '_>, access: &Access, request: &'a R) -> Screened<'a> {
+    let (mut screened, mut unique, mut levels) = (Screened::default(), BTreeMap::new(), None);
+    for (number, name, edits) in request.resources() {
+        let outcome = match ResourceType::from_code(number).map(|kind| Target { kind, name }) {
+            None => {
+                let message = format!("Unknown resource type {number}.");
+                Err(ApiError::new(code::UNSUPPORTED_VERSION, message))
+            }
+            Some(target) if target.kind == ResourceType::Logger && !R::REPLACES_ALL => {
+                let levels = levels.get_or_insert_with(|| loggers::levels(turn));
+                target
+                    .authorize(access, Operation::ClusterAction)
+                    .and_then(|()| loggers::check(turn, levels, name, &edits))
+                    .map(|()| screened.levels.extend(edits))
+            }
+            Some(target) => {
+                unique.entry(target).and_modify(|first| *first = None).or_insert(Some(edits));
+                continue;
+            }
+        };
+        screened.results.push(result(number, name, outcome));
+    }
+    for (target, edits) in unique {
+        let edits = match (edits, target.kind) {
+            (None, _) => Err(invalid_request("Duplicate resource.")),
+            (_, ResourceType::Logger) => {
+                Err(invalid_request("Unexpected resource type BROKER_LOGGER."))
+            }
+            (Some(edits), _) => target.authorize(access, Operation::AlterConfigs).map(|()| edits),
+        };
+        match edits {
+            Ok(edits) => screened.changes.push((target, edits)),
+            error => screened.results.push(result(target.kind as i8, target.name, error)),
+        }
+    }
+    screened
+}
+
+fn generate(
+    turn: &Turn<'_, '_>,
+    changes: &[(Target<'_>, Vec<Edit<'_>>)],
+    mode: Mode,
+    results: &mut Results,
+) -> Result<Records, ApiError> {
+    let (mut records, mut cleared) = (Records::new(turn), Vec::new());
+    for (target, edits) in changes {
+        let updates = change::plan(turn, *target, edits, mode);
+        for (name, value) in updates.iter().flatten() {
+            if *name == MIN_INSYNC_REPLICAS.name && turn.latest().elr_enabled() {
+                cleared.push(target.name);
+            }
+            records.push(MetadataRecord::Config(ConfigRecord {
+                resource_type: target.kind as i8,
+                resource_name: target.name.to_owned(),
+                name: (*name).to_owned(),
+                value: value.clone().map(Cow::into_owned),
+                ..Default::default()
+            }))?;
+        }
+        results.push(result(target.kind as i8, target.name, updates));
+    }
+    // Under another minimum, an eligible leader replica can lack committed records (KIP-966). The
+    // empty name of the cluster default means all topics here.
+    for topic in cleared {
+        let record = ClearElrRecord { topic_name: topic.to_owned(), ..Default::default() };
+        records.push(MetadataRecord::ClearElr(record))?;
+    }
+    Ok(records)
+}
+
+fn result<T>(
+    resource_type: i8,
+    name: &str,
+    outcome: Result<T, ApiError>,
+) -> AlterConfigsResourceResponse {
+    let (error_code, error_message) = ApiError::fields(outcome);
+    AlterConfigsResourceResponse {
+        error_code,
+        error_message,
+        resource_type,
+        resource_name: name.to_owned(),
+        ..Default::default()
+    }
+}

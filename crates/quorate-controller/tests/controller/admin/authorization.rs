@@ -1,0 +1,193 @@
+//! The authorizer's decisions, and the rule of each API.
+
+use std::time::{Duration, Instant};
+
+use quorate_core::ListenerName;
+use quorate_driver::StateMachine;
+use quorate_driver::service::{Principal, RequestContext, Service};
+use quorate_metadata::bootstrap;
+use quorate_wire::Uuid;
+use quorate_wire::metadata::{AccessControlEntryRecord, MetadataRecord};
+
+use super::acls::{add, addition, filter, remove};
+use super::configs::{edits, query};
+use super::*;
+use crate::logs;
+
+const EVERYONE: (&str, &str) = ("allow.everyone.if.no.acl.found", "true");
+
+/// Returns the error code of the check that precedes a request's handler.
+fn admit(h: &Harness, name: &str, api: ApiKey) -> i16 {
+    let listener = ListenerName::new("CONTROLLER");
+    let mut context =
+        RequestContext::anonymous(listener, [127, 0, 0, 1].into(), Default::default());
+    context.principal = Principal::new("User", name);
+    h.controller().authorizer().unwrap().authorize(api, &context).map_or_else(|e| e.0, |()| 0)
+}
+
+#[test]
+fn every_served_api_has_kafkas_rule_and_all_others_are_denied() {
+    let mut h = secured(&[]);
+    let users = [("alter", 7), ("describe", 8), ("action", 9), ("configs", 11), ("nobody", 12)];
+    add(&mut h, users.map(|(name, op)| format!("4 kafka-cluster 3 User:{name} * {op} 3")));
+    let own = h.controller().apis().into_iter().map(|spec| spec.api);
+    let served: Vec<_> = own.chain(quorate_rpc::api_versions::SERVED).collect();
+    for &api in ApiKey::ALL {
+        let names = users.into_iter().map(|(name, _)| name).chain(["root"]);
+        let allowed: Vec<_> = names.filter(|name| admit(&h, name, api) == 0).collect();
+        let expected = match api.code() {
+            _ if !served.contains(&api) => "",
+            1 | 52..=54 | 56 | 58 | 59 | 62 | 63 | 67 | 70 | 73 | 82 => "action root",
+            29 | 46 | 55 | 31000 => "alter describe root",
+            30 | 31 | 43 | 45 | 51 | 57 | 60 | 64 | 80 | 81 | 94 | 31001 | 31002 => "alter root",
+            49 => "configs root",
+            17..=20 | 32 | 33 | 36..=41 | 44 | 50 => "alter describe action configs nobody root",
+            _ => panic!("{api:?} needs a rule"),
+        };
+        assert_eq!(allowed.join(" "), expected, "{api:?}");
+    }
+    assert!(cluster().controller().authorizer().is_none());
+}
+
+#[test]
+fn a_client_without_permissions_changes_nothing() {
+    let mut h = secured(&[("super.users", "")]);
+    for frame in crate::bad_input::golden_frames().into_iter().chain(valid_frames()) {
+        h.actions.clear();
+        h.send_frame(frame);
+        h.settle();
+        assert_eq!((h.take_records(), h.actions.len()), (vec![], 0));
+    }
+    assert_eq!(create(&mut h, topic("t", 1, 1)).error_code, 29);
+    assert_eq!(h.call(&deletion(&[(Some("t"), Uuid::ZERO)])).responses[0].error_code, 29);
+    // A standby denies a request before it reports NOT_CONTROLLER.
+    h.depose();
+    assert_eq!(h.call(&envelope(&DescribeQuorumRequest::default())).error_code, 31);
+    assert_eq!(h.call(&BrokerHeartbeatRequest::default()).error_code, 31);
+    for (kind, code) in [(2, 29), (4, 31), (8, 31), (16, 31), (32, 30)] {
+        assert_eq!(h.call(&edits(kind, "3000", &[])).responses[0].error_code, code);
+        assert_eq!(h.call(&query(&[(kind, "3000")])).results[0].error_code, code);
+    }
+}
+
+#[test]
+fn forwarded_requests_are_decided_for_the_clients_principal_and_address() {
+    // The results are those without and with `allow.everyone.if.no.acl.found`.
+    let cases: &[(&[&str], &str, [bool; 2])] = &[
+        (&["2 orders 3 User:app * 11 3", "3 order 3 User:app * 11 3"], "10.1.2.3", [false, true]),
+        (&["3 orders 3 User:app * 11 3"], "10.1.2.3", [true; 2]),
+        (&["3 orders 3 User:app * 10 3"], "10.1.2.3", [false; 2]),
+        (&["3 ord 4 User:other * 11 3"], "10.1.2.3", [false; 2]),
+        (&["3 * 3 User:* * 2 3"], "10.1.2.3", [true; 2]),
+        (&["3 orders 3 User:app * 11 3", "3 o 4 User:* * 2 2"], "10.1.2.3", [false; 2]),
+        (&["3 * 3 User:app 10.1.2.3 11 3"], "10.1.2.3", [true; 2]),
+        (&["3 * 3 User:app 127.0.0.1 11 3"], "10.1.2.3", [false; 2]),
+        (&["3 * 3 User:app 10.1.2.0/30 11 3"], "::ffff:10.1.2.3", [true; 2]),
+        (&["3 * 3 User:app 10.1.2.0/31 11 3"], "10.1.2.3", [false; 2]),
+        (&["3 * 3 User:app fd00:0:0:0:0:0:0:1 11 3"], "fd00::1", [true; 2]),
+        (&["3 * 3 User:app fd00::/8 11 3"], "fd12::1", [true; 2]),
+        (&["3 * 3 User:app 0.0.0.0/0 11 3"], "fd12::1", [false; 2]),
+    ];
+    for &(acls, address, expected) in cases {
+        let allowed = [secured(&[]), secured(&[EVERYONE])].map(|mut h| {
+            add(&mut h, acls);
+            let response =
+                Client { address, ..user("app") }.call(&mut h, &edits(32, "orders", &[]));
+            response.responses[0].error_code == 0
+        });
+        assert_eq!(allowed, expected, "{acls:?}");
+    }
+    let mut h = secured(&[]);
+    assert_eq!(user("app").call(&mut h, &RemoveRaftVoterRequest::default()).error_code, 31);
+}
+
+#[test]
+fn only_committed_acls_count_and_a_denial_implies_no_other() {
+    let mut h = secured(&[]);
+    let acls = ["4 kafka-cluster 3 User:app * 2 3", "4 kafka-cluster 3 User:app * 7 2"];
+    let codes =
+        |h: &Harness| [ApiKey::DescribeQuorum, ApiKey::AlterQuorum].map(|api| admit(h, "app", api));
+    h.send(&addition(["2 t 3 User:app * 2 3"]));
+    h.send(&addition(acls));
+    h.run();
+    h.commit_first(1);
+    assert_eq!(codes(&h), [31, 31]);
+    h.failover();
+    assert_eq!(codes(&h), [31, 31]);
+    add(&mut h, acls);
+    assert_eq!(codes(&h), [0, 31]);
+    remove(&mut h, vec![filter(1, None)]);
+    assert_eq!(codes(&h), [31, 31]);
+}
+
+#[test]
+fn only_super_users_are_allowed_while_the_acls_are_unknown() {
+    let mut h = Harness::start(formatted(FEATURES, secured_config(&[EVERYONE])), 8 << 20);
+    let codes = |h: &Harness| ["root", "app"].map(|name| admit(h, name, ApiKey::Vote));
+    h.depose();
+    h.append(&[bootstrap::feature_level("metadata.version", 33).unwrap()]);
+    h.commit();
+    assert_eq!(codes(&h), [0, -1]);
+    assert!(logs::take().contains("super.users"));
+    h.host.caught_up();
+    assert_eq!(codes(&h), [0, 0]);
+    h.append(&[Bytes::from_static(b"not a record")]);
+    h.commit();
+    assert_eq!(codes(&h), [0, -1]);
+}
+
+#[test]
+fn denials_are_logged_within_limits() {
+    let (mut h, request) = (secured(&[]), edits(2, "a\nb", &[]));
+    for _ in 0..3 {
+        Client { address: "10.1.2.3", ..user("x\ny") }.call(&mut h, &request);
+    }
+    let log = logs::take();
+    assert_eq!(log.lines().count(), 1, "{log}");
+    for part in [r#"principal="User:x\ny" address=10.1.2.3"#, "ALTER_CONFIGS", r"Topic:a\nb"] {
+        assert!(log.contains(part), "{log}");
+    }
+    for n in 0..150 {
+        user(&n.to_string()).call(&mut h, &request);
+    }
+    assert_eq!(logs::take().lines().count(), 99);
+    h.advance(Duration::from_secs(60));
+    user("0").call(&mut h, &request);
+    assert!(logs::take().contains("suppressed=51"));
+}
+
+/// A scan would take about a thousand times as long with the larger set.
+#[test]
+fn a_decision_does_not_scan_the_acls() {
+    let [few, many] = [100u128, 100_000].map(|count| {
+        let mut h = secured(&[]);
+        let records = (0..count).map(|n| {
+            let (resource_name, pattern_type) = match n % 2 {
+                0 => ("kafka-cluster".to_owned(), 3),
+                _ => (format!("kafka-{n}"), 4),
+            };
+            let record = MetadataRecord::AccessControlEntry(AccessControlEntryRecord {
+                id: Uuid(n.to_be_bytes()),
+                resource_type: 4,
+                resource_name,
+                pattern_type,
+                principal: format!("User:{n}"),
+                host: "*".into(),
+                operation: 9,
+                permission_type: 3,
+                ..Default::default()
+            });
+            record.encode(0).unwrap()
+        });
+        let batch = h.append(&records.collect::<Vec<_>>()).clone();
+        h.host.apply(&batch);
+        let times = (0..200).map(|_| {
+            let start = Instant::now();
+            assert_eq!(admit(&h, "98", ApiKey::Fetch), 0);
+            start.elapsed()
+        });
+        times.min().unwrap()
+    });
+    println!("{few:?} with 100 ACLs, {many:?} with 100,000");
+    assert!(many < few * 30);
+}
