@@ -20,6 +20,7 @@ mod kill_loop;
 mod nightly;
 mod partitions;
 mod planted;
+mod properties;
 mod scratch;
 mod sim;
 mod step;
@@ -49,6 +50,8 @@ enum Check {
     Vectors(vectors::Options),
     /// Checks storage and the log tools against directories written by Kafka.
     Dirs(dirs::Options),
+    /// Compares the properties parser with Java's, and the key table with Kafka's jars.
+    Properties(properties::Options),
     /// Kills voters under load, and checks that no acknowledged record is lost.
     KillLoop(kill_loop::Options),
     /// Measures the CPU time, wake-ups and memory of an idle node.
@@ -84,6 +87,7 @@ fn main() -> ExitCode {
         Check::Fix => ("fix".to_owned(), fix::run()),
         Check::Vectors(options) => ("vectors".to_owned(), vectors::run(&options)),
         Check::Dirs(options) => ("dirs".to_owned(), dirs::run(&options)),
+        Check::Properties(options) => ("properties".to_owned(), properties::run(&options)),
         Check::KillLoop(options) => (options.name(), kill_loop::run(&options)),
         Check::Idle(options) => ("idle".to_owned(), idle::run(&options)),
         Check::Interop(options) => (options.name(), interop::run(&options)),

@@ -1,14 +1,19 @@
 //! The node's configuration, read from Kafka's `controller.properties`.
 //!
-//! An error names the file, key, value and next step. Keys that Kafka knows and a Quorate
-//! controller does not need are accepted silently. Unknown keys are listed in one warning.
+//! An error names the file, key, value and next step. `config/keys.txt` classifies every key and
+//! holds the defaults.
 
 mod controller;
-mod keys;
+mod directories;
+mod host_name;
+pub mod keys;
 pub(crate) mod listeners;
+mod network;
 mod node;
 mod properties;
+mod providers;
 mod quorum;
+pub(crate) mod report;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +23,9 @@ use std::time::Duration;
 use quorate_core::voters::VoterSet;
 use quorate_core::{DirectoryId, Endpoint, ListenerName, NodeId};
 
-use self::listeners::{Listeners, Protocol};
+use self::keys::Support;
+use self::listeners::Listeners;
+use self::network::NetworkSettings;
 use self::properties::Properties;
 use crate::Error;
 
@@ -28,15 +35,15 @@ use crate::Error;
 pub struct Config {
     /// The path of the file.
     pub file: PathBuf,
-    /// `process.roles` has `controller`.
+    /// Whether `process.roles` includes `controller`.
     pub controller: bool,
-    /// `process.roles` has `broker`.
+    /// Whether `process.roles` includes `broker`.
     pub(crate) broker: bool,
     /// `node.id`.
     pub node: NodeId,
-    /// `metadata.log.dir`, else the first of `log.dirs`, else of `log.dir`.
+    /// The metadata log directory: `metadata.log.dir`, or the first of `log.dirs` or `log.dir`.
     pub metadata_dir: PathBuf,
-    /// Every configured directory once, sorted; the metadata log directory is one of them.
+    /// All configured directories, sorted, including the metadata log directory.
     pub directories: Vec<PathBuf>,
     /// The controller listeners.
     pub(crate) listeners: Listeners,
@@ -54,9 +61,9 @@ pub struct Config {
     pub(crate) storage: StorageSettings,
     /// `socket.*`, `max.connections*`.
     pub(crate) network: NetworkSettings,
-    /// The keys and values for the controller service, not validated yet.
-    controller_settings: Vec<(&'static str, String)>,
-    /// `unstable.feature.versions.enable`: levels that are not for production may be formatted.
+    /// All keys and values. Those of the controller service are not validated yet.
+    properties: Properties,
+    /// `unstable.feature.versions.enable`: whether unreleased feature levels are allowed.
     pub unstable_features: bool,
     /// Warnings about unknown keys and questionable values, one line each.
     pub warnings: Vec<String>,
@@ -97,79 +104,64 @@ pub(crate) struct StorageSettings {
     pub(crate) retention_age: Option<Duration>,
 }
 
-/// Limits on connections and requests.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NetworkSettings {
-    /// `socket.request.max.bytes`.
-    pub(crate) request_max_bytes: u32,
-    /// `max.connections`.
-    pub(crate) max_connections: u32,
-    /// `max.connections.per.ip`.
-    pub(crate) max_connections_per_ip: u32,
-    /// `connections.max.idle.ms`; absent where it is negative and idle connections stay.
-    pub(crate) max_idle: Option<Duration>,
-}
-
 /// The largest `int` of Java, for keys without a bound of their own.
 pub(crate) const INT_MAX: u32 = i32::MAX as u32;
 
 impl Config {
-    /// Reads and checks a file.
+    /// Reads and validates a file of at most 1 MiB, and applies its config providers.
     pub fn load(file: &Path) -> Result<Config, Error> {
-        let properties = Properties::read(file)?;
-        let (controller, broker) = roles(&properties)?;
-        let node = node_id(&properties)?;
-        let static_voters = quorum::static_voters(&properties)?;
-        let bootstrap_servers = quorum::bootstrap_servers(&properties)?;
-        quorum::check(&properties, node, controller, &static_voters, &bootstrap_servers)?;
+        Config::load_with_overrides(file, &[])
+    }
+
+    /// Like [`Config::load`], with keys and values that take precedence over the file.
+    pub fn load_with_overrides(file: &Path, overrides: &[(&str, &str)]) -> Result<Config, Error> {
+        Config::new(&Properties::read(file, overrides)?)
+    }
+
+    fn new(properties: &Properties) -> Result<Config, Error> {
+        for key in properties.values.keys() {
+            let honoured = keys::TABLE.get(&**key).is_some_and(|k| k.support == Support::Honoured);
+            // An earlier version may have used a variable as the name of a directory.
+            if honoured && !directories::KEYS.contains(&&**key) {
+                properties.check_resolved(key)?;
+            }
+        }
+        let (controller, broker) = roles(properties)?;
+        let node = node_id(properties)?;
+        let static_voters = quorum::static_voters(properties)?;
+        let bootstrap_servers = quorum::bootstrap_servers(properties)?;
+        quorum::check(properties, node, controller, &static_voters, &bootstrap_servers)?;
         let own = static_voters.iter().find(|(id, _)| *id == node).map(|(_, endpoint)| endpoint);
-        let listeners = Listeners::read(&properties, controller, broker, own)?;
-        let (metadata_dir, directories) = directories(&properties)?;
-        let quorum = quorum_settings(&properties)?;
-        properties.number("min.insync.replicas", 1, 1..=INT_MAX)?;
-        let mut warnings: Vec<String> = properties.unknown_keys().into_iter().collect();
+        let listeners = Listeners::read(properties, controller, broker, own)?;
+        let quorum = quorum_settings(properties)?;
+        check_other_numbers(properties)?;
+        let mut warnings = report::warnings(properties, &listeners.names);
         warnings.extend(odd_values(&quorum));
+        let directories = directories::select(properties, &mut warnings)?;
         Ok(Config {
-            file: file.to_owned(),
+            file: properties.file.clone(),
             controller,
             broker,
             node,
-            metadata_dir,
-            directories,
+            metadata_dir: directories.metadata,
+            directories: directories.all,
+            network: network::settings(properties, &listeners.names)?,
             listeners,
             static_voters,
             bootstrap_servers,
-            campaigns: campaigns(&properties)?,
-            auto_join: auto_join(&properties, controller)?,
+            campaigns: campaigns(properties)?,
+            auto_join: auto_join(properties, controller)?,
             quorum,
-            storage: storage_settings(&properties)?,
-            network: network_settings(&properties)?,
-            controller_settings: controller::settings(&properties),
-            unstable_features: properties.flag("unstable.feature.versions.enable", false)?,
+            storage: storage_settings(properties)?,
+            unstable_features: properties.flag("unstable.feature.versions.enable")?,
+            properties: properties.clone(),
             warnings,
         })
     }
 
     /// Rejects a configuration that Quorate can format but cannot run.
     pub fn check_can_run(&self) -> Result<(), Error> {
-        let file = self.file.display();
-        if self.broker || !self.controller {
-            return Err(Error::config(format!(
-                "{file}: process.roles has the broker role, and Quorate is a controller alone"
-            ))
-            .next("set process.roles=controller, and run brokers with Apache Kafka"));
-        }
-        for (name, protocol) in &self.listeners.protocols {
-            if *protocol != Protocol::Plaintext {
-                return Err(Error::config(format!(
-                    "{file}: listener.security.protocol.map gives {name} the protocol {protocol}, \
-                     which this version of Quorate does not speak"
-                ))
-                .next(format!("use {name}:PLAINTEXT on a network that you trust")));
-            }
-        }
-        // The cluster id plays no part in validation.
-        self.controller_config("").map(drop)
+        self.problems().into_iter().next().map_or(Ok(()), Err)
     }
 
     /// Returns the listener that the controllers use among themselves.
@@ -182,6 +174,12 @@ impl Config {
     /// it is not configured.
     pub fn advertised_address(&self) -> Option<(&str, u16)> {
         self.listeners.advertised.first().map(|listener| (listener.host.as_str(), listener.port))
+    }
+
+    /// Returns the bootstrap servers, followed by the endpoints of the static voters.
+    pub fn quorum_endpoints(&self) -> Vec<Endpoint> {
+        let voters = self.static_voters.iter().map(|(_, endpoint)| endpoint);
+        self.bootstrap_servers.iter().chain(voters).cloned().collect()
     }
 
     /// The static voters as the replica uses them.
@@ -236,11 +234,11 @@ fn roles(properties: &Properties) -> Result<(bool, bool), Error> {
 }
 
 fn node_id(properties: &Properties) -> Result<NodeId, Error> {
-    properties.required("node.id", "give this node a number of its own, for example node.id=1")?;
-    let node = properties.number("node.id", 0, 0..=i32::MAX)?;
-    if properties.text("broker.id").is_some()
-        && properties.number("broker.id", node, i32::MIN..=i32::MAX)? != node
-    {
+    let is_synonym = properties.get("node.id").is_none() && properties.get("broker.id").is_some();
+    let key = if is_synonym { "broker.id" } else { "node.id" };
+    properties.required(key, "set an id that is unique in the cluster, for example node.id=1")?;
+    let node = properties.number(key, 0..=i32::MAX)?;
+    if properties.optional("broker.id", i32::MIN..=i32::MAX)?.is_some_and(|id| id != node) {
         return Err(properties
             .bad("broker.id", format!("differs from node.id={node}"))
             .next("remove broker.id"));
@@ -251,19 +249,19 @@ fn node_id(properties: &Properties) -> Result<NodeId, Error> {
 /// Reads `quorate.campaign`, which can keep a voter in a mixed quorum from becoming the leader.
 fn campaigns(properties: &Properties) -> Result<bool, Error> {
     const KEY: &str = "quorate.campaign";
-    match properties.text(KEY) {
-        None | Some("always") => Ok(true),
+    match properties.get(KEY) {
+        None | Some("" | "always") => Ok(true),
         Some("never") => Ok(false),
-        Some(_) => Err(properties.bad(KEY, "is neither always nor never").next(
-            "give never for a node that follows and votes, but never leads; else remove the line",
-        )),
+        Some(_) => Err(properties
+            .bad(KEY, "is neither always nor never")
+            .next("use never for a voter that must not become the leader, or remove the line")),
     }
 }
 
 /// Brokers never vote (KIP-1186).
 fn auto_join(properties: &Properties, controller: bool) -> Result<bool, Error> {
     const KEY: &str = "controller.quorum.auto.join.enable";
-    let auto_join = properties.flag(KEY, false)?;
+    let auto_join = properties.flag(KEY)?;
     if auto_join && !controller {
         return Err(properties
             .bad(KEY, "needs the controller role, which process.roles does not have")
@@ -272,80 +270,45 @@ fn auto_join(properties: &Properties, controller: bool) -> Result<bool, Error> {
     Ok(auto_join)
 }
 
-fn directories(properties: &Properties) -> Result<(PathBuf, Vec<PathBuf>), Error> {
-    let key = if properties.text("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
-    let mut dirs: Vec<PathBuf> = properties.list(key).into_iter().map(PathBuf::from).collect();
-    if properties.text(key).is_none() {
-        // Kafka's default. It is a poor place for data, but existing configurations may rely on it.
-        dirs.push(PathBuf::from("/tmp/kafka-logs"));
-    }
-    let Some(first) = dirs.first().cloned() else {
-        return Err(properties.bad(key, "names no directory").next("give an absolute path"));
-    };
-    let metadata = properties.text("metadata.log.dir").map_or(first, PathBuf::from);
-    dirs.push(metadata.clone());
-    dirs.sort();
-    dirs.dedup();
-    Ok((metadata, dirs))
-}
-
-fn millis(properties: &Properties, key: &str, default: u32) -> Result<Duration, Error> {
-    let value = properties.number(key, default, 0..=INT_MAX)?;
+fn millis(properties: &Properties, key: &str) -> Result<Duration, Error> {
+    let value = properties.number(key, 0..=INT_MAX)?;
     Ok(Duration::from_millis(u64::from(value)))
 }
 
 fn quorum_settings(properties: &Properties) -> Result<QuorumSettings, Error> {
     Ok(QuorumSettings {
-        election_timeout: millis(properties, "controller.quorum.election.timeout.ms", 1000)?,
-        election_backoff_max: millis(
-            properties,
-            "controller.quorum.election.backoff.max.ms",
-            1000,
-        )?,
-        fetch_timeout: millis(properties, "controller.quorum.fetch.timeout.ms", 2000)?,
-        request_timeout: millis(properties, "controller.quorum.request.timeout.ms", 2000)?,
-        retry_backoff: millis(properties, "controller.quorum.retry.backoff.ms", 20)?,
-        hint_delay: millis(properties, "quorate.hint.delay.ms", 10)?,
+        election_timeout: millis(properties, "controller.quorum.election.timeout.ms")?,
+        election_backoff_max: millis(properties, "controller.quorum.election.backoff.max.ms")?,
+        fetch_timeout: millis(properties, "controller.quorum.fetch.timeout.ms")?,
+        request_timeout: millis(properties, "controller.quorum.request.timeout.ms")?,
+        retry_backoff: millis(properties, "controller.quorum.retry.backoff.ms")?,
+        hint_delay: millis(properties, "quorate.hint.delay.ms")?,
         // Differs from Kafka: its default is 25 ms. Here appends are batched during a sync anyway.
-        linger: millis(properties, "controller.quorum.append.linger.ms", 0)?,
-        fetch_max_bytes: properties.number(
-            "controller.quorum.fetch.max.bytes",
-            1 << 20,
-            1..=INT_MAX,
-        )?,
-        fetch_snapshot_max_bytes: properties.number(
-            "controller.quorum.fetch.snapshot.max.bytes",
-            1 << 20,
-            1..=INT_MAX,
-        )?,
-        max_batch_bytes: properties.number(
-            "internal.metadata.max.batch.size.in.bytes",
-            8 << 20,
-            1024..=INT_MAX,
-        )?,
+        linger: millis(properties, "controller.quorum.append.linger.ms")?,
+        fetch_max_bytes: properties.number("controller.quorum.fetch.max.bytes", 1..=INT_MAX)?,
+        fetch_snapshot_max_bytes: properties
+            .number("controller.quorum.fetch.snapshot.max.bytes", 1..=INT_MAX)?,
+        // Followers reject larger batches.
+        max_batch_bytes: properties
+            .number("internal.metadata.max.batch.size.in.bytes", 1024..=8 << 20)?,
     })
 }
 
 fn storage_settings(properties: &Properties) -> Result<StorageSettings, Error> {
     const LONG_MAX: u64 = i64::MAX as u64;
-    let bytes_between_snapshots = properties.number(
-        "metadata.log.max.record.bytes.between.snapshots",
-        20 << 20,
-        1..=LONG_MAX,
-    )?;
-    let interval =
-        properties.number("metadata.log.max.snapshot.interval.ms", 3_600_000, 0..=LONG_MAX)?;
-    let retention_bytes =
-        properties.number("metadata.max.retention.bytes", 100 << 20, i64::MIN..=i64::MAX)?;
-    let retention_ms =
-        properties.number("metadata.max.retention.ms", 604_800_000, i64::MIN..=i64::MAX)?;
-    properties.number("metadata.max.idle.interval.ms", 500, 0..=INT_MAX)?;
-    properties.number("internal.metadata.delete.delay.millis", 60_000, 0..=LONG_MAX)?;
-    let bytes = properties.number("metadata.log.segment.bytes", 1 << 30, (8 << 20)..=INT_MAX)?;
+    let bytes_between_snapshots =
+        properties.number("metadata.log.max.record.bytes.between.snapshots", 1..=LONG_MAX)?;
+    let interval = properties.number("metadata.log.max.snapshot.interval.ms", 0..=LONG_MAX)?;
+    let retention_bytes = properties.number("metadata.max.retention.bytes", i64::MIN..=i64::MAX)?;
+    let retention_ms = properties.number("metadata.max.retention.ms", i64::MIN..=i64::MAX)?;
+    properties.number("metadata.max.idle.interval.ms", 0..=INT_MAX)?;
+    properties.optional("internal.metadata.delete.delay.millis", 0..=LONG_MAX)?;
+    let bytes = properties.number("metadata.log.segment.bytes", (8 << 20)..=INT_MAX)?;
     // Kafka's own tests make small segments with this key.
-    let bytes = properties.number("internal.metadata.log.segment.bytes", bytes, 14..=INT_MAX)?;
-    let age = properties.number("metadata.log.segment.ms", 604_800_000, 1..=LONG_MAX)?;
-    let preallocate = properties.number("quorate.log.preallocate.bytes", 4 << 20, 0..=INT_MAX)?;
+    let bytes =
+        properties.optional("internal.metadata.log.segment.bytes", 14..=INT_MAX)?.unwrap_or(bytes);
+    let age = properties.number("metadata.log.segment.ms", 1..=LONG_MAX)?;
+    let preallocate = properties.number("quorate.log.preallocate.bytes", 0..=INT_MAX)?;
     Ok(StorageSettings {
         segment_bytes: bytes,
         segment_age: Duration::from_millis(age),
@@ -357,42 +320,33 @@ fn storage_settings(properties: &Properties) -> Result<StorageSettings, Error> {
     })
 }
 
-fn network_settings(properties: &Properties) -> Result<NetworkSettings, Error> {
-    for (key, default, least) in [
-        ("num.network.threads", 3, 1),
-        ("num.io.threads", 8, 1),
-        ("background.threads", 10, 1),
-        ("queued.max.requests", 500, 1),
-        ("socket.listen.backlog.size", 50, 1),
-        ("socket.send.buffer.bytes", 102_400, -1),
-        ("socket.receive.buffer.bytes", 102_400, -1),
-        ("request.timeout.ms", 30_000, 0),
-        ("max.connection.creation.rate", i32::MAX, 0),
-        ("connection.failed.authentication.delay.ms", 100, 0),
-        ("controller.socket.timeout.ms", 30_000, 0),
+/// Rejects numbers that Kafka would reject, so that the file still works after a move back to it.
+fn check_other_numbers(properties: &Properties) -> Result<(), Error> {
+    for (key, least) in [
+        ("min.insync.replicas", 1),
+        ("num.network.threads", 1),
+        ("num.io.threads", 1),
+        ("background.threads", 1),
+        ("queued.max.requests", 1),
+        ("socket.listen.backlog.size", 1),
+        ("socket.send.buffer.bytes", -1),
+        ("socket.receive.buffer.bytes", -1),
+        ("request.timeout.ms", 0),
+        ("connection.failed.authentication.delay.ms", 0),
+        ("controller.socket.timeout.ms", 0),
     ] {
-        properties.number(key, default, least..=i32::MAX)?;
+        properties.optional(key, least..=i32::MAX)?;
     }
-    for (key, default) in [
-        ("queued.max.request.bytes", -1),
-        ("connections.max.reauth.ms", 0),
-        ("socket.connection.setup.timeout.ms", 10_000),
-        ("socket.connection.setup.timeout.max.ms", 30_000),
-        ("server.max.startup.time.ms", i64::MAX),
+    for key in [
+        "queued.max.request.bytes",
+        "connections.max.reauth.ms",
+        "socket.connection.setup.timeout.ms",
+        "socket.connection.setup.timeout.max.ms",
+        "server.max.startup.time.ms",
     ] {
-        properties.number(key, default, i64::MIN..=i64::MAX)?;
+        properties.optional(key, i64::MIN..=i64::MAX)?;
     }
-    let idle = properties.number("connections.max.idle.ms", 600_000, i64::MIN..=i64::MAX)?;
-    Ok(NetworkSettings {
-        request_max_bytes: properties.number("socket.request.max.bytes", 100 << 20, 1..=INT_MAX)?,
-        max_connections: properties.number("max.connections", INT_MAX, 0..=INT_MAX)?,
-        max_connections_per_ip: properties.number(
-            "max.connections.per.ip",
-            INT_MAX,
-            0..=INT_MAX,
-        )?,
-        max_idle: u64::try_from(idle).ok().map(Duration::from_millis),
-    })
+    Ok(())
 }
 
 fn odd_values(quorum: &QuorumSettings) -> Vec<String> {
@@ -403,7 +357,7 @@ fn odd_values(quorum: &QuorumSettings) -> Vec<String> {
         ("controller.quorum.request.timeout.ms", quorum.request_timeout),
     ] {
         if value.is_zero() {
-            odd.push(format!("{key}=0 lets elections follow each other without end"));
+            odd.push(format!("{key}=0 causes continuous elections"));
         }
     }
     odd

@@ -3,8 +3,6 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
-use crate::config::INT_MAX;
-
 /// Five connections for each of 1,000 brokers, and 1,000 more for controllers and tools.
 ///
 /// Differs from Kafka: it has no limit by default.
@@ -13,14 +11,15 @@ const DEFAULT: u64 = 6000;
 const MAX_RESERVED: u64 = 1024;
 
 /// Raises the limit on open files, and returns how many inbound connections to allow.
-pub(crate) fn limit(max_connections: u32) -> usize {
+pub(crate) fn limit(max_connections: Option<u32>) -> usize {
     let maximum = getrlimit(Resource::Nofile).maximum;
     // If this fails, the current limit applies.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let open_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let requested = if max_connections == INT_MAX { DEFAULT } else { max_connections.into() };
+    let requested = max_connections.map_or(DEFAULT, u64::from);
     let limit = requested.min(open_files - (open_files / 4).min(MAX_RESERVED));
-    if limit < requested {
+    // Kafka's default means "as many as possible".
+    if limit < requested && max_connections != Some(crate::config::INT_MAX) {
         warn!(
             requested,
             limit,

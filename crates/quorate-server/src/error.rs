@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use crate::text::escape;
+
 /// The class of an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -20,6 +22,8 @@ pub enum ErrorKind {
 pub struct Error {
     kind: ErrorKind,
     pub(crate) message: String,
+    /// The key whose value is invalid.
+    pub(crate) key: Option<String>,
 }
 
 impl Error {
@@ -29,7 +33,7 @@ impl Error {
     }
 
     pub(crate) fn new(kind: ErrorKind, message: impl Display) -> Error {
-        Error { kind, message: message.to_string() }
+        Error { kind, message: escape(&message.to_string()).into_owned(), key: None }
     }
 
     pub(crate) fn config(message: impl Display) -> Error {
@@ -40,8 +44,12 @@ impl Error {
         Error::new(ErrorKind::Internal, message)
     }
 
+    pub(crate) fn about(self, key: &str) -> Error {
+        Error { key: Some(key.to_owned()), ..self }
+    }
+
     /// Appends the next step on an indented line.
     pub(crate) fn next(self, step: impl Display) -> Error {
-        Error { message: format!("{}\n  {step}", self.message), ..self }
+        Error { message: format!("{}\n  {}", self.message, escape(&step.to_string())), ..self }
     }
 }

@@ -18,11 +18,13 @@ mod config;
 mod connections;
 mod error;
 mod server;
+pub mod text;
 pub mod uuid;
 mod workload;
 
-pub use config::Config;
 pub use config::listeners::split_host_port;
+pub use config::report::Setting;
+pub use config::{Config, keys};
 pub use error::{Error, ErrorKind};
 pub use quorate_controller::Statistics;
 pub use server::Server;

@@ -26,7 +26,8 @@ impl Server {
     /// Like the JVM, this raises the process's soft limit on open files to the hard limit.
     pub fn start(config: &Config, disk: impl FileSystem) -> Result<Server, Error> {
         config.check_can_run()?;
-        let max_connections = connections::limit(config.network.max_connections);
+        config.directory_problems(&disk).into_iter().next().map_or(Ok(()), Err)?;
+        let max_connections = connections::limit(config.network.total.max_connections);
         let directory = Directory::open(disk, config.storage_options())
             .map_err(|error| Error::new(ErrorKind::Directory, error))?;
         for note in directory.notes() {
@@ -34,7 +35,15 @@ impl Server {
         }
         let node_config = config.node_config(directory.id(), max_connections)?;
         let (id, cluster) = (config.node, directory.cluster_id());
-        info!(node = id.0, directory = %directory.id(), cluster, max_connections, "starting");
+        info!(
+            version = env!("CARGO_PKG_VERSION"),
+            node = id.0,
+            directory = %directory.id(),
+            cluster,
+            path = %config.metadata_dir.display(),
+            max_connections,
+            "starting"
+        );
 
         let mut controller = controller(config, &directory)?;
         let (sender, active) = watch::channel(None);
@@ -85,11 +94,10 @@ fn controller(
         && let Err(reason) = controller.set_bootstrap_records(directory.bootstrap_records())
     {
         let path = config.metadata_dir.display();
-        let message =
-            format!("{path}: what this directory was formatted with is of no use: {reason}");
+        let message = format!("{path}: the bootstrap metadata is invalid: {reason}");
         return Err(Error::new(ErrorKind::Directory, message).next(
-            "the log has nothing yet, so nothing is lost: format an empty directory with \
-             `quorate format`",
+            "the log has no metadata yet; move this directory aside and format a new one. If the \
+             cluster already exists, format it as a replacement disk (see `quorate format --help`)",
         ));
     }
     Ok(controller)

@@ -1,13 +1,11 @@
-//! Kafka's random uuids: 16 random bytes, not of RFC 9562, printed as 22 characters of URL-safe
-//! base64.
+//! Random ids in Kafka's format: 16 bytes, printed as 22 characters of URL-safe base64.
 
 use quorate_core::DirectoryId;
 use quorate_storage::meta_properties;
 
 use crate::Error;
 
-/// A fresh id whose text has no `-`, so that it can stand as an argument anywhere, and that is not
-/// reserved.
+/// Generates an id that is not reserved. It contains no `-`, so it is never mistaken for a flag.
 pub fn random() -> Result<DirectoryId, Error> {
     loop {
         let bytes = random_bytes()?;
@@ -20,7 +18,7 @@ pub fn random() -> Result<DirectoryId, Error> {
     }
 }
 
-/// Random bytes of the operating system.
+/// Returns random bytes from the operating system.
 pub fn random_bytes<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
     let mut filled = 0;
@@ -28,7 +26,7 @@ pub fn random_bytes<const N: usize>() -> Result<[u8; N], Error> {
         filled +=
             rustix::rand::getrandom(&mut bytes[filled..], rustix::rand::GetRandomFlags::empty())
                 .map_err(|error| {
-                    Error::internal(format!("the system gives no random numbers: {error}"))
+                    Error::internal(format!("cannot get random bytes from the system: {error}"))
                 })?;
     }
     Ok(bytes)

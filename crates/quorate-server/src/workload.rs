@@ -72,7 +72,7 @@ impl FromStr for Workload {
             let number = |range: RangeInclusive<u32>| match value.parse::<u32>() {
                 Ok(number) if range.contains(&number) => Ok(number),
                 _ => Err(format!(
-                    "{key}={value}: give a number from {} to {}",
+                    "{key}={value}: expected a number from {} to {}",
                     range.start(),
                     range.end()
                 )),
@@ -80,7 +80,7 @@ impl FromStr for Workload {
             let seconds = |range: RangeInclusive<f64>| match value.parse::<f64>() {
                 Ok(number) if range.contains(&number) => Ok(Duration::from_secs_f64(number)),
                 _ => Err(format!(
-                    "{key}={value}: give seconds from {} to {}",
+                    "{key}={value}: expected seconds from {} to {}",
                     range.start(),
                     range.end()
                 )),
@@ -95,7 +95,7 @@ impl FromStr for Workload {
                 "batch" => batch = Some(count_of(number(1..=MAX_IN_FLIGHT)?)),
                 _ => {
                     return Err(format!(
-                        "{part}: give inflight=N, size=BYTES, rate=PER-SECOND, keys=N and, to measure, seconds=S, \
+                        "{part}: expected inflight=N, size=BYTES, rate=PER-SECOND, keys=N and, to measure, seconds=S, \
                          warmup=S and batch=N, separated by commas"
                     ));
                 }
@@ -108,15 +108,15 @@ impl FromStr for Workload {
                 batch: batch.unwrap_or(BATCH_BYTES / size.max(RecordId::LEN)),
             }),
             None if warm_up.is_some() || batch.is_some() => {
-                return Err("warmup and batch are for a workload with seconds=S".to_owned());
+                return Err("warmup and batch require seconds=S".to_owned());
             }
             None => None,
         };
         if measure.is_some() && keys.is_some() {
-            return Err("keys is not for a workload with seconds=S".to_owned());
+            return Err("keys cannot be combined with seconds=S".to_owned());
         }
         if keys.is_some() && size > MAX_VALUE {
-            return Err(format!("size={size}: with keys a payload has {MAX_VALUE} bytes at most"));
+            return Err(format!("size={size}: the limit with keys=N is {MAX_VALUE} bytes"));
         }
         // By default, only the rate limits a workload that has one.
         let is_open = measure.is_some() && rate > 0;

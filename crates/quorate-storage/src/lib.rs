@@ -67,6 +67,7 @@ mod partition_metadata;
 #[cfg(any(test, feature = "power-cut"))]
 pub mod power_cut;
 mod presence;
+pub mod properties;
 mod quarantine;
 pub mod quorum_state;
 #[cfg(any(test, feature = "testing", feature = "power-cut"))]

@@ -3,7 +3,7 @@
 //! Written last when a directory is formatted, so a directory that has it is whole. The cluster id is
 //! any text and compared as written.
 
-use std::io::Read;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use quorate_core::{DirectoryId, NodeId};
@@ -11,7 +11,7 @@ use quorate_wire::Uuid;
 
 use crate::error::StorageError;
 use crate::fs::FileSystem;
-use crate::small_file;
+use crate::{properties, small_file};
 
 /// The file's name in each log directory.
 pub const FILE_NAME: &str = "meta.properties";
@@ -75,26 +75,26 @@ fn path(dir: &Path) -> PathBuf {
 
 fn parse(content: &[u8], path: &Path) -> Result<MetaProperties, StorageError> {
     let refuse = |field: &str, reason: String| StorageError::unreadable(path, field, reason);
-    // Java knows no byte order mark; our reader takes the first bytes for one, and panics where one is cut short.
-    // Blanks before a key do not count.
-    let fields = java_properties::read(b" ".chain(content)).map_err(|error| {
-        let line = error.line_number().map_or("text".to_owned(), |n| format!("line {n}"));
-        refuse(&line, error.to_string())
-    })?;
-    let field = |name: &str| {
-        fields.get(name).ok_or_else(|| {
-            refuse(name, "is missing; restore the file, or format an empty directory".to_owned())
-        })
+    let fields = properties::parse_latin1(content)
+        .map_err(|error| refuse(&format!("line {}", error.line), error.to_string()))?;
+    let fields: BTreeMap<_, _> = fields.into_iter().map(|field| (field.key, field.value)).collect();
+    let missing = |name: &str| {
+        let cause = if fields.is_empty() { " because the file is empty" } else { "" };
+        refuse(name, format!("is missing{cause}; restore the file from a backup of this node"))
     };
+    let field = |name: &str| fields.get(name).ok_or_else(|| missing(name));
     match fields.get("version").map(|version| version.trim()) {
         Some("1") => {}
+        None if fields.is_empty() => return Err(missing("node.id")),
+        None if !fields.contains_key("broker.id") => return Err(missing("version")),
         None | Some("0") => {
-            let reason = "version 0 is the layout of ZooKeeper times; this directory never was a KRaft \
-                          controller's: format another one";
+            let reason = "version 0 belongs to a broker in ZooKeeper mode; check that \
+                          metadata.log.dir or log.dirs names the controller's directory";
             return Err(refuse("version", reason.to_owned()));
         }
         Some(other) => {
-            let reason = format!("{other:?} is not known (1 is); a newer release wrote it");
+            let reason =
+                format!("{other:?} is not supported (expected 1); a newer release wrote it");
             return Err(refuse("version", reason));
         }
     }
@@ -102,17 +102,17 @@ fn parse(content: &[u8], path: &Path) -> Result<MetaProperties, StorageError> {
     let node = field("node.id")?;
     let node = match node.trim().parse::<i32>() {
         Ok(id) if id >= 0 => NodeId(id),
-        _ => return Err(refuse("node.id", format!("{node:?} is no node id"))),
+        _ => return Err(refuse("node.id", format!("{node:?} is not a valid node id"))),
     };
     let directory = match fields.get("directory.id") {
         None => None,
         Some(text) => {
             let bytes = parse_uuid(text.trim()).ok_or_else(|| {
-                refuse("directory.id", format!("{text:?} is no base64 uuid of 16 bytes"))
+                refuse("directory.id", format!("{text:?} is not a base64 UUID of 16 bytes"))
             })?;
             if is_reserved(&bytes) {
                 let reason = format!(
-                    "{text} is reserved; remove the line if voters are static, else format an empty directory"
+                    "{text} is reserved; remove the line if the quorum is static, or restore the file"
                 );
                 return Err(refuse("directory.id", reason));
             }

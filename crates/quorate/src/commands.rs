@@ -1,5 +1,6 @@
 //! One module a subcommand.
 
+pub(crate) mod config;
 pub(crate) mod dev;
 pub(crate) mod format;
 pub(crate) mod generate;

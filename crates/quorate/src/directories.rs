@@ -33,7 +33,7 @@ fn look(dir: &Path) -> State {
     match fs::metadata(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return State::Absent,
         Err(error) => {
-            return State::Unreadable(format!("cannot look at {}: {error}", dir.display()));
+            return State::Unreadable(format!("cannot access {}: {error}", dir.display()));
         }
         Ok(found) if !found.is_dir() => return State::NotADirectory,
         Ok(_) => {}
@@ -69,7 +69,7 @@ pub(crate) fn check_identity(
             return Err(refused(format!(
                 "Invalid cluster.id in: {file}. Expected {cluster}, but read {read}"
             ))
-            .next("give the cluster id that the directory belongs to, or another directory"));
+            .next("check --cluster-id and log.dirs: this directory belongs to another cluster"));
         }
         if meta.node != node {
             let read = meta.node;

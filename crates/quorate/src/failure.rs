@@ -34,7 +34,7 @@ impl From<Exit> for ExitCode {
 pub(crate) struct Failure {
     /// The exit code.
     pub(crate) exit: Exit,
-    /// For stderr, as it is.
+    /// The text after `error: `. Empty if the command has already reported the failure.
     pub(crate) message: String,
 }
 
@@ -78,7 +78,9 @@ impl From<quorate_server::Error> for Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
+        // Only indented lines start a new line, so outside text cannot pose as another message.
+        let lines: Vec<_> = self.message.split("\n  ").map(quorate_server::text::escape).collect();
+        write!(f, "error: {}", lines.join("\n  "))
     }
 }
 

@@ -1,7 +1,6 @@
 //! The `quorate` command.
 //!
-//! Each subcommand reads its arguments, does its work and returns; what it has to say goes to stdout, and why it
-//! failed to stderr, with an exit code that `--help` tells.
+//! Subcommands print results on stdout and errors on stderr. `--help` lists the exit codes.
 
 mod client;
 mod clock;
@@ -9,6 +8,8 @@ mod commands;
 mod counts;
 mod directories;
 mod failure;
+mod secrets;
+mod terminal;
 mod units;
 
 use std::io::{self, Write};
@@ -17,19 +18,24 @@ use std::process::ExitCode;
 use clap::Parser;
 use quorate_server::uuid;
 
-use crate::commands::{dev, format, info, log, quorum, run, snapshot};
+use crate::commands::{config, dev, format, info, log, quorum, run, snapshot};
 use crate::failure::{Exit, Failure};
+use crate::terminal::say;
 
 /// A KRaft controller for Apache Kafka brokers.
 #[derive(Debug, Parser)]
 #[command(
     version,
     after_help = "\
-A local quorum to try with a broker:    quorate dev
-From nothing to a running controller:   quorate format --help, then quorate run --help
+Try a local quorum:    quorate dev
+Set up a controller:   quorate format --help, then quorate run --help
 
-Exit codes: 0 done; 1 wrong arguments or configuration, or the command could not do its work;
-`run` has more: 2 the directory was refused, 3 its disk failed, 4 an internal error."
+Exit codes:
+  0  success
+  1  invalid arguments or configuration, or the command failed
+  2  a log directory cannot be used
+  3  a disk write failed while the controller was running
+  4  internal error"
 )]
 struct Arguments {
     #[command(subcommand)]
@@ -38,16 +44,19 @@ struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
+    /// Checks a configuration file and shows its effective values.
+    #[command(subcommand)]
+    Config(config::Command),
     /// Runs three local controllers and shows how to attach a Kafka broker.
     Dev(dev::Args),
     /// Formats the directories of a node, as kafka-storage does.
     Format(format::Args),
-    /// Says which directories are configured, and what their meta.properties say.
+    /// Shows the configured directories and their meta.properties.
     Info(info::Args),
     /// Reads the files of a metadata log.
     #[command(subcommand)]
     Log(log::Command),
-    /// Prints a random uuid, for a cluster id or a directory id.
+    /// Prints a random UUID to use as a cluster id or a directory id.
     RandomUuid,
     /// Runs a Kafka controller until SIGTERM or SIGINT.
     Run(run::Args),
@@ -65,17 +74,21 @@ enum Command {
 fn main() -> ExitCode {
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
-        Err(error) => {
-            let help = !error.use_stderr();
-            // Nowhere to complain to if this fails.
-            let _ = error.print();
-            return if help { ExitCode::SUCCESS } else { Exit::Refused.into() };
+        Err(error) if error.use_stderr() => {
+            error.to_string().lines().for_each(terminal::note);
+            return Exit::Refused.into();
+        }
+        Err(help) => {
+            // A reader such as `head` may close the pipe early.
+            let _ = help.print();
+            return ExitCode::SUCCESS;
         }
     };
     // Not locked: `run` writes from a thread of its own.
     let out = &mut io::stdout();
     let done = match &arguments.command {
         Command::Run(args) => run::run(args),
+        Command::Config(command) => config::run(command, out),
         Command::Dev(args) => dev::run(args, out),
         Command::Format(args) => format::run(args, out),
         Command::Info(args) => info::run(args, out),
@@ -96,10 +109,4 @@ fn main() -> ExitCode {
             failure.exit.into()
         }
     }
-}
-
-/// Prints a line. A reader that has gone away ends the command.
-fn say(out: &mut dyn Write, line: &str) -> Result<(), Failure> {
-    writeln!(out, "{line}")
-        .map_err(|error| Failure::new(format!("cannot write to stdout: {error}")))
 }

@@ -11,7 +11,8 @@ use super::{json_lines, quorate_in};
 pub(super) fn check(quorate: &Path, tree: &Path, expected: &Value) -> Result<usize> {
     let Some(dumps) = expected["dumps"].as_object() else { return Ok(0) };
     for (path, dump) in dumps {
-        let output = quorate_in(quorate, &["log", "dump", "--json"], &tree.join(path))?;
+        let output =
+            quorate_in(quorate, &["log", "dump", "--json", "--show-secrets"], &tree.join(path))?;
         let mut ours = json_lines(&output)?;
         // The unreadable end, which Kafka's tool tells in other words.
         ours.retain(|object| object.get("damage").is_none());

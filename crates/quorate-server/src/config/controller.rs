@@ -2,37 +2,38 @@
 //! and `info` also read the files of Java nodes.
 
 use quorate_controller::ControllerConfig;
+use quorate_core::Endpoints;
 
-use super::properties::Properties;
+use super::keys::{self, Support};
+use crate::text::abbreviate;
 use crate::{Config, Error};
-
-const AUTHORIZER: &str = "authorizer.class.name";
-
-/// Returns the controller's keys that have a value.
-pub(super) fn settings(properties: &Properties) -> Vec<(&'static str, String)> {
-    let keys = [AUTHORIZER].into_iter().chain(ControllerConfig::keys());
-    keys.filter_map(|key| Some((key, properties.text(key)?.to_owned()))).collect()
-}
 
 impl Config {
     pub(crate) fn controller_config(&self, cluster_id: &str) -> Result<ControllerConfig, Error> {
-        let file = self.file.display();
         let mut config = ControllerConfig::new(self.node, cluster_id, self.listeners.endpoints());
         config.static_voters = self.static_voters.iter().map(|(id, _)| *id).collect();
-        for (key, value) in &self.controller_settings {
-            if *key == AUTHORIZER {
-                let value = value.escape_debug();
-                let message = format!(
-                    "{file}: {key}={value} is not supported: Quorate has no authorizer yet, so \
-                     any client could delete topics or remove voters"
-                );
-                return Err(Error::config(message).next(
-                    "keep Apache Kafka's controllers if you rely on ACLs; otherwise remove the line",
-                ));
+        self.apply(&mut config).into_iter().next().map_or(Ok(config), Err)
+    }
+
+    pub(super) fn controller_problems(&self) -> Vec<Error> {
+        self.apply(&mut ControllerConfig::new(self.node, "", Endpoints::new()))
+    }
+
+    fn apply(&self, config: &mut ControllerConfig) -> Vec<Error> {
+        let properties = &self.properties;
+        let mut errors = Vec::new();
+        for key in properties.values.keys() {
+            let value = properties.get(key).unwrap_or("");
+            if keys::support(key, &[]) != Support::Unsupported
+                && let Err(error) = config.set(key, value)
+            {
+                let error = match properties.is_secret(key) {
+                    true => properties.bad(key, "is invalid"),
+                    false => properties.failure(abbreviate(&error.to_string())),
+                };
+                errors.push(error.next(format!("correct the value of {key}")));
             }
-            // This also rejects the keys that name Java policy classes.
-            config.set(key, value).map_err(|error| Error::config(format!("{file}: {error}")))?;
         }
-        Ok(config)
+        errors
     }
 }

@@ -1,61 +1,126 @@
-//! The keys of Kafka 4.4 and of Quorate, used to tell an ignored key from a misspelt one.
+//! The classification of every configuration key of Kafka 4.0 to 4.4, and of Quorate's own keys.
 
-/// Every key of a broker or controller, one a line, sorted; from Kafka's documentation of its
-/// configuration. Most have no effect on a Quorate controller and are accepted silently.
-const KNOWN: &str = include_str!("known_keys.txt");
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::LazyLock;
 
-/// Quorate's own keys.
-const OWN: [&str; 3] =
-    ["quorate.campaign", "quorate.hint.delay.ms", "quorate.log.preallocate.bytes"];
+use quorate_core::ListenerName;
 
-fn known() -> impl Iterator<Item = &'static str> {
-    KNOWN.lines().chain(OWN)
+/// The effect of a key on a Quorate controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Support {
+    /// The controller applies the key.
+    Honoured,
+    /// The key is accepted and has no effect.
+    Irrelevant,
+    /// The controller refuses to start unless the key is empty or has its default value.
+    Unsupported,
+    /// Kafka does not define the key. It is ignored with a warning.
+    Unknown,
 }
 
-/// Prefixes that are followed by a name of the operator's choice.
-const OPEN_PREFIXES: [&str; 4] = [
-    "listener.name.",
-    "config.providers.",
-    "metrics.context.",
-    "remote.log.metadata.manager.impl.prefix.",
-];
-
-pub(crate) fn is_known(key: &str) -> bool {
-    known().any(|known| known == key) || OPEN_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
-}
-
-/// The known key that was probably meant.
-pub(crate) fn nearest(key: &str) -> Option<&'static str> {
-    let limit = (key.len() / 6).clamp(1, 4);
-    known()
-        .map(|known| (strsim::damerau_levenshtein(&key.to_lowercase(), known), known))
-        .filter(|(distance, _)| *distance <= limit)
-        .min()
-        .map(|(_, known)| known)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_list_is_sorted_and_has_no_duplicates() {
-        let keys: Vec<&str> = KNOWN.lines().collect();
-        assert!(keys.is_sorted_by(|a, b| a < b), "sort the list");
+impl fmt::Display for Support {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Support::Honoured => "honoured",
+            Support::Irrelevant => "irrelevant",
+            Support::Unsupported => "unsupported",
+            Support::Unknown => "unknown",
+        })
     }
+}
 
-    #[test]
-    fn a_near_miss_finds_the_key_that_was_meant() {
-        for (wrong, right) in [
-            ("controller.quorum.fetch.timeout", "controller.quorum.fetch.timeout.ms"),
-            ("controler.listener.names", "controller.listener.names"),
-            ("node.ID", "node.id"),
-            ("quorate.campaigns", "quorate.campaign"),
-            ("metadata.log.dirs", "metadata.log.dir"),
-        ] {
-            assert!(!is_known(wrong));
-            assert_eq!(nearest(wrong), Some(right), "{wrong}");
+/// A row of `keys.txt`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Key {
+    pub(super) support: Support,
+    pub(super) default: &'static str,
+    pub(super) description: &'static str,
+}
+
+pub(super) const SOURCE: &str = include_str!("keys.txt");
+
+pub(super) static TABLE: LazyLock<BTreeMap<&str, Key>> = LazyLock::new(|| {
+    let mut table = BTreeMap::new();
+    let mut support = Support::Unknown;
+    for line in SOURCE.lines().filter(|line| !line.is_empty() && !line.starts_with(['#', '>'])) {
+        match line.split(' ').next() {
+            Some("[honoured]") => support = Support::Honoured,
+            Some("[irrelevant]") => support = Support::Irrelevant,
+            Some("[unsupported]") => support = Support::Unsupported,
+            _ => {
+                let mut cells = line.split('|').map(str::trim);
+                let [name, default, description] = [(); 3].map(|()| cells.next().unwrap_or(""));
+                let previous = table.insert(name, Key { support, default, description });
+                assert!(previous.is_none(), "keys.txt lists {name} twice");
+            }
         }
-        assert_eq!(nearest("company.team"), None);
     }
+    table
+});
+
+const LISTENER_PREFIX: &str = "listener.name.";
+/// The honoured keys that Kafka also reads for each listener.
+const PER_LISTENER: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
+/// The prefixes of keys that Kafka passes on to broker and metrics plug-ins.
+const PLUGIN_PREFIXES: [&str; 4] =
+    ["metrics.context.", "remote.log.metadata.manager.impl.prefix.", "rlmm.config.", "rsm.config."];
+
+/// Returns whether Kafka or Quorate defines the key, with or without a listener prefix.
+pub fn is_known(key: &str) -> bool {
+    find(key).is_some()
+}
+
+/// Returns whether the key's value must not be printed.
+///
+/// This covers Kafka's keys of type `password` under any prefix, and similar names.
+pub fn is_secret(key: &str) -> bool {
+    const WORDS: [&str; 7] =
+        ["password", "passphrase", "secret", "jaas", "keystore.key", "certificate", "credential"];
+    let key = key.to_ascii_lowercase();
+    WORDS.iter().any(|word| key.contains(word))
+}
+
+/// Finds the row of a key, skipping a listener name and a SASL mechanism in front of it.
+pub(super) fn find(key: &str) -> Option<&'static Key> {
+    match key.strip_prefix(LISTENER_PREFIX) {
+        Some(rest) => rest.match_indices('.').find_map(|(at, _)| TABLE.get(&rest[at + 1..])),
+        None => TABLE.get(key),
+    }
+}
+
+/// Returns the key that sets `key` for one listener.
+pub(super) fn for_listener(listener: &ListenerName, key: &str) -> String {
+    format!("{LISTENER_PREFIX}{}.{key}", listener.as_str().to_lowercase())
+}
+
+/// Classifies a key of a node that has these controller listeners.
+pub(super) fn support(key: &str, listeners: &[ListenerName]) -> Support {
+    let support = find(key).map_or(Support::Unknown, |key| key.support);
+    if key.starts_with(LISTENER_PREFIX) {
+        let lower = key.to_lowercase();
+        let Some(name) = listeners.iter().find(|name| lower.starts_with(&for_listener(name, "")))
+        else {
+            return Support::Irrelevant;
+        };
+        let applies = PER_LISTENER.iter().any(|base| key == for_listener(name, base));
+        if support == Support::Honoured && !applies { Support::Unknown } else { support }
+    } else if key.starts_with("config.providers.") {
+        Support::Honoured
+    } else if PLUGIN_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+        Support::Irrelevant
+    } else {
+        support
+    }
+}
+
+/// Returns the known key that is closest to a misspelt one.
+pub(super) fn nearest(key: &str) -> Option<&'static str> {
+    let key = key.to_lowercase();
+    let limit = (key.len() / 6).clamp(1, 4);
+    let candidates = TABLE.keys().filter(|known| known.len().abs_diff(key.len()) <= limit);
+    let (distance, known) = candidates.map(|k| (strsim::osa_distance(&key, k), *k)).min()?;
+    (distance <= limit).then_some(known)
 }

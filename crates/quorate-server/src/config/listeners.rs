@@ -10,8 +10,12 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use quorate_core::{Endpoint, Endpoints, ListenerName};
 
+use super::host_name;
 use super::properties::Properties;
 use crate::Error;
+
+/// The most entries in a list of listeners.
+const MAX_LISTENERS: usize = 100;
 
 /// A listener as configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,12 +88,12 @@ impl Listeners {
         if controller {
             if !broker && let Some(other) = all.iter().find(|listener| !is_ours(listener)) {
                 let what = format!(
-                    "has the listener {}, which controller.listener.names lacks",
+                    "has the listener {}, which is not in controller.listener.names",
                     other.name
                 );
-                return Err(properties.bad("listeners", what).next(
-                    "a node with process.roles=controller has controller listeners alone: name it there, or remove it here",
-                ));
+                return Err(properties
+                    .bad("listeners", what)
+                    .next("add it to controller.listener.names, or remove it from listeners"));
             }
             for name in &names {
                 if !all.iter().any(|listener| listener.name == *name) {
@@ -100,16 +104,16 @@ impl Listeners {
                 }
             }
         }
-        if let Some(inter) = properties.text("inter.broker.listener.name")
+        if let Some(inter) = properties.get("inter.broker.listener.name")
             && names.contains(&ListenerName::new(inter))
         {
             return Err(properties
                 .bad("inter.broker.listener.name", "is in controller.listener.names too")
-                .next("brokers talk to each other through a listener of their own"));
+                .next("use a separate listener for traffic between brokers"));
         }
         let protocols = protocols(properties, &names, &all)?;
         let bind: Vec<Listener> = all.iter().filter(is_ours).cloned().collect();
-        let advertised = advertised(properties, &names, &bind, broker, own_voter)?;
+        let advertised = advertised(properties, &names, &bind, own_voter)?;
         Ok(Listeners { names, bind, advertised, protocols })
     }
 }
@@ -117,6 +121,10 @@ impl Listeners {
 impl Listeners {
     /// Returns the advertised endpoints. A missing host is replaced by this machine's name.
     pub(crate) fn endpoints(&self) -> Endpoints {
+        self.endpoints_on(host_name::local)
+    }
+
+    pub(super) fn endpoints_on(&self, host_name: impl Fn() -> String) -> Endpoints {
         let endpoint = |listener: &Listener| match listener.host.as_str() {
             "" => Endpoint::new(&host_name(), listener.port),
             host => Endpoint::new(host, listener.port),
@@ -127,22 +135,33 @@ impl Listeners {
 
 fn names(properties: &Properties) -> Result<Vec<ListenerName>, Error> {
     const KEY: &str = "controller.listener.names";
-    properties.required(KEY, "name the listener of the controllers, for example CONTROLLER")?;
+    properties
+        .required(KEY, "set it to the name of the controller listener, for example CONTROLLER")?;
     let names: Vec<ListenerName> =
-        properties.list(KEY).into_iter().map(ListenerName::new).collect();
+        entries(properties, KEY)?.into_iter().map(ListenerName::new).collect();
     if names.is_empty() {
         return Err(properties.bad(KEY, "names no listener").next("for example CONTROLLER"));
     }
     Ok(names)
 }
 
+fn entries<'a>(properties: &'a Properties, key: &str) -> Result<Vec<&'a str>, Error> {
+    properties.text(key)?;
+    let entries = properties.list(key);
+    if entries.len() > MAX_LISTENERS {
+        let what = format!("has more than {MAX_LISTENERS} entries");
+        return Err(properties.bad(key, what).next("remove the listeners that are not needed"));
+    }
+    Ok(entries)
+}
+
 fn parse(properties: &Properties, key: &str) -> Result<Vec<Listener>, Error> {
-    let entries = properties.list(key).into_iter();
-    entries
+    entries(properties, key)?
+        .into_iter()
         .map(|entry| {
             parse_listener(entry).ok_or_else(|| {
                 properties
-                    .bad(key, format!("has the entry {entry}, which is no NAME://HOST:PORT"))
+                    .bad(key, format!("has the entry {entry}, which is not NAME://HOST:PORT"))
                     .next("for example CONTROLLER://controller1.example.com:9093")
             })
         })
@@ -150,7 +169,7 @@ fn parse(properties: &Properties, key: &str) -> Result<Vec<Listener>, Error> {
 }
 
 fn parse_listener(entry: &str) -> Option<Listener> {
-    let (name, address) = entry.split_once("://")?;
+    let (name, address) = entry.rsplit_once("://")?;
     let (host, port) = split_host_port(address)?;
     let valid = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-' || c == '.';
     (!name.is_empty() && name.chars().all(valid)).then(|| Listener {
@@ -160,18 +179,19 @@ fn parse_listener(entry: &str) -> Option<Listener> {
     })
 }
 
-/// Splits `host:port` or `[ipv6]:port`; the host may be empty.
+/// Splits `[NAME://]HOST:PORT` into its host and port. The host may be empty. An IPv6 address may
+/// have brackets and a zone.
 pub fn split_host_port(address: &str) -> Option<(&str, u16)> {
+    let address = address.split_once("://").map_or(address, |(_, address)| address);
     let (host, port) = address.rsplit_once(':')?;
-    let bare = match host.strip_prefix('[') {
-        Some(rest) => {
-            let inner = rest.strip_suffix(']')?;
-            inner.parse::<Ipv6Addr>().ok()?;
-            inner
+    let mut bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    if bare.contains(':') {
+        let address = bare.split('%').next()?;
+        // Only a link-local address needs its zone. The system's resolver rejects it on others.
+        if !address.parse::<Ipv6Addr>().ok()?.is_unicast_link_local() {
+            bare = address;
         }
-        None if host.contains(':') => return None,
-        None => host,
-    };
+    }
     let plain = port.bytes().all(|c| c.is_ascii_digit());
     let valid = |c: char| c.is_alphanumeric() || matches!(c, '-' | '.' | '_' | ':' | '%');
     (plain && bare.chars().all(valid)).then_some((bare, port.parse().ok()?))
@@ -189,7 +209,9 @@ fn check_unique(properties: &Properties, listeners: &[Listener]) -> Result<(), E
     for listener in listeners {
         if !names.insert(&listener.name) {
             let what = format!("has the listener {} twice", listener.name);
-            return Err(properties.bad("listeners", what).next("give each a name of its own"));
+            return Err(properties
+                .bad("listeners", what)
+                .next("use a different name for each listener"));
         }
     }
     let family = |host: &str| match (host.parse::<Ipv4Addr>(), host.parse::<Ipv6Addr>()) {
@@ -205,7 +227,9 @@ fn check_unique(properties: &Properties, listeners: &[Listener]) -> Result<(), E
             if !shared {
                 let what =
                     format!("has port {} for both {} and {}", one.port, one.name, other.name);
-                return Err(properties.bad("listeners", what).next("give each a port of its own"));
+                return Err(properties
+                    .bad("listeners", what)
+                    .next("use a different port for each listener"));
             }
         }
     }
@@ -219,17 +243,17 @@ fn protocols(
 ) -> Result<BTreeMap<ListenerName, Protocol>, Error> {
     const KEY: &str = "listener.security.protocol.map";
     let mut map = BTreeMap::new();
-    let given = properties.text(KEY).is_some();
+    let given = properties.text(KEY)?.is_some();
     for entry in properties.list(KEY) {
         let (name, protocol) = entry.split_once(':').ok_or_else(|| {
             properties
-                .bad(KEY, format!("has the entry {entry}, which is no NAME:PROTOCOL"))
+                .bad(KEY, format!("has the entry {entry}, which is not NAME:PROTOCOL"))
                 .next("for example CONTROLLER:PLAINTEXT")
         })?;
         let protocol = Protocol::parse(protocol.trim()).ok_or_else(|| {
             properties
                 .bad(KEY, format!("has the unknown security protocol {protocol}"))
-                .next("Kafka knows PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL")
+                .next("use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
         })?;
         map.insert(ListenerName::new(name.trim()), protocol);
     }
@@ -259,25 +283,16 @@ fn advertised(
     properties: &Properties,
     names: &[ListenerName],
     bind: &[Listener],
-    broker: bool,
     own_voter: Option<&Endpoint>,
 ) -> Result<Vec<Listener>, Error> {
     const KEY: &str = "advertised.listeners";
     let given = parse(properties, KEY)?;
     for listener in &given {
-        if !broker && !names.contains(&listener.name) {
-            let what = format!(
-                "has the listener {}, which controller.listener.names lacks",
-                listener.name
-            );
-            return Err(properties.bad(KEY, what).next("advertise controller listeners alone"));
-        }
         if !listener.host.is_empty() && is_wildcard(&listener.host) {
-            let what =
-                format!("advertises {}, where no other machine can connect to", listener.host);
+            let what = format!("advertises {}, which is not routable", listener.host);
             return Err(properties
                 .bad(KEY, what)
-                .next("give the host under which the others find this node"));
+                .next("use a host name or address that the other nodes can reach"));
         }
     }
     let mut effective = Vec::new();
@@ -291,22 +306,10 @@ fn advertised(
             listener.host = own.host.to_string();
             listener.port = own.port;
         }
-        if !listener.host.is_empty() && is_wildcard(&listener.host) {
-            let what = format!("has no host for {name} under which the others find this node");
-            return Err(properties
-                .bad("listeners", what)
-                .next(format!("add advertised.listeners={name}://HOST:{}", listener.port)));
+        if is_wildcard(&listener.host) {
+            listener.host.clear();
         }
         effective.push(listener);
     }
     Ok(effective)
-}
-
-/// The name of this machine.
-fn host_name() -> String {
-    let uname = rustix::system::uname();
-    match uname.nodename().to_str() {
-        Ok(name) if !name.is_empty() => name.to_owned(),
-        _ => "localhost".to_owned(),
-    }
 }

@@ -1,92 +1,183 @@
-//! Typed, validated access to a Java properties file.
+//! Typed access to the values of a configuration file, after overrides and config providers.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::fs::File;
-use std::io::{BufReader, Read};
+use std::io::Read;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use super::keys;
-use crate::Error;
+use quorate_storage::properties;
 
-/// The keys and values of a configuration file. The last of duplicate keys counts.
-#[derive(Debug)]
+use super::{directories, keys, providers};
+use crate::Error;
+use crate::text::{HIDDEN, abbreviate};
+
+/// The size limit of a configuration file and of each file that a config provider reads.
+pub(super) const MAX_FILE_BYTES: usize = 1 << 20;
+
+/// UTF-8's byte order mark as ISO-8859-1. Java treats it as part of the first key.
+pub(super) const BOM: &str = "\u{ef}\u{bb}\u{bf}";
+pub(super) const BOM_ADVICE: &str = "the file starts with a byte order mark, which hides the key \
+    on line 1; save the file without the mark";
+
+/// The keys and values of a configuration.
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Properties {
-    file: PathBuf,
-    values: BTreeMap<String, String>,
+    pub(super) file: PathBuf,
+    pub(super) values: BTreeMap<String, Value>,
+    /// The directory keys as earlier versions of Quorate read them.
+    pub(super) legacy: Option<BTreeMap<String, String>>,
+}
+
+/// A value and its origin.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Value {
+    pub(super) text: String,
+    /// The line in the file, or `None` for an override.
+    pub(super) line: Option<usize>,
+    /// The text before config providers changed it.
+    pub(super) template: Option<String>,
+    /// The reason that a variable is still in the text.
+    pub(super) unresolved: Option<String>,
+}
+
+/// Omits the values, which may be secret.
+impl fmt::Debug for Properties {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Properties").field("file", &self.file).finish_non_exhaustive()
+    }
+}
+
+/// Reads a file or pipe up to the size limit.
+pub(super) fn read_limited(path: &Path) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    if bytes.len() > MAX_FILE_BYTES {
+        return Err(format!("{} is larger than the limit of 1 MiB", path.display()));
+    }
+    Ok(bytes)
+}
+
+/// Trims like Java's `String.trim`.
+pub(super) fn trim(text: &str) -> &str {
+    text.trim_matches(|c| c <= ' ')
+}
+
+/// Splits a comma-separated list.
+pub(super) fn split(list: &str) -> Vec<&str> {
+    list.split(',').map(trim).filter(|entry| !entry.is_empty()).collect()
 }
 
 impl Properties {
-    pub(crate) fn read(file: &Path) -> Result<Properties, Error> {
+    pub(crate) fn read(file: &Path, overrides: &[(&str, &str)]) -> Result<Properties, Error> {
         let name = file.display();
-        let open = File::open(file).map_err(|error| {
-            Error::config(format!("{name}: cannot be opened: {error}"))
-                .next("give the path of a controller.properties with --config")
+        let bytes = read_limited(file).map_err(|reason| {
+            Error::config(reason).next("pass the path of a controller.properties with --config")
         })?;
+        if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, _, 0, ..] | [0, _, 0, _, ..] = bytes[..]
+        {
+            return Err(Error::config(format!("{name} is a UTF-16 or binary file"))
+                .next("save the configuration as ASCII or ISO-8859-1 text"));
+        }
+        let parsed = properties::parse_latin1(&bytes)
+            .map_err(|error| Error::config(format!("{name}, line {}: {error}", error.line)))?;
+        let value = |text, line| Value { text, line, ..Value::default() };
         let mut values = BTreeMap::new();
-        // Java ignores byte order marks, but the parser looks for one and panics if it is
-        // truncated. A leading blank prevents that and does not change the first key.
-        let text = b" ".chain(BufReader::new(open));
-        let parsed = java_properties::PropertiesIter::new(text).read_into(|key, value| {
-            values.insert(key, value.trim().to_owned());
-        });
-        parsed.map_err(|error| {
-            Error::config(format!("{name}: is not a properties file: {error}"))
-                .next("write one key=value a line")
-        })?;
-        Ok(Properties { file: file.to_owned(), values })
+        values.extend(parsed.into_iter().map(|p| (p.key, value(p.value, Some(p.line)))));
+        values.extend(overrides.iter().map(|&(key, text)| (key.into(), value(text.into(), None))));
+        providers::resolve(&mut values);
+        let legacy = directories::read_legacy(&bytes, overrides);
+        Ok(Properties { file: file.to_owned(), values, legacy })
     }
 
-    /// The value of a key, if it is there and not empty.
-    pub(crate) fn text(&self, key: &str) -> Option<&str> {
-        debug_assert!(keys::is_known(key), "{key} is not in the list of known keys");
-        self.values.get(key).map(String::as_str).filter(|value| !value.is_empty())
+    /// Returns the value of a key that is set. It may be empty.
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.values.get(key).map(|value| trim(&value.text))
     }
 
-    /// The value of a key that must be there.
-    pub(crate) fn required(&self, key: &str, next: impl Display) -> Result<&str, Error> {
-        self.text(key).ok_or_else(|| self.failure(format!("{key} is missing")).next(next))
+    /// Returns the value of a key that may be absent, but not empty.
+    pub(crate) fn text(&self, key: &str) -> Result<Option<&str>, Error> {
+        debug_assert!(keys::is_known(key), "{key} is not in keys.txt");
+        self.check_resolved(key)?;
+        match self.get(key) {
+            Some("") => Err(self
+                .bad(key, "has an empty value")
+                .next("set a value or remove the line; an empty value does not mean the default")),
+            value => Ok(value),
+        }
     }
 
-    /// The entries of a comma-separated list; none if the key is not there.
+    /// Rejects a value with a variable that no config provider has replaced.
+    ///
+    /// Differs from Kafka: it uses such a value literally, even as a directory name.
+    pub(super) fn check_resolved(&self, key: &str) -> Result<(), Error> {
+        match self.values.get(key).and_then(|value| value.unresolved.as_ref()) {
+            Some(reason) => {
+                Err(self.bad(key, "has a variable that cannot be resolved").next(reason))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the value of a mandatory key.
+    pub(crate) fn required(&self, key: &str, next: &str) -> Result<&str, Error> {
+        self.text(key)?.ok_or_else(|| {
+            let hidden = self.values.contains_key(&format!("{BOM}{key}"));
+            self.failure(format!("{key} is missing")).next(if hidden { BOM_ADVICE } else { next })
+        })
+    }
+
+    /// Returns the entries of a comma-separated list. An absent key is an empty list.
     pub(crate) fn list(&self, key: &str) -> Vec<&str> {
-        let value = self.text(key).unwrap_or("");
-        value.split(',').map(str::trim).filter(|entry| !entry.is_empty()).collect()
+        split(self.get(key).unwrap_or(""))
     }
 
-    /// A whole number in a range, in the unit of the key's name.
-    pub(crate) fn number<N>(
+    /// Returns an integer in a range, if the key is set.
+    pub(crate) fn optional<N>(
         &self,
         key: &str,
-        default: N,
         range: RangeInclusive<N>,
-    ) -> Result<N, Error>
+    ) -> Result<Option<N>, Error>
     where
         N: FromStr + PartialOrd + Display,
     {
-        let Some(value) = self.text(key) else { return Ok(default) };
-        let next = format!(
-            "give a whole number from {} to {}, or remove the line for the default of {default}",
-            range.start(),
-            range.end()
-        );
-        match value.parse::<N>() {
-            Ok(number) if range.contains(&number) => Ok(number),
-            Ok(_) => Err(self.bad(key, "is out of range").next(next)),
-            Err(_) => Err(self.bad(key, "is not a whole number that fits").next(next)),
+        let Some(value) = self.text(key)? else { return Ok(None) };
+        let problem = match value.parse::<N>() {
+            Ok(number) if range.contains(&number) => return Ok(Some(number)),
+            _ if value.parse::<i128>().is_ok() => "is out of range",
+            _ => "is not an integer",
+        };
+        let next = format!("use an integer from {} to {}", range.start(), range.end());
+        Err(self.bad(key, problem).next(next))
+    }
+
+    /// Returns an integer in a range, or the default in `keys.txt`.
+    pub(crate) fn number<N>(&self, key: &str, range: RangeInclusive<N>) -> Result<N, Error>
+    where
+        N: FromStr + PartialOrd + Display,
+    {
+        let number = self.optional(key, range)?.or_else(|| keys::find(key)?.default.parse().ok());
+        number.ok_or_else(|| self.failure(format!("{key} is missing")))
+    }
+
+    /// Returns a Boolean whose default is false.
+    pub(crate) fn flag(&self, key: &str) -> Result<bool, Error> {
+        match self.text(key)?.map(str::to_lowercase).as_deref() {
+            Some("true") => Ok(true),
+            None | Some("false") => Ok(false),
+            Some(_) => Err(self.bad(key, "is not a Boolean").next("use true or false")),
         }
     }
 
-    /// `true` or `false` in any case.
-    pub(crate) fn flag(&self, key: &str, default: bool) -> Result<bool, Error> {
-        match self.text(key).map(str::to_lowercase).as_deref() {
-            None => Ok(default),
-            Some("true") => Ok(true),
-            Some("false") => Ok(false),
-            Some(_) => Err(self.bad(key, "is neither true nor false").next("give true or false")),
-        }
+    /// Returns whether a value is secret, or has absorbed a line with a secret because of a stray
+    /// backslash.
+    pub(super) fn is_secret(&self, key: &str) -> bool {
+        let absorbed = self.get(key).and_then(|value| value.rsplit_once('='));
+        keys::is_secret(key) || absorbed.is_some_and(|(keys, _)| keys::is_secret(keys))
     }
 
     /// Creates an error about the file.
@@ -96,21 +187,17 @@ impl Properties {
 
     /// Creates an error about the value of a key.
     pub(crate) fn bad(&self, key: &str, what: impl Display) -> Error {
-        let value = self.values.get(key).map_or("", String::as_str);
-        self.failure(format!("{key}={value} {what}"))
-    }
-
-    /// One line that names every key that Kafka does not know, with a suggestion where a known one
-    /// is near.
-    pub(crate) fn unknown_keys(&self) -> Option<String> {
-        let mut unknown = self.values.keys().filter(|key| !keys::is_known(key)).peekable();
-        unknown.peek()?;
-        let names: Vec<String> = unknown
-            .map(|key| match keys::nearest(key) {
-                Some(near) => format!("{key} (did you mean {near}?)"),
-                None => key.clone(),
-            })
-            .collect();
-        Some(format!("{}: unknown keys are ignored: {}", self.file.display(), names.join(", ")))
+        let text = if self.is_secret(key) {
+            // The reason may quote the value.
+            format!("{key}={HIDDEN} is invalid")
+        } else {
+            let value = abbreviate(self.get(key).unwrap_or(""));
+            format!("{key}={value} {}", abbreviate(&what.to_string()))
+        };
+        match self.values.get(key) {
+            Some(Value { line: None, .. }) => Error::config(format!("--override {text}")),
+            _ => self.failure(text),
+        }
+        .about(key)
     }
 }

@@ -17,14 +17,14 @@ pub(crate) fn static_voters(properties: &Properties) -> Result<Vec<(NodeId, Endp
     for entry in properties.list(VOTERS) {
         let (id, endpoint) = parse_voter(entry).ok_or_else(|| {
             properties
-                .bad(VOTERS, format!("has the entry {entry}, which is no ID@HOST:PORT"))
+                .bad(VOTERS, format!("has the entry {entry}, which is not ID@HOST:PORT"))
                 .next("for example 1@controller1.example.com:9093")
         })?;
         if is_wildcard(&endpoint.host) {
             let what = format!("has the host {}, which is not routable", endpoint.host);
             return Err(properties
                 .bad(VOTERS, what)
-                .next("give the host under which the others find that node"));
+                .next("use a host name or address that the other nodes can reach"));
         }
         if voters.iter().any(|(other, _)| *other == id) {
             return Err(properties
@@ -60,7 +60,7 @@ pub(crate) fn bootstrap_servers(properties: &Properties) -> Result<Vec<Endpoint>
         .map(|entry| match split_host_port(entry) {
             Some((host, port)) if !host.is_empty() && port > 0 => Ok(Endpoint::new(host, port)),
             _ => Err(properties
-                .bad(BOOTSTRAP, format!("has the entry {entry}, which is no HOST:PORT"))
+                .bad(BOOTSTRAP, format!("has the entry {entry}, which is not HOST:PORT"))
                 .next("for example controller1.example.com:9093")),
         })
         .collect()
@@ -80,9 +80,9 @@ pub(crate) fn check(
             .next(format!("set {BOOTSTRAP} to HOST:PORT of the controllers")));
     }
     if controller && !voters.is_empty() && !voters.iter().any(|(id, _)| *id == node) {
-        return Err(properties
-            .bad(VOTERS, format!("does not contain node.id={node}"))
-            .next("static voters name every controller, this one too"));
+        return Err(properties.bad(VOTERS, format!("does not contain node.id={node}")).next(
+            "check node.id; the list must name every controller and be the same on all of them",
+        ));
     }
     Ok(())
 }

@@ -1,3 +1,6 @@
+mod table;
+mod values;
+
 use std::io::Write;
 
 use super::*;
@@ -23,6 +26,10 @@ fn load_bytes(bytes: &[u8]) -> Result<Config, String> {
 /// The good configuration with some lines after it, or instead of those with the same key.
 fn with(lines: &str) -> Result<Config, String> {
     load(&format!("{GOOD}{lines}\n"))
+}
+
+fn runs(lines: &str) -> Result<(), String> {
+    with(lines)?.check_can_run().map_err(|error| error.message)
 }
 
 fn without(key: &str) -> Result<Config, String> {
@@ -64,7 +71,7 @@ fn values_that_are_set_arrive() {
     assert_eq!(config.directories, ["/a", "/b", "/fast"].map(PathBuf::from));
     assert_eq!(config.storage.segment_bytes, 8_388_608);
     assert_eq!(config.network.max_idle, None);
-    assert_eq!(config.network.max_connections, 10);
+    assert_eq!(config.network.total.max_connections, Some(10));
     assert_eq!(config.node, NodeId(3), "the last of duplicate keys counts");
     let never = with("quorate.campaign=never").expect("good");
     assert!(never.warnings.is_empty());
@@ -81,21 +88,21 @@ fn bad_values_name_key_value_and_next_step() {
     let table = [
         (
             "controller.quorum.fetch.timeout.ms=abc",
-            "FILE: controller.quorum.fetch.timeout.ms=abc is not a whole number that fits\n  give a whole number from 0 to 2147483647, or remove the line for the default of 2000",
+            "FILE: controller.quorum.fetch.timeout.ms=abc is not an integer\n  use an integer from 0 to 2147483647",
         ),
         (
             "controller.quorum.fetch.timeout.ms=2s",
-            "controller.quorum.fetch.timeout.ms=2s is not a whole number",
+            "controller.quorum.fetch.timeout.ms=2s is not an integer",
         ),
         (
             "controller.quorum.fetch.timeout.ms=-1",
-            "controller.quorum.fetch.timeout.ms=-1 is not a whole number",
+            "controller.quorum.fetch.timeout.ms=-1 is out of range",
         ),
         ("controller.quorum.fetch.timeout.ms=2147483648", "is out of range"),
         ("controller.quorum.fetch.max.bytes=0", "is out of range"),
-        ("metadata.log.segment.bytes=100", "give a whole number from 8388608"),
-        ("quorate.campaign=no", "quorate.campaign=no is neither always nor never\n  give never"),
-        ("controller.quorum.auto.join.enable=yes", "is neither true nor false"),
+        ("metadata.log.segment.bytes=100", "use an integer from 8388608"),
+        ("quorate.campaign=no", "quorate.campaign=no is neither always nor never\n  use never"),
+        ("controller.quorum.auto.join.enable=yes", "is not a Boolean"),
         (
             "process.roles=broker\ncontroller.quorum.auto.join.enable=true",
             "controller.quorum.auto.join.enable=true needs the controller role",
@@ -106,7 +113,7 @@ fn bad_values_name_key_value_and_next_step() {
         ("process.roles=controler", "has the unknown role controler"),
         (
             "listeners=CONTROLLER://:9093,PLAINTEXT://:9092",
-            "has the listener PLAINTEXT, which controller.listener.names lacks",
+            "has the listener PLAINTEXT, which is not in controller.listener.names",
         ),
         (
             "controller.listener.names=CONTROLLER,OTHER",
@@ -114,17 +121,21 @@ fn bad_values_name_key_value_and_next_step() {
         ),
         (
             "listeners=CONTROLLER:9093",
-            "has the entry CONTROLLER:9093, which is no NAME://HOST:PORT",
+            "has the entry CONTROLLER:9093, which is not NAME://HOST:PORT",
         ),
-        ("listeners=CONTROLLER://127.0.0.1:x", "which is no NAME://HOST:PORT"),
+        ("listeners=CONTROLLER://127.0.0.1:x", "which is not NAME://HOST:PORT"),
         ("listeners=CONTROLLER://h:1,CONTROLLER://h:2", "has the listener CONTROLLER twice"),
         ("controller.listener.names=A,B\nlisteners=A://h:1,B://h:1", "has port 1 for both A and B"),
         (
             "advertised.listeners=CONTROLLER://0.0.0.0:9093",
-            "advertises 0.0.0.0, where no other machine can connect to",
+            "advertises 0.0.0.0, which is not routable",
         ),
-        ("advertised.listeners=CONTROLLER://[::]:9093", "advertises ::, where"),
-        ("listeners=CONTROLLER://0.0.0.0:9093", "add advertised.listeners=CONTROLLER://HOST:9093"),
+        ("advertised.listeners=CONTROLLER://[::]:9093", "advertises ::, which"),
+        ("advertised.listeners=", "has an empty value"),
+        ("listener.security.protocol.map=", "has an empty value"),
+        ("metadata.log.dir=", "has an empty value"),
+        ("max.connections.per.ip.overrides=host", "which is not HOST:COUNT"),
+        ("internal.metadata.max.batch.size.in.bytes=8388609", "is out of range"),
         ("inter.broker.listener.name=controller", "is in controller.listener.names too"),
         ("listener.security.protocol.map=CONTROLLER:FOO", "has the unknown security protocol FOO"),
         (
@@ -133,12 +144,12 @@ fn bad_values_name_key_value_and_next_step() {
         ),
         (
             "controller.quorum.voters=1@127.0.0.1",
-            "has the entry 1@127.0.0.1, which is no ID@HOST:PORT",
+            "has the entry 1@127.0.0.1, which is not ID@HOST:PORT",
         ),
         ("controller.quorum.voters=2@h:9093", "does not contain node.id=1"),
         ("controller.quorum.voters=1@0.0.0.0:9093", "has the host 0.0.0.0, which is not routable"),
         ("controller.quorum.voters=1@a:1,1@b:1", "names node 1 twice"),
-        ("controller.quorum.bootstrap.servers=foo", "has the entry foo, which is no HOST:PORT"),
+        ("controller.quorum.bootstrap.servers=foo", "has the entry foo, which is not HOST:PORT"),
         ("log.dirs=,", "log.dirs=, names no directory"),
     ];
     for (lines, expected) in table {
@@ -151,13 +162,16 @@ fn bad_values_name_key_value_and_next_step() {
 
 #[test]
 fn first_bytes_are_no_byte_order_mark() {
-    for bytes in [&b"\xff"[..], b"\xfe", b"\xef\xbb", b"\xff\xfen"] {
+    for bytes in [&b"\xff"[..], b"\xfe", b"\xef\xbb"] {
         let message = load_bytes(bytes).expect_err("no configuration");
         assert!(message.contains("process.roles is missing"), "{message}");
     }
     // Its first key is another one, as for Java.
     let marked = load(&format!("\u{feff}{GOOD}")).expect_err("a key of another name");
     assert!(marked.contains("process.roles is missing"), "{marked}");
+    assert!(marked.contains("byte order mark"), "{marked}");
+    assert!(load(&format!("\u{feff}# comment\n{GOOD}")).unwrap().warnings.is_empty());
+    assert!(load_bytes(b"\xff\xfen\0").unwrap_err().contains("UTF-16"));
 }
 
 #[test]
@@ -193,10 +207,10 @@ fn unknown_keys_are_named_once_and_known_ones_not_at_all() {
 fn what_cannot_run_is_refused_only_by_run() {
     let broker = "process.roles=broker,controller\nlisteners=CONTROLLER://h:1,PLAINTEXT://h:2";
     for (lines, expected) in [
-        (broker, "Quorate is a controller alone"),
+        (broker, "Quorate runs only the controller role"),
         ("listener.security.protocol.map=CONTROLLER:SASL_SSL", "CONTROLLER the protocol SASL_SSL"),
         ("controller.listener.names=SSL\nlisteners=SSL://h:1", "SSL the protocol SSL"),
-        ("authorizer.class.name=a.B", "authorizer.class.name=a.B is not supported"),
+        ("authorizer.class.name=a.B", "\"a.B\" for authorizer.class.name"),
         ("create.topic.policy.class.name=a.B", "create.topic.policy.class.name"),
         ("alter.config.policy.class.name=a.B", "alter.config.policy.class.name"),
         ("broker.session.timeout.ms=9s", "broker.session.timeout.ms"),
@@ -227,13 +241,10 @@ fn the_advertised_endpoint_follows_kafkas_rules() {
         "c1.example:9999"
     );
     assert_eq!(endpoint(voters), "127.0.0.1:9093");
-    assert!(endpoint("listeners=CONTROLLER://:9093").ends_with(":9093"));
 }
 
 #[test]
 fn the_controller_gets_its_settings() {
-    let unknown = quorate_controller::ControllerConfig::keys().find(|key| !keys::is_known(key));
-    assert_eq!(unknown, None);
     let lines = "broker.session.timeout.ms=4000\nmetadata.max.idle.interval.ms=0\nnum.partitions=3";
     let config = with(lines).expect("good").controller_config("id").expect("valid");
     assert_eq!(config.broker_session_timeout, Duration::from_secs(4));

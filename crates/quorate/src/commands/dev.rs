@@ -104,7 +104,7 @@ async fn show(args: &Args, cluster: &mut Cluster, out: &mut dyn Write) -> Result
     let live = io::stdout().is_terminal() && io::stdin().is_terminal() && !args.json;
     let mut screen = if live { Some(Screen::open(cluster.broker.instructions())?) } else { None };
     if !live && !args.json {
-        say(out, &cluster.broker.instructions())?;
+        crate::terminal::say_lines(out, &cluster.broker.instructions())?;
     }
     let mut observer = Observer::new();
     let mut ticks = interval(POLL);

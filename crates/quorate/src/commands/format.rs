@@ -9,7 +9,7 @@ mod scram;
 mod voters;
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use quorate_core::voters::VoterSet;
 use quorate_core::{DirectoryId, Endpoint};
@@ -26,49 +26,55 @@ use crate::{clock, say};
 /// Formats the directories of a node, as kafka-storage does.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A quorum of three: make three directory ids with `quorate random-uuid`, then on every node, with the same lists,
+Create a cluster with three controllers. Generate a cluster id and three directory
+ids with `quorate random-uuid`, then run the same command on each node:
   quorate format -t CLUSTER-ID -c controller.properties \\
     -I 1@c1:9093:DIR-ID-1,2@c2:9093:DIR-ID-2,3@c3:9093:DIR-ID-3
 
-A single controller, to which others can be added:
+Create a cluster with one controller, to which you can add others:
   quorate format -t $(quorate random-uuid) -c controller.properties --standalone
 
-A quorum with nodes of Kafka 4.0 to 4.3 needs --layout 4.0 on every node: in a directory of layout 4.4 an older
-node loses features and users, or takes them for committed and never passes them on. A node of 4.4 opens both.
-The release must be one that the oldest node knows; layout 4.0 begins with 4.0-IV3 unless told otherwise.
+A replacement disk, or a new node of an existing cluster, needs --no-initial-controllers:
+  quorate format -t CLUSTER-ID -c controller.properties --no-initial-controllers
+In a static quorum (controller.quorum.voters), a replacement disk needs --repair instead.
+Never repeat --standalone or --initial-controllers on a replacement disk: the node
+would vote with an empty log, which can lose metadata or create a second cluster.
 
-Users for SASL/SCRAM, there from the first start on:
+If the quorum includes Kafka 4.0 to 4.3, use --layout 4.0 on every node. Those releases
+lose the initial features and users of layout 4.4. Kafka 4.4 reads both layouts.
+The oldest node must support the --release-version.
+
+Create SASL/SCRAM users together with the cluster:
   --add-scram 'SCRAM-SHA-256=[name=alice,password=secret,iterations=8192]'
   --add-scram 'SCRAM-SHA-512=[name=bob,salt=\"BASE64\",saltedpassword=\"BASE64\"]'
-A password on the command line can be seen by other users of the machine; a salted one does not give it away.
+Other users of the machine can see the command line while the command runs.
 
-Exit codes: 0 formatted, or formatted already with -g; 1 refused, nothing was written, or not all of it.")]
+Exit codes: 0 formatted, or already formatted with -g; 1 formatting failed.")]
 pub(crate) struct Args {
-    /// The cluster's id, the same on every node; `quorate random-uuid` makes one.
+    /// The cluster id, which is the same on every node. `quorate random-uuid` generates one.
     #[arg(short = 't', long, value_name = "ID")]
     cluster_id: String,
-    /// The node's configuration: a controller.properties of Kafka.
-    #[arg(short, long, value_name = "FILE")]
-    config: PathBuf,
-    /// This node is the only voter of a new quorum.
+    #[command(flatten)]
+    source: super::config::Source,
+    /// Create a new cluster with this node as its only voter.
     #[arg(short, long, conflicts_with_all = ["initial_controllers", "no_initial_controllers"])]
     standalone: bool,
-    /// The voters of a new quorum: ID@HOST:PORT:DIRECTORY-ID,... the same on every node.
+    /// Create a new cluster with these voters: a list of ID@HOST:PORT:DIRECTORY-ID.
     #[arg(short = 'I', long, value_name = "LIST", conflicts_with = "no_initial_controllers")]
     initial_controllers: Option<String>,
-    /// This node joins a quorum that exists, and learns its voters there.
+    /// Join an existing cluster as an observer. Use this for a replacement disk.
     #[arg(short = 'N', long)]
     no_initial_controllers: bool,
-    /// Leave directories alone that are formatted already.
+    /// Skip directories that are already formatted.
     #[arg(short = 'g', long)]
     ignore_formatted: bool,
-    /// The release whose features the cluster begins with: 4.4, 4.0-IV3, ... [default: 4.4-IV2; of layout 4.0, 4.0-IV3]
+    /// The initial metadata.version, such as 4.2 [default: 4.4-IV2, or 4.0-IV3 with --layout 4.0]
     #[arg(short, long, value_name = "RELEASE")]
     release_version: Option<String>,
-    /// The level of one feature, NAME=LEVEL; may come several times.
+    /// The initial level of a feature. Can be repeated.
     #[arg(short, long, value_name = "NAME=LEVEL")]
     feature: Vec<String>,
-    /// The layout of the directories: 4.0 if nodes of Kafka 4.0 to 4.3 are to open them, see below.
+    /// The directory layout. Use 4.0 if the quorum includes Kafka 4.0 to 4.3.
     #[arg(
         long,
         value_enum,
@@ -77,7 +83,7 @@ pub(crate) struct Args {
         value_name = "4.0|4.4"
     )]
     layout: Layout,
-    /// A user with a SCRAM credential, MECHANISM=[name=..,password=..]; may come several times.
+    /// Add a SCRAM user: MECHANISM=[name=..,password=..]. Can be repeated.
     #[arg(short = 'S', long, value_name = "CREDENTIAL")]
     add_scram: Vec<String>,
 }
@@ -94,11 +100,7 @@ pub(crate) struct Plan<'a> {
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let config = Config::load(&args.config)?;
-    for warning in &config.warnings {
-        // stdout has the lines of Kafka's tool alone.
-        let _ = writeln!(std::io::stderr(), "{warning}");
-    }
+    let config = args.source.load_and_warn()?;
     let bootstrap = Bootstrap::new(&Wanted {
         release: args.release_version.clone(),
         features: args.feature.clone(),
@@ -145,12 +147,12 @@ fn initial_voters(args: &Args, config: &Config) -> Result<Option<VoterSet>, Fail
         return Err(Failure::new(
             "You cannot specify controller.quorum.voters and format the node with --initial-controllers or --standalone.",
         )
-        .next("remove controller.quorum.voters from the configuration for voters in the log, or the flag for static ones"));
+        .next("omit the flag for a static quorum, or remove controller.quorum.voters for a new dynamic one"));
     }
     if args.standalone {
         if !config.controller {
             return Err(Failure::new("You can only use --standalone on a controller.")
-                .next("this node has no controller role: leave the flag out"));
+                .next("omit the flag: this node does not have the controller role"));
         }
         return standalone(config).map(Some);
     }
@@ -161,7 +163,8 @@ fn initial_voters(args: &Args, config: &Config) -> Result<Option<VoterSet>, Fail
         return Err(Failure::new(
             "Because controller.quorum.voters is not set on this controller, you must specify one of the following: \
              --standalone, --initial-controllers, or --no-initial-controllers.",
-        ));
+        )
+        .next("if the cluster already exists, use --no-initial-controllers"));
     }
     Ok(None)
 }
@@ -185,7 +188,7 @@ fn check_kraft_version(config: &Config, asked: Option<i16>) -> Result<(), Failur
             "Cannot set kraft.version to 0 if controller.quorum.voters is empty and one of the flags --standalone, \
              --initial-controllers, or --no-initial-controllers is used.",
         )
-        .next("leave the feature kraft.version out")),
+        .next("omit --feature kraft.version")),
         Some(1) if is_static => Err(Failure::new(
             "Cannot set kraft.version to 1 unless controller.quorum.voters is empty and one of the flags --standalone, \
              --initial-controllers, or --no-initial-controllers is used.",
@@ -200,6 +203,7 @@ pub(crate) fn format(plan: &Plan<'_>, out: &mut dyn Write) -> Result<(), Failure
     let config = plan.config;
     let found = directories::survey(&config.directories);
     directories::check_identity(&found, plan.cluster, config.node)?;
+    config.check_log_location(&RealFs).map_err(|error| Failure::new(error.to_string()))?;
     let formatted = |state: &State| matches!(state, State::Formatted(_));
     if let Some((dir, _)) = found.iter().find(|(_, state)| formatted(state))
         && !plan.ignore_formatted

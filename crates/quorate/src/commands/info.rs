@@ -4,21 +4,20 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
 
-use quorate_server::Config;
 use quorate_storage::meta_properties::MetaProperties;
 
+use super::config::Source;
 use crate::directories::{self, State};
 use crate::failure::Failure;
 use crate::say;
 
-/// Says which directories are configured, and what their meta.properties say.
+/// Shows the configured directories and their meta.properties.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Exit codes: 0 no problem found; 1 problems, which are listed.")]
+#[command(after_help = "Exit codes: 0 no problems; 1 problems were found.")]
 pub(crate) struct Args {
-    /// The node's configuration.
-    #[arg(short, long, value_name = "FILE")]
-    config: PathBuf,
-    /// One JSON object instead of text.
+    #[command(flatten)]
+    source: Source,
+    /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
 }
@@ -31,8 +30,11 @@ struct Found {
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let config = Config::load(&args.config)?;
-    let found = look(&directories::survey(&config.directories));
+    let config = args.source.load_and_warn()?;
+    let mut found = look(&directories::survey(&config.directories));
+    if let Err(error) = config.check_log_location(&quorate_storage::RealFs) {
+        found.problems.push(error.to_string().replace("\n  ", "; "));
+    }
     if args.json {
         say(out, &serde_json::to_string(&found).unwrap_or_default())?;
     } else {

@@ -2,7 +2,7 @@
 
 mod batches;
 pub(super) mod dump;
-pub(super) mod progress;
+pub(crate) mod progress;
 mod verify;
 
 use std::io::Write;

@@ -24,9 +24,8 @@ Examples:
   quorate run -c controller.properties --log debug --log-format json
 
 Kafka brokers find the quorum through controller.quorum.bootstrap.servers.
-Listeners must be PLAINTEXT. There is no authorizer and there are no Java
-plugins, so a configuration that sets authorizer.class.name,
-create.topic.policy.class.name or alter.config.policy.class.name is refused.
+Listeners must be PLAINTEXT. Java plug-ins are refused; StandardAuthorizer is
+built in. `quorate config check` validates a configuration without starting.
 
 Exit codes:
   0  stopped by SIGTERM, SIGINT or SIGHUP (a leader first tries to hand over)
@@ -35,9 +34,8 @@ Exit codes:
   3  storage failed while running; nothing was acknowledged after the failure
   4  internal error; please report it")]
 pub(crate) struct Args {
-    /// The node's configuration: a controller.properties of Kafka.
-    #[arg(short, long, value_name = "FILE")]
-    config: PathBuf,
+    #[command(flatten)]
+    source: super::config::Source,
     /// Log level: error, warn, info, debug, trace, or filters such as info,quorate_node=debug.
     #[arg(long, value_name = "LEVEL", env = "QUORATE_LOG", default_value = "info")]
     log: String,
@@ -73,7 +71,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     if let Some(parent) = args.die_with_parent {
         die_with(parent)?;
     }
-    let config = Config::load(&args.config)?;
+    let config = args.source.load()?;
     config.check_can_run()?;
     let log = logging::Log::start(&args.log, args.log_format)?;
     log.finish(run_node(args, &config))

@@ -176,13 +176,11 @@ fn compare(golden: &Golden, name: &str, more: &[&str]) {
     assert_eq!(files_under(&golden.place.path().join("nodes")), paths, "{name}");
 }
 
-/// A line without what hangs on the salt that was drawn for alice.
+/// Removes the salts and keys of SCRAM credentials, which only Kafka prints.
 fn neutral(line: &str) -> String {
-    let Some((head, tail)) = line.split_once("(name='alice', mechanism=1, salt=[") else {
-        return line.to_owned();
-    };
+    let Some((head, tail)) = line.split_once("salt=[") else { return line.to_owned() };
     let (_, tail) = tail.split_once("iterations=").expect("iterations");
-    format!("{head}(alice, iterations={tail}")
+    format!("{head}iterations={}", neutral(tail))
 }
 
 /// Whether the golden id was given on the command line rather than made up.
@@ -295,7 +293,7 @@ fn users_need_a_release_that_has_them() {
     let user = "SCRAM-SHA-256=[name=a,password=b]";
     let output = again(&config, &["-r", "3.5-IV1", "-S", user]);
     assert_eq!(output.status.code(), Some(1));
-    let expected = "SCRAM is only supported in metadata.version 3.5-IV2 or later.\n";
+    let expected = "error: SCRAM is only supported in metadata.version 3.5-IV2 or later.\n";
     assert!(text(&output.stderr).starts_with(expected), "{}", text(&output.stderr));
     assert!(again(&config, &["-r", "3.5-IV2", "-S", user]).status.success());
 }
@@ -328,7 +326,8 @@ fn what_kafka_refuses_is_refused() {
         assert_eq!(text(&output.stdout), "", "{name}");
         let theirs = &lines(&refused["err"])[0];
         let first = text(&output.stderr).lines().next().unwrap_or_default().to_owned();
-        assert!(!first.is_empty() && theirs.starts_with(&first), "{first}\n{theirs}");
+        let first = first.strip_prefix("error: ").expect("the prefix");
+        assert!(!first.is_empty() && theirs.starts_with(first), "{first}\n{theirs}");
         assert!(!golden.place.path().join("nodes").exists(), "{name} wrote something");
     }
 }
@@ -409,7 +408,7 @@ fn a_formatted_directory_is_left_alone() {
     assert_eq!(
         text(&output.stderr),
         format!(
-            "Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and format the others.\n",
+            "error: Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and format the others.\n",
             dir.display()
         )
     );
@@ -420,7 +419,7 @@ fn a_formatted_directory_is_left_alone() {
     let other = quorate(["format", "-t", "other", "-c", &config, "-I", VOTER, "-g"]);
     assert_eq!(other.status.code(), Some(1));
     let expected = format!(
-        "Invalid cluster.id in: {}/meta.properties. Expected other, but read QuorateGoldenClusterAA\n",
+        "error: Invalid cluster.id in: {}/meta.properties. Expected other, but read QuorateGoldenClusterAA\n",
         dir.display()
     );
     assert!(text(&other.stderr).starts_with(&expected), "{}", text(&other.stderr));
@@ -429,7 +428,7 @@ fn a_formatted_directory_is_left_alone() {
     fs::write(&config, text_of.replace("node.id=1", "node.id=2")).expect("written");
     let other = again(&config, &["-g"]);
     assert_eq!(other.status.code(), Some(1));
-    let expected = "Stored node id 1 doesn't match previous node id 2 in ";
+    let expected = "error: Stored node id 1 doesn't match previous node id 2 in ";
     assert!(text(&other.stderr).starts_with(expected), "{}", text(&other.stderr));
     fs::write(&config, text_of).expect("written");
 
@@ -498,7 +497,7 @@ fn arguments_are_checked() {
     }
     let missing = quorate(["format", "-t", "c", "-c", "/no/such/file", "-s"]);
     assert_eq!(missing.status.code(), Some(1));
-    assert!(text(&missing.stderr).starts_with("/no/such/file: cannot be opened"));
+    assert!(text(&missing.stderr).starts_with("error: cannot read /no/such/file"));
 }
 
 #[test]
@@ -513,7 +512,7 @@ fn a_misspelt_key_is_named_beside_kafkas_output() {
     assert_eq!(
         text(&output.stderr),
         format!(
-            "{config}: unknown keys are ignored: controller.quorum.fetch.timeout \
+            "warning: {config}: unknown keys are ignored: controller.quorum.fetch.timeout \
              (did you mean controller.quorum.fetch.timeout.ms?)\n"
         )
     );

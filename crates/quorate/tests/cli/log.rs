@@ -66,7 +66,7 @@ fn a_dump_is_what_kafkas_tool_says() {
         let expected = expected(tree);
         for (path, dump) in expected["dumps"].as_object().expect("dumps") {
             let file = trees().join(tree).join(path).display().to_string();
-            let output = quorate(["log", "dump", "--json", &file]);
+            let output = quorate(["log", "dump", "--json", "--show-secrets", &file]);
             assert!(output.status.success() && output.stderr.is_empty(), "{path}");
             let ours: Vec<_> = objects(&output).into_iter().map(as_kafka_has_it).collect();
             let theirs = dump["batches"].as_array().expect("batches").iter();

@@ -120,11 +120,11 @@ fn a_directory_that_is_not_this_nodes_is_refused_with_its_own_code() {
 #[test]
 fn a_bad_configuration_is_refused_as_such() {
     for (more, expected) in [
-        ("process.roles=broker,controller", "Quorate is a controller alone"),
-        ("listener.security.protocol.map=CONTROLLER:SSL", "does not speak"),
+        ("process.roles=broker,controller", "Quorate runs only the controller role"),
+        ("listener.security.protocol.map=CONTROLLER:SSL", "supports only PLAINTEXT"),
         (
             "controller.quorum.fetch.timeout.ms=2s",
-            "controller.quorum.fetch.timeout.ms=2s is not a whole number",
+            "controller.quorum.fetch.timeout.ms=2s is not an integer",
         ),
     ] {
         let home = Home::new(more);
@@ -158,7 +158,7 @@ fn without_a_leader_the_nodes_say_why() {
     let output = quorate(describe.iter().copied().chain([home.endpoint().as_str()]));
     assert_eq!(output.status.code(), Some(1));
     let (out, err) = (text(&output.stdout), text(&output.stderr));
-    assert!(err.starts_with("there is no leader"), "{err}");
+    assert!(err.starts_with("error: there is no leader"), "{err}");
     for expected in [
         "There is no leader: 1 of 2 voters can be reached, and 2 are needed.\n".to_owned(),
         format!("node 1 ({}): ", home.endpoint()),

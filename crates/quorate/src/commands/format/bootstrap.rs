@@ -7,6 +7,7 @@ use quorate_metadata::bootstrap::{self, BootstrapError};
 use quorate_metadata::features::{
     KRAFT_VERSION, LATEST_PRODUCTION, METADATA_VERSION, MetadataVersion, SCRAM_SINCE, V4_0_IV3,
 };
+use quorate_server::text::HIDDEN;
 use quorate_wire::EncodeError;
 use quorate_wire::metadata::UserScramCredentialRecord;
 
@@ -16,10 +17,10 @@ use crate::failure::Failure;
 /// How a directory is laid out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Layout {
-    /// That of Kafka 4.0 to 4.3: the records in `bootstrap.checkpoint`, in every log directory.
+    /// Kafka 4.0 to 4.3: the initial records are in `bootstrap.checkpoint`, in every log directory.
     #[value(name = "4.0")]
     V4_0,
-    /// That of Kafka 4.4: the records in the 0-0 checkpoint of controllers.
+    /// Kafka 4.4: the initial records are in the 0-0 checkpoint of controllers.
     #[default]
     #[value(name = "4.4")]
     V4_4,
@@ -67,7 +68,7 @@ impl Bootstrap {
             let (name, level) = parse_feature(feature)?;
             if asked.insert(name.clone(), level).is_some() {
                 return Err(Failure::new(format!("Feature {name} was specified more than once."))
-                    .next("give --feature once for each name"));
+                    .next("use --feature once for each name"));
             }
         }
         let metadata_version = release(wanted, asked.remove(METADATA_VERSION))?;
@@ -76,7 +77,7 @@ impl Bootstrap {
                 "{METADATA_VERSION} {} is not yet stable.",
                 metadata_version.name()
             ))
-            .next(format!("the latest for production is {}", LATEST_PRODUCTION.name())));
+            .next(format!("the latest stable version is {}", LATEST_PRODUCTION.name())));
         }
         let kraft_version = asked.get(KRAFT_VERSION).copied();
         let levels =
@@ -88,7 +89,7 @@ impl Bootstrap {
                 "SCRAM is only supported in {METADATA_VERSION} {} or later.",
                 SCRAM_SINCE.name()
             ))
-            .next("give a later --release-version, or leave --add-scram out"));
+            .next("use a later --release-version, or omit --add-scram"));
         }
         Ok(Bootstrap { metadata_version, levels, scram, kraft_version })
     }
@@ -99,20 +100,17 @@ impl Bootstrap {
     }
 
     /// The line that the storage tool prints, as Java shows these records.
+    ///
+    /// Differs from Kafka: it prints the keys of SCRAM credentials.
     pub(crate) fn line(&self) -> String {
         let levels = self.levels.iter().map(|(name, level)| {
             format!("FeatureLevelRecord(name='{name}', featureLevel={level})")
         });
         let scram = self.scram.iter().map(|record| {
             format!(
-                "UserScramCredentialRecord(name='{}', mechanism={}, salt={:?}, storedKey={:?}, serverKey={:?}, \
-                 iterations={})",
-                record.name,
-                record.mechanism,
-                signed(&record.salt),
-                signed(&record.stored_key),
-                signed(&record.server_key),
-                record.iterations
+                "UserScramCredentialRecord(name='{}', mechanism={}, salt={HIDDEN}, \
+                 storedKey={HIDDEN}, serverKey={HIDDEN}, iterations={})",
+                record.name, record.mechanism, record.iterations
             )
         });
         let records = levels.chain(scram);
@@ -130,18 +128,13 @@ fn feature_failure(error: BootstrapError) -> Failure {
     let failure = Failure::new(error.to_string());
     match error {
         BootstrapError::UnsupportedLevel { highest, .. } => {
-            failure.next(format!("give a level from 0 to {highest}"))
+            failure.next(format!("use a level from 0 to {highest}"))
         }
         BootstrapError::Dependency { .. } => {
-            failure.next("give --release-version 4.0 or later, or leave the feature out")
+            failure.next("use --release-version 4.0 or later, or omit the feature")
         }
         _ => failure,
     }
-}
-
-/// Java's bytes.
-fn signed(bytes: &[u8]) -> Vec<i8> {
-    bytes.iter().map(|byte| byte.cast_signed()).collect()
 }
 
 fn parse_feature(feature: &str) -> Result<(String, i16), Failure> {

@@ -41,10 +41,10 @@ pub(super) fn check_empty(metadata_dir: &Path) -> Result<(), Failure> {
         let log = name.ends_with(".log") && written;
         if log || name == "quorum-state" || (name.ends_with(".checkpoint") && name != own) {
             return Err(Failure::new(format!(
-                "{} has no meta.properties but holds {name}: it was a node's directory",
+                "{} has no meta.properties but holds {name}: a node has used it before",
                 metadata_dir.display()
             ))
-            .next("restore its meta.properties, or format another, empty directory"));
+            .next("restore its meta.properties from a backup of this node"));
         }
     }
     Ok(())
@@ -110,7 +110,7 @@ struct Data {
 fn batches(plan: &Plan<'_>, data: Data, now_ms: i64) -> Result<Vec<Bytes>, Failure> {
     encode(plan, data, now_ms).map_err(|error| {
         Failure::new(format!("the checkpoint cannot be written: {error}"))
-            .next("give shorter names of hosts, listeners or users")
+            .next("use shorter host, listener or user names")
     })
 }
 

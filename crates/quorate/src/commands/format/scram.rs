@@ -32,30 +32,30 @@ pub(super) fn credential(argument: &str) -> Result<UserScramCredentialRecord, Fa
 }
 
 fn make(argument: &str) -> Result<UserScramCredentialRecord, String> {
-    let (mechanism, config) = argument.trim().split_once('=').ok_or("there is no mechanism")?;
+    let (mechanism, config) = argument.trim().split_once('=').ok_or("the mechanism is missing")?;
     let mechanism = match mechanism {
         "SCRAM-SHA-256" => Mechanism::Sha256,
         "SCRAM-SHA-512" => Mechanism::Sha512,
-        other => return Err(format!("{other} is neither SCRAM-SHA-256 nor SCRAM-SHA-512")),
+        _ => return Err("the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512".to_owned()),
     };
     let config = config.strip_prefix('[').and_then(|config| config.strip_suffix(']'));
     let mut given = Given::default();
-    for part in split(config.ok_or("what belongs to the user is not in [ ]")?)? {
+    for part in split(config.ok_or("the fields are not in [ ]")?)? {
         given.take(&part)?;
     }
     let iterations = given.iterations.unwrap_or(*ITERATIONS.start());
     if !ITERATIONS.contains(&iterations) {
         let (low, high) = (ITERATIONS.start(), ITERATIONS.end());
-        return Err(format!("iterations={iterations} is not from {low} to {high}"));
+        return Err(format!("iterations={iterations} must be from {low} to {high}"));
     }
-    let name = given.name.ok_or("there is no name")?;
+    let name = given.name.ok_or("name is missing")?;
     let rounds = iterations.unsigned_abs();
     let (salt, salted) = match (given.password, given.salted_password, given.salt) {
-        (None, None, _) => return Err("there is neither password nor saltedpassword".to_owned()),
+        (None, None, _) => return Err("password or saltedpassword is required".to_owned()),
         (Some(_), Some(_), _) => {
-            return Err("password and saltedpassword exclude each other".to_owned());
+            return Err("password and saltedpassword cannot be used together".to_owned());
         }
-        (None, Some(_), None) => return Err("saltedpassword needs its salt".to_owned()),
+        (None, Some(_), None) => return Err("saltedpassword requires salt".to_owned()),
         (None, Some(salted), Some(salt)) => (salt, salted),
         (Some(password), None, salt) => {
             let salt = salt.map_or_else(random_salt, Ok)?;
@@ -85,7 +85,10 @@ struct Given {
 
 impl Given {
     fn take(&mut self, part: &str) -> Result<(), String> {
-        let (key, value) = part.split_once('=').ok_or_else(|| format!("{part} has no value"))?;
+        // The field may be the rest of a password, so the message does not quote it.
+        const UNKNOWN: &str =
+            "unknown field; put a password that contains a comma in double quotes";
+        let (key, value) = part.split_once('=').ok_or(UNKNOWN)?;
         let value = value.strip_prefix('"').and_then(|v| v.strip_suffix('"')).unwrap_or(value);
         let base64 = || STANDARD.decode(value).map_err(|_| format!("{key} is not base64"));
         let is_new = match key {
@@ -94,11 +97,10 @@ impl Given {
             "salt" => self.salt.replace(base64()?).is_none(),
             "saltedpassword" => self.salted_password.replace(base64()?).is_none(),
             "iterations" => {
-                let iterations =
-                    value.parse().map_err(|_| format!("iterations={value} is no number"))?;
+                let iterations = value.parse().map_err(|_| "iterations is not an integer")?;
                 self.iterations.replace(iterations).is_none()
             }
-            other => return Err(format!("{other} is not known")),
+            _ => return Err(UNKNOWN.to_owned()),
         };
         match is_new {
             true if !value.is_empty() => Ok(()),
@@ -252,20 +254,23 @@ mod tests {
     #[test]
     fn bad_arguments_say_what_is_wrong() {
         for (argument, expected) in [
-            ("SCRAM-SHA-1=[name=a,password=b]", "SCRAM-SHA-1 is neither"),
-            ("name=a,password=b", "name is neither"),
+            ("SCRAM-SHA-1=[name=a,password=b]", "the mechanism must be"),
+            ("name=a,password=b", "the mechanism must be"),
             ("SCRAM-SHA-256=name=a,password=b", "not in [ ]"),
-            ("SCRAM-SHA-256=[password=b]", "there is no name"),
-            ("SCRAM-SHA-256=[name=a]", "neither password nor saltedpassword"),
-            ("SCRAM-SHA-256=[name=a,password=b,saltedpassword=\"YQ==\"]", "exclude each other"),
-            ("SCRAM-SHA-256=[name=a,saltedpassword=\"YQ==\"]", "saltedpassword needs its salt"),
+            ("SCRAM-SHA-256=[password=b]", "name is missing"),
+            ("SCRAM-SHA-256=[name=a]", "password or saltedpassword is required"),
+            (
+                "SCRAM-SHA-256=[name=a,password=b,saltedpassword=\"YQ==\"]",
+                "cannot be used together",
+            ),
+            ("SCRAM-SHA-256=[name=a,saltedpassword=\"YQ==\"]", "saltedpassword requires salt"),
             ("SCRAM-SHA-256=[name=a,password=b,salt=x]", "salt is not base64"),
-            ("SCRAM-SHA-256=[name=a,password=b,iterations=4095]", "not from 4096 to 16384"),
-            ("SCRAM-SHA-256=[name=a,password=b,iterations=16385]", "not from 4096 to 16384"),
-            ("SCRAM-SHA-256=[name=a,password=b,iterations=x]", "is no number"),
+            ("SCRAM-SHA-256=[name=a,password=b,iterations=4095]", "must be from 4096 to 16384"),
+            ("SCRAM-SHA-256=[name=a,password=b,iterations=16385]", "must be from 4096 to 16384"),
+            ("SCRAM-SHA-256=[name=a,password=b,iterations=x]", "is not an integer"),
             ("SCRAM-SHA-256=[name=a,password=]", "password is empty"),
             ("SCRAM-SHA-256=[name=a,name=b]", "name is given twice"),
-            ("SCRAM-SHA-256=[name=a,colour=b]", "colour is not known"),
+            ("SCRAM-SHA-256=[name=a,colour=b]", "unknown field"),
             ("SCRAM-SHA-256=[name=a,password=\"b]", "a quote is not closed"),
         ] {
             let failure = credential(argument).expect_err(argument);

@@ -15,7 +15,7 @@ pub(crate) fn parse(list: &str, listener: &ListenerName) -> Result<VoterSet, Fai
     for entry in list.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         let (id, endpoint, directory) = parse_entry(entry).map_err(|what| {
             Failure::new(what).next(format!(
-                "in --initial-controllers, {entry} must have the form ID@HOST:PORT:DIRECTORY-ID; `quorate random-uuid` makes directory ids"
+                "in --initial-controllers, {entry} must have the form ID@HOST:PORT:DIRECTORY-ID; `quorate random-uuid` generates directory ids"
             ))
         })?;
         if voters.iter().any(|(other, _)| *other == id) {
@@ -26,7 +26,7 @@ pub(crate) fn parse(list: &str, listener: &ListenerName) -> Result<VoterSet, Fai
     match VoterSet::new(voters) {
         Some(set) if !set.is_empty() => Ok(set),
         _ => Err(Failure::new("--initial-controllers names no voter")
-            .next("give ID@HOST:PORT:DIRECTORY-ID of each, separated by commas")),
+            .next("list each voter as ID@HOST:PORT:DIRECTORY-ID, separated by commas")),
     }
 }
 
@@ -49,7 +49,8 @@ fn parse_entry(entry: &str) -> Result<(NodeId, Endpoint, DirectoryId), String> {
     let (host, rest) = match rest.strip_prefix('[') {
         Some(rest) => {
             let (host, rest) = rest.split_once(']').ok_or("No right bracket follows the host.")?;
-            host.parse::<Ipv6Addr>().map_err(|_| part("Failed to parse IPv6 address"))?;
+            let address = host.split_once('%').map_or(host, |(address, _zone)| address);
+            address.parse::<Ipv6Addr>().map_err(|_| part("Failed to parse IPv6 address"))?;
             (host, rest.strip_prefix(':').ok_or("No colon follows the host's right bracket.")?)
         }
         None => rest.split_once(':').ok_or("No colon following hostname could be found.")?,

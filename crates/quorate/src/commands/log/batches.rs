@@ -91,11 +91,11 @@ const DELETE_HORIZON: i16 = 0x40;
 
 impl ShownBatch {
     /// Shows a batch that stands at this position; `isvalid` tells whether its CRC is right.
-    pub(crate) fn new(batch: &Batch, position: u64, isvalid: bool) -> ShownBatch {
+    pub(crate) fn new(batch: &Batch, position: u64, isvalid: bool, secrets: bool) -> ShownBatch {
         let header = *batch.header();
         let has_horizon = header.attributes & DELETE_HORIZON != 0;
         let is_append_time = header.is_log_append_time();
-        let (records, error) = records(batch);
+        let (records, error) = records(batch, secrets);
         ShownBatch {
             base_offset: header.base_offset,
             last_offset: header.last_offset(),
@@ -217,7 +217,7 @@ fn hex(bytes: &[u8]) -> String {
 const LEADER_CHANGE: &str = "LeaderChange";
 
 /// The records as far as they can be read, and why not further.
-fn records(batch: &Batch) -> (Vec<ShownRecord>, Option<String>) {
+fn records(batch: &Batch, secrets: bool) -> (Vec<ShownRecord>, Option<String>) {
     let records = match batch.records() {
         Ok(records) => records,
         Err(error) => return (Vec::new(), Some(error.to_string())),
@@ -225,21 +225,21 @@ fn records(batch: &Batch) -> (Vec<ShownRecord>, Option<String>) {
     let mut shown = Vec::new();
     for record in records {
         match record {
-            Ok(record) => shown.push(show(batch, &record)),
+            Ok(record) => shown.push(show(batch, &record, secrets)),
             Err(error) => return (shown, Some(error.to_string())),
         }
     }
     (shown, None)
 }
 
-fn show(batch: &Batch, record: &RecordView<'_>) -> ShownRecord {
+fn show(batch: &Batch, record: &RecordView<'_>, secrets: bool) -> ShownRecord {
     let size = |bytes: Option<&[u8]>| {
         bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX))
     };
     let value = batch.bytes().slice_ref(record.value.unwrap_or_default());
     let content = match batch.is_control() {
         true => control_content(record.key.unwrap_or_default(), value),
-        false => metadata_content(value),
+        false => metadata_content(value, secrets),
     };
     ShownRecord {
         offset: record.offset,
@@ -288,9 +288,12 @@ fn control_content(key: &[u8], value: Bytes) -> Content {
     Content::Control { control, value: record.to_json() }
 }
 
-fn metadata_content(value: Bytes) -> Content {
+fn metadata_content(value: Bytes, secrets: bool) -> Content {
     match MetadataRecord::decode(value.clone()) {
-        Ok((record, version)) => {
+        Ok((mut record, version)) => {
+            if !secrets {
+                crate::secrets::mask(&mut record);
+            }
             let (r#type, data) = (upper_snake(record.name()), record.to_json(version));
             Content::Metadata { r#type, version, data }
         }
@@ -322,7 +325,7 @@ mod tests {
     use quorate_wire::batch::{encode_control, encode_data};
 
     fn shown(bytes: Bytes) -> ShownBatch {
-        ShownBatch::new(&Batch::parse(&bytes).expect("a batch").0, 0, true)
+        ShownBatch::new(&Batch::parse(&bytes).expect("a batch").0, 0, true, false)
     }
 
     #[test]

@@ -41,6 +41,9 @@ pub(crate) struct Args {
     /// Print one JSON object per batch.
     #[arg(long)]
     json: bool,
+    /// Print passwords and SCRAM keys, which are hidden by default.
+    #[arg(long)]
+    show_secrets: bool,
 }
 
 /// A batch and where it is.
@@ -64,7 +67,13 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let mut out = BufWriter::new(out);
     let mut broken = 0;
     for file in &args.files {
-        let mut dump = Dump { path: file, json: args.json, out: &mut out, meter: &mut meter };
+        let mut dump = Dump {
+            path: file,
+            json: args.json,
+            show_secrets: args.show_secrets,
+            out: &mut out,
+            meter: &mut meter,
+        };
         if !dump.file()? {
             broken += 1;
         }
@@ -81,6 +90,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
 pub(crate) struct Dump<'a, W: Write> {
     pub(crate) path: &'a Path,
     pub(crate) json: bool,
+    pub(crate) show_secrets: bool,
     pub(crate) out: &'a mut W,
     pub(crate) meter: &'a mut Meter,
 }
@@ -201,7 +211,7 @@ impl<W: Write> Dump<'_, W> {
 
     fn batch(&mut self, batch: &LogBatch, isvalid: bool) -> Result<(), Failure> {
         self.meter.at(self.path, batch.position());
-        let shown = ShownBatch::new(batch.batch(), batch.position(), isvalid);
+        let shown = ShownBatch::new(batch.batch(), batch.position(), isvalid, self.show_secrets);
         if !self.json {
             return shown.lines().iter().try_for_each(|line| self.say(line));
         }
@@ -232,8 +242,7 @@ impl<W: Write> Dump<'_, W> {
         }
         if !is_torn {
             let line = format!("{path}, position {position}: {reason}; {left} bytes were not read");
-            // Nowhere to complain to if this fails.
-            let _ = writeln!(std::io::stderr(), "{line}");
+            crate::terminal::note(&format!("error: {line}"));
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! How far a long file has been read, for whoever waits at a terminal.
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -33,7 +33,6 @@ impl Meter {
         }
         let percent = bytes.saturating_mul(100) / self.size.max(1);
         let (file, megabytes) = (file.display(), bytes >> 20);
-        // Nobody is hurt if it does not show.
-        let _ = writeln!(std::io::stderr(), "{file}: {megabytes} MiB, {percent} %");
+        crate::terminal::note(&format!("{file}: {megabytes} MiB, {percent} %"));
     }
 }

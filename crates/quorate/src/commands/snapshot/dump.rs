@@ -34,13 +34,22 @@ pub(crate) struct Args {
     /// Print one JSON object per batch.
     #[arg(long)]
     json: bool,
+    /// Print passwords and SCRAM keys, which are hidden by default.
+    #[arg(long)]
+    show_secrets: bool,
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     super::check_file(&args.file)?;
     let mut meter = Meter::new(!std::io::stdout().is_terminal());
     let mut out = BufWriter::new(out);
-    let mut dump = Dump { path: &args.file, json: args.json, out: &mut out, meter: &mut meter };
+    let mut dump = Dump {
+        path: &args.file,
+        json: args.json,
+        show_secrets: args.show_secrets,
+        out: &mut out,
+        meter: &mut meter,
+    };
     let damage = dump.snapshot()?;
     out.flush().map_err(|error| Failure::new(format!("cannot write to stdout: {error}")))?;
     match damage {

@@ -283,7 +283,10 @@ fn of_a_damaged_snapshot_all_is_printed_that_can_be_read() {
         assert_eq!(output.status.code(), Some(1), "{what}");
         let printed = text(&output.stdout);
         let said = text(&output.stderr);
-        assert!(said.starts_with(&format!("{}, position ", copy.file(LATEST))), "{what}: {said}");
+        assert!(
+            said.starts_with(&format!("error: {}, position ", copy.file(LATEST))),
+            "{what}: {said}"
+        );
         assert!(said.lines().count() == 2, "{what}: {said}");
         assert_eq!(batches(&printed), shown, "{what}: {printed}");
         if what == "a bit flipped" {

@@ -1,0 +1,210 @@
+//! Describes a configuration to the operator: its effective values, warnings and problems.
+
+use std::path::Path;
+
+use quorate_core::ListenerName;
+
+use super::keys::{self, Support};
+use super::listeners::Protocol;
+use super::properties::{BOM, BOM_ADVICE, Properties, Value};
+use super::{directories, providers};
+use crate::text::{HIDDEN, escape};
+use crate::{Config, Error};
+
+/// The most unknown keys that the warning lists.
+const MAX_UNKNOWN: usize = 20;
+/// The most invalid values that one check reports.
+const MAX_INVALID: usize = 50;
+
+/// The effective value of one key.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[non_exhaustive]
+pub struct Setting {
+    /// The key.
+    pub key: String,
+    /// The value, or [`HIDDEN`] if it is secret or the key is unknown.
+    pub value: String,
+    /// `line N`, `--override`, `default` or `derived`, followed by any config provider variables.
+    pub origin: String,
+    /// The effect of the key.
+    pub support: Support,
+}
+
+impl Config {
+    /// Loads a configuration and lists everything in it that prevents a controller from starting.
+    ///
+    /// An invalid value is reported and replaced by its default, so that checking can continue.
+    /// Do not run the returned configuration if there are errors. It is `None` if the node's
+    /// identity, listeners or directories cannot be determined.
+    pub fn check(file: &Path, overrides: &[(&str, &str)]) -> (Option<Config>, Vec<Error>) {
+        let mut properties = match Properties::read(file, overrides) {
+            Ok(properties) => properties,
+            Err(error) => return (None, vec![error]),
+        };
+        let mut errors = Vec::new();
+        while errors.len() < MAX_INVALID {
+            let error = match Config::new(&properties) {
+                Ok(config) => {
+                    errors.extend(config.problems());
+                    return (Some(config), errors);
+                }
+                Err(error) => error,
+            };
+            let optional = error.key.as_deref().filter(|key| !is_essential(key));
+            let removed = optional.and_then(|key| properties.values.remove(key));
+            errors.push(error);
+            if removed.is_none() {
+                break;
+            }
+        }
+        errors.extend(unsupported(&properties, &[]));
+        (None, errors)
+    }
+
+    /// Lists the reasons that Quorate cannot run a configuration that is valid for Kafka.
+    pub(super) fn problems(&self) -> Vec<Error> {
+        let properties = &self.properties;
+        let mut problems = Vec::new();
+        if self.broker || !self.controller {
+            let what = "is not supported: Quorate runs only the controller role";
+            problems.push(properties.bad("process.roles", what).next(
+                "keep the broker on Apache Kafka, and run Quorate as a separate node with \
+                 process.roles=controller and its own node.id and directory",
+            ));
+        }
+        for (name, protocol) in &self.listeners.protocols {
+            if *protocol != Protocol::Plaintext {
+                let what = format!(
+                    "listener.security.protocol.map gives {name} the protocol {protocol}, but \
+                     Quorate supports only PLAINTEXT"
+                );
+                problems.push(properties.failure(what).next(format!(
+                    "keep Apache Kafka's controllers, or use {name}:PLAINTEXT on a trusted network"
+                )));
+            }
+        }
+        problems.extend(unsupported(properties, &self.listeners.names));
+        problems.extend(self.controller_problems());
+        problems
+    }
+
+    /// Lists the keys that are set and the defaults of the other honoured keys, sorted by key.
+    pub fn settings(&self) -> Vec<Setting> {
+        let mut settings = std::collections::BTreeMap::new();
+        let mut set = |key: &str, value: &str, origin: &str| {
+            let support = keys::support(key, &self.listeners.names);
+            let setting =
+                Setting { key: key.into(), value: value.into(), origin: origin.into(), support };
+            settings.insert(key.to_owned(), setting);
+        };
+        for (name, key) in keys::TABLE.iter().filter(|(_, key)| key.support == Support::Honoured) {
+            set(name, key.default, "default");
+        }
+        let properties = &self.properties;
+        for (key, value) in properties.values.iter().filter(|(k, v)| is_printable(k, v)) {
+            let is_provider = key.starts_with("config.providers.")
+                && [".class", ".allowed.paths", ".allowlist.pattern"]
+                    .iter()
+                    .any(|s| key.ends_with(s));
+            if !is_provider && (properties.is_secret(key) || !keys::is_known(key)) {
+                set(key, HIDDEN, &origin(value));
+            } else {
+                let from = value.template.as_ref().map(|template| format!(", from {template}"));
+                let origin = origin(value) + &from.unwrap_or_default();
+                set(key, properties.get(key).unwrap_or(""), &origin);
+            }
+        }
+        let directory = self.metadata_dir.to_string_lossy();
+        if properties.get("metadata.log.dir") != Some(&directory)
+            && !directories::KEYS.iter().any(|key| properties.is_secret(key))
+        {
+            set("metadata.log.dir", &directory, "derived");
+        }
+        if properties.get("node.id").is_none() {
+            set("node.id", &self.node.to_string(), "derived");
+        }
+        if properties.get("advertised.listeners").is_none() {
+            let endpoints = self.listeners.endpoints();
+            let list: Vec<_> =
+                endpoints.iter().map(|(name, at)| format!("{name}://{at}")).collect();
+            set("advertised.listeners", &list.join(","), "derived");
+        }
+        settings.into_values().collect()
+    }
+}
+
+/// Returns whether replacing the key by its default would cause misleading errors.
+fn is_essential(key: &str) -> bool {
+    const KEYS: [&str; 6] = [
+        "process.roles",
+        "node.id",
+        "listeners",
+        "controller.listener.names",
+        "controller.quorum.voters",
+        "controller.quorum.bootstrap.servers",
+    ];
+    KEYS.contains(&key) || directories::KEYS.contains(&key)
+}
+
+fn unsupported(properties: &Properties, listeners: &[ListenerName]) -> Vec<Error> {
+    let classes = properties.values.keys().filter_map(|name| {
+        let key = keys::find(name)?;
+        let refused = keys::support(name, listeners) == Support::Unsupported
+            && properties.list(name).iter().any(|class| *class != key.default);
+        refused.then(|| {
+            let effect = key.description;
+            properties
+                .bad(name, "is not supported: Quorate cannot load Java classes")
+                .next(format!("keep Apache Kafka's controllers, or remove the key. {effect}"))
+        })
+    });
+    classes.chain(providers::problems(properties)).collect()
+}
+
+fn origin(value: &Value) -> String {
+    value.line.map_or("--override".to_owned(), |line| format!("line {line}"))
+}
+
+/// Returns whether a key can be printed. Each further line of a multi-line secret without
+/// backslashes parses as a key, so an unknown key must look like `dotted.name=value`.
+fn is_printable(key: &str, value: &Value) -> bool {
+    let is_plain = key.bytes().all(|c| c.is_ascii_alphanumeric() || b"._-".contains(&c));
+    let has_value = !value.text.trim_matches(['=', ' ']).is_empty();
+    key.len() <= 120 && (keys::is_known(key) || (is_plain && key.contains('.') && has_value))
+}
+
+/// Returns warnings about lines that probably do not have the intended effect.
+pub(super) fn warnings(properties: &Properties, listeners: &[ListenerName]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mut unknown = Vec::new();
+    for (key, value) in &properties.values {
+        match key.strip_prefix(BOM) {
+            Some(rest) if rest.is_empty() || rest.starts_with(['#', '!']) => {}
+            Some(_) if value.line == Some(1) => warnings.push(BOM_ADVICE.to_owned()),
+            _ if keys::support(key, listeners) == Support::Unknown => unknown.push((key, value)),
+            _ => {}
+        }
+    }
+    let describe = |&(key, value): &(&String, &Value)| match keys::nearest(key) {
+        Some(near) => format!("{key} (did you mean {near}?)"),
+        None if is_printable(key, value) => key.clone(),
+        None => format!("the key from {}", origin(value)),
+    };
+    let mut names: Vec<String> = unknown.iter().take(MAX_UNKNOWN).map(describe).collect();
+    if unknown.len() > MAX_UNKNOWN {
+        names.push(format!("and {} more", unknown.len() - MAX_UNKNOWN));
+    }
+    if !names.is_empty() {
+        warnings.push(format!("unknown keys are ignored: {}", names.join(", ")));
+    }
+    for key in directories::KEYS {
+        let path = properties.get(key).unwrap_or("");
+        if path.starts_with(['"', '\'', '~']) || path.contains(" #") || path.contains('$') {
+            warnings.push(format!(
+                "{key} is used literally: quotes, ~, $ and trailing comments are part of the path"
+            ));
+        }
+    }
+    let file = properties.file.display();
+    warnings.iter().map(|warning| escape(&format!("{file}: {warning}")).into_owned()).collect()
+}

@@ -1,0 +1,24 @@
+//! Line output for all commands. Control characters are escaped here, so that text from peers,
+//! files and records cannot control the terminal or add lines.
+
+use std::io::{self, Write};
+
+use quorate_server::text::escape;
+
+use crate::failure::Failure;
+
+/// Prints exactly one line. A closed pipe ends the command.
+pub(crate) fn say(out: &mut dyn Write, line: &str) -> Result<(), Failure> {
+    writeln!(out, "{}", escape(line))
+        .map_err(|error| Failure::new(format!("cannot write to stdout: {error}")))
+}
+
+/// Prints text whose line breaks are the command's own.
+pub(crate) fn say_lines(out: &mut dyn Write, text: &str) -> Result<(), Failure> {
+    text.split('\n').try_for_each(|line| say(out, line))
+}
+
+/// Prints exactly one line on stderr. A closed stderr does not interrupt the command.
+pub(crate) fn note(line: &str) {
+    let _ = say(&mut io::stderr(), line);
+}
