@@ -6,6 +6,8 @@ pub(crate) mod format;
 pub(crate) mod generate;
 pub(crate) mod info;
 pub(crate) mod log;
+pub(crate) mod metadata;
+pub(crate) mod migrate;
 pub(crate) mod quorum;
 pub(crate) mod run;
 pub(crate) mod snapshot;

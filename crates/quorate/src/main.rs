@@ -8,6 +8,7 @@ mod commands;
 mod counts;
 mod directories;
 mod failure;
+mod replay;
 mod secrets;
 mod terminal;
 mod units;
@@ -18,7 +19,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use quorate_server::uuid;
 
-use crate::commands::{config, dev, format, info, log, quorum, run, snapshot};
+use crate::commands::{config, dev, format, info, log, metadata, migrate, quorum, run, snapshot};
 use crate::failure::{Exit, Failure};
 use crate::terminal::say;
 
@@ -56,6 +57,11 @@ enum Command {
     /// Reads the files of a metadata log.
     #[command(subcommand)]
     Log(log::Command),
+    /// Shows the brokers, controllers, topics, configs, ACLs and features of a cluster.
+    Metadata(metadata::Args),
+    /// Prepares the replacement of a Java controller.
+    #[command(subcommand)]
+    Migrate(migrate::Command),
     /// Prints a random UUID to use as a cluster id or a directory id.
     RandomUuid,
     /// Runs a Kafka controller until SIGTERM or SIGINT.
@@ -93,6 +99,8 @@ fn main() -> ExitCode {
         Command::Format(args) => format::run(args, out),
         Command::Info(args) => info::run(args, out),
         Command::Log(command) => log::run(command, out),
+        Command::Metadata(args) => metadata::run(args, out),
+        Command::Migrate(command) => migrate::run(command, out),
         Command::RandomUuid => {
             uuid::random().map_err(Failure::from).and_then(|id| say(out, &id.to_string()))
         }

@@ -6,6 +6,7 @@ mod disk_failure;
 mod format;
 mod host;
 mod log;
+mod metadata;
 mod run;
 mod server;
 mod snapshot;

@@ -1,0 +1,147 @@
+//! `quorate metadata`: shows the cluster metadata as tables or JSON.
+
+mod sections;
+
+use std::io::{self, BufWriter, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::ValueEnum as _;
+use quorate_server::text::escape;
+use serde_json::Value;
+
+use self::sections::{Section, View};
+use crate::failure::Failure;
+use crate::{client, replay};
+
+/// A longer cell does not widen its column.
+const MAX_COLUMN_WIDTH: usize = 60;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  quorate metadata --bootstrap-controller localhost:9093
+  quorate metadata partitions configs --topic orders --directory /var/lib/quorate
+  quorate metadata acls --json --snapshot 00000000000000000208-0000000001.checkpoint
+
+The source can be Quorate or Apache Kafka, and is never changed. A quorum or a snapshot
+gives committed metadata. A directory may be behind the leader, or end in records that
+are not committed. Passwords are shown as [hidden], and SCRAM keys are omitted.
+
+Exit codes: 0 success; 1 the metadata cannot be read, or the topic does not exist.")]
+pub(crate) struct Args {
+    /// The sections to show [default: all except partitions]
+    #[arg(value_enum, value_name = "SECTION")]
+    sections: Vec<Section>,
+    #[command(flatten)]
+    source: Source,
+    /// Show all sections, including partitions.
+    #[arg(long, conflicts_with = "sections")]
+    all: bool,
+    /// Limit topics, partitions and configs to this topic, and show those sections by default.
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+    /// Print one JSON object with `endOffset`, `epoch` and an array for each section.
+    #[arg(long)]
+    json: bool,
+    /// How long to wait for a leader, in seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    timeout: u16,
+}
+
+#[derive(Debug, clap::Args)]
+#[group(required = true, multiple = false)]
+struct Source {
+    /// Read from the leader of a running quorum, found through these controllers.
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    bootstrap_controller: Vec<String>,
+    /// Read the metadata log directory of a controller or broker, which may be running.
+    #[arg(short, long, value_name = "DIR")]
+    directory: Option<PathBuf>,
+    /// Read a snapshot file.
+    #[arg(short, long, value_name = "FILE")]
+    snapshot: Option<PathBuf>,
+}
+
+pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
+    let replay = match &args.source {
+        Source { directory: Some(dir), .. } => replay::files::directory(dir)?,
+        Source { snapshot: Some(file), .. } => replay::files::snapshot(file)?,
+        Source { bootstrap_controller, .. } => {
+            let admin = client::admin(bootstrap_controller, args.timeout.into())?;
+            replay::quorum::read(&admin, Duration::from_secs(args.timeout.into()))?
+        }
+    };
+    let view = View::new(&replay, args.topic.as_deref())?;
+    let mut sections = Section::value_variants().to_vec();
+    sections.retain(|section| match section {
+        _ if args.all => true,
+        _ if !args.sections.is_empty() => args.sections.contains(section),
+        Section::Topics | Section::Configs => true,
+        Section::Partitions => args.topic.is_some(),
+        _ => args.topic.is_none(),
+    });
+    let mut out = BufWriter::new(out);
+    let print = if args.json { print_json } else { print_tables };
+    print(&view, &sections, &mut out)
+        .and_then(|()| out.flush())
+        .map_err(|error| Failure::new(format!("cannot write to stdout: {error}")))
+}
+
+/// Writes row by row, because there may be millions of partitions.
+fn print_json(view: &View<'_>, sections: &[Section], out: &mut dyn Write) -> io::Result<()> {
+    write!(out, r#"{{"endOffset":{},"epoch":{}"#, view.replay.end.offset, view.replay.end.epoch)?;
+    for section in sections {
+        write!(out, r#","{}":["#, section.name())?;
+        for (index, row) in view.rows(*section).enumerate() {
+            write!(out, "{}{}", if index > 0 { "," } else { "" }, escape(&row.to_string()))?;
+        }
+        write!(out, "]")?;
+    }
+    writeln!(out, "}}")
+}
+
+fn print_tables(view: &View<'_>, sections: &[Section], out: &mut dyn Write) -> io::Result<()> {
+    let end = view.replay.end;
+    writeln!(out, "Metadata up to offset {}, epoch {}", end.offset, end.epoch)?;
+    for &section in sections {
+        let Some(Value::Object(first)) = view.rows(section).next() else {
+            writeln!(out, "\n{}: none", section.name())?;
+            continue;
+        };
+        let header: Vec<String> =
+            first.keys().map(|key| key[..1].to_uppercase() + &key[1..]).collect();
+        let cells =
+            |row: Value| row.as_object().into_iter().flatten().map(|(_, v)| cell(v)).collect();
+        let lines = || std::iter::once(header.clone()).chain(view.rows(section).map(cells));
+        let mut widths = vec![0; header.len()];
+        for line in lines() {
+            for (width, cell) in widths.iter_mut().zip(line) {
+                *width = cell.chars().count().clamp(*width, MAX_COLUMN_WIDTH);
+            }
+        }
+        writeln!(out, "\n{}:", section.name())?;
+        for line in lines() {
+            let padded = line.iter().zip(&widths).map(|(cell, width)| format!("  {cell:width$}"));
+            writeln!(out, "{}", padded.collect::<String>().trim_end())?;
+        }
+    }
+    Ok(())
+}
+
+fn cell(value: &Value) -> String {
+    let text = match value {
+        Value::Null => String::new(),
+        Value::String(text) => escape(text).into_owned(),
+        Value::Array(values) => values.iter().map(cell).collect::<Vec<_>>().join(","),
+        // A quota's entity, in which null is the default for that entity type.
+        Value::Object(entity) => {
+            let pair = |(key, name): (_, &Value)| {
+                format!("{key}={}", name.as_str().unwrap_or("<default>"))
+            };
+            escape(&entity.iter().map(pair).collect::<Vec<_>>().join(",")).into_owned()
+        }
+        other => other.to_string(),
+    };
+    if text.is_empty() { "-".to_owned() } else { text }
+}

@@ -1,0 +1,129 @@
+//! Rebuilds the cluster metadata from a directory, a snapshot or a running quorum. Nothing is
+//! locked or changed.
+
+pub(crate) mod files;
+pub(crate) mod quorum;
+
+use std::fmt::Display;
+
+use bytes::Bytes;
+use quorate_core::{Epoch, Offset, OffsetAndEpoch};
+use quorate_metadata::{ApplyError, Metadata, MetadataImage};
+use quorate_storage::checkpoint::BOOTSTRAP;
+use quorate_wire::batch::{self, Batch};
+use quorate_wire::control::{ControlRecord, VotersRecordVoter};
+use quorate_wire::metadata::MetadataRecord;
+
+use crate::failure::Failure;
+use crate::secrets;
+
+/// The state after a snapshot and the batches that follow it.
+pub(crate) struct Replay {
+    image: MetadataImage,
+    /// The end of the last batch.
+    pub(crate) end: OffsetAndEpoch,
+    pub(crate) quorum: Quorum,
+}
+
+/// The state in the control records.
+#[derive(Default)]
+pub(crate) struct Quorum {
+    pub(crate) kraft_version: i16,
+    /// Empty in a static quorum.
+    pub(crate) voters: Vec<VotersRecordVoter>,
+}
+
+impl From<ApplyError> for Failure {
+    fn from(error: ApplyError) -> Failure {
+        Failure::new(format!("cannot replay the metadata: {error}"))
+            .next("Quorate reads the records of Kafka up to 4.4; `quorate log dump` shows this one")
+    }
+}
+
+fn failure(error: impl Display) -> Failure {
+    Failure::new(error.to_string())
+}
+
+impl Quorum {
+    /// Applies the control records of a batch, and returns its data records.
+    fn read(&mut self, batch: &Batch) -> Result<Vec<(Offset, Bytes)>, Failure> {
+        for (_, record) in batch::control_records(batch).map_err(failure)? {
+            match record {
+                ControlRecord::KRaftVersion(record) => self.kraft_version = record.kraft_version,
+                ControlRecord::Voters(record) => self.voters = record.voters,
+                _ => {}
+            }
+        }
+        let records = batch.records().map_err(failure)?.filter(|_| !batch.is_control());
+        let data = records.map(|record| {
+            let record = record.map_err(failure)?;
+            Ok((Offset(record.offset), batch.bytes().slice_ref(record.value.unwrap_or_default())))
+        });
+        data.collect()
+    }
+}
+
+impl Replay {
+    fn new() -> Replay {
+        Replay { image: MetadataImage::default(), end: BOOTSTRAP, quorum: Quorum::default() }
+    }
+
+    /// Replaces the metadata with that of a snapshot.
+    fn load(
+        &mut self,
+        id: OffsetAndEpoch,
+        batches: impl Iterator<Item = Result<Batch, Failure>>,
+    ) -> Result<(), Failure> {
+        let values = batches.flat_map(|batch| match batch.and_then(|b| self.quorum.read(&b)) {
+            Ok(records) => records.into_iter().map(|(_, value)| Ok(value)).collect(),
+            Err(failure) => vec![Err(failure)],
+        });
+        self.image.load(id, values)?;
+        self.end = id;
+        Ok(())
+    }
+
+    /// Applies the next batch of the log. Batches that the snapshot covers are skipped.
+    fn apply(&mut self, batch: &Batch) -> Result<(), Failure> {
+        let end = OffsetAndEpoch::new(Offset(batch.end_offset()), Epoch(batch.leader_epoch()));
+        if end.offset <= self.end.offset {
+            return Ok(());
+        }
+        if batch.base_offset() != self.end.offset.0 || end.epoch < self.end.epoch {
+            let (before, base, epoch) = (self.end, batch.base_offset(), end.epoch);
+            return Err(failure(format!("the log jumps from {before} to {base}@{epoch}"))
+                .next("check the node's directory with `quorate log verify`"));
+        }
+        let records = self.quorum.read(batch)?;
+        self.image.apply(end, records.iter().map(|(offset, value)| (*offset, &value[..])))?;
+        self.end = end;
+        Ok(())
+    }
+
+    /// Discards a transaction that is still open, as a new leader would.
+    fn finish(mut self) -> Result<Replay, Failure> {
+        if self.image.transaction_start().is_some() {
+            let abort = MetadataRecord::AbortTransaction(Default::default());
+            let abort = abort.encode(0).map_err(failure)?;
+            self.image.apply(self.end, [(self.end.offset, &abort[..])])?;
+        }
+        Ok(self)
+    }
+
+    pub(crate) fn metadata(&self) -> &Metadata {
+        self.image.latest()
+    }
+
+    /// Returns the current records other than topics and partitions, with secrets masked.
+    pub(crate) fn records(&self) -> Result<Vec<MetadataRecord>, Failure> {
+        let mut records = Vec::new();
+        for value in self.image.snapshot().into_iter().flatten() {
+            let (mut record, _) = MetadataRecord::decode(value).map_err(failure)?;
+            if !matches!(record, MetadataRecord::Topic(_) | MetadataRecord::Partition(_)) {
+                secrets::mask(&mut record);
+                records.push(record);
+            }
+        }
+        Ok(records)
+    }
+}

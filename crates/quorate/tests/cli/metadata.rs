@@ -1,0 +1,261 @@
+//! `quorate metadata` and `quorate migrate check`, on directories that Kafka wrote.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use quorate_wire::batch::{batches, encode_data};
+use quorate_wire::metadata::{
+    ConfigRecord, FeatureLevelRecord, MetadataRecord, ZkMigrationStateRecord,
+};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::{Home, LEADER, quorate, text, wait_until};
+
+const SEGMENT: &str = "n1/__cluster_metadata-0/00000000000000000000.log";
+
+fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let read = |path: PathBuf| match path.is_dir() {
+        true => contents(&path),
+        false => [(path.clone(), fs::read(path).unwrap())].into(),
+    };
+    paths.flat_map(read).collect()
+}
+
+/// A copy of the directories of a Kafka cluster.
+struct Tree(TempDir);
+
+impl Tree {
+    fn new(name: &str) -> Tree {
+        let tree = Tree(tempfile::tempdir().unwrap());
+        let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testdata/dirs").join(name);
+        // The damaged trees have no configuration of their own.
+        let config = fs::read(from.join("../run-killed/n1.properties")).unwrap();
+        fs::write(tree.path("n1.properties"), config).unwrap();
+        for (path, bytes) in contents(&from) {
+            let to = tree.0.path().join(path.strip_prefix(&from).unwrap());
+            fs::create_dir_all(to.parent().unwrap()).unwrap();
+            fs::write(to, bytes).unwrap();
+        }
+        tree
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.path().join(name).display().to_string()
+    }
+
+    fn append(&self, records: &[MetadataRecord]) {
+        let mut log = fs::read(self.path(SEGMENT)).unwrap();
+        let last = batches(log.clone().into()).last().unwrap().unwrap();
+        let values: Vec<_> = records.iter().map(|record| record.encode(0).unwrap()).collect();
+        log.extend(encode_data(last.end_offset(), last.leader_epoch(), 0, &values));
+        fs::write(self.path(SEGMENT), log).unwrap();
+    }
+
+    /// Runs `migrate check` for node 1, which must change nothing.
+    fn check(&self, overrides: &[&str]) -> Value {
+        let before = contents(self.0.path());
+        let (file, dir) = (self.path("n1.properties"), format!("log.dirs={}", self.path("n1")));
+        let mut args = vec!["migrate", "check", "--json", "-c", &file, "--override", &dir];
+        args.extend(overrides.iter().flat_map(|pair| ["--override", pair]));
+        let output = quorate(args);
+        let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(output.status.code(), Some(i32::from(report["ready"] != true)));
+        assert!(before == contents(self.0.path()), "the files have changed");
+        report
+    }
+}
+
+fn broker_config(name: &str, value: &str) -> MetadataRecord {
+    let (name, value) = (name.to_owned(), Some(value.to_owned()));
+    MetadataRecord::Config(ConfigRecord { resource_type: 4, name, value, ..Default::default() })
+}
+
+#[track_caller]
+fn show(args: &[&str]) -> String {
+    let output = quorate([&["metadata"], args].concat());
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    text(&output.stdout)
+}
+
+/// Returns all sections, without the position in the log.
+#[track_caller]
+fn all(flag: &str, source: &str) -> Value {
+    let mut all: Value = serde_json::from_str(&show(&["--all", "--json", flag, source])).unwrap();
+    assert!(all["endOffset"].take().is_i64() && all["epoch"].take().is_i64());
+    all
+}
+
+#[test]
+fn a_directory_shows_the_result_of_its_records() {
+    let tree = Tree::new("run-full");
+    let shown = all("--directory", &tree.path("n1"));
+    assert_eq!(shown, all("--directory", &tree.path("n2/__cluster_metadata-0")));
+    for (section, count, row) in [
+        ("features", 7, json!({"name": "metadata.version", "level": 33, "release": "4.4-IV2"})),
+        (
+            "controllers",
+            3,
+            json!({"id": 2, "voter": true, "listeners": ["CONTROLLER://127.0.0.1:21002"]}),
+        ),
+        ("brokers", 1, json!({"id": 4, "epoch": 31, "fenced": true})),
+        ("topics", 15, json!({"name": "plain-001", "id": "CgH2uVv1RjWAliwYsuaLLQ"})),
+        ("configs", 11, json!({"resourceType": "BROKER", "name": "num.io.threads", "value": "6"})),
+        ("acls", 1, json!({"patternType": "PREFIXED", "operation": "READ", "permission": "ALLOW"})),
+        ("quotas", 1, json!({"entity": {"client-id": null, "user": "bob"}, "value": 12.25})),
+        ("users", 1, json!({"name": "alice", "mechanism": "SCRAM-SHA-256", "iterations": 8192})),
+    ] {
+        let rows = shown[section].as_array().unwrap();
+        let matches = |found: &Value| row.as_object().unwrap().iter().all(|(k, v)| found[k] == *v);
+        assert!(rows.len() == count && rows.iter().any(matches), "{}", shown[section]);
+    }
+    assert_eq!(
+        show(&["configs", "--topic", "plain-001", "-d", &tree.path("n1")])
+            .split_once("\n\n")
+            .unwrap()
+            .1,
+        "configs:\n  ResourceType  ResourceName  Name          Value\n  \
+         TOPIC         plain-001     retention.ms  3600000\n"
+    );
+}
+
+#[test]
+fn kafkas_snapshot_equals_the_replay_of_its_log() {
+    let tree = Tree::new("run-snapshot-4.4.0");
+    let log_dir = tree.path("n1/__cluster_metadata-0");
+    let snapshot = all("--snapshot", &format!("{log_dir}/{:020}-{:010}.checkpoint", 334, 1));
+    let (current, files) = (all("--directory", &log_dir), contents(log_dir.as_ref()));
+    let segments = files.into_iter().filter(|(path, _)| path.to_str().unwrap().contains(".log"));
+    let log: Vec<_> = segments.flat_map(|(_, bytes)| batches(bytes.into()).flatten()).collect();
+    for (end, expected) in [(334, snapshot), (i64::MAX, current)] {
+        let prefix = log.iter().filter(|batch| batch.end_offset() <= end);
+        let bytes: Vec<u8> = prefix.flat_map(|batch| batch.bytes().clone()).collect();
+        fs::write(tree.path("00000000000000000000.log"), bytes).unwrap();
+        assert_eq!(all("--directory", &tree.path("")), expected);
+        assert_ne!(expected["controllers"], json!([]));
+    }
+}
+
+#[test]
+fn secrets_control_characters_and_open_transactions_are_not_shown() {
+    let tree = Tree::new("run-full");
+    tree.append(&[
+        broker_config("listener.name.a.ssl.keystore.password", "SECRET"),
+        broker_config("plugin.token", "SECRET"),
+        broker_config("compression.type", "a\x1b\u{9b}\nb"),
+        MetadataRecord::BeginTransaction(Default::default()),
+        broker_config("num.io.threads", "UNFINISHED"),
+    ]);
+    let dir = tree.path("n1");
+    for output in [show(&["-d", &dir]), show(&["--json", "-d", &dir])] {
+        assert_eq!(output.matches("[hidden]").count(), 2);
+        assert!(output.contains(r"a\u001b\u009b\nb"), "{output}");
+        assert!(!["SECRET", "UNFINISHED", "uTUNEPWz"].iter().any(|text| output.contains(text)));
+    }
+    assert!(!text(&quorate(["log", "dump", &tree.path(SEGMENT)]).stdout).contains("SECRET"));
+}
+
+#[test]
+fn unusable_sources_are_errors_and_new_directories_are_not() {
+    let (damaged, gap) = (Tree::new("damaged-first-segment"), Tree::new("run-killed"));
+    fs::remove_file(gap.path("n1/__cluster_metadata-0/00000000000000000098.log")).unwrap();
+    for (flag, path, reason) in [
+        ("-d", damaged.path("n1"), "00000000000000000000.log"),
+        ("-d", gap.path("n1"), "the log jumps from 98"),
+        ("-d", gap.path(""), "is not a metadata log directory"),
+        ("-s", gap.path("n1"), "is not a snapshot file"),
+        ("-s", gap.path(SEGMENT), "00000000000000000000.log"),
+    ] {
+        let output = quorate(["metadata", flag, &path]);
+        assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{path}");
+        assert!(text(&output.stderr).contains(reason), "{}", text(&output.stderr));
+    }
+    for name in ["format-4.0.0-scram", "format-4.4.0-scram"] {
+        assert_eq!(all("-d", &Tree::new(name).path("n1"))["users"][1]["name"], "bob");
+    }
+}
+
+#[test]
+fn a_running_quorum_shows_the_same_as_its_directory() {
+    let mut home = Home::formatted("");
+    let (endpoint, dir) = (home.endpoint(), home.data().display().to_string());
+    // Enough data for the log and the snapshot to need several requests each.
+    home.start(&["--workload", "keys=50,size=30000,rate=100"]);
+    wait_until("all keys", || all("-d", &dir)["configs"].as_array().unwrap().len() > 50);
+    let check = quorate(["migrate", "check", &home.config()]);
+    assert!(check.status.success(), "{}", text(&check.stdout));
+    home.stop();
+    home.start(&[]);
+    home.wait_for(LEADER);
+    let from_log = all("--bootstrap-controller", &endpoint);
+    assert!(from_log["configs"] == all("-d", &dir)["configs"]);
+    let create = ["snapshot", "create", "--bootstrap-controller", &endpoint];
+    wait_until("a snapshot", || quorate(create).status.success());
+    assert!(all("--bootstrap-controller", &endpoint)["configs"] == from_log["configs"]);
+}
+
+#[test]
+fn kafkas_controllers_are_ready_to_migrate() {
+    for (name, quorum) in [
+        ("run-plain-4.0.0", "dynamic"),
+        ("run-plain-4.2.1", "dynamic"),
+        ("run-snapshot-4.4.0", "dynamic"),
+        ("run-full", "dynamic"),
+        ("run-killed", "dynamic"),
+        ("run-static", "static"),
+        ("run-static-upgraded", "dynamic"),
+        ("damaged-torn-tail", "dynamic"),
+    ] {
+        let report = Tree::new(name).check(&[]);
+        assert!(report["ready"] == true && report["quorum"] == quorum, "{name}: {report}");
+    }
+    for name in ["damaged-first-segment", "damaged-newest-segment", "damaged-epoch-higher"] {
+        let report = Tree::new(name).check(&[]);
+        assert!(report["problems"][0].to_string().contains("log verify"), "{name}: {report}");
+    }
+}
+
+#[test]
+fn migrate_check_lists_all_problems_at_once() {
+    let tree = Tree::new("run-full");
+    let unknown = Default::default;
+    tree.append(&[
+        MetadataRecord::FeatureLevel(FeatureLevelRecord {
+            name: "future.version".into(),
+            feature_level: 1,
+            unknown: unknown(),
+        }),
+        MetadataRecord::ZkMigrationState(ZkMigrationStateRecord {
+            zk_migration_state: 1,
+            unknown: unknown(),
+        }),
+        broker_config("max.connections.per.ip", "9"),
+        broker_config("max.connections", "90"),
+    ]);
+    let report = tree.check(&[
+        "internal.metadata.max.batch.size.in.bytes=9999999",
+        "process.roles=broker,controller",
+        "listener.security.protocol.map=CONTROLLER:SSL",
+        "create.topic.policy.class.name=com.example.Policy",
+        "node.id=2",
+        "max.connections=90",
+    ]);
+    let expected = [
+        "max.batch.size",
+        "process.roles",
+        "protocol SSL",
+        "com.example.Policy",
+        "belongs to node 1",
+        "future.version",
+        "ZooKeeper",
+        "max.connections.per.ip=9",
+    ];
+    let problems = report["problems"].as_array().unwrap();
+    assert_eq!(problems.len(), expected.len(), "{report}");
+    for (problem, expected) in problems.iter().zip(expected) {
+        assert!(problem["message"].as_str().unwrap().contains(expected), "{problem}");
+        assert!(!problem["nextStep"].as_str().unwrap().is_empty());
+    }
+}
