@@ -232,7 +232,7 @@ fn wait_for_bootstrap(home: &Home) {
     wait_until("the bootstrap transaction ends", || has_whole_beginning(home));
 }
 
-/// B090: files of every age, needed or not.
+/// Covers bootstrap files of old and future releases, whether or not the node needs them.
 #[test]
 fn a_bootstrap_file_is_refused_where_it_is_needed_and_of_no_use() {
     let written = |home: &Home, content: &[u8]| {
