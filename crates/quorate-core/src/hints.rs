@@ -1,8 +1,8 @@
 //! What the network knows early, and what is made of it: a peer refused, reset, timed out, or cannot be sent a
 //! message.
 //!
-//! A death that shows on the socket is a hint (protocol reference 10), if the leader has answered before: an endpoint that never did
-//! may be somebody's lie. When the connection to the leader is reset, a new one is
+//! A death that shows on the socket is a hint (protocol reference 10), if the leader has answered before or is stored
+//! in `quorum-state`: any other endpoint may be wrong. When the connection to the leader is reset, a new one is
 //! tried at once; when that is refused, nothing listens where the leader was. Then this voter no longer vouches for the leader
 //! (it would grant a PreVote), and campaigns after `δ / 4 + rank × δ` and some jitter, rank counted among the other
 //! voters by id. A round that is not won within a few δ, or that the leader itself refuses, leads back to Follower with the
@@ -20,7 +20,7 @@ use core::time::Duration;
 use crate::config::Config;
 use crate::ids::{Instant, NodeId};
 use crate::io::Destination;
-use crate::message::Unreachable;
+use crate::message::{ErrorCode, Unreachable};
 use crate::outbox::{RequestKind, Turn};
 use crate::replica::Replica;
 use crate::role::{Early, Role};
@@ -46,6 +46,9 @@ impl Replica {
         kind: RequestKind,
         why: Unreachable,
     ) {
+        if why == Unreachable::TopLevel(ErrorCode::INCONSISTENT_CLUSTER_ID) {
+            self.raise_cluster_id_mismatch(turn.now, peer);
+        }
         match self.unreachable.get_mut(&peer) {
             // The Fetches tell more of the leader.
             _ if peer == Destination::LEADER => {}
@@ -129,7 +132,7 @@ impl Replica {
     /// δ: the configured one, or what a nominee needs until the others have its vote request, where that takes longer: a
     /// new connection, a round of pre-votes, a write; and the same write again for good measure. Where hints are turned off
     /// hand-overs need one still.
-    fn delay_unit(&self) -> Duration {
+    pub(crate) fn delay_unit(&self) -> Duration {
         let Config { hint_delay, retry_backoff, .. } = &self.config;
         let least = if hint_delay.is_zero() { retry_backoff } else { hint_delay };
         let measured = self.outbox.round_trip() * ROUND_TRIPS + self.outbox.write_time() * 2;

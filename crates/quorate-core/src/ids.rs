@@ -80,12 +80,25 @@ impl Epoch {
     /// Differs from Kafka: it steps past the end of int32 and stops.
     pub const MAX: Epoch = Epoch(i32::MAX - 1024);
 
-    /// Whether a replica of this epoch may believe that another one has come. In the upper half of int32 epochs
-    /// grow by elections alone, or one packet from anybody would use them up for good.
+    /// Whether a request may move a replica from this epoch to `other`. Jumps are small in the upper
+    /// half of the range, so that one request cannot use up the epochs.
     pub fn may_jump_to(self, other: Epoch) -> bool {
         const HALF: Epoch = Epoch(1 << 30);
         const ELECTIONS: i32 = 1024;
         other <= HALF || (other <= Epoch::MAX && other.0.saturating_sub(self.0) <= ELECTIONS)
+    }
+
+    /// The epoch to enter when a response reports `other`, or `None` if it is implausible.
+    ///
+    /// A response comes from a peer that the replica chose, so any real epoch must be reachable.
+    /// One response still uses at most half of the remaining epochs; further ones close the gap.
+    pub(crate) fn step_towards(self, other: Epoch, has_leader: bool) -> Option<Epoch> {
+        // A Java peer adopts any epoch from one request, so the last ones need an elected leader.
+        let limit = if has_leader { Epoch::MAX } else { Epoch(Epoch::MAX.0 - (1 << 20)) };
+        if self.may_jump_to(other) {
+            return Some(other);
+        }
+        (other <= limit).then(|| other.min(Epoch(self.0.midpoint(Epoch::MAX.0))))
     }
 
     /// The epoch after this one, or none at [`Epoch::MAX`].

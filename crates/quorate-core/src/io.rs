@@ -395,7 +395,7 @@ pub struct IntegrityFault {
     pub leader: NodeId,
     /// In which epoch.
     pub epoch: Epoch,
-    /// Where it says that the logs part.
+    /// Where the logs diverge. Equals `log_end` if they differ at an unknown offset below it.
     pub diverging: OffsetAndEpoch,
     /// This replica's high watermark.
     pub high_watermark: Offset,
@@ -434,12 +434,24 @@ pub enum Timeout {
 
 impl fmt::Display for IntegrityFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "leader {} of epoch {} says that our logs part at {}, but ours is committed up to {} and ends at {}: \
-             committed records are lost on one side. This node votes and fetches no more. Compare both logs, then \
-             format the directory that is wrong",
-            self.leader, self.epoch, self.diverging, self.high_watermark, self.log_end
+        let IntegrityFault { leader, epoch, diverging, high_watermark, log_end } = self;
+        if diverging == log_end {
+            write!(
+                f,
+                "the log of leader {leader} (epoch {epoch}) has other voters at {log_end} than \
+                 this node's log: separate quorums wrote two histories"
+            )?;
+        } else {
+            write!(
+                f,
+                "the log of leader {leader} (epoch {epoch}) diverges at {diverging}, but this \
+                 node's log is committed up to {high_watermark} and ends at {log_end}: one side \
+                 has lost committed records"
+            )?;
+        }
+        f.write_str(
+            ". This node has stopped voting and fetching. Back up both directories and compare \
+             them with `quorate log dump`",
         )
     }
 }

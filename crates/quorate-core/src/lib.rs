@@ -11,10 +11,12 @@
 
 extern crate alloc;
 
+pub mod alarms;
 mod append;
 mod chance;
 pub mod config;
 mod hints;
+mod identity;
 pub mod ids;
 pub mod io;
 mod link;
@@ -29,6 +31,7 @@ mod role;
 mod rpc;
 mod start;
 mod timeout;
+mod turns;
 pub mod voters;
 
 pub use ids::{

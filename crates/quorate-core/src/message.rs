@@ -23,27 +23,52 @@ use crate::voters::VoterSet;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ErrorCode(pub i16);
 
-#[allow(missing_docs)] // The names are the documentation: Kafka's own.
-impl ErrorCode {
-    pub const UNKNOWN_SERVER_ERROR: ErrorCode = ErrorCode(-1);
-    pub const NONE: ErrorCode = ErrorCode(0);
-    pub const UNKNOWN_TOPIC_OR_PARTITION: ErrorCode = ErrorCode(3);
-    pub const NOT_LEADER_OR_FOLLOWER: ErrorCode = ErrorCode(6);
-    pub const REQUEST_TIMED_OUT: ErrorCode = ErrorCode(7);
-    pub const BROKER_NOT_AVAILABLE: ErrorCode = ErrorCode(8);
-    pub const NETWORK_EXCEPTION: ErrorCode = ErrorCode(13);
-    pub const CLUSTER_AUTHORIZATION_FAILED: ErrorCode = ErrorCode(31);
-    pub const UNSUPPORTED_VERSION: ErrorCode = ErrorCode(35);
-    pub const INVALID_REQUEST: ErrorCode = ErrorCode(42);
-    pub const FENCED_LEADER_EPOCH: ErrorCode = ErrorCode(74);
-    pub const UNKNOWN_LEADER_EPOCH: ErrorCode = ErrorCode(75);
-    pub const INVALID_UPDATE_VERSION: ErrorCode = ErrorCode(95);
-    pub const SNAPSHOT_NOT_FOUND: ErrorCode = ErrorCode(98);
-    pub const POSITION_OUT_OF_RANGE: ErrorCode = ErrorCode(99);
-    pub const INCONSISTENT_CLUSTER_ID: ErrorCode = ErrorCode(104);
-    pub const INVALID_VOTER_KEY: ErrorCode = ErrorCode(125);
-    pub const DUPLICATE_VOTER: ErrorCode = ErrorCode(126);
-    pub const VOTER_NOT_FOUND: ErrorCode = ErrorCode(127);
+macro_rules! error_codes {
+    ($($name:ident = $code:literal,)*) => {
+        #[allow(missing_docs)] // The names are the documentation: Kafka's own.
+        impl ErrorCode {
+            $(pub const $name: ErrorCode = ErrorCode($code);)*
+
+            /// Returns Kafka's name for the code, if the Raft RPCs use it.
+            pub fn name(self) -> Option<&'static str> {
+                match self.0 {
+                    $($code => Some(stringify!($name)),)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+error_codes! {
+    UNKNOWN_SERVER_ERROR = -1,
+    NONE = 0,
+    UNKNOWN_TOPIC_OR_PARTITION = 3,
+    NOT_LEADER_OR_FOLLOWER = 6,
+    REQUEST_TIMED_OUT = 7,
+    BROKER_NOT_AVAILABLE = 8,
+    NETWORK_EXCEPTION = 13,
+    CLUSTER_AUTHORIZATION_FAILED = 31,
+    UNSUPPORTED_VERSION = 35,
+    INVALID_REQUEST = 42,
+    FENCED_LEADER_EPOCH = 74,
+    UNKNOWN_LEADER_EPOCH = 75,
+    INVALID_UPDATE_VERSION = 95,
+    SNAPSHOT_NOT_FOUND = 98,
+    POSITION_OUT_OF_RANGE = 99,
+    INCONSISTENT_CLUSTER_ID = 104,
+    INVALID_VOTER_KEY = 125,
+    DUPLICATE_VOTER = 126,
+    VOTER_NOT_FOUND = 127,
+}
+
+impl core::fmt::Display for ErrorCode {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        match self.name() {
+            Some(name) => f.write_str(name),
+            None => write!(f, "error code {}", self.0),
+        }
+    }
 }
 
 /// A request from one replica, or from a tool, to another.

@@ -7,6 +7,7 @@ use core::fmt;
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
+use crate::alarms::Incidents;
 use crate::chance::Chance;
 use crate::config::{Config, Recovered};
 use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
@@ -54,6 +55,11 @@ pub struct Replica {
     pub(crate) chance: Chance,
     pub(crate) integrity_fault: Option<IntegrityFault>,
     pub(crate) last_round: Option<ElectionRound>,
+    pub(crate) incidents: Incidents,
+    /// The earliest time to request pre-votes; see `turns.rs`.
+    pub(crate) pre_votes_at: Instant,
+    /// The bootstrap servers are all other nodes, and none has responded yet.
+    pub(crate) needs_bootstrap_response: bool,
     pub(crate) unreachable: BTreeMap<NodeId, (Unreachable, Instant)>,
     pub(crate) leaderless_since: Option<Instant>,
     /// What the quorum-state file holds once all writes are done.
@@ -132,6 +138,9 @@ impl Hash for Replica {
             chance,
             integrity_fault,
             last_round: _,
+            incidents: _,
+            pre_votes_at: _,
+            needs_bootstrap_response: _,
             unreachable: _,
             leaderless_since: _,
             persisted,
@@ -142,6 +151,7 @@ impl Hash for Replica {
         } = self;
         // The configuration never changes: it is enough to say whose it is.
         (config.node, epoch, voted, role, log, voters, repair).hash(state);
+        self.awaits_bootstrap().hash(state);
         (high_watermark, committed, outbox, chance, integrity_fault).hash(state);
         (persisted, announced_leader, storage_failed, shutdown).hash(state);
         (was_voter, removed_at, finishing, slice_bytes, spoiled).hash(state);
@@ -287,6 +297,9 @@ impl Replica {
             repair: loss.map(Repair::new),
             outbox,
             integrity_fault: None,
+            incidents: Incidents::default(),
+            pre_votes_at: now,
+            needs_bootstrap_response: crate::identity::bootstraps_from_others(&config),
             last_round: None,
             unreachable: BTreeMap::new(),
             leaderless_since: None,
@@ -478,7 +491,10 @@ impl Replica {
 
     fn on_durable(&mut self, turn: &mut Turn<'_>, through: crate::io::WriteId) {
         // A leader that does not wait for its disk hears of it late.
-        let is_prompt = !matches!(self.role, Role::Leader(_));
+        // A write that spans a pause of the process says nothing about the disk either.
+        let is_stalled = |since| turn.now.since(since) > self.config.fetch_timeout;
+        let is_prompt = !matches!(self.role, Role::Leader(_))
+            && !self.outbox.oldest_unfinished().is_some_and(is_stalled);
         self.outbox.on_durable(turn, through, is_prompt);
         self.log.on_durable(through);
         self.advance_high_watermark(turn);
@@ -624,6 +640,7 @@ impl Replica {
             && self.takes_part()
             && self.may_stand()
             && self.epoch.next().is_some()
+            && !self.awaits_bootstrap()
             && self.stuck_deadline().is_none_or(|at| at > now)
     }
 

@@ -146,9 +146,10 @@ impl Replica {
             None => self.fresh_election_deadline(turn.now),
         };
         let tally = Tally::new(self.config.node, self.voters.voters());
-        let role = Prospective { leader, endpoints, tally, election_deadline, early };
+        let role = Prospective { leader, endpoints, tally, election_deadline, early, restarts: 0 };
         self.enter(turn, Role::Prospective(role), reason);
         self.begin_round(true);
+        self.delay_pre_votes(turn.now);
         self.try_candidacy(turn);
     }
 

@@ -234,7 +234,7 @@ impl Replica {
         }
         if !self.epoch.may_jump_to(epoch) {
             let ours = self.epoch;
-            let what = format!("epoch {epoch} does not come from elections, ours is {ours}");
+            let what = format!("epoch {epoch} is too far ahead of this node's epoch {ours}");
             return Err(Refusal::Odd(what));
         }
         Ok(())
@@ -261,8 +261,9 @@ impl Replica {
             && let Some(known) = self.leader()
             && known != leader
         {
+            self.raise_conflicting_leader(turn.now, epoch, leader);
             return Err(Refusal::Odd(format!(
-                "epoch {epoch} has the leader {known}, not {leader}: the first counts"
+                "node {leader} claims to lead epoch {epoch}, whose leader is node {known}"
             )));
         }
         let endpoints = if endpoints.contains_key(&self.config.default_listener) {
@@ -323,8 +324,15 @@ impl Replica {
             return Handled::BackOff;
         }
         if !self.epoch.may_jump_to(current.epoch) {
-            self.odd(turn, Some(from), format!("an answer of epoch {}", current.epoch));
-            return Handled::BackOff;
+            let Some(next) = self.epoch.step_towards(current.epoch, current.leader.is_some())
+            else {
+                self.odd(turn, Some(from), format!("epoch {} is out of range", current.epoch));
+                return Handled::BackOff;
+            };
+            if next < current.epoch {
+                self.become_unattached(turn, next, None, "a peer is in a much later epoch");
+                return Handled::Done;
+            }
         }
         let is_mine = current.leader == Some(self.config.node);
         if is_mine && self.is_election_state_lost() {
@@ -335,17 +343,22 @@ impl Replica {
             && current.leader.is_some()
             && self.leader().is_some()
             && self.leader() != current.leader;
+        if contradicts && let Some(other) = current.leader {
+            self.raise_conflicting_leader(turn.now, current.epoch, other);
+        }
         if contradicts || (is_mine && !matches!(self.role, Role::Leader(_) | Role::Resigned(_))) {
-            let (epoch, leader) = (current.epoch, current.leader);
-            self.odd(
-                turn,
-                Some(from),
-                format!("names {leader:?} as leader of epoch {epoch}, we know {:?}", self.leader()),
-            );
+            let (epoch, leader) = (current.epoch, current.leader.unwrap_or(self.config.node));
+            let what =
+                format!("the response wrongly names node {leader} as leader of epoch {epoch}");
+            self.odd(turn, Some(from), what);
             return Handled::BackOff;
         }
         if is_mine && current.epoch > self.epoch {
-            self.odd(turn, Some(from), format!("says that we lead epoch {}", current.epoch));
+            self.odd(
+                turn,
+                Some(from),
+                format!("the response names this node as leader of epoch {}", current.epoch),
+            );
             return Handled::BackOff;
         }
         // Differs from Kafka: a candidate does not follow on hearsay. Who really leads its epoch announces itself at once, and
@@ -387,7 +400,7 @@ impl Replica {
             return Handled::BackOff;
         }
         if error == ErrorCode::INVALID_REQUEST {
-            self.odd(turn, Some(from), "calls our request invalid".into());
+            self.odd(turn, Some(from), "the peer responded with INVALID_REQUEST".into());
             return Handled::BackOff;
         }
         Handled::GoOn

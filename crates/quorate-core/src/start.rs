@@ -55,6 +55,9 @@ impl Replica {
                 }
             }
         };
+        if let Role::Follower(role) = &mut self.role {
+            role.is_resumed = true;
+        }
         let event = crate::io::Event::Role { role: self.role.name(), epoch, reason: "started" };
         turn.output.events.push(event);
         self.note_leader(now);

@@ -47,6 +47,10 @@ impl Replica {
             }
             Role::Follower(role) => {
                 if role.campaign_at() <= now && !is_shutting_down && self.can_campaign(now) {
+                    if role.turn_at.is_none() && role.fetch_deadline <= now {
+                        self.await_turn();
+                        return true;
+                    }
                     let reason = match role.early(now) {
                         Some(early) if early.handed_over => "the leader has handed over",
                         Some(_) => "the leader refuses connections",
@@ -117,6 +121,8 @@ impl Replica {
                 self.become_follower(turn, self.epoch, leader, endpoints, reason);
                 if let Some(early) = early {
                     self.return_from_early_round(turn.now, early);
+                } else if let Role::Follower(role) = &mut self.role {
+                    role.has_timed_out = true;
                 }
             }
             leader => self.become_unattached(turn, self.epoch, leader, reason),

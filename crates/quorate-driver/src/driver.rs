@@ -11,6 +11,7 @@
 //! 5. [Close](Driver::close) the driver if it has [stopped](Driver::stopped).
 
 mod actions;
+mod alarms;
 #[cfg(test)]
 mod divergence_tests;
 mod download;
@@ -38,6 +39,7 @@ use quorate_storage::fs::FileSystem;
 use quorate_storage::{LogReader, StorageError};
 
 pub use self::actions::{Actions, Replies, Step};
+use self::alarms::Alarms;
 use self::logging::TARGET;
 use self::observers::{AppendPattern, Observers};
 use self::responses::PendingRequest;
@@ -105,6 +107,7 @@ pub struct Driver<R: Replies> {
     reads_in_flight: usize,
     observers: Observers<R::Request, ColdRead<R::Request>>,
     appends: AppendPattern,
+    alarms: Alarms,
     snapshots: SnapshotState<R>,
     service: ServiceState,
     /// Notices for the next [`Driver::feed`].
@@ -130,6 +133,8 @@ impl<R: Replies> Driver<R> {
     ) -> Result<(Driver<R>, ApplyQueue), StartError> {
         let DriverConfig { core, limits, records_steps } = config;
         let now = Instant::default();
+        let election = recovered.election.as_ref();
+        let alarms = Alarms::new(election.and_then(|state| Some((state.epoch, state.leader?))));
         let log = Log::new(recovered.log_end, limits.tail_bytes);
         let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
         let mut output = Output::default();
@@ -150,6 +155,7 @@ impl<R: Replies> Driver<R> {
             reads_in_flight: 0,
             observers: Observers::new(limits),
             appends: AppendPattern::default(),
+            alarms,
             snapshots: SnapshotState::new(limits, now),
             service: ServiceState::default(),
             notices: Vec::new(),
@@ -309,6 +315,7 @@ impl<R: Replies> Driver<R> {
             self.on_event(now, event);
         }
         self.output.events = events;
+        self.alarms.check(now, &self.replica);
         self.run_snapshot_timers(now);
     }
 
@@ -425,6 +432,7 @@ impl<R: Replies> Driver<R> {
 
     fn on_event(&mut self, now: Instant, event: Event) {
         logging::log_event(self.replica.id(), &event);
+        self.alarms.on_event(now, &event);
         self.notify_service(&event);
         match event {
             Event::HighWatermark(high_watermark) => {

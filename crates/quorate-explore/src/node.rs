@@ -304,7 +304,12 @@ impl Node {
                 {
                     node.now = node.now.max(at);
                     node.step(Input::Tick, cluster, batches, deeds)?;
-                    if is_role_timeout(why) {
+                    // A voter's wait for its turn to campaign is part of the fetch timeout.
+                    let view = node.replica.describe(node.now);
+                    let awaits_turn = why == Timeout::Fetch && view.role == "follower";
+                    let is_next = |(_, why)| why == Timeout::Fetch;
+                    if is_role_timeout(why) && !(awaits_turn && node.deadline.is_some_and(is_next))
+                    {
                         break;
                     }
                 }

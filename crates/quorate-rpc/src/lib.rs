@@ -10,6 +10,7 @@ pub mod alter_quorum;
 pub mod api_versions;
 pub mod client;
 pub mod create_snapshot;
+pub mod diagnostics;
 pub mod records;
 pub mod server;
 pub mod service;

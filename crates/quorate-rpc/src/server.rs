@@ -301,7 +301,11 @@ pub fn encode_response(
             format.frame(&describe_quorum::response_out(description, version, now_ms))
         }
         (ApiKey::DescribeReplica, Response::DescribeReplica(description)) => {
-            format.frame(&describe_replica::response_out(description, context))
+            let mut response = describe_replica::response_out(description, context);
+            if let Some(diagnostics) = records.into_iter().next() {
+                response.unknown.push(wire::ReplicaDiagnostics::TAG, diagnostics);
+            }
+            format.frame(&response)
         }
         (_, Response::TopLevel(error)) => refuse(format, *error),
         (api, _) => Err(AnswerError::OtherApi(api)),

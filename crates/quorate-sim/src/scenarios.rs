@@ -34,9 +34,11 @@ mod removed_on_purpose;
 mod removed_while_away;
 mod repeated_fetches;
 mod replaced_voters;
+mod restarted_followers;
 mod returning_voter;
 mod rolling_segments;
 mod second_voter;
+mod silent_leader;
 mod single_voter;
 mod sizes;
 mod slow_apply;
@@ -120,9 +122,11 @@ pub const ALL: &[Scenario] = &[
     removed_while_away::SCENARIO,
     repeated_fetches::SCENARIO,
     replaced_voters::SCENARIO,
+    restarted_followers::SCENARIO,
     returning_voter::SCENARIO,
     rolling_segments::SCENARIO,
     second_voter::SCENARIO,
+    silent_leader::SCENARIO,
     single_voter::SCENARIO,
     slow_apply::SCENARIO,
     slow_flushes::SCENARIO,

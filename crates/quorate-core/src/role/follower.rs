@@ -26,6 +26,12 @@ pub(crate) struct Follower {
     early_at: Option<Instant>,
     /// How many rounds of pre-votes that has led to in vain.
     early_rounds: u32,
+    /// The leader comes from `quorum-state` and has not responded since the start.
+    pub(crate) is_resumed: bool,
+    /// The fetch timeout has passed since the leader last responded.
+    pub(crate) has_timed_out: bool,
+    /// When to campaign after the fetch timeout; see `turns.rs`.
+    pub(crate) turn_at: Option<Instant>,
     /// Its last answer came at once and brought nothing.
     pub(crate) was_idle: bool,
     /// The snapshot that is fetched instead of records.
@@ -52,6 +58,9 @@ impl Follower {
             resets: 0,
             early_at: None,
             early_rounds: 0,
+            is_resumed: false,
+            has_timed_out: false,
+            turn_at: None,
             was_idle: false,
             download: None,
             is_behind: true,
@@ -80,6 +89,9 @@ impl Follower {
             self.has_fetched = true;
             self.fetch_deadline = fetch_deadline;
             self.resets = 0;
+            self.is_resumed = false;
+            self.has_timed_out = false;
+            self.turn_at = None;
             self.early_at = None;
             self.early_rounds = 0;
         }
@@ -87,7 +99,8 @@ impl Follower {
 
     /// When to campaign, unless the leader answers before.
     pub(crate) fn campaign_at(&self) -> Instant {
-        self.early_at.map_or(self.fetch_deadline, |at| at.min(self.fetch_deadline))
+        let regular = self.turn_at.unwrap_or(self.fetch_deadline);
+        self.early_at.map_or(regular, |at| at.min(regular))
     }
 
     /// What a campaign that begins now returns to, if it begins before the fetch timeout.
@@ -104,14 +117,15 @@ impl Follower {
     /// reach a listener that is about to be closed, and is then reset too.
     pub(crate) fn on_reset(&mut self) -> bool {
         self.resets = self.resets.saturating_add(1);
-        self.has_fetched && self.resets <= MAX_RECONNECTS
+        (self.has_fetched || self.is_resumed) && self.resets <= MAX_RECONNECTS
     }
 
     /// Whether a refused connection is a hint, and after how many rounds in vain: the leader has answered before, and no
     /// campaign is due already.
     pub(crate) fn takes_refusal(&self) -> Option<u32> {
+        let is_first = self.is_resumed && self.early_at.is_none();
         let is_next = self.early_rounds > 0 && self.early_at.is_none();
-        (self.has_fetched || is_next).then_some(self.early_rounds)
+        (self.has_fetched || is_first || is_next).then_some(self.early_rounds)
     }
 
     /// The leader's host refuses connections: the leader is dead, as far as can be seen from here.
@@ -160,6 +174,7 @@ impl Follower {
         }
         self.handed_over = true;
         self.early_at = Some(campaign_at);
+        self.turn_at = None;
         self.fetch_deadline = fetch_deadline;
     }
 

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::append::OpenBatch;
+use crate::identity::Identities;
 use crate::ids::{DirectoryId, Endpoints, Instant, NodeId, Offset, ReplicaKey};
 use crate::io::RequestId;
 use crate::message::{AddVoterRequest, FetchRequest, ReplicaProgress, Via};
@@ -42,6 +43,9 @@ pub(crate) struct Leader {
     pub(crate) reassignment: Option<Reassignment>,
     /// Below kraft.version 1, what static voters have said of themselves: their entries in the first set of the log.
     pub(crate) introduced: Option<VoterSet>,
+    pub(crate) identities: Identities,
+    /// When the high watermark last advanced, or the epoch began.
+    pub(crate) committed_at: Instant,
 }
 
 /// A change of the voters (KIP-853).
@@ -87,6 +91,9 @@ struct Progress {
     last_fetch: Option<Instant>,
     last_caught_up: Option<Instant>,
     leader_end_at_fetch: Offset,
+    /// When it first repeated a Fetch that should have brought records; zero if it is advancing.
+    /// An `Option` would enter the hash of the protocol state.
+    stuck_since: Instant,
     /// Where an observer listens, if it says so.
     endpoints: Endpoints,
     /// With which directory it fetched last: a static voter has any.
@@ -139,6 +146,8 @@ impl Leader {
             change: None,
             reassignment: None,
             introduced: None,
+            identities: Identities::default(),
+            committed_at: now,
         }
     }
 
@@ -170,6 +179,11 @@ impl Leader {
             && offset >= progress.leader_end_at_fetch
         {
             progress.last_caught_up = progress.last_fetch;
+        }
+        if progress.end != Some(offset) || offset >= progress.leader_end_at_fetch {
+            progress.stuck_since = Instant::default();
+        } else if progress.stuck_since == Instant::default() {
+            progress.stuck_since = now;
         }
         progress.leader_end_at_fetch = log_end;
         progress.last_fetch = Some(now);
@@ -272,6 +286,24 @@ impl Leader {
         }
         self.heard.retain(|id| voters.find(*id).is_some());
         self.check_quorum_deadline = check_quorum_deadline;
+    }
+
+    pub(crate) fn last_fetch(&self, voter: NodeId) -> Option<Instant> {
+        self.voters.get(&voter)?.last_fetch
+    }
+
+    /// The live voters that have repeated one Fetch for `limit`, with its offset and first repeat.
+    pub(crate) fn stuck_voters(
+        &self,
+        late: Late,
+        limit: Duration,
+    ) -> impl Iterator<Item = (NodeId, Offset, Instant)> {
+        self.voters.iter().filter_map(move |(id, progress)| {
+            let is_stuck = progress.stuck_since != Instant::default()
+                && progress.last_fetch?.since(progress.stuck_since) >= limit
+                && late.includes(progress.last_fetch);
+            is_stuck.then_some((*id, progress.end?, progress.stuck_since))
+        })
     }
 
     /// The directory with which a voter fetched last, if it said so.

@@ -16,6 +16,8 @@ pub(crate) struct Prospective {
     pub(crate) election_deadline: Instant,
     /// What this round returns to, if it began before the fetch timeout.
     pub(crate) early: Option<Early>,
+    /// How often the round has restarted for another voter's pre-vote; see `turns.rs`.
+    pub(crate) restarts: u32,
 }
 
 /// What a round of pre-votes returns to that a hint or a hand-over has led to, and not the fetch timeout.
@@ -76,6 +78,10 @@ impl Tally {
     pub(crate) fn is_lost(&self) -> bool {
         let possible = self.0.values().filter(|vote| **vote != Some(false)).count();
         possible < self.majority()
+    }
+
+    pub(crate) fn has_rejected(&self, voter: NodeId) -> bool {
+        self.0.get(&voter) == Some(&Some(false))
     }
 
     pub(crate) fn granted(&self) -> impl Iterator<Item = NodeId> {

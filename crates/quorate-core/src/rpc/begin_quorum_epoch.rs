@@ -54,6 +54,7 @@ impl Replica {
         via: &Via,
         request: BeginQuorumEpochRequest,
     ) {
+        self.audit_recipient(turn.now, request.voter);
         let learnt = self.check_epoch_and_sender(request.leader, request.epoch).and_then(|()| {
             self.learn_leader(
                 turn,

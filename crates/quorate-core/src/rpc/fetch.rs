@@ -40,11 +40,17 @@ impl Replica {
         let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
         let until = turn.now + Duration::from_millis(wait).min(MAX_WAIT);
         let mut fetch = Parked { id, via, request, until };
+        if fetch.request.replica.id == self.config.node {
+            self.audit_own_id(turn.now, fetch.request.replica);
+        }
         if let Err(error) = self.check_fetch(&fetch.request) {
             return self.answer_fetch_error(turn, &fetch, error);
         }
         if fetch.request.replica.id == self.config.node {
             return self.answer_fetch_error(turn, &fetch, ErrorCode::UNKNOWN_SERVER_ERROR);
+        }
+        if let Err(error) = self.check_fetcher(turn.now, &fetch.request) {
+            return self.answer_fetch_error(turn, &fetch, error);
         }
         self.drop_older_fetch(turn, &fetch);
         let outcome = self.position(&fetch.request);
@@ -141,6 +147,7 @@ impl Replica {
                      Fetch came late, or it has lost its log"
                 );
                 self.odd(turn, Some(replica.id), what);
+                self.audit_regression(turn.now, replica);
             }
             self.advance_high_watermark(turn);
         }
@@ -275,6 +282,7 @@ impl Replica {
         let until = turn.now + self.config.high_watermark_linger;
         if let Role::Leader(leader) = &mut self.role {
             leader.on_committed(held);
+            leader.committed_at = turn.now;
             leader.parked.iter_mut().for_each(|parked| parked.until = parked.until.min(until));
         }
         if self.config.high_watermark_linger.is_zero() {

@@ -65,6 +65,10 @@ impl Replica {
                 leader.introduced = Some(introduced.with_updated(voter.id, updated));
             }
         } else if voters.find(voter.id) != Some(&updated) {
+            if self.is_endpoint_in_use(turn.now, voter.id) {
+                let message = "the process at the recorded endpoint may still be running";
+                return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
+            }
             let voters = voters.with_updated(voter.id, updated);
             self.append_voters(turn, None, voters);
         }

@@ -48,6 +48,7 @@ impl Replica {
         request: VoteRequest,
     ) {
         let from = request.replica.id;
+        self.audit_recipient(turn.now, request.voter);
         match self.check_vote(&request) {
             Ok(()) => {}
             Err(Refusal::Partition(error)) => {
@@ -69,6 +70,10 @@ impl Replica {
             return self.answer_vote(turn, id, (from, via), ErrorCode::INVALID_VOTER_KEY, false);
         }
         let granted = !self.is_under_repair() && self.can_grant(&request);
+        self.audit_vote(turn.now, &request, granted);
+        if request.pre_vote {
+            self.adjust_turn(turn.now, &request, granted);
+        }
         if granted && !request.pre_vote {
             self.record_vote(turn, &request);
         }

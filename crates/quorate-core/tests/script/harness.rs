@@ -89,6 +89,11 @@ impl Harness {
                 let status = self.replica()?.repair_status();
                 self.line(status.map_or("not under repair".into(), |status| status.to_string()));
             }
+            "alarms" => {
+                for alarm in self.replica()?.alarms(self.now) {
+                    self.line(format!("alarm  {}: {}", alarm.kind.code(), alarm.message));
+                }
+            }
             "deadline" => self.print_deadline(),
             "describe" => {
                 let description = self.replica()?.describe(self.now);

@@ -86,7 +86,9 @@ pub(crate) fn request(
     let voter = words.text("to").map(|text| key(&text)).transpose()?;
     let mut endpoints = Endpoints::new();
     if !words.flag("no-endpoints") {
-        endpoints.insert(listener(), endpoint(id));
+        let mut at = endpoint(id);
+        at.port = words.value("port")?.unwrap_or(at.port);
+        endpoints.insert(listener(), at);
     }
     if words.flag("also-external") {
         endpoints.insert(ListenerName::new("EXTERNAL"), Endpoint::new("external", 9999));
@@ -287,6 +289,12 @@ fn fetch_outcome(words: &mut Words) -> Result<FetchOutcome<Received>, String> {
         });
     }
     let mut control = Vec::new();
+    for (offset, text) in words.placed("elected")? {
+        let voters: Vec<NodeId> = voters(&text)?.ids().collect();
+        let record =
+            ControlRecord::LeaderChange { leader: voters[0], granting: Vec::new(), voters };
+        control.push((Offset(offset), record));
+    }
     for (offset, text) in words.placed("kraft")? {
         control.push((Offset(offset), ControlRecord::KRaftVersion(KRaftVersion(parse(&text)?))));
     }

@@ -30,11 +30,9 @@ pub(super) fn log_event(local: NodeId, event: &Event) {
         }
         Event::Round(round) => log_round(round),
         Event::IntegrityFault(fault) => tracing::error!(target: TARGET, %fault, "integrity fault"),
-        Event::Refused { peer: Some(peer), what } => {
-            tracing::warn!(target: TARGET, %peer, "refused: {what}");
-        }
-        Event::Refused { peer: None, what } => tracing::warn!(target: TARGET, "refused: {what}"),
-        Event::HighWatermark(_)
+        // Rejections are rate-limited in `alarms.rs`.
+        Event::Refused { .. }
+        | Event::HighWatermark(_)
         | Event::Appended { .. }
         | Event::NotAppended { .. }
         | Event::ShutDown => {}
@@ -62,32 +60,30 @@ fn log_round(round: &ElectionRound) {
 
 fn describe_answer(answer: &VoterAnswer) -> String {
     match answer {
-        VoterAnswer::None => "has not answered".to_owned(),
+        VoterAnswer::None => "no response".to_owned(),
         VoterAnswer::Granted => "granted".to_owned(),
         VoterAnswer::Refused { error: ErrorCode::NONE, epoch, leader: Some(leader) } => {
-            format!("refused, it follows leader {leader} of epoch {epoch}")
+            format!("rejected in epoch {epoch}: its log is longer, or leader {leader} is alive")
         }
         VoterAnswer::Refused { error: ErrorCode::NONE, epoch, leader: None } => {
-            format!("refused in epoch {epoch}: its log is longer, or it voted already")
+            format!("rejected in epoch {epoch}: its log is longer, or it has already voted")
         }
         VoterAnswer::Refused { error: ErrorCode::FENCED_LEADER_EPOCH, epoch, .. } => {
-            format!("refused, it is in the later epoch {epoch}")
+            format!("rejected: it is in the later epoch {epoch}")
         }
         VoterAnswer::Refused { error: ErrorCode::INVALID_VOTER_KEY, .. } => {
-            "refused, its directory id is another than the voter set has".to_owned()
+            "rejected: its node id or directory id differs from the voter set".to_owned()
         }
         VoterAnswer::Refused { error, epoch, .. } => {
-            format!("refused with error {} in epoch {epoch}", error.0)
+            format!("rejected with {error} in epoch {epoch}")
         }
         VoterAnswer::Unreachable(why) => match why {
-            Unreachable::Refused => "unreachable, nothing listens there".to_owned(),
-            Unreachable::Reset => "unreachable, the connection was reset".to_owned(),
-            Unreachable::TimedOut => "unreachable, no answer in time".to_owned(),
-            Unreachable::UnsupportedVersion => {
-                "speaks no version of Vote that can ask this".to_owned()
-            }
-            Unreachable::TopLevel(error) => format!("refused the request with error {}", error.0),
-            Unreachable::Malformed => "answered something that makes no sense".to_owned(),
+            Unreachable::Refused => "connection refused".to_owned(),
+            Unreachable::Reset => "connection reset".to_owned(),
+            Unreachable::TimedOut => "timed out".to_owned(),
+            Unreachable::UnsupportedVersion => "does not support this version of Vote".to_owned(),
+            Unreachable::TopLevel(error) => format!("rejected with {error}"),
+            Unreachable::Malformed => "malformed response".to_owned(),
         },
     }
 }

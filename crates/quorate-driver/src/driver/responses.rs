@@ -106,6 +106,9 @@ impl<R: Replies> Driver<R> {
     ) -> usize {
         if let Response::DescribeReplica(description) = &mut response {
             self.snapshots.add_download_rate(now, description);
+            let diagnostics = self.alarms.diagnostics(now, &self.replica);
+            self.actions.responses.push((reply, response, Vec::from_iter(diagnostics)));
+            return 0;
         }
         let (source, response) = match self.log.fill(response) {
             Filled::Ready(response, records) => {

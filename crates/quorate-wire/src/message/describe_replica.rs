@@ -4,6 +4,7 @@
 //! A node lists this API only to clients whose ApiVersions request names the software `quorate`, so
 //! no Kafka client ever meets it. Numbers that are not known are -1; ages are in milliseconds.
 
+use crate::Message;
 use crate::codec::{UnknownTags, Uuid, Wire};
 use crate::message::Listener;
 
@@ -100,6 +101,60 @@ pub struct DescribeReplicaResponse {
     #[wire(tag = 5)]
     pub changes: Option<DescribedChanges>,
     /// Tagged fields that we do not know.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+impl DescribeReplicaResponse {
+    /// Decodes the node's diagnostics. Returns `None` if they are absent or malformed.
+    pub fn diagnostics(&self) -> Option<ReplicaDiagnostics> {
+        ReplicaDiagnostics::decode_exact(0, self.unknown.get(ReplicaDiagnostics::TAG)?.clone()).ok()
+    }
+}
+
+/// A node's alarms and leader history: a tagged field of [`DescribeReplicaResponse`].
+#[derive(Clone, Debug, PartialEq, Wire)]
+#[wire(versions = 0..=0, flexible = 0..)]
+#[non_exhaustive]
+pub struct ReplicaDiagnostics {
+    /// The active alarms.
+    pub alarms: Vec<DescribedAlarm>,
+    /// The latest leaders that the node has known since it started.
+    pub leaders: Vec<DescribedLeader>,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+impl ReplicaDiagnostics {
+    /// The tag of the field.
+    pub const TAG: u32 = 6;
+}
+
+/// A condition that needs an operator's attention.
+#[derive(Clone, Debug, PartialEq, Wire)]
+#[non_exhaustive]
+pub struct DescribedAlarm {
+    /// The stable name of its kind.
+    pub code: String,
+    /// The affected node.
+    pub node_id: i32,
+    /// The evidence and the next step.
+    pub message: String,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+/// An epoch and its leader.
+#[derive(Clone, Debug, PartialEq, Wire)]
+#[non_exhaustive]
+pub struct DescribedLeader {
+    /// The epoch.
+    pub epoch: i32,
+    /// The leader's node id.
+    pub leader_id: i32,
+    /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
 }

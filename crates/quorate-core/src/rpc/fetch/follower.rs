@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::super::Handled;
-use crate::ids::{Endpoints, NodeId, Offset, OffsetAndEpoch};
+use crate::ids::{NodeId, Offset, OffsetAndEpoch};
 use crate::io::{Batch, Content, Destination, Event, IntegrityFault, Write};
 use crate::message::{
     ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark, Received, Request,
@@ -56,10 +56,7 @@ impl Replica {
             high_watermark: self
                 .high_watermark
                 .map_or(FetcherHighWatermark::Unknown, FetcherHighWatermark::Known),
-            endpoints: match self.is_voter() {
-                true => Endpoints::new(),
-                false => self.config.endpoints.clone(),
-            },
+            endpoints: self.unrecorded_endpoints(),
         };
         // One Fetch is out at a time: one to a server that is silent too must leave time to ask the leader again.
         let timeout = match &self.role {
@@ -115,6 +112,12 @@ impl Replica {
         response: FetchResponse<Received>,
     ) -> Handled {
         self.learn_fallback(from, &response);
+        if from < Destination::LEADER {
+            self.needs_bootstrap_response = false;
+        }
+        if response.error == ErrorCode::UNKNOWN_SERVER_ERROR && response.current.leader.is_none() {
+            self.raise_leader_has_own_id(turn.now);
+        }
         match self.check_response(turn, from, response.error, &response.current) {
             Handled::GoOn => {}
             handled => return handled,
@@ -137,7 +140,9 @@ impl Replica {
             FetchOutcome::Snapshot(id) => self.begin_download(turn, from, id),
             FetchOutcome::Records(received) => {
                 let handled = self.append_received(turn, from, received);
-                self.learn_high_watermark(turn, from, response.high_watermark);
+                if self.integrity_fault.is_none() {
+                    self.learn_high_watermark(turn, from, response.high_watermark);
+                }
                 handled
             }
         };
@@ -239,6 +244,10 @@ impl Replica {
                     self.log.end_and_epoch()
                 ));
                 break;
+            }
+            if self.is_from_another_history(&batch) {
+                self.latch_integrity_fault(turn, self.log.end_and_epoch());
+                return Handled::BackOff;
             }
             let write = self.outbox.write(
                 turn,

@@ -1,0 +1,255 @@
+//! Alarms: conditions that need an operator. They never influence the protocol.
+//!
+//! Most alarms are derived from the replica's state when they are read. The others record an
+//! incident, such as a misdirected request, and expire unless it is repeated.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::ids::{Epoch, Instant, NodeId, Offset, ReplicaKey};
+use crate::message::VoteRequest;
+use crate::replica::Replica;
+use crate::role::{Leader, Role};
+
+/// Node ids come from the network, so the number of incidents of each kind needs a bound.
+const MAX_INCIDENTS_OF_A_KIND: usize = 8;
+
+/// A condition that needs an operator's attention.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Alarm {
+    /// The class of the condition.
+    pub kind: AlarmKind,
+    /// The affected node, which need not be the reporting one.
+    pub node: NodeId,
+    /// The evidence and the next step.
+    pub message: String,
+}
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $kind:ident = $code:literal,)*) => {
+        /// The class of an [`Alarm`].
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[non_exhaustive]
+        pub enum AlarmKind {
+            $($(#[$doc])* $kind,)*
+            /// A kind from a newer release.
+            Unknown,
+        }
+
+        impl AlarmKind {
+            /// Returns the stable name that logs, RPCs and JSON use.
+            pub fn code(self) -> &'static str {
+                match self {
+                    $(AlarmKind::$kind => $code,)*
+                    AlarmKind::Unknown => "unknown",
+                }
+            }
+
+            /// Returns the kind with this [code](AlarmKind::code).
+            pub fn from_code(code: &str) -> AlarmKind {
+                match code {
+                    $($code => AlarmKind::$kind,)*
+                    _ => AlarmKind::Unknown,
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    /// Separate quorums use one cluster id.
+    TwoHistories = "two-histories",
+    /// A node has stopped voting and fetching because its log contradicts the leader's.
+    IntegrityFault = "integrity-fault",
+    /// A message named a second leader for an epoch.
+    ConflictingLeader = "conflicting-leader",
+    /// Two processes use one directory id.
+    DuplicateDirectory = "duplicate-directory-id",
+    /// Two processes with different directories use one node id.
+    DuplicateNodeId = "duplicate-node-id",
+    /// A peer belongs to another cluster.
+    ClusterIdMismatch = "cluster-id-mismatch",
+    /// A voter's recorded address leads to another node.
+    WrongAddress = "wrong-address",
+    /// A node runs with a different directory than the voter set records.
+    ReplacedDirectory = "replaced-directory",
+    /// A node has lost data and does not vote until a leader has restored it.
+    UnderRepair = "under-repair",
+    /// A voter fetches and is behind, but does not advance.
+    StuckVoter = "stuck-voter",
+    /// A voter that never campaigns rejects candidates because its log is longer.
+    ElectionBlocked = "election-blocked",
+    /// A new voter does not campaign because no bootstrap server has responded.
+    AwaitingBootstrap = "awaiting-bootstrap",
+    /// A voter's entry in the voter set lacks the controller listener.
+    MissingListener = "missing-listener",
+    /// A node voted with an empty log although the quorum has a history.
+    EmptyLogVote = "empty-log-vote",
+    /// A voter is configured never to campaign.
+    NeverCampaigns = "never-campaigns",
+}
+
+/// Recent incidents, each with its expiry time and message.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub(crate) struct Incidents(BTreeMap<(AlarmKind, NodeId), (Instant, String)>);
+
+impl Replica {
+    /// Returns the active alarms.
+    pub fn alarms(&self, now: Instant) -> Vec<Alarm> {
+        let mut alarms = Vec::new();
+        let mut add = |kind, node, message| alarms.push(Alarm { kind, node, message });
+        let me = self.config.node;
+        for ((kind, node), (until, message)) in &self.incidents.0 {
+            let is_resolved = *kind == AlarmKind::ElectionBlocked && self.has_live_leader();
+            if now < *until && !is_resolved {
+                add(*kind, *node, message.clone());
+            }
+        }
+        if let Some(fault) = &self.integrity_fault {
+            add(AlarmKind::IntegrityFault, me, format!("node {me}: {fault}"));
+        }
+        if let Some(status) = self.repair_status() {
+            add(AlarmKind::UnderRepair, me, format!("node {me} is {status}"));
+        }
+        if !self.config.campaigns && self.is_voter() {
+            let message = format!(
+                "voter {me} has quorate.campaign=never: one failure can stop the quorum, because \
+                 the other voters may be unable to win while this one has the longest log"
+            );
+            add(AlarmKind::NeverCampaigns, me, message);
+        }
+        let is_overdue = |since| now.since(since) >= self.config.election_timeout * 2;
+        if self.awaits_bootstrap()
+            && self.is_voter()
+            && self.leaderless_since.is_some_and(is_overdue)
+        {
+            let message = format!(
+                "voter {me} has an empty log and does not campaign until a bootstrap server \
+                 responds, because it could start a second quorum. Check \
+                 controller.quorum.bootstrap.servers and the network"
+            );
+            add(AlarmKind::AwaitingBootstrap, me, message);
+        }
+        let listener = &self.config.default_listener;
+        for (id, voter) in self.voters.voters().iter() {
+            if id != me && !voter.endpoints.contains_key(listener) {
+                let message = format!(
+                    "voter {id} has no endpoint for the listener {listener}, so node {me} cannot \
+                     request its vote. Use the same controller.listener.names on all controllers"
+                );
+                add(AlarmKind::MissingListener, id, message);
+            }
+        }
+        if let Role::Leader(leader) = &self.role {
+            alarms.extend(self.stuck_voters(now, leader));
+        }
+        alarms
+    }
+
+    fn stuck_voters(&self, now: Instant, leader: &Leader) -> impl Iterator<Item = Alarm> {
+        let stuck = leader.stuck_voters(self.late(now), self.config.fetch_timeout);
+        stuck.map(move |(node, offset, since)| {
+            let message = format!(
+                "voter {node} has been stuck at offset {offset} for {} s; the leader's log ends at \
+                 {}, and the last commit was {} s ago. Check the logs of both nodes and the \
+                 network between them",
+                now.since(since).as_secs(),
+                self.log.end(),
+                now.since(leader.committed_at).as_secs(),
+            );
+            Alarm { kind: AlarmKind::StuckVoter, node, message }
+        })
+    }
+
+    /// Records an incident.
+    pub(crate) fn raise(&mut self, now: Instant, kind: AlarmKind, node: NodeId, message: String) {
+        let lifetime = match kind {
+            // These can mean lost records, and may happen only once.
+            AlarmKind::ConflictingLeader | AlarmKind::EmptyLogVote => Duration::from_secs(600),
+            // Longer than the time between two campaigns.
+            _ => (self.config.fetch_timeout + self.config.election_timeout) * 2,
+        };
+        let incidents = &mut self.incidents.0;
+        incidents.retain(|key, (until, _)| now < *until && *key != (kind, node));
+        if incidents.keys().filter(|key| key.0 == kind).count() < MAX_INCIDENTS_OF_A_KIND {
+            incidents.insert((kind, node), (now + lifetime, message));
+        }
+    }
+
+    /// Raises the alarms that the decision on a Vote request calls for.
+    pub(crate) fn audit_vote(&mut self, now: Instant, request: &VoteRequest, granted: bool) {
+        let (me, ours) = (self.config.node, self.log.end_and_epoch());
+        let (candidate, theirs) = (request.replica.id, request.log_end);
+        if granted
+            && !request.pre_vote
+            && ours.offset == Offset::ZERO
+            && theirs.offset > ours.offset
+        {
+            let message = format!(
+                "node {me} voted with an empty log for node {candidate}, whose log ends at \
+                 {theirs}. This is harmless on its first start, but if it was reformatted, \
+                 committed records may be lost. Format a replacement disk with \
+                 --no-initial-controllers (in a static quorum, with --repair)"
+            );
+            self.raise(now, AlarmKind::EmptyLogVote, me, message);
+        }
+        if !self.config.campaigns && theirs < ours && !self.has_live_leader() {
+            let message = format!(
+                "voter {me} cannot vote for node {candidate}, whose log is shorter ({theirs} \
+                 against {ours}), and does not campaign because of quorate.campaign=never. Start \
+                 the previous leader, or restart node {me} without that setting"
+            );
+            self.raise(now, AlarmKind::ElectionBlocked, me, message);
+        }
+    }
+
+    /// Raises an alarm if a request was meant for another node.
+    pub(crate) fn audit_recipient(&mut self, now: Instant, recipient: Option<ReplicaKey>) {
+        let me = self.config.node;
+        if let Some(ReplicaKey { id, .. }) = recipient
+            && id != me
+        {
+            let message = format!(
+                "node {me} receives requests for voter {id}, so it listens at that voter's \
+                 recorded address. Restart the voters at their recorded addresses, then move one \
+                 at a time"
+            );
+            self.raise(now, AlarmKind::WrongAddress, id, message);
+        }
+    }
+
+    pub(crate) fn raise_conflicting_leader(&mut self, now: Instant, epoch: Epoch, other: NodeId) {
+        let Some(known) = self.leader() else { return };
+        let message = format!(
+            "node {} knows node {known} as the leader of epoch {epoch}, but a peer names node \
+             {other}: two quorums may be using this cluster id. Run `quorate quorum describe` \
+             with the addresses of both",
+            self.config.node
+        );
+        self.raise(now, AlarmKind::ConflictingLeader, other, message);
+    }
+
+    pub(crate) fn raise_cluster_id_mismatch(&mut self, now: Instant, peer: NodeId) {
+        let me = self.config.node;
+        let endpoint = match usize::try_from(-2 - i64::from(peer.0)) {
+            Ok(index) => self.config.bootstrap_servers.get(index),
+            Err(_) => self.voters.voters().endpoint(peer, &self.config.default_listener),
+        };
+        let address = endpoint.map_or("the leader's address".into(), ToString::to_string);
+        let message = format!(
+            "the cluster ids of node {me} and the node at {address} differ \
+             (INCONSISTENT_CLUSTER_ID). Check the address, and compare cluster.id in both nodes' \
+             meta.properties"
+        );
+        let node = if peer.is_replica() { peer } else { me };
+        self.raise(now, AlarmKind::ClusterIdMismatch, node, message);
+    }
+
+    fn has_live_leader(&self) -> bool {
+        matches!(&self.role, Role::Follower(role) if !role.can_grant_pre_vote())
+    }
+}

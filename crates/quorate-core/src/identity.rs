@@ -1,0 +1,211 @@
+//! Detection of two processes with one identity, and of two quorums with one cluster id.
+//!
+//! A voter that does not listen at its recorded endpoints lists its actual ones in each Fetch. It
+//! has either moved, or it runs on a copy of another process's directory. After a move, fetches
+//! without such a list stop. With a copy, both kinds keep alternating.
+//!
+//! Differs from Kafka, which counts both processes as the voter and lets them overwrite each
+//! other's endpoints.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::ToString;
+
+use crate::alarms::AlarmKind;
+use crate::config::Config;
+use crate::ids::{Endpoints, Instant, NodeId, Offset, ReplicaKey};
+use crate::message::{ControlRecord, ErrorCode, FetchRequest, ReceivedBatch};
+use crate::replica::Replica;
+use crate::role::Role;
+
+/// A delayed Fetch from a stopped process causes one alternation. This many prove a copy.
+const ALTERNATIONS_OF_A_COPY: u32 = 3;
+
+/// A delayed Fetch or a repair lowers a voter's offset once. This many times in quick succession
+/// indicate a copy, also of a static or Java voter, which lists no endpoints.
+const REGRESSIONS_OF_A_COPY: u32 = 8;
+
+/// A leader's evidence about its voters' identities.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub(crate) struct Identities {
+    claims: BTreeMap<NodeId, Claim>,
+    /// When each voter's offset last went back, and how often it has recently.
+    regressions: BTreeMap<NodeId, (Instant, u32)>,
+    /// When an observer with a live voter's id was first and last seen.
+    twins: BTreeMap<NodeId, (Instant, Instant)>,
+}
+
+/// Only claims influence the protocol.
+impl core::hash::Hash for Identities {
+    fn hash<H: core::hash::Hasher>(&self, state: &mut H) {
+        self.claims.hash(state);
+    }
+}
+
+/// A process that fetches as a voter but does not listen at the recorded endpoints.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Claim {
+    last_fetch: Instant,
+    /// The last Fetch of the process at the recorded endpoints.
+    owner_fetch: Instant,
+    owner_was_last: bool,
+    alternations: u32,
+}
+
+/// Whether the bootstrap servers are all other nodes, which may have formed a quorum already.
+pub(crate) fn bootstraps_from_others(config: &Config) -> bool {
+    let servers = &config.bootstrap_servers;
+    !servers.is_empty() && !config.endpoints.values().any(|own| servers.contains(own))
+}
+
+impl Replica {
+    /// Whether a campaign could found a second quorum beside that of the bootstrap servers.
+    pub(crate) fn awaits_bootstrap(&self) -> bool {
+        self.needs_bootstrap_response && self.log.end() == Offset::ZERO && !self.is_only_voter()
+    }
+
+    /// The endpoints that this replica lists in a Fetch.
+    pub(crate) fn unrecorded_endpoints(&self) -> Endpoints {
+        let is_known = self.voters.has_me_right()
+            || (self.is_voter() && !self.voters.kraft_version().is_reconfigurable());
+        if is_known { Endpoints::new() } else { self.config.endpoints.clone() }
+    }
+
+    /// Whether a batch starts an epoch whose leader had other voters than this log has at that
+    /// offset. The logs then differ below it, although their offsets and epochs match.
+    pub(crate) fn is_from_another_history(&self, batch: &ReceivedBatch) -> bool {
+        let Some((_, ControlRecord::LeaderChange { voters, .. })) = batch.control.first() else {
+            return false;
+        };
+        // Static and initial voters are not replicated, so they can differ within one history.
+        let is_replicated = self.voters.voters_offset().is_some_and(|at| at >= Offset::ZERO);
+        let ours = self.voters.voters();
+        is_replicated
+            && !voters.is_empty()
+            && (voters.len() != ours.len() || voters.iter().any(|id| ours.find(*id).is_none()))
+    }
+
+    /// Rejects the Fetch of a copy of a live voter, so that it acknowledges nothing.
+    #[inline]
+    pub(crate) fn check_fetcher(
+        &mut self,
+        now: Instant,
+        request: &FetchRequest,
+    ) -> Result<(), ErrorCode> {
+        let Role::Leader(leader) = &self.role else { return Ok(()) };
+        if request.endpoints.is_empty() && leader.identities.claims.is_empty() {
+            return Ok(());
+        }
+        if self.voters.voters().contains(&request.replica) {
+            return self.check_claim(now, request);
+        }
+        self.audit_observer(now, request.replica);
+        Ok(())
+    }
+
+    fn check_claim(&mut self, now: Instant, request: &FetchRequest) -> Result<(), ErrorCode> {
+        let id = request.replica.id;
+        let (Role::Leader(leader), Some(voter)) = (&mut self.role, self.voters.voters().find(id))
+        else {
+            return Ok(());
+        };
+        let (timeout, owner_fetch) = (self.config.fetch_timeout, leader.last_fetch(id));
+        let claims = &mut leader.identities.claims;
+        claims.retain(|_, claim| now.since(claim.last_fetch) < timeout * 2);
+        if request.endpoints.is_empty() || request.endpoints == voter.endpoints {
+            if let Some(claim) = claims.get_mut(&id) {
+                (claim.owner_fetch, claim.owner_was_last) = (now, true);
+            }
+            return Ok(());
+        }
+        let claim = claims.entry(id).or_insert(Claim {
+            last_fetch: now,
+            owner_fetch: owner_fetch.unwrap_or(now),
+            owner_was_last: false,
+            alternations: 0,
+        });
+        claim.last_fetch = now;
+        if core::mem::take(&mut claim.owner_was_last) {
+            claim.alternations = ALTERNATIONS_OF_A_COPY.min(claim.alternations + 1);
+        }
+        if claim.alternations < ALTERNATIONS_OF_A_COPY || now.since(claim.owner_fetch) >= timeout {
+            return Ok(());
+        }
+        let [owner, copy] = [&voter.endpoints, &request.endpoints].map(|endpoints| {
+            let endpoint = endpoints.get(&self.config.default_listener);
+            endpoint.map_or("another listener".into(), ToString::to_string)
+        });
+        let message = format!(
+            "two processes use one directory id: voter {} runs at {owner} and at {copy}. The \
+             leader ignores the one at {copy} while the other is alive. Stop the copy",
+            request.replica
+        );
+        self.raise(now, AlarmKind::DuplicateDirectory, id, message);
+        Err(ErrorCode::DUPLICATE_VOTER)
+    }
+
+    /// Whether a voter's endpoints must stay, because the process there may still be alive.
+    pub(crate) fn is_endpoint_in_use(&self, now: Instant, voter: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let claim = leader.identities.claims.get(&voter);
+        claim.is_some_and(|claim| now.since(claim.owner_fetch) < self.config.fetch_timeout)
+    }
+
+    /// Raises an alarm if a voter keeps fetching after an observer with its id has appeared. A
+    /// voter whose disk was replaced does not.
+    fn audit_observer(&mut self, now: Instant, observer: ReplicaKey) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(voter_fetch) = leader.last_fetch(observer.id) else { return };
+        let timeout = self.config.fetch_timeout;
+        let twins = &mut leader.identities.twins;
+        twins.retain(|_, (_, last)| now.since(*last) < timeout);
+        let (first, last) = twins.entry(observer.id).or_insert((now, now));
+        *last = now;
+        if voter_fetch.since(*first) >= timeout && now.since(voter_fetch) < timeout {
+            self.raise_duplicate_node_id(now, observer);
+        }
+    }
+
+    /// Handles a Fetch with this node's id. A node fetches from itself if a bootstrap server is
+    /// another name for it, so only a different directory is evidence.
+    pub(crate) fn audit_own_id(&mut self, now: Instant, fetcher: ReplicaKey) {
+        if fetcher.directory.is_some_and(|directory| directory != self.config.directory) {
+            self.raise_duplicate_node_id(now, fetcher);
+        }
+    }
+
+    fn raise_duplicate_node_id(&mut self, now: Instant, other: ReplicaKey) {
+        let message = format!(
+            "two processes use node id {}; one of them is {other}. Stop the new node and give it \
+             an unused node.id",
+            other.id
+        );
+        self.raise(now, AlarmKind::DuplicateNodeId, other.id, message);
+    }
+
+    /// Handles the response that a leader sends to a Fetch with its own id.
+    pub(crate) fn raise_leader_has_own_id(&mut self, now: Instant) {
+        let me = self.config.node;
+        let message = format!(
+            "the leader rejects the fetches of node {me}, probably because two processes use node \
+             id {me}. Stop the new node and give it an unused node.id"
+        );
+        self.raise(now, AlarmKind::DuplicateNodeId, me, message);
+    }
+
+    /// Counts a Fetch below the offset that the voter had acknowledged.
+    pub(crate) fn audit_regression(&mut self, now: Instant, voter: ReplicaKey) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let regressions = &mut leader.identities.regressions;
+        regressions.retain(|_, (last, _)| now.since(*last) < self.config.fetch_timeout);
+        let (last, count) = regressions.entry(voter.id).or_default();
+        (*last, *count) = (now, count.saturating_add(1));
+        if *count >= REGRESSIONS_OF_A_COPY {
+            let message = format!(
+                "the offset of voter {voter} keeps going back: probably two processes use one \
+                 directory id or node id. Both count towards commits, so stop the copy now"
+            );
+            self.raise(now, AlarmKind::DuplicateDirectory, voter.id, message);
+        }
+    }
+}

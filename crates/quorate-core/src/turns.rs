@@ -1,0 +1,95 @@
+//! Voters campaign in turns, so that an election takes one round (ADR 9).
+//!
+//! The followers of a silent leader time out together. If all campaigned at once, they would grant
+//! each other's pre-votes and then split the vote. Three rules prevent that:
+//!
+//! 1. At the fetch timeout a follower starts to grant pre-votes, but it campaigns only after one
+//!    delay for each voter with a lower id.
+//! 2. A voter that grants a pre-vote gives the sender time to win. If both are campaigning, the
+//!    longer log goes first, and then the lower id.
+//! 3. A voter that rejects a pre-vote for its short log repeats its own failed campaign. The sender
+//!    has given up the leader by now, and may be unable to win itself.
+//!
+//! The rules only move pre-votes in time, by a bounded amount, so safety does not depend on them.
+//!
+//! Differs from Kafka, which resolves a split vote with another election.
+
+use core::time::Duration;
+
+use crate::ids::{Instant, NodeId};
+use crate::message::VoteRequest;
+use crate::replica::Replica;
+use crate::role::{Role, Tally};
+
+impl Replica {
+    /// Schedules the campaign of a follower whose fetch timeout has passed.
+    pub(crate) fn await_turn(&mut self) {
+        let wait = self.turn_length() * self.rank(self.config.node);
+        if let Role::Follower(role) = &mut self.role {
+            role.on_silent();
+            role.has_timed_out = true;
+            role.turn_at = Some(role.fetch_deadline + wait);
+        }
+    }
+
+    /// Moves this voter's campaign after it has decided on another voter's pre-vote.
+    pub(crate) fn adjust_turn(&mut self, now: Instant, rival: &VoteRequest, granted: bool) {
+        if !self.voters.voters().contains(&rival.replica) || !self.can_campaign(now) {
+            return;
+        }
+        let (me, log_end) = (self.config.node, self.log.end_and_epoch());
+        let (length, count) = (self.turn_length(), self.contender_count());
+        // The turns continue from the rival, in the order of the ids and wrapping around.
+        let distance = (self.rank(me) + count - self.rank(rival.replica.id)) % count;
+        let turn_at = now + length * distance.max(1);
+        let is_ahead = log_end > rival.log_end;
+        match &mut self.role {
+            Role::Follower(role) if is_ahead && role.has_timed_out => {
+                role.turn_at.get_or_insert(turn_at);
+            }
+            // The limit keeps a rival that cannot receive responses from blocking this voter.
+            Role::Prospective(role) if role.restarts < count => {
+                let is_better = rival.log_end > log_end || rival.replica.id < me;
+                let yields = granted && (is_better || now < self.pre_votes_at);
+                let retries = is_ahead && role.tally.has_rejected(rival.replica.id);
+                if yields || retries {
+                    role.restarts += 1;
+                    role.tally = Tally::new(me, self.voters.voters());
+                    self.outbox.forget_requests();
+                    self.pre_votes_at = turn_at;
+                    self.delay_pre_votes(now);
+                }
+            }
+            _ if granted => self.pre_votes_at = turn_at,
+            _ => {}
+        }
+    }
+
+    /// Holds back the requests of a new round while it is another voter's turn.
+    pub(crate) fn delay_pre_votes(&mut self, now: Instant) {
+        if let Role::Prospective(role) = &self.role
+            && now < self.pre_votes_at
+        {
+            role.tally.unanswered().for_each(|id| self.outbox.pause(id, self.pre_votes_at));
+        }
+    }
+
+    /// All turns together take at most half an election timeout, however slow the disk is.
+    fn turn_length(&self) -> Duration {
+        self.delay_unit().min(self.config.election_timeout / (2 * self.contender_count()))
+    }
+
+    /// The number of contenders with a lower id.
+    fn rank(&self, node: NodeId) -> u32 {
+        self.contenders().map(|id| u32::from(id < node)).sum()
+    }
+
+    fn contender_count(&self) -> u32 {
+        self.contenders().map(|_| 1).sum::<u32>().max(1)
+    }
+
+    /// The voters other than the last known leader.
+    fn contenders(&self) -> impl Iterator<Item = NodeId> {
+        self.voters.voters().ids().filter(|id| Some(*id) != self.leader())
+    }
+}

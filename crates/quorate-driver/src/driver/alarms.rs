@@ -1,0 +1,116 @@
+//! Rate-limited logging of alarms and rejected messages, and the diagnostics of DescribeReplica.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::alarms::{Alarm, AlarmKind};
+use quorate_core::io::Event;
+use quorate_core::{Epoch, Instant, NodeId, Replica};
+
+use super::logging::TARGET;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The time between two log lines about the same thing.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
+/// The most subjects that a [`RateLimit`] admits per interval.
+const MAX_SUBJECTS: usize = 64;
+/// The number of epochs whose leader is remembered.
+const MAX_LEADERS: usize = 64;
+
+#[derive(Default)]
+pub(super) struct Alarms {
+    next_check: Instant,
+    alarms: RateLimit<(&'static str, i32)>,
+    rejections: RateLimit<String>,
+    has_logged_setting: bool,
+    /// Tools compare this across nodes to find two histories.
+    leaders: BTreeMap<Epoch, NodeId>,
+}
+
+impl Alarms {
+    pub(super) fn new(stored_leader: Option<(Epoch, NodeId)>) -> Alarms {
+        Alarms { leaders: stored_leader.into_iter().collect(), ..Alarms::default() }
+    }
+
+    /// Logs the active alarms. It needs no timer, because their causes keep waking the driver.
+    pub(super) fn check(&mut self, now: Instant, replica: &Replica) {
+        if now < self.next_check {
+            return;
+        }
+        self.next_check = now + CHECK_INTERVAL;
+        for Alarm { kind, node, message, .. } in replica.alarms(now) {
+            let is_due = match kind {
+                // These have their own log lines.
+                AlarmKind::IntegrityFault | AlarmKind::UnderRepair => false,
+                AlarmKind::NeverCampaigns => !std::mem::replace(&mut self.has_logged_setting, true),
+                _ => self.alarms.admit(now, (kind.code(), node.0)).is_some(),
+            };
+            if is_due {
+                tracing::warn!(target: TARGET, alarm = kind.code(), "{message}");
+            }
+        }
+    }
+
+    pub(super) fn on_event(&mut self, now: Instant, event: &Event) {
+        match event {
+            Event::Leader { epoch, leader: Some(leader) } => {
+                self.leaders.insert(*epoch, *leader);
+                if self.leaders.len() > MAX_LEADERS {
+                    self.leaders.pop_first();
+                }
+            }
+            Event::Refused { peer, what } => {
+                // Messages that differ only in their numbers are repeats.
+                let subject = what.chars().filter(char::is_ascii_alphabetic).take(64).collect();
+                if let Some(suppressed) = self.rejections.admit(now, subject) {
+                    let peer = peer.map(|peer| peer.0);
+                    tracing::warn!(target: TARGET, peer, suppressed, "rejected a message: {what}");
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn diagnostics(&self, now: Instant, replica: &Replica) -> Option<Bytes> {
+        quorate_rpc::diagnostics::encode(replica.alarms(now), self.leaders.clone())
+    }
+}
+
+/// For each subject, the time of its next log line and the number of lines suppressed so far.
+#[derive(Default)]
+struct RateLimit<K>(BTreeMap<K, (Instant, u64)>);
+
+impl<K: Ord> RateLimit<K> {
+    /// Returns the number of suppressed lines, if a line may be logged now.
+    fn admit(&mut self, now: Instant, subject: K) -> Option<u64> {
+        if self.0.len() >= MAX_SUBJECTS && !self.0.contains_key(&subject) {
+            self.0.retain(|_, (next, _)| now < *next);
+            if self.0.len() >= MAX_SUBJECTS {
+                return None;
+            }
+        }
+        let (next, suppressed) = self.0.entry(subject).or_default();
+        if now < *next {
+            *suppressed += 1;
+            return None;
+        }
+        *next = now + REPEAT_INTERVAL;
+        Some(std::mem::take(suppressed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeats_are_counted_and_subjects_are_bounded() {
+        let (mut limit, start) = (RateLimit::default(), Instant::default());
+        assert_eq!([0; 3].map(|subject| limit.admit(start, subject)), [Some(0), None, None]);
+        let others = (1..1000).filter_map(|subject| limit.admit(start, subject));
+        assert_eq!(others.count(), MAX_SUBJECTS - 1);
+        assert_eq!(limit.admit(start + REPEAT_INTERVAL, 0), Some(2));
+        assert_eq!(limit.admit(start + REPEAT_INTERVAL, 999), Some(0));
+    }
+}

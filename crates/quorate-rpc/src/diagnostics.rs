@@ -1,0 +1,34 @@
+//! A node's alarms and leader history, in a tagged field of the DescribeReplica response.
+//!
+//! The driver encodes the field and passes it beside the response, like the records of a Fetch.
+
+use bytes::{Bytes, BytesMut};
+use quorate_core::alarms::Alarm;
+use quorate_core::{Epoch, NodeId};
+use quorate_wire::Message;
+use quorate_wire::message::{DescribedAlarm, DescribedLeader, ReplicaDiagnostics};
+
+/// Encodes the payload that [`encode_response`](crate::server::encode_response) adds to a
+/// DescribeReplica response. Returns `None` if a message is too long for the wire format.
+pub fn encode(
+    alarms: Vec<Alarm>,
+    leaders: impl IntoIterator<Item = (Epoch, NodeId)>,
+) -> Option<Bytes> {
+    let mut diagnostics = ReplicaDiagnostics::default();
+    for alarm in alarms {
+        let mut described = DescribedAlarm::default();
+        described.code = alarm.kind.code().to_owned();
+        described.node_id = alarm.node.0;
+        described.message = alarm.message;
+        diagnostics.alarms.push(described);
+    }
+    for (epoch, leader) in leaders {
+        let mut described = DescribedLeader::default();
+        described.epoch = epoch.0;
+        described.leader_id = leader.0;
+        diagnostics.leaders.push(described);
+    }
+    let mut bytes = BytesMut::new();
+    diagnostics.encode(0, &mut bytes).ok()?;
+    Some(bytes.freeze())
+}
