@@ -1,11 +1,13 @@
 //! How long a quorum has no leader: from the signal that ends one to the first commit of the next.
 //!
 //! - [`rounds`]: quorums of three of either make, whose leader ends by SIGKILL or SIGTERM, round after round;
+//! - [`paused`]: three Quorate nodes under load, whose leader is paused by SIGSTOP;
 //! - [`watch`]: the two that are left, asked every millisecond whether they lead and have committed.
 //!
 //! All systems run with their defaults, and so with the same timeouts: 1 s for elections, 2 s for Fetch. The measure is the
 //! same for all; for a Quorate leader the first acknowledgement of a record is dated too.
 
+mod paused;
 mod rounds;
 mod watch;
 
@@ -19,6 +21,7 @@ use clap::Args;
 use quorate_testkit::End;
 use serde_json::{Value, json};
 
+use self::paused::Paused;
 use self::rounds::{Rounds, Sample, Side, System, find, sides};
 use super::commit::machine;
 use crate::binary;
@@ -34,7 +37,8 @@ pub(crate) struct Options {
     #[arg(long, value_name = "ROUNDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     java_rounds: u32,
     /// The quorums to measure. java1 and java2 are mixed quorums with one and two Java nodes.
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', default_values_t = SYSTEMS.map(|system| system.name.to_owned()))]
+    /// `paused` is three Quorate nodes under load whose leader gets SIGSTOP.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', default_values = SYSTEMS.map(|system| system.name).into_iter().chain([paused::NAME]))]
     systems: Vec<String>,
     /// Smoke test: three rounds with only Quorate nodes.
     #[arg(long)]
@@ -106,8 +110,9 @@ const WORSE: (u32, Duration) = (10, Duration::from_millis(20));
 /// Runs every system in turn, and prints the tables.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let check = "bench failover";
-    let quick = ["quorate".to_owned()];
+    let quick = ["quorate", paused::NAME].map(str::to_owned);
     let names: &[String] = if options.quick { &quick } else { &options.systems };
+    let (pauses, names): (Vec<_>, Vec<_>) = names.iter().partition(|name| *name == paused::NAME);
     let systems: Vec<System> =
         names.iter().map(|name| find(&SYSTEMS, name)).collect::<Result<_>>()?;
     let binary = binary::release(check)?;
@@ -123,9 +128,17 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         })?;
         measured.push((system, samples));
     }
+    let mut json = as_json(&measured);
+    let mut verdicts = Vec::new();
+    if !pauses.is_empty() {
+        let count = if options.quick { 3 } else { options.rounds };
+        let paused = Paused::measure(SYSTEMS[0], count, &binary, &dir.join(paused::NAME))?;
+        json[paused::NAME] = paused.as_json();
+        verdicts.push(paused.verdict());
+    }
     fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
     if let Some(path) = &options.json {
-        let text = serde_json::to_string_pretty(&as_json(&measured))?;
+        let text = serde_json::to_string_pretty(&json)?;
         fs::write(path, text).with_context(|| path.display().to_string())?;
     }
     let mut about = machine::of_quorate(&target());
@@ -135,10 +148,18 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     println!("\n{}", about.join("\n"));
     let rows: Vec<Row> =
         measured.iter().flat_map(|(system, samples)| rows(*system, samples)).collect();
-    print_table(&rows);
-    print_caution(&rows);
-    let missed = print_targets(&rows);
-    let figures = figures(&rows)?;
+    if !rows.is_empty() {
+        verdicts.insert(0, report(&rows));
+    }
+    Ok(verdicts.into_iter().collect::<Result<Vec<_>>>()?.join("; "))
+}
+
+/// Prints the tables and returns the figures.
+fn report(rows: &[Row]) -> Result<String> {
+    print_table(rows);
+    print_caution(rows);
+    let missed = print_targets(rows);
+    let figures = figures(rows)?;
     Ok(match missed.is_empty() {
         true => figures,
         false => format!("{figures}; missed: {}", missed.join("; ")),
@@ -157,7 +178,7 @@ fn measure(
         (false, true) => options.java_rounds,
         (false, false) => options.rounds,
     };
-    let mut quorum = Rounds::start(system, binary, dir)?;
+    let mut quorum = Rounds::start(system, rounds::WORKLOAD, binary, dir)?;
     let mut samples = Vec::new();
     for _ in 0..count {
         for side in sides(&system) {

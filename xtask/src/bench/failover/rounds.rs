@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use quorate_testkit::{
-    Description, End, NodeSpec, ProcessCluster, Release, TIMEOUT, matching_lines, wait_for,
+    Description, End, NodeSpec, ProcessCluster, Release, Signal, TIMEOUT, matching_lines, wait_for,
 };
 
 use super::KAFKA;
@@ -48,7 +48,7 @@ pub(super) struct Sample {
 }
 
 /// What a Quorate leader appends: enough that a commit is never far, little enough to load nothing.
-const WORKLOAD: &str = "inflight=4,size=100,rate=100";
+pub(super) const WORKLOAD: &str = "inflight=4,size=100,rate=100";
 
 /// How long there may be no leader.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -67,12 +67,17 @@ pub(super) struct Rounds {
 
 impl Rounds {
     /// Formats the directories and starts all three.
-    pub(super) fn start(system: System, binary: &Path, dir: &Path) -> Result<Rounds> {
+    pub(super) fn start(
+        system: System,
+        workload: &str,
+        binary: &Path,
+        dir: &Path,
+    ) -> Result<Rounds> {
         let hints = if system.hints { "" } else { "quorate.hint.delay.ms=0\n" };
         let spec = |side: Side| match side {
             Side::Java => Ok(NodeSpec::java(&Release::installed(KAFKA)?)),
             Side::Quorate => {
-                Ok(NodeSpec::quorate().args(&["--workload", WORKLOAD]).properties(hints))
+                Ok(NodeSpec::quorate().args(&["--workload", workload]).properties(hints))
             }
         };
         let controllers = system.nodes.into_iter().map(spec).collect::<Result<Vec<_>>>()?;
@@ -105,6 +110,22 @@ impl Rounds {
             acknowledgement: acknowledgement.map(|seen| seen.at.saturating_duration_since(start)),
             epochs: after.epoch - before.epoch,
         })
+    }
+
+    /// Pauses the leader until another one has committed. Returns that time and the number of
+    /// elections.
+    pub(super) fn pause_leader(&mut self) -> Result<(Duration, i32)> {
+        let before = self.settled()?;
+        let left = (1..=3).filter(|id| *id != before.leader).map(|id| self.left(id));
+        let mut watch = Watch::begin(left.collect::<Result<_>>()?, before.epoch)?;
+        let start = Instant::now();
+        self.quorum.process(before.leader)?.signal(Signal::STOP)?;
+        let commit = watch.first_commit(PATIENCE);
+        self.quorum.process(before.leader)?.signal(Signal::CONT)?;
+        let time = commit?.at.saturating_duration_since(start);
+        drop(watch);
+        self.quorum.wait_for_leader(before.epoch)?;
+        Ok((time, self.rest()?.epoch - before.epoch))
     }
 
     /// All logs are the same below what is committed; then everything ends. Counts the rounds of pre-votes and of votes that
