@@ -64,7 +64,7 @@ impl Admin {
     pub async fn describe(&self) -> Result<(Survey, Option<QuorumDescription>)> {
         let started = Instant::now();
         loop {
-            let (survey, description) = Survey::run(&self.bootstrap).await;
+            let (survey, description) = Survey::run(&self.bootstrap, None).await;
             if description.is_none() && started.elapsed() < self.timeout {
                 sleep(RETRY_INTERVAL).await;
             } else if survey.nodes.is_empty() {

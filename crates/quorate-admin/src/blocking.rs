@@ -56,5 +56,7 @@ impl BlockingConnection {
 
 fn runtime() -> Result<Runtime> {
     let runtime = Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| ErrorKind::Runtime.error(format!("cannot start the network: {error}")))
+    runtime.map_err(|error| {
+        ErrorKind::Runtime.error(format!("cannot start the async runtime: {error}"))
+    })
 }

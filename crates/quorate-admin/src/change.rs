@@ -166,14 +166,16 @@ impl VoterChange {
                 if commit.is_committed(&quorum) {
                     return Ok(());
                 }
-                let reason = "it is in the leader's log, and not committed yet";
+                let reason = "the change is in the leader's log but is not committed yet";
                 watch.wait(proposal.unknown(reason)).await?;
             } else if let Verdict::NotYet(reason) = self.check(&quorum)? {
                 watch.wait(reason).await?;
             } else if let Some(reason) = last_attempt.take() {
                 watch.wait(proposal.not_yet(&reason)).await?;
             } else {
-                let Some(reason) = proposal.attempt(&quorum).await? else { return Ok(()) };
+                let Some(reason) = proposal.attempt(&quorum, watch.cluster_id()).await? else {
+                    return Ok(());
+                };
                 last_attempt = Some(reason);
             }
             quorum = watch.poll().await.map_err(|error| proposal.unknown(error.first_line()))?;
@@ -188,8 +190,8 @@ impl Proposal {
     }
 
     /// Sends the change once. Returns `None` if it was committed, otherwise the reason to retry.
-    async fn attempt(&self, quorum: &Quorum) -> Result<Option<String>> {
-        let (code, message) = match self.request(&quorum.description.endpoint).await {
+    async fn attempt(&self, quorum: &Quorum, cluster_id: Option<String>) -> Result<Option<String>> {
+        let (code, message) = match self.request(&quorum.description.endpoint, cluster_id).await {
             Ok((code, message)) => (code, printable(&message.unwrap_or_default())),
             Err(error) if error.kind() == ErrorKind::Unsupported => {
                 return Err(error.next("voter changes need Kafka 3.9: upgrade the controllers"));
@@ -209,17 +211,21 @@ impl Proposal {
             ErrorCode::INVALID_REQUEST if self.is_addition => {
                 "give the endpoint with its listener's name: --endpoint NAME://HOST:PORT"
             }
-            _ => &format!("that is Kafka's error {code}; the leader's log may have details"),
+            _ => &format!("the leader returned {}; its log may have details", ErrorCode(code)),
         };
         Err(quorum.rejection(&message).next(step))
     }
 
-    async fn request(&self, leader: &Endpoint) -> Result<(i16, Option<String>)> {
+    async fn request(
+        &self,
+        leader: &Endpoint,
+        cluster_id: Option<String>,
+    ) -> Result<(i16, Option<String>)> {
         let client_id = if self.warnings.is_empty() { CLIENT_ID } else { FORCED_CLIENT_ID };
         let mut connection = Connection::open_as(leader, client_id, WRITE_TIMEOUT).await?;
         if self.is_addition {
             let request = AddRaftVoterRequest {
-                cluster_id: None,
+                cluster_id,
                 timeout_ms: i32::try_from(WRITE_TIMEOUT.as_millis() / 2).unwrap_or(i32::MAX),
                 voter_id: self.id,
                 voter_directory_id: self.directory,
@@ -229,7 +235,7 @@ impl Proposal {
             connection.send(&request).await.map(|r| (r.error_code, r.error_message))
         } else {
             let request = RemoveRaftVoterRequest {
-                cluster_id: None,
+                cluster_id,
                 voter_id: self.id,
                 voter_directory_id: self.directory,
                 ..Default::default()
@@ -255,15 +261,15 @@ impl Proposal {
     }
 
     fn not_yet(&self, reason: &str) -> Error {
-        let reason = if reason.is_empty() { "the leader gives no reason" } else { reason };
+        let reason = if reason.is_empty() { "the leader gave no reason" } else { reason };
         ErrorKind::TimedOut
-            .error(format!("node {} is not {}: {reason}", self.id, self.verb()))
+            .error(format!("node {} was not {}: {reason}", self.id, self.verb()))
             .next("nothing was changed: retry, with a longer --timeout if it is still catching up")
     }
 
     fn unknown(&self, reason: &str) -> Error {
         let (id, verb) = (self.id, self.verb());
-        let message = format!("whether node {id} will be {verb} is not known: {reason}");
+        let message = format!("node {id} may or may not be {verb}: {reason}");
         ErrorKind::OutcomeUnknown.error(message).next(
             "check that a majority of the new voters is running; `quorate quorum describe` shows \
              the outcome",

@@ -3,6 +3,7 @@
 //! [`Admin`] works with a whole quorum: it finds the leader, retries across elections, and changes
 //! the voters after checking that the quorum will survive. [`Connection`] sends requests to one
 //! node. The library prints nothing; [`Admin::with_progress`] reports what an operation waits for.
+//! [`Survey::findings`] diagnoses the result of [`Admin::describe`].
 //!
 //! The API is asynchronous and runs on tokio. Synchronous code uses [`block_on`] and
 //! [`BlockingConnection`].
@@ -22,6 +23,7 @@ mod change;
 mod connection;
 mod controller;
 mod error;
+mod findings;
 mod quorum;
 mod reassign;
 mod snapshot;
@@ -36,6 +38,7 @@ pub use change::{Proposal, VoterChange, VoterPlan};
 pub use connection::{Connection, send};
 pub use controller::ControllerResponse;
 pub use error::{Error, ErrorKind, Result};
+pub use findings::{Finding, FindingKind, Severity};
 pub use quorate_core::Endpoint;
 pub use quorum::QuorumDescription;
 pub use reassign::{Cancellation, ReassignmentPlan};

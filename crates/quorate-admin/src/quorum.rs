@@ -24,6 +24,8 @@ pub struct QuorumDescription {
     pub partition: DescribeQuorumResponsePartition,
     /// The listeners of the voters.
     pub nodes: Vec<DescribeQuorumNode>,
+    /// The voters that are stuck, under repair or stopped by an integrity fault.
+    pub(crate) impaired: Vec<i32>,
 }
 
 impl QuorumDescription {
@@ -33,13 +35,16 @@ impl QuorumDescription {
         partition: DescribeQuorumResponsePartition,
         nodes: Vec<DescribeQuorumNode>,
     ) -> QuorumDescription {
-        QuorumDescription { endpoint, partition, nodes }
+        QuorumDescription { endpoint, partition, nodes, impaired: Vec::new() }
     }
 
     /// Returns the leader's latest voter set, which may not be committed yet.
+    ///
+    /// If [`Admin`](crate::Admin) found a voter stuck or under repair, it does not count as live.
     pub fn voters(&self) -> Voters {
         let voters = self.partition.current_voters.iter();
-        Voters(voters.map(|voter| (voter.replica_id, self.is_live(voter))).collect())
+        let counts = |v: &ReplicaState| self.is_live(v) && !self.impaired.contains(&v.replica_id);
+        Voters(voters.map(|voter| (voter.replica_id, counts(voter))).collect())
     }
 
     /// Returns whether a replica has fetched in the last three seconds.
@@ -129,12 +134,12 @@ impl Quorum {
         }
         Err(ErrorKind::Unsupported
             .error("this cluster has static voters: its kraft.version is 0")
-            .next("raise it first, while the quorum runs: `quorate quorum upgrade`"))
+            .next("run `quorate quorum upgrade` first; it needs no downtime"))
     }
 
     pub(crate) fn rejection(&self, message: &str) -> Error {
         let leader = &self.description.endpoint;
-        ErrorKind::Rejected.error(format!("the leader, {leader}, refuses: {message}"))
+        ErrorKind::Rejected.error(format!("the leader at {leader} rejected the request: {message}"))
     }
 }
 

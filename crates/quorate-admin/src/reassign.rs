@@ -63,8 +63,10 @@ impl Admin {
             let quorum = watch.poll().await?;
             if quorum.leader_view().is_none() {
                 return Err(ErrorKind::Unsupported
-                    .error("the leader is a Kafka controller, which keeps no target")
-                    .next("stop the `quorate quorum reassign` command that takes the steps"));
+                    .error("the leader is a Kafka controller, which does not run reassignments")
+                    .next(
+                        "stop the `quorate quorum reassign` command that is making the changes",
+                    ));
             }
             if quorum.changes().is_none() {
                 watch.wait(not_yet(NEW_LEADER)).await?;
@@ -73,7 +75,10 @@ impl Admin {
             let Some(target) = quorum.target().cloned() else { break None };
             if !expected.is_empty() && target.iter().ne(expected) {
                 return Err(ErrorKind::Rejected
-                    .error(format!("the leader's target is the voters {}", join_ids(target)))
+                    .error(format!(
+                        "the reassignment in progress has the target {}",
+                        join_ids(target)
+                    ))
                     .next("omit --target to cancel that reassignment"));
             }
             if set_target(None, &quorum, &mut watch).await? {
@@ -173,7 +178,7 @@ fn check_same_target(quorum: &Quorum, target: &BTreeSet<i32>) -> Result<()> {
             .next("agree on one target, then retry")),
         None => Err(ErrorKind::Rejected
             .error("another client cancelled the reassignment")
-            .next(format!("the voters stay {}: retry to continue", quorum.description.voters()))),
+            .next(format!("the voters are {}; retry to continue", quorum.description.voters()))),
     }
 }
 
@@ -192,11 +197,12 @@ async fn set_target(
     watch: &mut Watch,
 ) -> Result<bool> {
     let target = target.map(|target| target.iter().copied().map(NodeId).collect());
-    let request = request_out(target.as_ref());
+    let mut request = request_out(target.as_ref());
+    request.cluster_id = watch.cluster_id();
     let outcome = match send(&quorum.description.endpoint, &request, WRITE_TIMEOUT).await {
         Ok(response) => response_in(response),
         Err(error) if error.kind() == ErrorKind::Unsupported => {
-            return Err(error.next("`quorate quorum add` and `remove` take the steps one by one"));
+            return Err(error.next("use `quorate quorum add` and `remove` for each step"));
         }
         Err(error) => Changed::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER, error.to_string()),
     };

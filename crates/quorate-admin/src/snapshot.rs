@@ -79,7 +79,7 @@ pub async fn create_snapshot(
         if started.elapsed() >= timeout {
             return Err(ErrorKind::TimedOut
                 .error(format!("no snapshot after {} s", timeout.as_secs()))
-                .next("it is made nevertheless: `quorate quorum describe` shows when it is done"));
+                .next("the node keeps working on it: check with `quorate quorum describe`"));
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Discovery of a quorum's nodes and its leader.
 
-use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeReplicaRequest, DescribeReplicaResponse, Listener};
 use tokio::task::JoinSet;
 
 use crate::connection::READ_TIMEOUT;
+use crate::error::printable;
+use crate::findings::wrong_address;
 use crate::{Connection, Endpoint, Error, ErrorKind, QuorumDescription, send};
 
 /// The most nodes contacted in one round, however many the responses name.
@@ -16,8 +17,11 @@ const MAX_NODES: usize = 64;
 pub struct Survey {
     /// The nodes that responded. Those with a view are sorted by id.
     pub nodes: Vec<ReachableNode>,
-    /// The nodes that did not respond.
+    /// The nodes that did not respond, or that belong to another cluster.
     pub unreachable: Vec<UnreachableNode>,
+    /// The expected id and a description of each node of another cluster.
+    pub(crate) foreign: Vec<(i32, String)>,
+    cluster_id: Option<String>,
 }
 
 /// A node that responded.
@@ -60,8 +64,12 @@ impl Survey {
     }
 
     /// Contacts the bootstrap nodes, the nodes that they report, and then the leader.
-    pub(crate) async fn run(bootstrap: &[Endpoint]) -> (Survey, Option<QuorumDescription>) {
-        let mut survey = Survey::default();
+    /// Without a `cluster_id`, it is the most common one among the first nodes that report one.
+    pub(crate) async fn run(
+        bootstrap: &[Endpoint],
+        cluster_id: Option<String>,
+    ) -> (Survey, Option<QuorumDescription>) {
+        let mut survey = Survey { cluster_id, ..Survey::default() };
         let first = bootstrap.iter().take(MAX_NODES).map(|endpoint| (None, endpoint.clone()));
         survey.contact(first.collect()).await;
         // Only the leader knows the observers, and it may be discovered in the first round.
@@ -69,18 +77,24 @@ impl Survey {
             let new = survey.not_contacted(survey.reported());
             survey.contact(new).await;
         }
-        let description = survey.find_leader().await;
-        if let Some(description) = &description {
+        let mut description = survey.find_leader().await;
+        if let Some(description) = &mut description {
             // A Java leader reports the voters only in its description.
             let voters = description.nodes.iter().map(|n| (n.node_id, n.listeners.first()));
             let new = survey.not_contacted(voters);
             survey.contact(new).await;
+            description.impaired = survey.impaired_voters(description);
         }
-        survey.nodes.sort_by_key(|node| node.view.as_ref().map(|view| view.node_id));
-        survey.nodes.dedup_by_key(|node| match &node.view {
-            Some(view) => (view.node_id, view.directory_id, String::new()),
-            None => (-1, Uuid::ZERO, node.endpoint.to_string()),
-        });
+        // One process can respond at several addresses. A copy of it has other listeners.
+        let identity = |node: &ReachableNode| match &node.view {
+            Some(view) => {
+                let listeners = view.listeners.iter().map(|l| Endpoint::new(&l.host, l.port));
+                (Some((view.node_id, view.directory_id.0)), listeners.collect())
+            }
+            None => (None, vec![node.endpoint.clone()]),
+        };
+        survey.nodes.sort_by_cached_key(identity);
+        survey.nodes.dedup_by_key(|node| identity(node));
         (survey, description)
     }
 
@@ -92,8 +106,8 @@ impl Survey {
         }
         let first = self.unreachable.first().map(|n| format!(": {}: {}", n.endpoint, n.reason));
         ErrorKind::Unreachable
-            .error(format!("no controller answers{}", first.unwrap_or_default()))
-            .next("check --bootstrap-controller, and that a controller runs there")
+            .error(format!("cannot reach any controller{}", first.unwrap_or_default()))
+            .next("check --bootstrap-controller, and that a controller is running there")
     }
 
     /// Returns the endpoints of the Java nodes.
@@ -103,14 +117,31 @@ impl Survey {
 
     async fn contact(&mut self, nodes: Vec<(Option<i32>, Endpoint)>) {
         let mut requests = JoinSet::new();
-        for (node, endpoint) in nodes {
+        for (index, (node, endpoint)) in nodes.into_iter().enumerate() {
             requests.spawn(async move {
                 let view = send(&endpoint, &DescribeReplicaRequest::default(), READ_TIMEOUT).await;
-                (node, endpoint, view)
+                (index, node, endpoint, view)
             });
         }
-        for (node, endpoint, view) in requests.join_all().await {
+        let mut responses = requests.join_all().await;
+        responses.sort_by_key(|(index, ..)| *index);
+        if self.cluster_id.is_none() {
+            let ids = || responses.iter().flat_map(|(.., view)| view).map(|view| &view.cluster_id);
+            let common = ids().rev().max_by_key(|id| ids().filter(|other| other == id).count());
+            self.cluster_id = common.cloned();
+        }
+        let ours = self.cluster_id.clone().unwrap_or_default();
+        for (_, node, endpoint, view) in responses {
             match view {
+                Ok(view) if view.cluster_id != ours => {
+                    let reason = printable(&format!(
+                        "the cluster ids differ: the node at {endpoint} belongs to cluster {}, \
+                         not {ours}",
+                        view.cluster_id
+                    ));
+                    self.add_unreachable(node, endpoint, &reason);
+                    self.foreign.push((node.unwrap_or(view.node_id), reason));
+                }
                 Err(error) if error.kind() != ErrorKind::Unsupported => {
                     self.add_unreachable(node, endpoint, error.message());
                 }
@@ -133,10 +164,12 @@ impl Survey {
         reported: impl Iterator<Item = (i32, Option<&'a Listener>)>,
     ) -> Vec<(Option<i32>, Endpoint)> {
         let mut new: Vec<(Option<i32>, Endpoint)> = Vec::new();
+        // If addresses are mixed up, a known node's address may lead to an unknown node.
+        let is_mixed_up = self.views().any(|at| wrong_address(at, &at.1.voters).is_some());
         for (id, listener) in reported {
             let Some(listener) = listener else { continue };
             let endpoint = Endpoint::new(&listener.host, listener.port);
-            let is_known = self.views().any(|(_, view)| view.node_id == id)
+            let is_known = (!is_mixed_up && self.views().any(|(_, view)| view.node_id == id))
                 || self.nodes.iter().any(|node| node.endpoint == endpoint)
                 || self.unreachable.iter().any(|node| node.endpoint == endpoint)
                 || new.iter().any(|(_, other)| *other == endpoint);
@@ -166,7 +199,8 @@ impl Survey {
             }
         }
         candidates.extend(may_know.iter().cloned());
-        let mut tried: Vec<Endpoint> = Vec::new();
+        // These would time out again, or describe another cluster.
+        let mut tried: Vec<_> = self.unreachable.iter().map(|node| node.endpoint.clone()).collect();
         loop {
             let endpoint = candidates.iter().find(|endpoint| !tried.contains(endpoint))?.clone();
             if let Ok(mut connection) = Connection::open(&endpoint, READ_TIMEOUT).await {

@@ -46,7 +46,9 @@ impl Admin {
                 continue;
             }
             let outcome = match is_accepted {
-                true => Changed::refused(ErrorCode::REQUEST_TIMED_OUT, "it is not visible yet"),
+                true => {
+                    Changed::refused(ErrorCode::REQUEST_TIMED_OUT, "the change is still pending")
+                }
                 false => attempt(dry_run, &description).await?,
             };
             changed = !dry_run;
@@ -84,7 +86,7 @@ async fn request(validate_only: bool, leader: &Endpoint) -> Result<Changed> {
     // static.
     let levels = connection.versions().feature("metadata.version");
     if levels.is_some_and(|(_, newest)| newest <= NEWEST_OF_4_0) {
-        let message = format!("the leader, {leader}, runs Kafka 4.0, which cannot do this");
+        let message = format!("the leader at {leader} runs Kafka 4.0, which lacks this upgrade");
         return Err(ErrorKind::Unsupported.error(message));
     }
     let request = UpdateKRaftVersionRequest { version: KRaftVersion(1), validate_only };
@@ -94,7 +96,7 @@ async fn request(validate_only: bool, leader: &Endpoint) -> Result<Changed> {
 /// Lists the leader's objections, one per line.
 fn obstacles(outcome: &Changed) -> Error {
     let lines = printable(outcome.message.as_deref().unwrap_or_default()).replace("; ", "\n  ");
-    let message = format!("kraft.version is not raised: {lines}");
+    let message = format!("cannot upgrade kraft.version: {lines}");
     match outcome.error {
         ErrorCode::REQUEST_TIMED_OUT | ErrorCode::NOT_LEADER_OR_FOLLOWER | NOT_CONTROLLER => {
             ErrorKind::OutcomeUnknown.error(message).next("it is safe to retry")

@@ -20,6 +20,8 @@ pub(crate) struct Watch {
     admin: Admin,
     /// The bootstrap nodes, then every voter that a leader has reported.
     known: Vec<Endpoint>,
+    /// The cluster id of the first Quorate leader. The operation stays with that cluster.
+    cluster_id: Option<String>,
     started: Instant,
     /// The leader's epoch and when it was first seen.
     first_seen: Option<(i32, Instant)>,
@@ -31,6 +33,7 @@ impl Watch {
         Watch {
             admin: admin.clone(),
             known: admin.bootstrap.to_vec(),
+            cluster_id: None,
             started: Instant::now(),
             first_seen: None,
             last_reason: String::new(),
@@ -41,7 +44,7 @@ impl Watch {
     pub(crate) async fn poll(&mut self) -> Result<Quorum> {
         loop {
             let now = Instant::now();
-            let (survey, description) = Survey::run(&self.known).await;
+            let (survey, description) = Survey::run(&self.known, self.cluster_id()).await;
             let Some(description) = description else {
                 self.wait(survey.no_leader()).await?;
                 continue;
@@ -55,8 +58,16 @@ impl Watch {
             let epoch = description.partition.leader_epoch;
             self.first_seen.take_if(|(seen, _)| *seen != epoch);
             let (_, first) = *self.first_seen.get_or_insert((epoch, now));
-            return Ok(Quorum { description, survey, watched: now - first });
+            let quorum = Quorum { description, survey, watched: now - first };
+            if let Some(view) = quorum.leader_view() {
+                self.cluster_id = Some(view.cluster_id.clone());
+            }
+            return Ok(quorum);
         }
+    }
+
+    pub(crate) fn cluster_id(&self) -> Option<String> {
+        self.cluster_id.clone()
     }
 
     /// Reports a new voter set and restarts the timeout.
@@ -71,10 +82,9 @@ impl Watch {
             pause().await;
             return Ok(());
         }
-        let reason = ErrorKind::OutcomeUnknown.error(format!(
-            "{what} in the leader's log, whose latest voters are not known to be committed"
-        ));
-        self.wait(reason.next("check that a majority of them is running")).await
+        let reason = ErrorKind::OutcomeUnknown
+            .error(format!("{what} in the leader's log, but the change may not be committed yet"));
+        self.wait(reason.next("check that a majority of the voters is running")).await
     }
 
     /// Waits before a retry, or returns `reason` once the timeout has passed.

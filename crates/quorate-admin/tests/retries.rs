@@ -1,35 +1,58 @@
-//! Retries against a fake leader whose responses cannot be read.
+//! Requests and retries against a fake leader.
 
 use quorate_admin::{Admin, Endpoint, ErrorKind};
+use quorate_wire::Message as _;
 use quorate_wire::frame::encode_response;
 use quorate_wire::message::{
-    ApiKey, ApiVersion, ApiVersionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DescribeQuorumResponse, DescribeQuorumResponseTopic,
+    AlterQuorumRequest, AlterQuorumResponse, ApiKey, ApiVersion, ApiVersionsResponse,
+    CreateTopicsRequest, CreateTopicsResponse, DescribeQuorumResponse, DescribeQuorumResponseTopic,
+    DescribeReplicaResponse, RequestHeader,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
+const APIS: [ApiKey; 4] =
+    [ApiKey::DescribeQuorum, ApiKey::DescribeReplica, ApiKey::AlterQuorum, ApiKey::CreateTopics];
+
 /// Serves one connection at a time. Passes each CreateTopics response frame through `edit`.
 async fn serve(listener: TcpListener, mut edit: impl FnMut(&mut Vec<u8>)) {
-    let api_keys = [ApiKey::DescribeQuorum, ApiKey::CreateTopics].map(|api| ApiVersion {
-        api_key: api.code(),
-        max_version: 7,
-        ..Default::default()
-    });
+    let api_keys =
+        APIS.map(|api| ApiVersion { api_key: api.code(), max_version: 7, ..Default::default() });
     let versions = ApiVersionsResponse { api_keys: api_keys.to_vec(), ..Default::default() };
     let topic =
         DescribeQuorumResponseTopic { partitions: vec![Default::default()], ..Default::default() };
     let quorum = DescribeQuorumResponse { topics: vec![topic], ..Default::default() };
+    let view = DescribeReplicaResponse {
+        cluster_id: "fake".to_owned(),
+        node_id: 0,
+        leader_id: 0,
+        kraft_version: 1,
+        changes: Some(Default::default()),
+        ..Default::default()
+    };
     loop {
         let (mut stream, _) = listener.accept().await.unwrap();
         while let Ok(size) = stream.read_u32().await {
-            let api = ApiKey::from_code(stream.read_i16().await.unwrap()).unwrap();
-            let (version, id) =
-                (stream.read_i16().await.unwrap(), stream.read_i32().await.unwrap());
-            stream.read_exact(&mut vec![0; size as usize - 8]).await.unwrap();
+            let mut request = vec![0; size as usize];
+            stream.read_exact(&mut request).await.unwrap();
+            let mut request = request.into();
+            let header = RequestHeader::read(&mut request).unwrap();
+            let api = ApiKey::from_code(header.request_api_key).unwrap();
+            let (version, id) = (header.request_api_version, header.correlation_id);
             let frame = match api {
                 ApiKey::ApiVersions => encode_response(api, version, id, &versions),
                 ApiKey::DescribeQuorum => encode_response(api, version, id, &quorum),
+                ApiKey::DescribeReplica => encode_response(api, version, id, &view),
+                ApiKey::AlterQuorum => {
+                    // The rejection echoes the request's cluster id.
+                    let request = AlterQuorumRequest::decode_exact(version, request).unwrap();
+                    let response = AlterQuorumResponse {
+                        error_code: 104,
+                        error_message: request.cluster_id,
+                        ..Default::default()
+                    };
+                    encode_response(api, version, id, &response)
+                }
                 _ => encode_response(api, version, id, &CreateTopicsResponse::default()),
             };
             let mut frame = frame.unwrap().concat();
@@ -67,4 +90,13 @@ async fn a_write_with_an_unreadable_response_is_not_resent_until_the_timeout() {
         };
         assert_eq!((error.kind(), requests - 1), expected, "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_reassignment_sends_the_cluster_id() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let admin = Admin::new([Endpoint::new("127.0.0.1", listener.local_addr().unwrap().port())]);
+    tokio::spawn(serve(listener, |_| {}));
+    let error = admin.plan_reassignment([1].into()).await.unwrap().run().await.unwrap_err();
+    assert!(error.message().ends_with("rejected the request: fake"), "{error}");
 }

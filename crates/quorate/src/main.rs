@@ -67,8 +67,7 @@ enum Command {
     /// Runs a Kafka controller until SIGTERM or SIGINT.
     Run(run::Args),
     /// Describes a running quorum and changes its voters.
-    #[command(subcommand)]
-    Quorum(quorum::Command),
+    Quorum(quorum::Args),
     /// Creates, lists, verifies and dumps metadata snapshots.
     #[command(subcommand)]
     Snapshot(snapshot::Command),

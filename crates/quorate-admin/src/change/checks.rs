@@ -23,7 +23,7 @@ impl VoterChange {
         if let Verdict::Ready(proposal) = &mut verdict
             && !proposal.is_noop()
         {
-            let checks = [check_majority(&proposal.after), self.check_target(quorum)];
+            let checks = [check_majority(proposal), self.check_target(quorum)];
             for error in checks.into_iter().filter_map(Result::err) {
                 if !self.force {
                     return Err(error);
@@ -41,9 +41,8 @@ impl VoterChange {
         if let Some(voter) = description.voter(id) {
             let current = voter.replica_directory_id;
             if let Some(other) = self.directory.or(running.next()).filter(|d| *d != current) {
-                let message = format!(
-                    "node {id} is a voter already, with the directory {current}, not {other}"
-                );
+                let message =
+                    format!("node {id} is already a voter with directory {current}, not {other}");
                 return Err(Rejected.error(message).next(format!(
                     "if its disk was replaced: `quorate quorum remove {id}`, then add it again"
                 )));
@@ -57,18 +56,22 @@ impl VoterChange {
         match running.collect::<Vec<_>>().as_slice() {
             [one] => Ok(Verdict::Ready(self.proposal(quorum, *one, voters.with(id, true)))),
             [] => {
-                let with = self.directory.map(|id| format!(" with the directory {id}"));
+                let with = self.directory.map(|id| format!(" with directory {id}"));
                 let with = with.unwrap_or_default();
-                let reason = TimedOut.error(format!("node {id}{with} does not follow this quorum"));
+                let reason =
+                    TimedOut.error(format!("node {id}{with} is not an observer of this quorum"));
                 Ok(Verdict::NotYet(reason.next(
-                    "start it, formatted with --no-initial-controllers and this cluster's id, with \
-                     controller.quorum.bootstrap.servers=HOST:PORT of the voters",
+                    "format the new node with --no-initial-controllers and this cluster's id, list \
+                     the voters in controller.quorum.bootstrap.servers, and start it",
                 )))
             }
             several => {
                 let ids = several.iter().map(Uuid::to_string).collect::<Vec<_>>().join(", ");
                 Err(Rejected
-                    .error(format!("{} directories are running as node {id}: {ids}", several.len()))
+                    .error(format!(
+                        "{} processes use node id {id} (directories: {ids})",
+                        several.len()
+                    ))
                     .next("stop all but one, or choose one with --directory"))
             }
         }
@@ -79,31 +82,33 @@ impl VoterChange {
         let voters = description.voters();
         let Some(voter) = description.voter(id) else {
             return Err(Rejected
-                .error(format!("node {id} is no voter: they are {voters}"))
+                .error(format!("node {id} is not a voter (current voters: {voters})"))
                 .next("`quorate quorum describe` shows voters and observers"));
         };
         let directory = voter.replica_directory_id;
         if let Some(given) = self.directory.filter(|given| *given != directory) {
             return Err(Rejected
-                .error(format!("voter {id} has the directory {directory}, not {given}"))
+                .error(format!("voter {id} has directory {directory}, not {given}"))
                 .next("omit --directory to remove it anyway"));
         }
         if voters.size() == 1 {
             return Err(Rejected
                 .error(format!("node {id} is the only voter"))
-                .next("add another one first: `quorate quorum add --help`"));
+                .next("add another voter first: `quorate quorum add --help`"));
         }
         let mut proposal = self.proposal(quorum, directory, voters.without(id));
         if id == description.partition.leader_id {
-            proposal.notes.push(format!("node {id} leads: it steps down once this is committed"));
+            proposal
+                .notes
+                .push(format!("node {id} is the leader and will resign after the change"));
         }
         if description.is_live(voter) {
             proposal.notes.push(match quorum.view(id) {
                 Some(_) => format!(
-                    "node {id} runs: it observes on, and stays out until `quorate quorum add {id}`"
+                    "node {id} will remain an observer until you run `quorate quorum add {id}`"
                 ),
                 None => format!(
-                    "node {id} runs: it observes on; a Kafka controller adds itself again if its \
+                    "node {id} will become an observer, but a Kafka controller rejoins if \
                      controller.quorum.auto.join.enable is true: stop it first, or turn that off"
                 ),
             });
@@ -116,8 +121,8 @@ impl VoterChange {
         let target = quorum.target().filter(|ids| ids.contains(&self.id) != self.is_addition);
         let Some(target) = target.cloned().map(join_ids) else { return Ok(()) };
         let message =
-            format!("the leader is on its way to the voters {target}, and would take this back");
-        let step = "stop that first: `quorate quorum reassign --cancel`; or change its --target";
+            format!("a reassignment to voters {target} is in progress and would undo this change");
+        let step = "run `quorate quorum reassign --cancel` first, or change its --target";
         Err(Unsafe.error(message).next(step))
     }
 
@@ -136,14 +141,20 @@ impl VoterChange {
 }
 
 /// Rejects a voter set without a live majority.
-fn check_majority(after: &Voters) -> Result<()> {
+fn check_majority(proposal: &Proposal) -> Result<()> {
+    let Proposal { id, after, .. } = proposal;
     if after.tolerated().is_some() {
         return Ok(());
     }
-    let (live, size, majority) = (after.live(), after.size(), after.majority());
+    let down: Vec<i32> =
+        after.ids().filter(|id| after.live_ids().all(|live| live != *id)).collect();
+    let down = match down[..] {
+        [one] => format!("node {one} is"),
+        _ => format!("nodes {} are", join_ids(down)),
+    };
     let message = format!(
-        "the quorum would stop: of the {size} voters {after} only {live} would live, and \
-         {majority} have to"
+        "cannot {} node {id}: {down} down or unhealthy, so the quorum would lose its majority",
+        if proposal.is_addition { "add" } else { "remove" }
     );
     Err(Unsafe.error(message).next(
         "start the voters that are down, or first remove those that will not return; --force \

@@ -1,9 +1,10 @@
-//! `quorate quorum`: questions to a quorum that runs, and changes of its voters.
+//! `quorate quorum`: describes a running quorum and changes its voters.
 
 mod add;
 mod balance;
 mod change;
 mod describe;
+mod findings;
 mod membership;
 mod reassign;
 mod remove;
@@ -17,10 +18,19 @@ use std::io::Write;
 
 use crate::failure::Failure;
 
-/// Asks a running quorum, and changes who votes in it.
-// Each command's own text says what it does.
+/// Describes a running quorum and changes its voters.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// The addresses of one or more controllers (required).
+    // kafka-metadata-quorum takes it before the subcommand, and clap cannot require a global flag.
+    #[arg(long, global = true, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    bootstrap_controller: Vec<String>,
+    #[command(subcommand)]
+    command: Command,
+}
+
 #[derive(Debug, clap::Subcommand)]
-pub(crate) enum Command {
+enum Command {
     Describe(describe::Args),
     Add(add::Args),
     Remove(remove::Args),
@@ -28,12 +38,17 @@ pub(crate) enum Command {
     Upgrade(upgrade::Args),
 }
 
-pub(crate) fn run(command: &Command, out: &mut dyn Write) -> Result<(), Failure> {
-    match command {
-        Command::Describe(args) => describe::run(args, out),
-        Command::Add(args) => add::run(args, out),
-        Command::Remove(args) => remove::run(args, out),
-        Command::Reassign(args) => reassign::run(args, out),
-        Command::Upgrade(args) => upgrade::run(args, out),
+pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
+    let bootstrap = &args.bootstrap_controller;
+    if bootstrap.is_empty() {
+        return Err(Failure::new("--bootstrap-controller is required")
+            .next("for example: --bootstrap-controller c1.example.com:9093"));
+    }
+    match &args.command {
+        Command::Describe(args) => describe::run(args, bootstrap, out),
+        Command::Add(args) => add::run(args, bootstrap, out),
+        Command::Remove(args) => remove::run(args, bootstrap, out),
+        Command::Reassign(args) => reassign::run(args, bootstrap, out),
+        Command::Upgrade(args) => upgrade::run(args, bootstrap, out),
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of the `quorate` command. They share one binary, which is faster to build than several.
 
 mod admin;
+mod alarms;
 mod config;
 mod disk_failure;
 mod format;

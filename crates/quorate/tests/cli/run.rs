@@ -162,7 +162,7 @@ fn without_a_leader_the_nodes_say_why() {
     for expected in [
         "There is no leader: 1 of 2 voters can be reached, and 2 are needed.\n".to_owned(),
         format!("node 1 ({}): ", home.endpoint()),
-        "node 2 could not be asked: connection-refused\n".to_owned(),
+        "request to node 2 failed: connection-refused\n".to_owned(),
         format!("\nnode 2 (127.0.0.1:{silent}): Connection refused"),
     ] {
         assert!(out.contains(&expected), "no {expected:?} in\n{out}");
@@ -175,7 +175,7 @@ fn without_a_leader_the_nodes_say_why() {
 
     let nobody = quorate(describe.iter().copied().chain([home.endpoint().as_str()]));
     assert_eq!(nobody.status.code(), Some(1));
-    assert!(text(&nobody.stderr).starts_with("no controller answers: "));
+    assert!(text(&nobody.stderr).starts_with("cannot reach any controller: "));
 }
 
 /// `dev --json` in a directory, until it has a leader.

@@ -83,7 +83,7 @@ fn topics_get_the_configured_defaults_and_survive_an_upgrade_and_a_failover() {
     assert_eq!(retention.unwrap().value.as_deref(), Some("7200000"));
 
     let upgrade = quorate(["quorum", "upgrade", "--bootstrap-controller", &cluster.bootstrap()]);
-    assert!(text(&upgrade.stdout).starts_with("kraft.version is 1 now"), "{upgrade:?}");
+    assert!(text(&upgrade.stdout).starts_with("kraft.version is now 1"), "{upgrade:?}");
     let request = ApiVersionsRequest {
         client_software_name: "test".to_owned(),
         client_software_version: "1".to_owned(),

@@ -75,10 +75,10 @@ fn voters(through: &str) -> Vec<i64> {
 #[test]
 fn each_command_teaches() {
     for (command, taught) in [
-        ("add", "A new voter, from nothing:"),
-        ("remove", "A disk was replaced:"),
+        ("add", "To add a new node"),
+        ("remove", "After replacing a disk"),
         ("reassign", "--target 4,5,6 --dry-run"),
-        ("upgrade", "There is no way back"),
+        ("upgrade", "cannot be undone"),
         ("describe", ".membership.toleratedFailures"),
     ] {
         let output = quorate(["quorum", command, "--help"]);

@@ -10,47 +10,47 @@ use quorate_wire::message::Listener;
 use super::change::{self, Flags};
 use crate::failure::Failure;
 
-/// Makes a node a voter that follows the quorum, by its id alone.
+/// Adds a running observer to the voters.
 ///
-/// The leader is found through any node, of Quorate or of Kafka; the node's directory and endpoint come from the leader. It waits
-/// until the node has caught up with the log and the change is committed.
+/// The leader supplies the node's directory id and endpoint. The command waits until the node has
+/// caught up and the change is committed. It works with Quorate and Kafka controllers.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A new voter, from nothing:
+To add a new node, list the voters in its controller.quorum.bootstrap.servers, then run:
   quorate format --cluster-id=ID --no-initial-controllers --config controller.properties
-  quorate run --config controller.properties            # it observes: controller.quorum.bootstrap.servers names the others
+  quorate run --config controller.properties
   quorate quorum add 4 --bootstrap-controller c1:9093
 
 Examples:
-  quorate quorum add 4 --dry-run --bootstrap-controller c1:9093       what the quorum would tolerate then
+  quorate quorum add 4 --dry-run --bootstrap-controller c1:9093
   quorate quorum add 4 --endpoint c4:9093 --bootstrap-controller c1:9093
   quorate quorum add 4 --json --bootstrap-controller c1:9093 | jq .after.toleratedFailures
 
-With controller.quorum.auto.join.enable=true a node does this by itself. A disk that was replaced has another directory: remove
-the voter first, then add it again.
+With controller.quorum.auto.join.enable=true, a node adds itself. A replacement disk has a new
+directory id: remove the voter first, then add it again.
 
-Exit codes: 0 the node is a voter, or was one before; 1 it is not, or nobody knows yet: stderr says which, and what to do.")]
+Exit codes: 0 the node is a voter; 1 the change failed or its outcome is unknown (see stderr).")]
 pub(crate) struct Args {
     /// The node's id.
     #[arg(value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
     id: i32,
-    /// Its directory id, where two directories of this id run at once.
+    /// The node's directory id, if several observers use its node id.
     #[arg(long, value_name = "UUID")]
     directory: Option<Uuid>,
-    /// Where it listens, if the leader does not know: HOST:PORT, or NAME://HOST:PORT with the listener's name.
+    /// The node's address, if the leader does not know it: HOST:PORT or LISTENER://HOST:PORT.
     #[arg(long, value_name = "HOST:PORT")]
     endpoint: Option<String>,
-    /// Go on where this would be refused because the quorum would stop.
+    /// Proceed even if the quorum would lose its majority.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
     flags: Flags,
 }
 
-pub(super) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, bootstrap: &[String], out: &mut dyn Write) -> Result<(), Failure> {
     let listener = args.endpoint.as_deref().map(listener).transpose()?;
     let change = VoterChange::add(args.id).directory(args.directory).listener(listener);
-    change::run(change.force(args.force), &args.flags, out)
+    change::run(change.force(args.force), &args.flags, bootstrap, out)
 }
 
 /// An endpoint without a name gets that of the voters.
@@ -63,7 +63,7 @@ fn listener(text: &str) -> Result<Listener, Failure> {
             port,
             ..Default::default()
         }),
-        _ => Err(Failure::new(format!("--endpoint {text} is no HOST:PORT"))
+        _ => Err(Failure::new(format!("--endpoint {text} is not of the form HOST:PORT"))
             .next("for example c4.example.com:9093")),
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn table(rows: &[(String, Voters)], out: &mut dyn Write) -> Result<()
     for ((label, voters), list) in rows.iter().zip(lists) {
         let tolerated = match voters.tolerated() {
             Some(tolerated) => tolerated.to_string(),
-            None => format!("none: {} have to live", voters.majority()),
+            None => format!("none: {} must be live", voters.majority()),
         };
         let (size, live) = (voters.size(), voters.live());
         say(out, &format!("{label:first$}  {list:second$}  {size:<4}  {live:<4}  {tolerated}"))?;
@@ -51,7 +51,7 @@ mod tests {
             String::from_utf8(out).expect("text"),
             "       voters    size  live  failures tolerated
 now    1, 2, 10  3     3     1
-after  2, 10     2     1     none: 2 have to live
+after  2, 10     2     1     none: 2 must be live
 "
         );
     }

@@ -13,23 +13,25 @@ use crate::{client, say};
 /// What `add` and `remove` share.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Flags {
-    /// Controllers to begin with, any of the quorum: HOST:PORT,...
-    #[arg(long, value_name = "HOST:PORT,...", required = true, value_delimiter = ',')]
-    pub(super) bootstrap_controller: Vec<String>,
-    /// Only tell what would be done, and what the quorum would tolerate then.
+    /// Check the change and show its effect without making it.
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// One JSON object instead of text.
+    /// Print one JSON object instead of text.
     #[arg(long)]
     pub(super) json: bool,
-    /// How long to wait for what passes by itself, in seconds.
+    /// How long to wait for a leader, for nodes to catch up and for the commit, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(0..=3600))]
     pub(super) timeout: u64,
 }
 
 /// Plans a change, prints the plan and runs it.
-pub(super) fn run(change: VoterChange, flags: &Flags, out: &mut dyn Write) -> Result<(), Failure> {
-    let admin = client::admin(&flags.bootstrap_controller, flags.timeout)?;
+pub(super) fn run(
+    change: VoterChange,
+    flags: &Flags,
+    bootstrap: &[String],
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let admin = client::admin(bootstrap, flags.timeout)?;
     let plan = block_on(admin.plan_voter_change(change))?;
     let proposal = plan.proposal().clone();
     let Proposal { id, directory, before, after, notes, warnings, .. } = &proposal;
@@ -37,8 +39,8 @@ pub(super) fn run(change: VoterChange, flags: &Flags, out: &mut dyn Write) -> Re
     let node = format!("node {id} with directory {directory}");
     if !flags.json {
         if proposal.is_noop() {
-            let unchanged = format!("nothing was changed, the voters are {before}");
-            return say(out, &format!("node {id} is a voter already: {unchanged}"));
+            let unchanged = format!("nothing was changed (current voters: {before})");
+            return say(out, &format!("node {id} is already a voter: {unchanged}"));
         }
         match proposal.is_addition {
             true => say(out, &format!("add {node} at {}", endpoints.join(", ")))?,
@@ -48,7 +50,7 @@ pub(super) fn run(change: VoterChange, flags: &Flags, out: &mut dyn Write) -> Re
         notes.iter().try_for_each(|note| say(out, note))?;
     }
     for warning in warnings {
-        let _ = writeln!(std::io::stderr(), "--force: {warning}");
+        let _ = writeln!(std::io::stderr(), "warning: overridden by --force: {warning}");
     }
     if !flags.dry_run {
         block_on(plan.run())?;

@@ -1,23 +1,19 @@
-//! `quorate quorum describe`: the leader's account of its quorum, found through any node.
-//!
-//! With no leader every node is asked for its own view, so that the answer to "why is there no leader?"
-//! stands on one page.
+//! `quorate quorum describe`: the state of a quorum and its diagnosis.
 
 use std::io::Write;
 
 use quorate_admin::block_on;
 
 use super::report::Report;
-use super::{snapshots, text, views};
+use super::{findings, snapshots, text, views};
 use crate::failure::Failure;
 use crate::{client, clock, say};
 
-/// Says who leads, who votes and who is behind; and with no leader, why there is none.
+/// Shows the leader, the voters, replication lag and any alarms.
 ///
-/// Any node will do: the leader is found through it. Behind the leader's account stand how many failures the quorum tolerates, voters
-/// that are gone, changes of the voters under way, and the snapshots of each node with what it receives of one; of Java nodes most of that is not known. Where there is no leader, every node that can be found
-/// is asked for its own view: its role, epoch, log, vote, the peers it cannot reach, and what each
-/// voter said in its last election.
+/// The output also has the number of failures that the quorum tolerates, pending voter changes and
+/// snapshots. Voters that are down, stuck or under repair do not count as healthy. Without a
+/// leader, it shows the cause and each node's state. Kafka nodes report fewer details.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -26,22 +22,22 @@ Examples:
   quorate quorum describe --json --bootstrap-controller c1:9093 | jq .leaderId
   quorate quorum describe --json --bootstrap-controller c1:9093 | jq .membership.toleratedFailures
   quorate quorum describe --json --bootstrap-controller c1:9093 | jq '.replicas[] | {nodeId, download, latestSnapshot}'
+  quorate quorum describe --json --bootstrap-controller c1:9093 | jq .findings
 
-Exit codes: 0 the leader answered; 1 there is no leader (each node's view is on stdout), or nobody answers.")]
+Exit codes: 0 the quorum has a leader; 1 no controller responds, there is no leader, two quorums
+use one cluster id, or stuck voters leave no majority.")]
 pub(crate) struct Args {
-    /// Controllers to begin with: HOST:PORT,...
-    #[arg(long, value_name = "HOST:PORT,...", required = true, value_delimiter = ',')]
-    bootstrap_controller: Vec<String>,
-    /// The quorum as a whole [the default].
+    /// Show a summary of the quorum (the default).
     #[arg(long, conflicts_with = "replication")]
     status: bool,
-    /// A line for each replica.
+    /// Show one line for each replica.
     #[arg(long)]
     replication: bool,
-    /// With --replication: how long ago instead of timestamps.
+    /// With --replication, show ages instead of timestamps.
     #[arg(long, requires = "replication")]
     human_readable: bool,
-    /// One JSON object with the field names of Kafka's DescribeQuorum, and each node's own view in `replicas`.
+    /// Print one JSON object: the fields of Kafka's DescribeQuorum, each node's state in `replicas`,
+    /// and alarms in `findings`.
     #[arg(long)]
     json: bool,
     /// How long to wait for a leader, in seconds.
@@ -49,24 +45,27 @@ pub(crate) struct Args {
     timeout: u64,
 }
 
-pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let admin = client::admin(&args.bootstrap_controller, args.timeout)?;
+pub(crate) fn run(args: &Args, bootstrap: &[String], out: &mut dyn Write) -> Result<(), Failure> {
+    let admin = client::admin(bootstrap, args.timeout)?;
     let (survey, account) = block_on(admin.describe())?;
-    let report = Report::new(&survey, account.as_ref());
+    let findings = survey.findings(account.as_ref());
+    let report = Report::new(&survey, account.as_ref(), &findings);
     if args.json {
         say(out, &serde_json::to_string(&report).unwrap_or_default())?;
     } else if account.is_none() {
-        views::print(&survey, out)?;
+        views::print(&survey, &findings, out)?;
     } else if args.replication {
         let now = args.human_readable.then(clock::now_ms);
         text::replication(&report, now, out)?;
         snapshots::print(&survey, out)?;
+        findings::print(&findings, out)?;
     } else {
         text::status(&report, out)?;
         snapshots::print(&survey, out)?;
+        findings::print(&findings, out)?;
     }
     match account {
-        Some(_) => Ok(()),
-        None => Err(Failure::new("there is no leader; stdout has each node's own view")),
+        Some(leader) => findings::check(&findings, &leader),
+        None => Err(Failure::new("there is no leader; see each node's state on stdout")),
     }
 }

@@ -106,36 +106,38 @@ impl Membership {
             "FailuresTolerated:",
             match live == size {
                 true => tolerated.to_string(),
-                false => format!("{tolerated}: {live} of {size} voters live, {majority} have to"),
+                false => format!(
+                    "{tolerated}: {live} of {size} voters are healthy, {majority} are needed"
+                ),
             },
         )?;
         if let (Some(committed), Some(pending)) = (&self.committed_voters, &self.pending_voters) {
             let (committed, pending) =
                 (join_ids(committed.iter().copied()), join_ids(pending.iter().copied()));
-            line("PendingVoters:", format!("{pending}, in place of {committed} once committed"))?;
+            line("PendingVoters:", format!("{pending}, replacing {committed} once committed"))?;
         }
         for missing in &self.missing_voters {
             let (id, directory) = (missing.voter_id, missing.directory_id);
-            let since = if missing.never_seen { " since this node leads" } else { "" };
+            let since = if missing.never_seen { " from this leader" } else { " recently" };
             let cure = match &missing.observes_as {
                 Some(other) => format!(
-                    "; node {id} runs with the directory {other}, which does not vote: `quorate quorum remove {id}`, then `add {id}`"
+                    "; node {id} runs with directory {other}, which is not a voter: run `quorate quorum remove {id}`, then `add {id}`"
                 ),
                 None => String::new(),
             };
             line(
                 "MissingVoter:",
-                format!("{id} with the directory {directory} has not fetched{since}{cure}"),
+                format!("{id} with directory {directory} has not fetched{since}{cure}"),
             )?;
         }
         for Removed { node_id: id, removed_at } in &self.removed_observers {
             let text = format!(
-                "{id}, removed at offset {removed_at}, stays out until `quorate quorum add {id}`"
+                "{id}, removed at offset {removed_at}, is an observer until `quorate quorum add {id}`"
             );
             line("RemovedObserver:", text)?;
         }
         if let Some(Reassignment { target_voters, waits_for }) = &self.reassignment {
-            let waits = waits_for.as_ref().map(|waits| format!("; waits: {waits}"));
+            let waits = waits_for.as_ref().map(|waits| format!("; waiting: {waits}"));
             let target = join_ids(target_voters.iter().copied());
             line("Reassignment:", format!("to {target}{}", waits.unwrap_or_default()))?;
         }
@@ -182,9 +184,9 @@ mod tests {
         assert_eq!(
             text(&Survey::default(), &account),
             "\
-FailuresTolerated:      0: 2 of 3 voters live, 2 have to
-MissingVoter:           3 with the directory AwMDAwMDAwMDAwMDAwMDAw has not fetched since this node leads; node 3 runs with the \
-directory CQkJCQkJCQkJCQkJCQkJCQ, which does not vote: `quorate quorum remove 3`, then `add 3`
+FailuresTolerated:      0: 2 of 3 voters are healthy, 2 are needed
+MissingVoter:           3 with directory AwMDAwMDAwMDAwMDAwMDAw has not fetched from this leader; node 3 runs with \
+directory CQkJCQkJCQkJCQkJCQkJCQ, which is not a voter: run `quorate quorum remove 3`, then `add 3`
 "
         );
 
@@ -210,9 +212,9 @@ directory CQkJCQkJCQkJCQkJCQkJCQ, which does not vote: `quorate quorum remove 3`
             text(&survey, &account),
             "\
 FailuresTolerated:      0
-PendingVoters:          1, 2, in place of 1 once committed
-RemovedObserver:        3, removed at offset 7, stays out until `quorate quorum add 3`
-Reassignment:           to 4, 5; waits: node 5 does not fetch
+PendingVoters:          1, 2, replacing 1 once committed
+RemovedObserver:        3, removed at offset 7, is an observer until `quorate quorum add 3`
+Reassignment:           to 4, 5; waiting: node 5 does not fetch
 "
         );
     }

@@ -11,45 +11,43 @@ use super::balance::{table, voters_json};
 use crate::failure::Failure;
 use crate::{client, say};
 
-/// Leads the quorum to these voters, one change at a time: new ones are added first, and the leader goes last.
+/// Changes the voters to a target set, one voter at a time.
 ///
-/// The plan comes first, with what the quorum tolerates at each step; then the leader goes its way, and waits where a node is missing or has
-/// not caught up. Progress is shown on stderr. Ctrl-C ends the command, not the change.
+/// The command prints a plan, adds the new voters and then removes the old ones, the leader last.
+/// It waits for nodes that are down or behind, and shows its progress on stderr.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate quorum reassign --target 4,5,6 --dry-run --bootstrap-controller c1:9093     the plan alone
+  quorate quorum reassign --target 4,5,6 --dry-run --bootstrap-controller c1:9093
   quorate quorum reassign --target 4,5,6 --bootstrap-controller c1:9093,c4:9093
-  quorate quorum reassign --cancel --bootstrap-controller c1:9093                     the voters stay as they are by now
+  quorate quorum reassign --cancel --bootstrap-controller c1:9093
 
-New nodes run already, and observe: see `quorate quorum add --help`. The target is in the leader's memory: after a change of the leader
-this command tells the new one, and without it the voters stay as they are then; ask again. With a leader of Kafka the command takes
-each step itself, and Ctrl-C ends the change too.
+Start the new nodes as observers first: see `quorate quorum add --help`.
 
-Exit codes: 0 the voters are those; 1 they are not, or not yet: stderr says why, and what to do.")]
+After Ctrl-C, a Quorate leader continues the reassignment until it loses its leadership. With a
+Kafka leader, Ctrl-C stops the reassignment. In both cases, run the command again to resume.
+
+Exit codes: 0 the target was reached; 1 the reassignment failed or is incomplete (see stderr).")]
 pub(crate) struct Args {
-    /// The ids of the voters as they are to be.
+    /// The node ids of the target voters.
     #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present = "cancel", value_parser = clap::value_parser!(i32).range(0..))]
     target: Vec<i32>,
-    /// Give up what was asked for before; with --target, only if it was that.
+    /// Cancel the reassignment, keeping completed steps. With --target, only if the target matches.
     #[arg(long, conflicts_with = "dry_run")]
     cancel: bool,
-    /// Controllers to begin with, any of the quorum: HOST:PORT,...
-    #[arg(long, value_name = "HOST:PORT,...", required = true, value_delimiter = ',')]
-    bootstrap_controller: Vec<String>,
     /// Only print the plan.
     #[arg(long)]
     dry_run: bool,
-    /// One JSON object instead of text.
+    /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
-    /// How long to wait while nothing goes forward, in seconds.
+    /// How long to wait for each step, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u64).range(0..=604_800))]
     timeout: u64,
 }
 
-pub(super) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let admin = client::admin(&args.bootstrap_controller, args.timeout)?;
+pub(super) fn run(args: &Args, bootstrap: &[String], out: &mut dyn Write) -> Result<(), Failure> {
+    let admin = client::admin(bootstrap, args.timeout)?;
     let target: BTreeSet<i32> = args.target.iter().copied().collect();
     if args.cancel {
         return say(out, &cancelled(block_on(admin.cancel_reassignment(&target))?, args.json));
@@ -91,8 +89,9 @@ pub(super) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
 }
 
 fn interrupted() -> Failure {
-    Failure::new("the leader goes on without this command: `quorate quorum describe` shows how far it is").next(
-        "to stop it: `quorate quorum reassign --cancel`. With a leader of Kafka it has stopped: ask again to go on",
+    Failure::new("interrupted; a Quorate leader continues the reassignment").next(
+        "watch it with `quorate quorum describe`, or stop it with `quorate quorum reassign \
+         --cancel`; with a Kafka leader, run this command again to resume",
     )
 }
 
@@ -102,7 +101,7 @@ fn cancelled(Cancellation { target, voters, .. }: Cancellation, json: bool) -> S
         return json!({ "cancelled": target, "voters": voters }).to_string();
     }
     match target.map(join_ids) {
-        Some(target) => format!("the way to {target} is given up: the voters are {voters}"),
+        Some(target) => format!("cancelled the reassignment to {target}: the voters are {voters}"),
         None => format!("no reassignment is in progress: the voters are {voters}"),
     }
 }

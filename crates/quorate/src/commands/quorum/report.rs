@@ -1,6 +1,6 @@
 //! What `--json` prints: DescribeQuorum's fields in lower camel case, one object.
 
-use quorate_admin::{QuorumDescription, Survey};
+use quorate_admin::{Finding, QuorumDescription, Survey};
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     DescribeReplicaResponse, DescribedDownload, DescribedSnapshot, Listener, ReplicaState,
@@ -27,6 +27,7 @@ pub(super) struct Report {
     pub(super) replicas: Option<Vec<View>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) unreachable: Option<Vec<Unreachable>>,
+    pub(super) findings: Vec<serde_json::Value>,
 }
 
 #[derive(Debug, Serialize)]
@@ -147,7 +148,12 @@ pub(super) struct Unreachable {
 }
 
 impl Report {
-    pub(super) fn new(survey: &Survey, account: Option<&QuorumDescription>) -> Report {
+    pub(super) fn new(
+        survey: &Survey,
+        account: Option<&QuorumDescription>,
+        findings: &[Finding],
+    ) -> Report {
+        let findings = findings.iter().map(super::findings::as_json).collect();
         let cluster_id = survey.views().map(|(_, view)| view.cluster_id.clone()).next();
         let endpoint =
             |(endpoint, view): (&quorate_core::Endpoint, _)| View::new(endpoint.to_string(), view);
@@ -171,6 +177,7 @@ impl Report {
                 membership: None,
                 replicas: Some(replicas),
                 unreachable: Some(unreachable),
+                findings,
             };
         };
         let partition = &account.partition;
@@ -189,6 +196,7 @@ impl Report {
             membership: Some(Membership::new(survey, account)),
             replicas: (!replicas.is_empty()).then_some(replicas),
             unreachable: (!unreachable.is_empty()).then_some(unreachable),
+            findings,
         }
     }
 }

@@ -47,22 +47,22 @@ pub(super) fn kept(view: &DescribeReplicaResponse) -> String {
         }
         (_, Some(latest)) => format!("latest {}", name(latest)),
     };
-    format!("log from {}, {snapshots}", view.log_start_offset)
+    format!("log starts at {}, {snapshots}", view.log_start_offset)
 }
 
 /// How far a download is.
 pub(super) fn download(download: &DescribedDownload) -> String {
     let id = format!("{}@{}", download.end_offset, download.epoch);
     let Ok(size) = u64::try_from(download.size) else {
-        return format!("{id}, asked for {} ago, nothing has come yet", age(download.age_ms));
+        return format!("{id}, requested {} ago, no data yet", age(download.age_ms));
     };
     let (size, percent) = (units::bytes(size), percent(download).unwrap_or(0));
     if download.position >= download.size {
-        return format!("{id}, all {size} are there and being looked over");
+        return format!("{id}, all {size} received, verifying");
     }
     let position = units::bytes(u64::try_from(download.position).unwrap_or(0));
     let rate = match u64::try_from(download.bytes_per_second) {
-        Ok(0) => ", nothing comes at present".to_owned(),
+        Ok(0) => ", stalled".to_owned(),
         Ok(rate) => format!(", {}/s", units::bytes(rate)),
         Err(_) => String::new(),
     };
@@ -122,18 +122,18 @@ mod tests {
         assert_eq!(
             text(vec![one, two, three]),
             "\
-Snapshots:              node 1: log from 40, earliest 40@2 (512 bytes), latest 90@2 (3.0 MiB)
-                        node 2: log from 0, latest 90@2 (5 bytes)
-                        node 3: log from 0, no snapshot
+Snapshots:              node 1: log starts at 40, earliest 40@2 (512 bytes), latest 90@2 (3.0 MiB)
+                        node 2: log starts at 0, latest 90@2 (5 bytes)
+                        node 3: log starts at 0, no snapshot
 Downloads:              node 3: 90@2, 1.0 MiB of 4.0 MiB (25 %), 2.0 MiB/s, 2000 ms left
 "
         );
         let stalled = DescribedDownload { bytes_per_second: 0, left_ms: -1, ..downloading.clone() };
         let said = download(&stalled);
-        assert_eq!(said, "90@2, 1.0 MiB of 4.0 MiB (25 %), nothing comes at present");
+        assert_eq!(said, "90@2, 1.0 MiB of 4.0 MiB (25 %), stalled");
         let all = DescribedDownload { position: 4 << 20, ..downloading.clone() };
-        assert_eq!(download(&all), "90@2, all 4.0 MiB are there and being looked over");
+        assert_eq!(download(&all), "90@2, all 4.0 MiB received, verifying");
         let none = DescribedDownload { size: -1, position: 0, ..downloading };
-        assert_eq!(download(&none), "90@2, asked for 900 ms ago, nothing has come yet");
+        assert_eq!(download(&none), "90@2, requested 900 ms ago, no data yet");
     }
 }

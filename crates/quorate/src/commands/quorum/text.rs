@@ -156,6 +156,7 @@ mod tests {
             membership: None,
             replicas: None,
             unreachable: None,
+            findings: Vec::new(),
         }
     }
 
@@ -211,7 +212,8 @@ NodeId\tDirectoryId           \tLogEndOffset\tLag\tLastFetchTimestamp\tLastCaugh
                 "highWatermark",
                 "currentVoters",
                 "observers",
-                "nodes"
+                "nodes",
+                "findings"
             ]
         );
         assert_eq!(json["currentVoters"][0]["replicaDirectoryId"], "AQEBAQEBAQEBAQEBAQEBAQ");

@@ -9,29 +9,29 @@ use super::change::Flags;
 use crate::failure::Failure;
 use crate::{client, say};
 
-/// Raises kraft.version to 1, after which voters can be added and removed.
+/// Upgrades kraft.version to 1, so that voters can be added and removed.
 ///
-/// Until then the voters are those of controller.quorum.voters on each node; afterwards they stand in the log, with their directories,
-/// and that key counts no more. The quorum runs on meanwhile. There is no way back.
+/// The voters are then stored in the metadata log, and controller.quorum.voters is ignored. The
+/// upgrade needs no downtime. It cannot be undone.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate quorum upgrade --dry-run --bootstrap-controller c1:9093     what stands against it
+  quorate quorum upgrade --dry-run --bootstrap-controller c1:9093
   quorate quorum upgrade --bootstrap-controller c1:9093
-  quorate quorum describe --bootstrap-controller c1:9093              the voters have directories
 
-Every voter has to run, and to support it: Kafka from 4.1 on. At leisure replace controller.quorum.voters by
-controller.quorum.bootstrap.servers on each node.
+Every voter must be running Quorate, or Kafka 4.1 or newer. Afterwards, replace
+controller.quorum.voters with controller.quorum.bootstrap.servers on each node.
 
-Exit codes: 0 kraft.version is 1, or could be; 1 it is not, or nobody knows yet: stderr has each obstacle, and what to do.")]
+Exit codes: 0 kraft.version is 1, or the dry run passed; 1 the upgrade failed or its outcome is
+unknown (see stderr).")]
 pub(crate) struct Args {
     #[command(flatten)]
     flags: Flags,
 }
 
-pub(super) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, bootstrap: &[String], out: &mut dyn Write) -> Result<(), Failure> {
     let flags = &args.flags;
-    let admin = client::admin(&flags.bootstrap_controller, flags.timeout)?;
+    let admin = client::admin(bootstrap, flags.timeout)?;
     let Upgrade { changed, kraft_version, description, .. } =
         block_on(admin.upgrade(flags.dry_run))?;
     let voters = &description.partition.current_voters;
@@ -50,10 +50,11 @@ pub(super) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     }
     match (changed, kraft_version > 0) {
         (false, false) => {
-            return say(out, "kraft.version can be raised to 1\ndry run: nothing was changed");
+            say(out, "kraft.version can be raised to 1")?;
+            return say(out, "dry run: nothing was changed");
         }
-        (false, true) => say(out, "kraft.version is 1 already, with the voters")?,
-        (true, _) => say(out, "kraft.version is 1 now, with the voters")?,
+        (false, true) => say(out, "kraft.version is already 1; the voters are:")?,
+        (true, _) => say(out, "kraft.version is now 1; the voters are:")?,
     }
     for voter in voters {
         let (id, directory) = (voter.replica_id, voter.replica_directory_id);

@@ -1,71 +1,82 @@
 //! With no leader: each node's own view, so that one page says why there is none.
 
-use std::collections::BTreeSet;
 use std::io::Write;
 
-use quorate_admin::Survey;
+use quorate_admin::{Finding, FindingKind, Survey};
 use quorate_core::Endpoint;
+use quorate_core::message::ErrorCode;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedAnswer, DescribedRound};
 
 use super::snapshots;
 use crate::failure::Failure;
 use crate::say;
 
-pub(super) fn print(survey: &Survey, out: &mut dyn Write) -> Result<(), Failure> {
-    say(out, &summary(survey))?;
+pub(super) fn print(
+    survey: &Survey,
+    findings: &[Finding],
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    say(out, &summary(survey, findings))?;
+    super::findings::print(findings, out)?;
     for (endpoint, view) in survey.views() {
         say(out, "")?;
         node(endpoint, view, out)?;
     }
     for other in survey.nodes.iter().filter(|node| node.view.is_none()) {
-        say(out, &format!("\n{} does not lead, and has no API for its own view", other.endpoint))?;
+        say(out, "")?;
+        say(out, &format!("{}: a Kafka node that is not the leader", other.endpoint))?;
     }
     for silent in &survey.unreachable {
         let (endpoint, reason) = (&silent.endpoint, &silent.reason);
+        say(out, "")?;
         match silent.node {
-            Some(id) => say(out, &format!("\nnode {id} ({endpoint}): {reason}"))?,
-            None => say(out, &format!("\n{endpoint}: {reason}"))?,
+            Some(id) => say(out, &format!("node {id} ({endpoint}): {reason}"))?,
+            None => say(out, &format!("{endpoint}: {reason}"))?,
         }
     }
     Ok(())
 }
 
-/// Whether enough voters can be reached at all.
-fn summary(survey: &Survey) -> String {
-    // The newest voter set that somebody has read counts.
-    let newest = survey
-        .views()
-        .map(|(_, view)| view)
-        .max_by_key(|view| (view.voters_offset, view.log_end_epoch, view.log_end_offset));
-    let Some(newest) = newest else { return "There is no leader.".to_owned() };
-    let voters: BTreeSet<i32> = newest.voters.iter().map(|voter| voter.voter_id).collect();
-    let known = survey.views().map(|(_, view)| view.leader_id).find(|leader| *leader >= 0);
-    if voters.is_empty()
-        && let Some(leader) = known
-    {
-        return format!(
-            "The leader, node {leader}, does not answer, and who does has not read yet who votes."
-        );
-    }
+/// Names the most likely cause.
+fn summary(survey: &Survey, findings: &[Finding]) -> String {
+    let count = |kind| findings.iter().filter(|finding| finding.kind == kind).count();
+    let voters = survey.latest_voters();
     if voters.is_empty() {
-        return "There is no leader, and no node knows of any voter: format one with --standalone or --initial-controllers."
-            .to_owned();
+        let known = survey.views().map(|(_, view)| view.leader_id).find(|leader| *leader >= 0);
+        return match known {
+            Some(leader) => format!("The leader, node {leader}, does not respond."),
+            None if count(FindingKind::ClusterIdMismatch) > 0 => {
+                "No leader was found, because the cluster ids differ.".to_owned()
+            }
+            None if survey.views().next().is_none() => "There is no leader.".to_owned(),
+            None => "No leader was found, and no node knows the voters. Check that \
+                     controller.quorum.bootstrap.servers lists running voters."
+                .to_owned(),
+        };
     }
-    let reached = survey.views().filter(|(_, view)| voters.contains(&view.node_id)).count();
     let (all, majority) = (voters.len(), voters.len() / 2 + 1);
-    if reached < majority {
+    let replaced = count(FindingKind::ReplacedDirectory);
+    if all < majority + replaced {
         return format!(
-            "There is no leader: {reached} of {all} voters can be reached, and {majority} are needed."
+            "There is no leader: {replaced} of {all} voters run with other directories, so the \
+             majority is lost."
         );
     }
-    if survey.views().any(|(_, view)| view.integrity_fault.is_some()) {
-        return "There is no leader, and a node has stopped taking part: see its integrity fault."
-            .to_owned();
+    let causes = [
+        (FindingKind::ElectionBlocked, "a voter with quorate.campaign=never has the longest log"),
+        (FindingKind::WrongAddress, "voters are not at their recorded addresses"),
+        (FindingKind::UnderRepair, "a voter under repair cannot vote"),
+        (FindingKind::IntegrityFault, "a node with an integrity fault cannot vote"),
+        (FindingKind::AwaitingBootstrap, "new voters are waiting for a bootstrap server"),
+    ];
+    let kafka = survey.nodes.iter().filter(|node| node.view.is_none()).count();
+    let reached = all.min(kafka + voters.iter().filter(|voter| survey.has_reached(voter)).count());
+    let start = format!("There is no leader: {reached} of {all} voters can be reached");
+    match causes.iter().find(|(kind, _)| count(*kind) > 0) {
+        _ if reached < majority => format!("{start}, and {majority} are needed."),
+        Some((_, cause)) => format!("{start}, but {cause}."),
+        None => format!("{start}, which is enough. See their last elections below."),
     }
-    format!(
-        "There is no leader, though {reached} of {all} voters can be reached from here: \
-         see what they say of each other."
-    )
 }
 
 fn node(
@@ -73,7 +84,7 @@ fn node(
     view: &DescribeReplicaResponse,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let observer = if view.is_voter { "" } else { ", no voter" };
+    let observer = if view.is_voter { "" } else { ", observer" };
     say(
         out,
         &format!(
@@ -95,7 +106,7 @@ fn node(
         "log end",
         match view.durable_end_offset {
             durable if durable == view.log_end_offset => end,
-            durable => format!("{end}, on disk below {durable}"),
+            durable => format!("{end}, synced up to {durable}"),
         },
     )?;
     if view.log_start_offset > 0 || view.latest_snapshot.is_some() {
@@ -122,21 +133,19 @@ fn node(
     line(
         "voters",
         match view.voters_offset {
-            -1 => format!("{} (from the start)", voters.join(", ")),
+            _ if voters.is_empty() => "unknown".to_owned(),
+            -1 => format!("{} (initial voters)", voters.join(", ")),
             offset => format!("{} (offset {offset})", voters.join(", ")),
         },
     )?;
-    if let Some(fault) = &view.integrity_fault {
-        line("INTEGRITY FAULT", fault.clone())?;
-    }
     for peer in &view.unreachable {
         line(
             "unreachable",
-            format!("{}: {} for {}", who(peer.node_id), peer.reason, age(peer.since_ms)),
+            format!("{}: {} for {}", who(peer.node_id), reason(&peer.reason), age(peer.since_ms)),
         )?;
     }
     match &view.last_round {
-        None => line("last election", "never asked for votes since it started".to_owned()),
+        None => line("last election", "none since this node started".to_owned()),
         Some(round) => {
             line("last election", title(round))?;
             round.answers.iter().try_for_each(|answer| line("", said(answer)))
@@ -155,7 +164,7 @@ fn who(peer: i32) -> String {
 fn title(round: &DescribedRound) -> String {
     let kind = if round.pre_vote { "pre-votes" } else { "votes" };
     format!(
-        "asked for {kind} in epoch {} with log end {}@{}: {}",
+        "requested {kind} in epoch {} with log end {}@{}: {}",
         round.epoch, round.log_end_offset, round.log_end_epoch, round.outcome
     )
 }
@@ -163,7 +172,7 @@ fn title(round: &DescribedRound) -> String {
 fn said(answer: &DescribedAnswer) -> String {
     let id = answer.voter_id;
     match answer.kind.as_str() {
-        "none" => format!("node {id} has not answered"),
+        "none" => format!("node {id} has not responded"),
         "granted" => format!("node {id} granted"),
         "refused" => {
             let leader = match answer.leader_id {
@@ -172,29 +181,18 @@ fn said(answer: &DescribedAnswer) -> String {
             };
             let error = match answer.error_code {
                 0 => String::new(),
-                code => format!(", error {}", error_name(code)),
+                code => format!(" ({})", ErrorCode(code)),
             };
-            format!("node {id} refused: it is in epoch {} with {leader}{error}", answer.epoch)
+            format!("node {id} rejected: it is in epoch {} with {leader}{error}", answer.epoch)
         }
-        reason => format!("node {id} could not be asked: {reason}"),
+        other => format!("request to node {id} failed: {}", reason(other)),
     }
 }
 
-fn error_name(code: i16) -> String {
-    let name = match code {
-        -1 => "UNKNOWN_SERVER_ERROR",
-        3 => "UNKNOWN_TOPIC_OR_PARTITION",
-        6 => "NOT_LEADER_OR_FOLLOWER",
-        31 => "CLUSTER_AUTHORIZATION_FAILED",
-        35 => "UNSUPPORTED_VERSION",
-        42 => "INVALID_REQUEST",
-        74 => "FENCED_LEADER_EPOCH",
-        75 => "UNKNOWN_LEADER_EPOCH",
-        104 => "INCONSISTENT_CLUSTER_ID",
-        125 => "INVALID_VOTER_KEY",
-        _ => return code.to_string(),
-    };
-    format!("{name} ({code})")
+/// Replaces `error-N` with the name of the error code.
+fn reason(reason: &str) -> String {
+    let code = reason.strip_prefix("error-").and_then(|code| code.parse().ok());
+    code.map_or_else(|| reason.to_owned(), |code| ErrorCode(code).to_string())
 }
 
 pub(super) fn age(ms: i64) -> String {
@@ -260,7 +258,7 @@ mod tests {
         survey.add_reachable(endpoint, Some(view));
         survey.add_unreachable(Some(3), Endpoint::new("c3", 9093), "Connection refused");
         let mut out = Vec::new();
-        print(&survey, &mut out).expect("memory takes it");
+        print(&survey, &[], &mut out).expect("memory takes it");
         assert_eq!(
             String::from_utf8(out).expect("text"),
             "\
@@ -268,15 +266,15 @@ There is no leader: 1 of 3 voters can be reached, and 2 are needed.
 
 node 1 (c1:9093): prospective, epoch 5
   leader          none for 12 s
-  log end         100@4, on disk below 99
+  log end         100@4, synced up to 99
   high watermark  98
   voted           for node 2
   voters          1, 2, 3 (offset 0)
   unreachable     bootstrap server 2: connection-refused for 50 ms
   unreachable     node 3: timed-out for 11 min
-  last election   asked for pre-votes in epoch 6 with log end 100@4: lost
-                  node 2 refused: it is in epoch 7 with no leader
-                  node 3 could not be asked: timed-out
+  last election   requested pre-votes in epoch 6 with log end 100@4: lost
+                  node 2 rejected: it is in epoch 7 with no leader
+                  request to node 3 failed: timed-out
 
 node 3 (c3:9093): Connection refused
 "

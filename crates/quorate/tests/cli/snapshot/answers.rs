@@ -145,5 +145,5 @@ fn its_patience_has_an_end() {
         create(vec![answer(SnapshotOutcome::Writing, 1); 500], &["--timeout", "1"]);
     assert!(asked.len() > 1 && asked.len() < 500, "{}", asked.len());
     assert_eq!(output.status.code(), Some(1));
-    assert!(text(&output.stderr).contains("no snapshot after 1 s\n  it is made nevertheless"));
+    assert!(text(&output.stderr).contains("no snapshot after 1 s\n  the node keeps working on it"));
 }

@@ -83,7 +83,7 @@ fn a_node_makes_a_snapshot_when_it_is_asked_to() {
     assert_eq!((&view["download"], view["logStartOffset"].as_i64()), (&Value::Null, Some(0)));
     let status = text(&quorate(["quorum", "describe", "--bootstrap-controller", &endpoint]).stdout);
     let line = status.lines().last().expect("lines");
-    assert!(line.starts_with("Snapshots:              node 1: log from 0, latest "), "{line}");
+    assert!(line.starts_with("Snapshots:              node 1: log starts at 0, latest "), "{line}");
     home.stop();
 
     let said = refused(&["snapshot", "create", "--bootstrap-controller", &endpoint]);
@@ -162,7 +162,7 @@ fn a_download_shows_while_it_goes_on() {
     assert_eq!(download["percent"].as_i64(), percent);
     assert!(download["bytesPerSecond"].as_i64() > Some(0), "{download}");
     assert!(download["leftMs"].as_i64() > Some(0), "{download}");
-    assert!(shown.starts_with("The leader, node 1, does not answer"), "{shown}");
+    assert!(shown.starts_with("The leader, node 1, does not respond"), "{shown}");
     let line = shown.lines().find(|line| line.starts_with("  downloading")).expect("its line");
     assert!(line.contains(" %), ") && line.contains("/s, "), "{line}");
 

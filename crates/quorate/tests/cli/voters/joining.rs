@@ -19,7 +19,7 @@ fn one_voter_becomes_three_by_itself_and_who_was_removed_stays_out() {
     wait_until("three voters", || voters(&first) == [1, 2, 3]);
 
     let removed = object("remove 3", &first);
-    assert!(removed["notes"].to_string().contains("stays out until"), "{removed}");
+    assert!(removed["notes"].to_string().contains("will remain an observer"), "{removed}");
     let all = addresses(&[&one, &two, &three]);
     let stays_out = || {
         let described = object("describe", &all);

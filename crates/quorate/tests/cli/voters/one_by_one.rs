@@ -45,7 +45,10 @@ fn one_voter_becomes_three_and_then_one_again() {
     let removed = object("remove 1", &all);
     assert_eq!(removed["after"]["voters"], json!([2, 3]));
     let notes = removed["notes"].to_string();
-    assert!(notes.contains("node 1 leads") && notes.contains("observes on"), "{notes}");
+    assert!(
+        notes.contains("node 1 is the leader") && notes.contains("remain an observer"),
+        "{notes}"
+    );
     assert_eq!(voters(&all), [2, 3]);
     let leader = object("describe", &all)["leaderId"].clone();
     let follower = if leader == json!(2) { 3 } else { 2 };
@@ -63,9 +66,9 @@ fn what_would_stop_the_quorum_is_refused_unless_it_is_forced() {
     let one = first_voter();
     let first = one.endpoint();
     let said = refused("add 2 --timeout 0", &first);
-    assert!(said.contains("node 2 does not follow this quorum"), "{said}");
+    assert!(said.contains("node 2 is not an observer of this quorum"), "{said}");
     let said = refused("remove 2", &first);
-    assert!(said.contains("node 2 is no voter: they are 1\n"), "{said}");
+    assert!(said.contains("node 2 is not a voter (current voters: 1)\n"), "{said}");
 
     let mut two = observer(2, &first, "");
     let mut three = observer(3, &first, "");
@@ -74,10 +77,10 @@ fn what_would_stop_the_quorum_is_refused_unless_it_is_forced() {
     // Another disk of node 3.
     let mut other = observer(3, &first, "");
     let said = refused("remove 3 --directory AAAAAAAAAAAAAAAAAAAAAQ", &first);
-    assert!(said.contains("has the directory "), "{said}");
+    assert!(said.contains("has directory "), "{said}");
     wait_until("the leader knows both", || quorum("add 3", &first).0 == Some(1));
     let said = refused("add 3", &first);
-    assert!(said.contains("node 3 is a voter already, with the directory "), "{said}");
+    assert!(said.contains("node 3 is already a voter with directory "), "{said}");
     assert!(said.contains("`quorate quorum remove 3`"), "{said}");
 
     // Of three voters one is dead: without another one nothing would be committed any more.
@@ -85,24 +88,26 @@ fn what_would_stop_the_quorum_is_refused_unless_it_is_forced() {
     three.kill();
     let said = refused("remove 2", &first);
     assert!(
-        said.contains("the quorum would stop: of the 2 voters 1, 3 only 1 would live"),
+        said.contains(
+            "cannot remove node 2: node 3 is down or unhealthy, so the quorum would lose"
+        ),
         "{said}"
     );
     let (code, out, err) = quorum("remove 2 --force --dry-run --json", &first);
     let forced: Value = serde_json::from_str(&out).expect("JSON");
     assert_eq!((code, &forced["forced"]), (Some(0), &json!(true)), "{err}");
-    assert!(err.starts_with("--force: the quorum would stop"), "{err}");
+    assert!(err.starts_with("warning: overridden by --force: cannot remove"), "{err}");
     assert!(forced["warnings"][0].as_str().is_some_and(|said| err.contains(said)), "{forced}");
     // B051: it shows as long as there is time to do something.
     let missing = &object("describe", &first)["membership"]["missingVoters"][0];
     assert_eq!((&missing["voterId"], missing["observesAs"].is_string()), (&json!(3), true));
     let shown = done("describe", &first);
     assert!(
-        shown.contains("\nFailuresTolerated:      0: 2 of 3 voters live, 2 have to\n"),
+        shown.contains("\nFailuresTolerated:      0: 2 of 3 voters are healthy, 2 are needed\n"),
         "{shown}"
     );
     assert!(
-        shown.contains("which does not vote: `quorate quorum remove 3`, then `add 3`"),
+        shown.contains("which is not a voter: run `quorate quorum remove 3`, then `add 3`"),
         "{shown}"
     );
     done("remove 3", &first);
@@ -132,7 +137,7 @@ fn what_has_no_majority_is_called_unknown_and_may_come_about() {
     let all = addresses(&[&one, &two, &three]);
     let (code, _, err) = quorum("remove 2 --force --timeout 3", &all);
     assert_eq!(code, Some(1), "{err}");
-    assert!(err.contains("whether node 2 will be removed is not known: "), "{err}");
+    assert!(err.contains("node 2 may or may not be removed: "), "{err}");
     let log = one.log();
     assert!(log.contains("RemoveRaftVoter is asked with --force"), "{log}");
     assert!(log.matches("the voters from now on").count() >= 3, "{log}");

@@ -57,12 +57,12 @@ dry run: nothing was changed
     assert!(code == Some(1) && said.contains("reassign --cancel"), "{said}");
     assert_eq!(voters(&all), [1, 2, 3, 4, 5]);
     let shown = done("describe", &all);
-    assert!(shown.contains("\nReassignment:           to 4, 5, 6; waits: node 6"), "{shown}");
+    assert!(shown.contains("\nReassignment:           to 4, 5, 6; waiting: node 6"), "{shown}");
     let said = refused("remove 4", &all);
-    assert!(said.contains("on its way to the voters 4, 5, 6, and would take this back"), "{said}");
+    assert!(said.contains("to voters 4, 5, 6 is in progress and would undo this change"), "{said}");
 
     let said = done("reassign --cancel", &all);
-    assert_eq!(said, "the way to 4, 5, 6 is given up: the voters are 1, 2, 3, 4, 5\n");
+    assert_eq!(said, "cancelled the reassignment to 4, 5, 6: the voters are 1, 2, 3, 4, 5\n");
 
     // A new leader knows nothing of the target until the command tells it.
     let command = started("reassign --json --target 4,5,6", &all);

@@ -34,7 +34,7 @@ fn static_voters_are_recorded_while_they_run_and_stay_so() {
     // Who is down cannot say what it supports.
     cluster.end(3, End::Kill).unwrap();
     let said = refused("upgrade --timeout 1", &all);
-    let obstacle = "kraft.version is not raised: voter 3 has not told this leader its directory";
+    let obstacle = "cannot upgrade kraft.version: voter 3 has not told this leader its directory";
     assert!(said.contains(obstacle), "{said}");
     cluster.start(3).unwrap();
     let would = done("upgrade --dry-run", &all);
@@ -42,7 +42,7 @@ fn static_voters_are_recorded_while_they_run_and_stay_so() {
     assert_eq!(directories(), [NOBODY; 3]);
     let said = done("upgrade", &all);
     assert!(
-        said.starts_with("kraft.version is 1 now, with the voters\n  1 with directory "),
+        said.starts_with("kraft.version is now 1; the voters are:\n  1 with directory "),
         "{said}"
     );
     let recorded = directories();
