@@ -74,6 +74,7 @@ impl Follower {
     pub(crate) fn on_receiving(&mut self, fetch_deadline: Instant) {
         if !self.handed_over {
             self.fetch_deadline = self.fetch_deadline.max(fetch_deadline);
+            self.turn_at = None;
         }
     }
 
