@@ -95,7 +95,10 @@ async fn request(validate_only: bool, leader: &Endpoint) -> Result<Changed> {
 
 /// Lists the leader's objections, one per line.
 fn obstacles(outcome: &Changed) -> Error {
-    let lines = printable(outcome.message.as_deref().unwrap_or_default()).replace("; ", "\n  ");
+    const PREFIX: &str =
+        "The update failed for all features since the following feature had an error: ";
+    let reasons = outcome.message.as_deref().unwrap_or_default().trim_start_matches(PREFIX);
+    let lines = printable(reasons).replace("; ", "\n  ");
     let message = format!("cannot upgrade kraft.version: {lines}");
     match outcome.error {
         ErrorCode::REQUEST_TIMED_OUT | ErrorCode::NOT_LEADER_OR_FOLLOWER | NOT_CONTROLLER => {
