@@ -156,6 +156,7 @@ fn a_crash_during_recovery_loses_neither_the_repair_nor_readable_batches() {
         (&plain, edited(&plain, &newest_segment(&plain), flip)),
         (&plain, edited(&plain, &log_file("quorum-state"), flip)),
         (&plain, untracked(edited(&plain, &log_file(FIRST_SEGMENT), flip))),
+        (&plain, untracked(without(&plain, &segments(&plain)))),
         (&needed, edited(&needed, &snapshot_file(id(11, 1)), flip)),
         (&needed, without(&needed, &[checkpoint::file_name(id(11, 1))])),
     ] {
@@ -305,11 +306,17 @@ fn a_repair_ends_only_after_the_writes_before_it() {
     repair::begin(&fs, Path::new(DIR)).unwrap();
     let work = |fs: &MemFs| {
         let Ok(opened) = open_mem(fs) else { return false };
-        let (submitter, _) = crate::start(opened.store, |_| ()).unwrap();
-        let append = StoreWrite::Append(opening(0, 1));
-        submitter.submit(vec![(WriteId(1), election(1)), (WriteId(2), append)]);
+        // The commit thread waits in its first event until everything is queued.
+        let (entered, has_entered) = std::sync::mpsc::channel();
+        let (release, gate) = std::sync::mpsc::channel::<()>();
+        let on_event = move |_| _ = (entered.send(()), gate.recv());
+        let (submitter, _) = crate::start(opened.store, on_event).unwrap();
+        submitter.submit(vec![(WriteId(1), election(1))]);
+        has_entered.recv().unwrap();
+        submitter.submit(vec![(WriteId(2), StoreWrite::Append(opening(0, 1)))]);
         submitter.finish_repair();
         submitter.submit(vec![(WriteId(3), election(2))]);
+        drop(release);
         submitter.close().is_ok()
     };
     crash_everywhere(&fs, work, |fs| {
