@@ -13,7 +13,7 @@ use crate::commit::EncodedBatch;
 use crate::epoch_checkpoint;
 use crate::error::StorageError;
 use crate::fs::{File, FileSystem, OpenHow};
-use crate::scan::Scan;
+use crate::scan::{Scan, find_batch};
 use crate::segment::{self, BatchPlace, Segment};
 use crate::small_file;
 use crate::synced::Extent;
@@ -397,25 +397,45 @@ impl<F: FileSystem> Log<F> {
                 return Ok((segment.size, gone));
             }
             let path = segment::path(&self.dir, segment.base, segment::LOG);
-            let start = segment.position_before(to);
+            let start = (segment.position_before(to), segment.entry_before(to));
             (segment.reopen(&self.fs, &self.dir)?, path, segment.base, start, segment.size, gone)
         };
         if to == segment_base {
             return Ok((0, gone));
         }
-        let mut position = start;
-        let mut scan = Scan::new(&*file, &path, start, size);
-        while let Some(batch) = scan.next()? {
-            position = batch.position();
+        let (mut position, entry) = start;
+        let mut next = entry.is_none().then_some(segment_base);
+        let mut scan = Scan::new(&*file, &path, position, size);
+        while next != Some(to) {
+            let batch = match scan.next() {
+                Err(StorageError::Corrupt { .. }) => None,
+                other => other?,
+            };
+            // No CRC covers the offsets of a batch.
+            let batch = batch.filter(|batch| match next {
+                Some(next) => batch.base() == next,
+                None => entry.is_some_and(|(last, _)| batch.end() == last.plus(1)),
+            });
+            let Some(batch) = batch else {
+                if entry == Some((to, position)) {
+                    break;
+                }
+                // Damage before the offset must not close the store: the node can still heal it.
+                let found = find_batch(&*file, &path, position + 1..size, Some(to))?;
+                let reason = format!("the log is damaged, and offset {to} is not there");
+                position = found.ok_or_else(|| StorageError::corrupt(&path, position, reason))?;
+                break;
+            };
             if batch.base() == to {
-                return Ok((position, gone));
+                break;
             }
             if batch.end() > to {
                 let (base, end) = (batch.base().0, batch.end().0);
                 return Err(StorageError::InsideBatch { path, to: to.0, base, end });
             }
+            (position, next) = (scan.position(), Some(batch.end()));
         }
-        Err(StorageError::corrupt(&path, position, format!("offset {to} is not there")))
+        Ok((position, gone))
     }
 
     fn write_checkpoint(&mut self, epochs: Vec<(Epoch, Offset)>) -> Result<(), StorageError> {
