@@ -194,9 +194,11 @@ impl Replica {
     }
 
     fn send_repair_probe(&mut self, turn: &mut Turn<'_>, id: NodeId) {
-        let endpoint = match self.leader() == Some(id) {
-            true => self.leader_endpoint(),
-            false => self.voters().endpoint(id, &self.config.default_listener),
+        let endpoint = match &self.role {
+            Role::Follower(role) if role.leader == id => {
+                role.fallback.as_ref().or(self.leader_endpoint())
+            }
+            _ => self.voters().endpoint(id, &self.config.default_listener),
         };
         let Some(endpoint) = endpoint.filter(|_| self.outbox.is_ready(id)).cloned() else { return };
         let probe = Request::Fetch(FetchRequest {

@@ -24,6 +24,7 @@ use self::queue::QueuedBatch;
 pub(crate) use self::queue::{Notice, Requester};
 pub use self::trigger::SnapshotTriggers;
 use self::trigger::Trigger;
+use crate::damage::{Damage, Place};
 use crate::{CommittedBatch, Leadership, SnapshotRecords, StateMachine, load_snapshot};
 
 const TARGET: &str = "quorate_node::apply";
@@ -32,6 +33,7 @@ const TARGET: &str = "quorate_node::apply";
 const MISSING_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 const LOAD_BACKOFF: Duration = Duration::from_millis(10);
 const READ_BACKOFF: Duration = Duration::from_millis(1);
+const DAMAGE_BACKOFF: Duration = Duration::from_millis(500);
 
 /// One unit of work: a disk read, or at most one call of the state machine.
 #[must_use = "run the task before asking for the next one"]
@@ -61,6 +63,9 @@ pub enum Report {
     Read,
     /// Pass this to [`Driver::on_taken`](crate::driver::Driver::on_taken).
     Taken(Taken),
+    /// The next batch is damaged, and the applier waits for a sound copy. Pass this to
+    /// [`Driver::on_damage`](crate::driver::Driver::on_damage).
+    Damaged(Damage),
 }
 
 /// The result of asking the state machine for a snapshot.
@@ -140,6 +145,11 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
         &mut self.state_machine
     }
 
+    /// Replaces the log after the directory was reopened.
+    pub fn set_log(&mut self, log: LogReader<F>) {
+        self.log = log;
+    }
+
     /// The end of the last batch or snapshot that was applied. Control batches count.
     pub fn position(&self) -> Offset {
         self.position
@@ -156,7 +166,8 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
             self.trigger.on_ended(!has_failed, now);
         }
         self.retry_at.take_if(|at| *at <= now);
-        if let Some(id) = queue.load.take() {
+        // A repair can install a snapshot that the state machine has already passed.
+        if let Some(id) = queue.load.take().filter(|id| id.offset > self.position) {
             self.ready.clear();
             (self.loading, self.retry_at) = (Some((id, now)), None);
         }
@@ -174,8 +185,8 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
     /// Runs the task that was selected last.
     ///
     /// # Errors
-    /// A committed batch or a snapshot is unreadable. The error has been logged, and the node must
-    /// stop.
+    /// A snapshot is unreadable, or a batch for another reason than damage. The error has been
+    /// logged, and the node must stop.
     pub fn run(&mut self, now: Instant, task: Task) -> Result<Option<Report>, StorageError> {
         match task.0 {
             Work::Bootstrap => {
@@ -251,7 +262,14 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
         to: Offset,
         max_bytes: usize,
     ) -> Result<Option<Report>, StorageError> {
-        let found = self.log.read(self.position, to, max_bytes)?;
+        let found = match self.log.read(self.position, to, max_bytes) {
+            Ok(found) => found,
+            Err(error) => {
+                let damage = Damage::of(Place::Unapplied(self.position), &error).ok_or(error)?;
+                self.retry_at = Some(now + DAMAGE_BACKOFF);
+                return Ok(Some(Report::Damaged(damage)));
+            }
+        };
         self.ready.extend(found.into_iter().map_while(QueuedBatch::new));
         if self.ready.is_empty() {
             // A segment has just been rolled, or a snapshot has replaced the log.

@@ -7,7 +7,9 @@ use quorate_core::Instant;
 use quorate_core::io::Snapshot;
 use quorate_core::message::{LogRange, Response, SnapshotRange};
 use quorate_storage::fs::FileSystem;
-use quorate_storage::{LogReader, SnapshotFile, Snapshots, StorageError};
+use quorate_storage::{CheckedSnapshot, LogReader, Scrubber, Snapshots, StorageError, checkpoint};
+
+use crate::damage::{Damage, Place, ScrubJob, Scrubbed};
 
 const TARGET: &str = "quorate_node::cold";
 
@@ -24,6 +26,7 @@ pub struct ColdRead<T> {
     pub(crate) is_observer: bool,
     /// The batches or the chunk, after a successful read.
     pub(crate) records: Option<Vec<Bytes>>,
+    pub(crate) damage: Option<Box<Damage>>,
 }
 
 impl<T> ColdRead<T> {
@@ -44,7 +47,8 @@ pub struct ColdReader<F: FileSystem> {
     log: LogReader<F>,
     snapshots: Snapshots<F>,
     /// Open snapshots, least recently read first. They stay readable after they are deleted.
-    files: Vec<(Instant, SnapshotFile<F>)>,
+    files: Vec<(Instant, CheckedSnapshot<F>)>,
+    scrubber: Scrubber<F>,
     /// The last failed read. Fetchers retry, but the error is logged once.
     failed: Option<Source>,
 }
@@ -52,14 +56,15 @@ pub struct ColdReader<F: FileSystem> {
 impl<F: FileSystem> ColdReader<F> {
     /// Creates a reader for a directory's log and snapshots.
     pub fn new(log: LogReader<F>, snapshots: Snapshots<F>) -> ColdReader<F> {
-        ColdReader { log, snapshots, files: Vec::new(), failed: None }
+        let scrubber = Scrubber::new(log.clone(), snapshots.clone());
+        ColdReader { log, snapshots, scrubber, files: Vec::new(), failed: None }
     }
 
     /// Reads the data. Pass `read` to [`Driver::on_read`](crate::driver::Driver::on_read)
     /// afterwards, whatever the result.
     ///
     /// # Errors
-    /// The data is unreadable. The error has been logged.
+    /// The data is unreadable. The error has been logged, or is damage that the driver will heal.
     pub fn read<T>(&mut self, now: Instant, read: &mut ColdRead<T>) -> Result<(), StorageError> {
         self.close_idle(now);
         let result = match read.source {
@@ -68,13 +73,20 @@ impl<F: FileSystem> ColdReader<F> {
             }
             Source::Snapshot(range) => self.read_chunk(now, range),
         };
+        read.damage = find_damage(read.source, &result).map(Box::new);
         if let Err(error) = &result
+            && read.damage.is_none()
             && self.failed.replace(read.source) != Some(read.source)
         {
             log_failure(read.source, error);
         }
         read.records = result?;
         Ok(())
+    }
+
+    /// Checks the next part of the directory.
+    pub fn scrub(&mut self, job: ScrubJob) -> Scrubbed {
+        Scrubbed(self.scrubber.step(job.log_start, job.snapshot, job.max_bytes))
     }
 
     /// The time at which to call [`ColdReader::close_idle`].
@@ -94,10 +106,10 @@ impl<F: FileSystem> ColdReader<F> {
         range: SnapshotRange,
     ) -> Result<Option<Vec<Bytes>>, StorageError> {
         let known = Snapshot { id: range.id, size: range.size };
-        let file = match self.files.iter().position(|(_, file)| file.snapshot() == known) {
+        let mut file = match self.files.iter().position(|(_, file)| file.snapshot() == known) {
             Some(index) => self.files.remove(index).1,
             None => match self.snapshots.open(range.id)? {
-                Some(file) if file.snapshot() == known => file,
+                Some(file) if file.snapshot() == known => file.checked(),
                 _ => return Ok(None),
             },
         };
@@ -111,17 +123,31 @@ impl<F: FileSystem> ColdReader<F> {
     }
 }
 
+fn find_damage(
+    source: Source,
+    result: &Result<Option<Vec<Bytes>>, StorageError>,
+) -> Option<Damage> {
+    match (source, result) {
+        (Source::Log(range), Err(error)) => Damage::of(Place::Log(range.from), error),
+        (Source::Snapshot(range), Err(error)) => Damage::of(Place::Snapshot(range.id), error),
+        // The driver ignores this if retention has deleted the snapshot.
+        (Source::Snapshot(SnapshotRange { id, size, .. }), Ok(None)) => {
+            let path = checkpoint::file_name(id).into();
+            let reason = format!("the snapshot is missing, or no longer has {size} bytes");
+            Damage::of(Place::Snapshot(id), &StorageError::Corrupt { path, position: 0, reason })
+        }
+        (_, Ok(_)) => None,
+    }
+}
+
 fn log_failure(source: Source, error: &StorageError) {
     match source {
         Source::Log(LogRange { from, .. }) => tracing::error!(
-            target: TARGET, %error, %from,
-            "cannot serve a Fetch: this part of the log is damaged; make another voter the \
-             leader, then check the disk and run `quorate log verify` on this directory"
+            target: TARGET, %error, %from, "cannot serve a Fetch; the fetcher will retry"
         ),
         Source::Snapshot(SnapshotRange { id, position, .. }) => tracing::error!(
             target: TARGET, %error, snapshot = %id, position,
-            "cannot serve a FetchSnapshot: the snapshot cannot be read; make another voter the \
-             leader or create a new snapshot, then check the disk"
+            "cannot serve a FetchSnapshot; the fetcher will retry"
         ),
     }
 }

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_core::config::Recovered;
+use quorate_core::repair::Loss;
 use quorate_core::{DirectoryId, NodeId, Offset};
 use quorate_rpc::records;
 use quorate_storage::checkpoint::{self, Checkpoint};
@@ -26,6 +27,8 @@ pub struct Directory<F: FileSystem> {
     bootstrap: Vec<Bytes>,
     has_data_records: bool,
     store: Store<F>,
+    fs: F,
+    options: Options,
 }
 
 /// Why a directory cannot be used.
@@ -63,7 +66,7 @@ impl<F: FileSystem> Directory<F> {
     /// See [`OpenError`]. What was made or mended by then stays: the lock file, an empty log, a torn end that was cut.
     pub fn open(fs: F, options: Options) -> Result<Directory<F>, OpenError> {
         let dir = options.dir.clone();
-        let opened = Store::open(fs.clone(), options)?;
+        let opened = Store::open(fs.clone(), options.clone())?;
         let Opened {
             meta,
             election,
@@ -136,6 +139,8 @@ impl<F: FileSystem> Directory<F> {
             bootstrap: data,
             has_data_records,
             store,
+            fs,
+            options,
         })
     }
 
@@ -168,6 +173,17 @@ impl<F: FileSystem> Directory<F> {
     /// begin with [`Directory::bootstrap_records`].
     pub fn has_data_records(&self) -> bool {
         self.has_data_records
+    }
+
+    /// The synced data that the directory has lost, if it is under repair.
+    pub fn loss(&self) -> Option<Loss> {
+        let repair = self.store.repair()?;
+        Some(if repair.is_vote_unknown { Loss::ElectionState } else { Loss::Records })
+    }
+
+    /// The arguments with which the directory was opened.
+    pub fn opened_with(&self) -> (F, Options) {
+        (self.fs.clone(), self.options.clone())
     }
 
     /// What the core is told of it, and what writes to it.

@@ -8,13 +8,15 @@
 //! 3. Call [`Driver::flush`], carry out the [actions](Driver::actions) and [feed](Driver::feed) the
 //!    apply queue.
 //! 4. Call [`Driver::serve_observers`] and carry out the actions again.
-//! 5. [Close](Driver::close) the driver if it has [stopped](Driver::stopped).
+//! 5. Reopen the directory if the driver [asks for that](Driver::must_reopen).
+//! 6. [Close](Driver::close) the driver if it has [stopped](Driver::stopped).
 
 mod actions;
 mod alarms;
 #[cfg(test)]
 mod divergence_tests;
 mod download;
+mod healing;
 mod logging;
 mod observers;
 mod responses;
@@ -34,12 +36,14 @@ use quorate_core::io::{
     WriteId,
 };
 use quorate_core::message::{FetchOutcome, Received, ReplicaDescription, Response, Unreachable};
+use quorate_core::repair::Loss;
 use quorate_core::{Epoch, Instant, NodeId, Offset, Replica, StartError};
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{LogReader, StorageError};
 
 pub use self::actions::{Actions, Replies, Step};
 use self::alarms::Alarms;
+use self::healing::HealthState;
 use self::logging::TARGET;
 use self::observers::{AppendPattern, Observers};
 use self::responses::PendingRequest;
@@ -67,12 +71,14 @@ pub struct DriverConfig {
     pub limits: Limits,
     /// Whether to copy each step of the replica to [`Actions::steps`].
     pub records_steps: bool,
+    /// The [loss](crate::Directory::loss) of the directory. Omitting it lets a damaged voter vote.
+    pub loss: Option<Loss>,
 }
 
 impl DriverConfig {
     /// Creates a configuration with the default limits.
     pub fn new(core: Config) -> DriverConfig {
-        DriverConfig { core, limits: Limits::default(), records_steps: false }
+        DriverConfig { core, limits: Limits::default(), records_steps: false, loss: None }
     }
 }
 
@@ -98,7 +104,7 @@ pub struct Driver<R: Replies> {
     wall_ms: i64,
     log: Log,
     /// Checks whether a batch starts at an offset below the tail.
-    is_boundary_on_disk: Box<dyn Fn(Offset) -> bool + Send>,
+    is_boundary_on_disk: Box<dyn Fn(Offset) -> Result<bool, StorageError> + Send>,
     committed: Offset,
     durable: WriteId,
     proposals: Proposals<R::Append>,
@@ -109,6 +115,7 @@ pub struct Driver<R: Replies> {
     appends: AppendPattern,
     alarms: Alarms,
     snapshots: SnapshotState<R>,
+    health: HealthState,
     service: ServiceState,
     /// Notices for the next [`Driver::feed`].
     notices: Vec<Notice>,
@@ -131,7 +138,7 @@ impl<R: Replies> Driver<R> {
         reader: LogReader<F>,
         wall_ms: i64,
     ) -> Result<(Driver<R>, ApplyQueue), StartError> {
-        let DriverConfig { core, limits, records_steps } = config;
+        let DriverConfig { core, limits, records_steps, loss } = config;
         let now = Instant::default();
         let election = recovered.election.as_ref();
         let alarms = Alarms::new(election.and_then(|state| Some((state.epoch, state.leader?))));
@@ -139,14 +146,14 @@ impl<R: Replies> Driver<R> {
         let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
         let mut output = Output::default();
         let mut driver = Driver {
-            replica: Replica::start(core, recovered, now, &mut output)?,
+            replica: Replica::start_with_loss(core, recovered, loss, now, &mut output)?,
             output,
             actions: Actions::default(),
             limits,
             records_steps,
             wall_ms,
             log,
-            is_boundary_on_disk: Box::new(move |at| reader.is_boundary(at).unwrap_or(false)),
+            is_boundary_on_disk: healing::boundary_check(reader),
             committed: latest.map_or(Offset::ZERO, |latest| latest.offset),
             durable: WriteId::default(),
             proposals: Proposals::default(),
@@ -157,6 +164,7 @@ impl<R: Replies> Driver<R> {
             appends: AppendPattern::default(),
             alarms,
             snapshots: SnapshotState::new(limits, now),
+            health: HealthState::new(limits, loss, now),
             service: ServiceState::default(),
             notices: Vec::new(),
             has_advanced: false,
@@ -193,7 +201,7 @@ impl<R: Replies> Driver<R> {
     pub fn deadline(&self, now: Instant) -> Instant {
         let core = self.output.deadline.map(|(at, _)| at);
         let stop = self.stopping.as_ref().map(|(at, _)| *at);
-        let others = [core, stop, self.observer_deadline(now)];
+        let others = [core, stop, self.health.deadline(), self.observer_deadline(now)];
         others.into_iter().flatten().fold(self.snapshots.deadline(), Instant::min)
     }
 
@@ -249,7 +257,7 @@ impl<R: Replies> Driver<R> {
     ) {
         // A late response describes an earlier log, and the replica ignores it.
         let response = match response {
-            Ok(response) if self.replica.awaits(id) => self.check_divergence(from, response),
+            Ok(response) if self.replica.awaits(id) => self.check_divergence(now, from, response),
             other => other,
         };
         self.step(now, Input::Response { id, response });
@@ -299,6 +307,7 @@ impl<R: Replies> Driver<R> {
     /// Runs all expired timers and turns the replica's messages and events into actions.
     pub fn flush(&mut self, now: Instant) {
         self.tick(now);
+        self.run_health_timers(now);
         let mut messages = mem::take(&mut self.output.messages);
         for message in messages.drain(..) {
             match message {
@@ -405,7 +414,8 @@ impl<R: Replies> Driver<R> {
     /// Rejects a response that would truncate the log inside a batch. Logs diverge only between
     /// batches.
     fn check_divergence(
-        &self,
+        &mut self,
+        now: Instant,
         from: NodeId,
         response: Response<Received>,
     ) -> Result<Response<Received>, Unreachable> {
@@ -418,7 +428,7 @@ impl<R: Replies> Driver<R> {
             let in_tail = self.log.tail().is_boundary(target);
             let is_boundary = target >= self.replica.log_end()
                 || target.0 <= 0
-                || in_tail.unwrap_or_else(|| (self.is_boundary_on_disk)(target));
+                || in_tail.unwrap_or_else(|| self.check_boundary_on_disk(now, target));
             if !is_boundary {
                 tracing::warn!(
                     target: TARGET, peer = %from, %diverging,

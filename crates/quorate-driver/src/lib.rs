@@ -10,6 +10,7 @@
 pub mod apply;
 pub mod cold;
 pub mod conformance;
+pub mod damage;
 mod directory;
 pub mod driver;
 mod lane;

@@ -37,6 +37,10 @@ pub struct Limits {
     /// Retained snapshots that CreateSnapshot requests caused since the start. Without this limit
     /// such requests could fill the disk.
     pub requested_snapshots: usize,
+    /// The read rate of the background scrub. Zero turns it off.
+    pub scrub_bytes_per_second: u64,
+    /// The pause before each pass of the scrub.
+    pub scrub_interval: Duration,
 }
 
 impl Default for Limits {
@@ -55,6 +59,8 @@ impl Default for Limits {
             served_snapshot_grace: Duration::from_secs(60),
             snapshot_waiters: 64,
             requested_snapshots: 8,
+            scrub_bytes_per_second: 1 << 20,
+            scrub_interval: Duration::from_secs(60),
         }
     }
 }

@@ -1,14 +1,15 @@
 //! The thread of the [`Applier`].
 
+use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use quorate_core::Instant;
-use quorate_driver::apply::{Applier, ApplyQueue, Report, Taken, Task};
+use quorate_driver::apply::{Applier, ApplyQueue, Report, Task};
 use quorate_driver::driver::StopReason;
 use quorate_driver::service::{Service, ServiceHost};
-use quorate_storage::StorageError;
 use quorate_storage::fs::FileSystem;
+use quorate_storage::{LogReader, StorageError};
 use tokio::sync::mpsc;
 
 use crate::clock::Clock;
@@ -35,16 +36,19 @@ struct State {
 impl ApplyThread {
     pub(crate) fn start<S: Service, F: FileSystem>(
         applier: Applier<ServiceHost<S>, F>,
+        logs: Receiver<LogReader<F>>,
         queue: ApplyQueue,
         clock: Clock,
         leadership: Publisher,
         actions: mpsc::UnboundedSender<ServiceMessage>,
-    ) -> std::io::Result<(ApplyThread, mpsc::UnboundedReceiver<Taken>)> {
-        // It holds at most one snapshot, and one result per request from the driver.
-        let (taken, receiver) = mpsc::unbounded_channel();
+    ) -> std::io::Result<(ApplyThread, mpsc::UnboundedReceiver<Report>)> {
+        // It holds at most one snapshot, one result per request from the driver, and reports of
+        // damage, after each of which the applier pauses.
+        let (reports, receiver) = mpsc::unbounded_channel();
         let state = Mutex::new(State { queue, is_stopping: false, failure: None });
         let shared = Arc::new(Shared { state, changed: Condvar::new() });
-        let worker = Worker { shared: shared.clone(), applier, clock, leadership, taken, actions };
+        let worker =
+            Worker { shared: shared.clone(), applier, logs, clock, leadership, reports, actions };
         let thread =
             thread::Builder::new().name("quorate-apply".to_owned()).spawn(|| worker.run())?;
         Ok((ApplyThread { shared, thread }, receiver))
@@ -87,22 +91,29 @@ impl Shared {
 struct Worker<S, F: FileSystem> {
     shared: Arc<Shared>,
     applier: Applier<ServiceHost<S>, F>,
+    /// The logs of a reopened directory.
+    logs: Receiver<LogReader<F>>,
     clock: Clock,
     leadership: Publisher,
-    taken: mpsc::UnboundedSender<Taken>,
+    reports: mpsc::UnboundedSender<Report>,
     actions: mpsc::UnboundedSender<ServiceMessage>,
 }
 
 impl<S: Service, F: FileSystem> Worker<S, F> {
     fn run(mut self) {
         while let Some((now, task)) = self.wait() {
+            if let Some(log) = self.logs.try_iter().last() {
+                self.applier.set_log(log);
+            }
             match task.map_or(Ok(None), |task| self.applier.run(now, task)) {
                 Ok(Some(Report::Leader(change))) => self.leadership.publish(change),
                 Ok(Some(Report::Loaded(id))) => {
                     let ms = self.clock.now().since(now).as_millis();
                     tracing::info!(snapshot = %id, ms, "the state machine has loaded a snapshot");
                 }
-                Ok(Some(Report::Taken(taken))) => drop(self.taken.send(taken)),
+                Ok(Some(report @ (Report::Taken(_) | Report::Damaged(_)))) => {
+                    drop(self.reports.send(report))
+                }
                 Ok(_) => {}
                 Err(error) => {
                     self.shared.lock().failure = Some(error);

@@ -5,16 +5,26 @@ use std::thread;
 use std::time::Duration;
 
 use quorate_driver::cold::{ColdRead, ColdReader};
+use quorate_driver::damage::{ScrubJob, Scrubbed};
 use quorate_network::Reply;
 use quorate_storage::fs::FileSystem;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::clock::Clock;
 
-pub(crate) type Reads = mpsc::Sender<ColdRead<Reply>>;
+pub(crate) enum ReadJob {
+    Read(Box<ColdRead<Reply>>),
+    Scrub(ScrubJob),
+}
 
-/// Finished reads with their durations.
-pub(crate) type FinishedReads = UnboundedReceiver<(ColdRead<Reply>, Duration)>;
+pub(crate) enum FinishedRead {
+    /// A read and its duration.
+    Read(Box<ColdRead<Reply>>, Duration),
+    Scrub(Scrubbed),
+}
+
+pub(crate) type Reads = mpsc::Sender<ReadJob>;
+pub(crate) type FinishedReads = UnboundedReceiver<FinishedRead>;
 
 /// Starts the thread, which ends when a channel is dropped. The driver bounds the reads in flight.
 pub(crate) fn start<F: FileSystem>(
@@ -27,14 +37,15 @@ pub(crate) fn start<F: FileSystem>(
         loop {
             let timeout = reader.deadline().map_or(Duration::MAX, |at| at.since(clock.now()));
             match inbox.recv_timeout(timeout) {
-                Ok(mut read) => {
+                Ok(ReadJob::Read(mut read)) => {
                     let began = clock.now();
                     // The reader logs a failure, and the driver responds with an error.
                     let _ = reader.read(began, &mut read);
-                    if done.send((read, clock.now().since(began))).is_err() {
+                    if done.send(FinishedRead::Read(read, clock.now().since(began))).is_err() {
                         return;
                     }
                 }
+                Ok(ReadJob::Scrub(job)) => drop(done.send(FinishedRead::Scrub(reader.scrub(job)))),
                 Err(RecvTimeoutError::Timeout) => reader.close_idle(clock.now()),
                 Err(RecvTimeoutError::Disconnected) => return,
             }

@@ -1,38 +1,27 @@
 //! The thread of the [`Driver`]: it passes in what arrives on channels and carries out the actions.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
-use quorate_core::io::{CorrelationId, Snapshot, WriteId};
-use quorate_driver::apply::Taken;
-use quorate_driver::cold::ColdRead;
+use quorate_core::io::{CorrelationId, Snapshot};
+use quorate_driver::apply::Report;
 use quorate_driver::driver::{Driver, NotTaken, Replies, StopReason};
 use quorate_driver::snapshot_worker::SnapshotEvent;
 use quorate_driver::{NotAppended, Outcome};
 use quorate_network::{Incoming, Listener, PeerEvent, Peers, Reply, SnapshotWanted};
 use quorate_rpc::create_snapshot::SnapshotAnswer;
 use quorate_rpc::server::ServerContext;
-use quorate_storage::{StorageError, Submitter};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::apply::ApplyThread;
 use crate::clock::{Clock, wall_ms};
-use crate::cold::{FinishedReads, Reads};
+use crate::cold::FinishedRead;
+use crate::disk::{DiskThreads, Reopen, StoreState};
 use crate::handle::Command;
 use crate::monitor::Monitor;
 use crate::service_link::{ServiceLink, ServiceMessage};
-use crate::snapshots::SnapshotThread;
 
 /// The number of inputs taken from one channel in one turn.
 const MAX_INPUTS: usize = 4096;
-
-/// The latest report of the commit thread.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct StoreState {
-    pub(crate) durable: WriteId,
-    pub(crate) failed: Option<StorageError>,
-}
 
 /// The reply tokens of a node.
 pub(crate) struct Channels;
@@ -59,10 +48,8 @@ impl Replies for Channels {
 pub(crate) struct DriverThread {
     pub(crate) driver: Driver<Channels>,
     pub(crate) clock: Clock,
-    pub(crate) submitter: Submitter,
-    pub(crate) store: watch::Receiver<StoreState>,
-    /// Whether the commit thread must wake this thread after a write.
-    pub(crate) waits_for_disk: Arc<AtomicBool>,
+    pub(crate) disk: DiskThreads,
+    pub(crate) reopen: Reopen,
     pub(crate) requests: mpsc::Receiver<Incoming>,
     pub(crate) snapshot_requests: mpsc::Receiver<SnapshotWanted>,
     pub(crate) peers: Peers,
@@ -70,12 +57,8 @@ pub(crate) struct DriverThread {
     pub(crate) fetch_progress: watch::Receiver<Option<CorrelationId>>,
     pub(crate) monitor: Monitor,
     pub(crate) commands: mpsc::Receiver<Command>,
-    pub(crate) reads: Reads,
-    pub(crate) finished_reads: FinishedReads,
     pub(crate) apply_thread: ApplyThread,
-    pub(crate) taken: mpsc::UnboundedReceiver<Taken>,
-    pub(crate) snapshot_thread: SnapshotThread,
-    pub(crate) snapshot_events: mpsc::Receiver<SnapshotEvent>,
+    pub(crate) reports: mpsc::UnboundedReceiver<Report>,
     pub(crate) service: ServiceLink,
     pub(crate) context: watch::Sender<ServerContext>,
     pub(crate) listeners: Vec<Listener>,
@@ -87,6 +70,14 @@ impl DriverThread {
         loop {
             self.flush();
             self.serve_observers().await;
+            if self.driver.must_reopen() {
+                tracing::warn!("reopening the damaged directory, to repair it from the leader");
+                match self.disk.close().and_then(|()| (self.reopen)(&mut self.driver)) {
+                    Ok(disk) => self.disk = disk,
+                    Err(error) => return self.close(StopReason::StorageFailed(error)),
+                }
+                continue;
+            }
             self.watch_disk();
             let now = self.clock.now();
             if let Some(reason) = self.thread_failure() {
@@ -106,17 +97,17 @@ impl DriverThread {
         let next_check = self.monitor.check_disk(now, self.driver.replica());
         let deadline = next_check.into_iter().fold(self.driver.deadline(now), Ord::min);
         tokio::select! {
-            Ok(()) = self.store.changed() => {}
+            Ok(()) = self.disk.store.changed() => {}
             Some(incoming) = self.requests.recv() => self.refresh().on_request(incoming),
             Some(event) = self.peer_events.recv() => self.refresh().on_peer_event(event),
             Ok(()) = self.fetch_progress.changed() => self.on_fetch_progress(),
             Some(command) = self.commands.recv() => self.refresh().on_command(command),
-            Some(event) = self.snapshot_events.recv() => self.refresh().on_snapshot_event(event),
+            Some(event) = self.disk.snapshot_events.recv() => self.refresh().on_snapshot_event(event),
             Some(message) = self.service.messages.recv() => self.refresh().on_service(message),
-            Some(read) = self.finished_reads.recv() => self.on_read(read),
+            Some(read) = self.disk.finished_reads.recv() => self.on_read(read),
             // The channel closes when the apply thread fails, which must end the wait too.
-            taken = self.taken.recv(), if !self.driver.is_stopping() => {
-                taken.into_iter().for_each(|taken| self.on_taken(taken));
+            report = self.reports.recv(), if !self.driver.is_stopping() => {
+                report.into_iter().for_each(|report| self.on_report(report));
             }
             Some(request) = self.snapshot_requests.recv() => self.on_create_snapshot(request),
             () = self.clock.sleep_until(deadline) => {}
@@ -130,9 +121,9 @@ impl DriverThread {
         self.take(|this| this.requests.try_recv().ok(), Self::on_request);
         self.take(|this| this.service.messages.try_recv().ok(), Self::on_service);
         self.take(|this| this.commands.try_recv().ok(), Self::on_command);
-        self.take(|this| this.finished_reads.try_recv().ok(), Self::on_read);
-        self.take(|this| this.snapshot_events.try_recv().ok(), Self::on_snapshot_event);
-        self.take(|this| this.taken.try_recv().ok(), Self::on_taken);
+        self.take(|this| this.disk.finished_reads.try_recv().ok(), Self::on_read);
+        self.take(|this| this.disk.snapshot_events.try_recv().ok(), Self::on_snapshot_event);
+        self.take(|this| this.reports.try_recv().ok(), Self::on_report);
         self.take(|this| this.snapshot_requests.try_recv().ok(), Self::on_create_snapshot);
     }
 
@@ -146,7 +137,7 @@ impl DriverThread {
     /// Passes in the wall clock time and the store's progress, which change without a wake-up.
     fn refresh(&mut self) -> &mut Self {
         self.driver.set_wall_ms(wall_ms());
-        let StoreState { durable, failed } = self.store.borrow_and_update().clone();
+        let StoreState { durable, failed } = self.disk.store.borrow_and_update().clone();
         let now = self.clock.now();
         self.driver.on_durable(now, durable);
         if let Some(error) = failed {
@@ -186,6 +177,7 @@ impl DriverThread {
             Command::Resign { epoch } => self.driver.on_resign(now, epoch),
             Command::Describe(reply) => drop(reply.send(self.driver.describe(now))),
             Command::Snapshot(reply) => self.driver.on_snapshot_request(reply),
+            Command::StorageHealth(reply) => drop(reply.send(self.driver.storage_health())),
             Command::Shutdown => {
                 self.monitor.on_shutdown(now);
                 self.driver.on_shutdown(now);
@@ -197,16 +189,23 @@ impl DriverThread {
         self.service.on_message(message, &mut self.driver, &self.context.borrow());
     }
 
-    fn on_read(&mut self, (read, took): (ColdRead<Reply>, Duration)) {
-        self.driver.on_read(self.clock.now(), read, took);
+    fn on_read(&mut self, finished: FinishedRead) {
+        match finished {
+            FinishedRead::Read(read, took) => self.driver.on_read(self.clock.now(), *read, took),
+            FinishedRead::Scrub(result) => self.driver.on_scrubbed(self.clock.now(), result),
+        }
     }
 
     fn on_snapshot_event(&mut self, event: SnapshotEvent) {
         self.driver.on_snapshot_event(self.clock.now(), event);
     }
 
-    fn on_taken(&mut self, taken: Taken) {
-        self.driver.on_taken(self.clock.now(), taken);
+    fn on_report(&mut self, report: Report) {
+        match report {
+            Report::Taken(taken) => self.driver.on_taken(self.clock.now(), taken),
+            Report::Damaged(damage) => self.driver.on_damage(self.clock.now(), damage),
+            _ => {}
+        }
     }
 
     fn on_create_snapshot(&mut self, request: SnapshotWanted) {
@@ -225,15 +224,15 @@ impl DriverThread {
         if self.driver.can_feed() {
             self.apply_thread.feed(|queue| self.driver.feed(queue));
         }
-        self.snapshot_thread.set_committing(self.driver.is_committing());
+        self.disk.set_committing(self.driver.is_committing());
     }
 
     fn submit_writes(&mut self) {
-        let writes = std::mem::take(&mut self.driver.actions().writes);
-        if writes.is_empty() {
+        let has_writes = !self.driver.actions().writes.is_empty();
+        self.disk.submit(self.driver.actions());
+        if !has_writes {
             return;
         }
-        self.submitter.submit(writes);
         // ApiVersions reports kraft.version, which an append or a truncation can change.
         let version = self.driver.replica().kraft_version();
         self.context.send_if_modified(|context| {
@@ -245,12 +244,7 @@ impl DriverThread {
     fn dispatch(&mut self) {
         self.submit_writes();
         let actions = self.driver.actions();
-        for job in actions.snapshot_jobs.drain(..) {
-            self.snapshot_thread.send(job);
-        }
-        for read in actions.reads.drain(..) {
-            let _ = self.reads.send(read);
-        }
+        self.disk.dispatch(actions);
         for (to, id, request) in actions.requests.drain(..) {
             self.peers.send(&to, id, request);
         }
@@ -277,17 +271,15 @@ impl DriverThread {
     /// Asks the commit thread for a wake-up if the replica waits for a write.
     fn watch_disk(&mut self) {
         let waits = self.driver.waits_for_disk();
-        self.waits_for_disk.store(waits, Ordering::Relaxed);
+        self.disk.waits_for_disk.store(waits, Ordering::Relaxed);
         // A write may have finished before the flag was set. The channel's lock orders the two.
-        if waits && self.store.borrow().durable > self.driver.durable() {
-            self.store.mark_changed();
+        if waits && self.disk.store.borrow().durable > self.driver.durable() {
+            self.disk.store.mark_changed();
         }
     }
 
     fn thread_failure(&self) -> Option<StopReason> {
-        let has_died = self.finished_reads.is_closed()
-            || (self.snapshot_events.is_closed() && self.snapshot_events.is_empty());
-        self.apply_thread.failure().or(has_died.then_some(StopReason::Died))
+        self.apply_thread.failure().or(self.disk.has_died().then_some(StopReason::Died))
     }
 
     /// Stops the inputs, gives every caller a result, and closes the directory.
@@ -303,8 +295,7 @@ impl DriverThread {
         self.driver.close();
         self.dispatch();
         self.apply_thread.stop();
-        self.snapshot_thread.stop(self.snapshot_events);
-        match (self.submitter.close(), reason) {
+        match (self.disk.close(), reason) {
             (Err(error), StopReason::ShutDown) => StopReason::StorageFailed(error),
             (_, reason) => reason,
         }

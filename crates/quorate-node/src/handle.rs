@@ -10,6 +10,7 @@ use bytes::Bytes;
 use quorate_core::io::Snapshot;
 use quorate_core::message::ReplicaDescription;
 use quorate_core::{Epoch, Offset};
+use quorate_driver::damage::StorageHealth;
 use quorate_driver::driver::NotTaken;
 use quorate_driver::{LeaderToken, Leadership, NotAppended, Outcome};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -20,6 +21,7 @@ pub(crate) enum Command {
     Resign { epoch: Epoch },
     Describe(oneshot::Sender<ReplicaDescription>),
     Snapshot(oneshot::Sender<Result<Snapshot, NotTaken>>),
+    StorageHealth(oneshot::Sender<StorageHealth>),
     Shutdown,
 }
 
@@ -92,6 +94,13 @@ impl Handle {
         let (reply, description) = oneshot::channel();
         self.commands.send(Command::Describe(reply)).await.ok()?;
         description.await.ok()
+    }
+
+    /// The scrub's statistics, and any damage or repair. Returns `None` once the node has stopped.
+    pub async fn storage_health(&self) -> Option<StorageHealth> {
+        let (reply, health) = oneshot::channel();
+        self.commands.send(Command::StorageHealth(reply)).await.ok()?;
+        health.await.ok()
     }
 
     /// Takes a snapshot of the applied state and waits until it is durable. Returns the latest

@@ -51,6 +51,7 @@ mod apply;
 mod clock;
 mod cold;
 mod config;
+mod disk;
 mod driver;
 mod handle;
 mod leadership;
@@ -63,6 +64,7 @@ pub use config::NodeConfig;
 pub use handle::{Handle, Pending};
 pub use node::{Node, NodeBuilder, StartError};
 pub use quorate_driver::apply::SnapshotTriggers;
+pub use quorate_driver::damage::StorageHealth;
 pub use quorate_driver::driver::{NotTaken, StopReason};
 pub use quorate_driver::{
     CommittedBatch, Directory, LeaderToken, Leadership, NotAppended, OpenError, Outcome, Retention,

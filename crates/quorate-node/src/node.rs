@@ -3,30 +3,28 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_driver::apply::Applier;
-use quorate_driver::cold::ColdReader;
 use quorate_driver::driver::{Driver, DriverConfig, StopReason};
 use quorate_driver::service::{HostConfig, Service, ServiceHost};
-use quorate_driver::snapshot_worker::SnapshotWorker;
-use quorate_driver::{Directory, Leadership, StateMachine};
+use quorate_driver::{Directory, Leadership, Limits, StateMachine};
 use quorate_network::{Listener, Peers, PeersConfig, Resolver, response_max_bytes};
 use quorate_rpc::server::ServerContext;
 use quorate_storage::fs::FileSystem;
-use quorate_storage::{StorageError, StoreEvent, meta_properties, start as start_store};
+use quorate_storage::{StorageError, meta_properties};
 use tokio::sync::{mpsc, watch};
 
 use crate::apply::ApplyThread;
 use crate::clock::{Clock, wall_ms};
-use crate::cold;
 use crate::config::NodeConfig;
-use crate::driver::{DriverThread, StoreState};
+use crate::disk::Disk;
+use crate::driver::DriverThread;
 use crate::handle::Handle;
 use crate::leadership::Publisher;
 use crate::monitor::Monitor;
 use crate::service_link::{Plain, ServiceLink};
-use crate::snapshots::SnapshotThread;
 
 /// A running node.
 #[derive(Debug)]
@@ -97,7 +95,7 @@ impl Node {
 
     /// Prepares a node on a directory, for a state machine or a service.
     pub fn builder<F: FileSystem>(directory: Directory<F>, config: NodeConfig) -> NodeBuilder<F> {
-        NodeBuilder { directory, config, resolver: Resolver::default() }
+        NodeBuilder { directory, config, resolver: Resolver::default(), limits: Limits::default() }
     }
 
     /// Returns the handle for appending to and controlling this node.
@@ -133,6 +131,7 @@ impl Node {
 pub struct NodeBuilder<F: FileSystem> {
     directory: Directory<F>,
     config: NodeConfig,
+    limits: Limits,
     resolver: Resolver,
 }
 
@@ -140,6 +139,14 @@ impl<F: FileSystem> NodeBuilder<F> {
     /// Replaces the system's resolver for the host names that Raft requests are sent to.
     pub fn resolver(self, resolver: Resolver) -> NodeBuilder<F> {
         NodeBuilder { resolver, ..self }
+    }
+
+    /// Sets the read rate of the background scrub, and the pause before each pass over the latest
+    /// snapshot and the log. The defaults are 1 MiB/s and one minute. A rate of 0 turns it off.
+    pub fn scrub(mut self, bytes_per_second: u64, interval: Duration) -> Self {
+        self.limits.scrub_bytes_per_second = bytes_per_second;
+        self.limits.scrub_interval = interval;
+        self
     }
 
     /// Starts the node with an empty state machine, as [`Node::start`] does.
@@ -155,7 +162,7 @@ impl<F: FileSystem> NodeBuilder<F> {
     /// # Errors
     /// See [`StartError`]. The directory is closed.
     pub fn start_service(self, service: impl Service) -> Result<Node, StartError> {
-        let NodeBuilder { directory, mut config, resolver } = self;
+        let NodeBuilder { directory, mut config, resolver, limits } = self;
         if directory.node() != config.core.node {
             return Err(StartError::OtherNode {
                 directory: directory.node(),
@@ -183,8 +190,8 @@ impl<F: FileSystem> NodeBuilder<F> {
         thread::Builder::new().name("quorate-driver".to_owned()).spawn(move || {
             // Reports the stop even if this thread panics.
             let stop = StopOnDrop(Some(stop));
-            let built = runtime
-                .block_on(build(directory, config, resolver, service, inbox, leadership, counted));
+            let builder = NodeBuilder { directory, config, limits, resolver };
+            let built = runtime.block_on(build(builder, service, inbox, leadership, counted));
             match built {
                 Ok(driver) => {
                     if started.send(Ok(driver.monitor.shutdown_timed_out.clone())).is_ok() {
@@ -230,22 +237,23 @@ impl Drop for StopOnDrop {
 }
 
 async fn build<F: FileSystem>(
-    directory: Directory<F>,
-    config: NodeConfig,
-    resolver: Resolver,
+    builder: NodeBuilder<F>,
     service: impl Service,
     commands: mpsc::Receiver<crate::handle::Command>,
     leadership: watch::Sender<Leadership>,
     groups: Arc<AtomicU64>,
 ) -> Result<DriverThread, StartError> {
+    let NodeBuilder { directory, config, limits, resolver } = builder;
     let cluster = directory.cluster_id().to_owned();
     let bootstrap = directory.bootstrap_records().to_vec();
+    let (id, loss, (fs, options)) = (directory.id(), directory.loss(), directory.opened_with());
     let (recovered, store) = directory.into_parts();
     let snapshots = store.snapshots();
     let leadership = Publisher::new(leadership);
     let monitor = Monitor::new(&config, store.dir().to_owned(), leadership.clone());
     let clock = Clock::start();
     let mut driver_config = DriverConfig::new(config.core.clone());
+    (driver_config.limits, driver_config.loss) = (limits, loss);
     driver_config.limits.tail_bytes = config.tail_bytes;
     let (driver, queue) = Driver::start(driver_config, recovered, store.reader(), wall_ms())?;
 
@@ -286,36 +294,18 @@ async fn build<F: FileSystem>(
         ..PeersConfig::new(&format!("raft-client-{}", config.core.node), &cluster)
     };
     let (peers, peer_events) = Peers::with_resolver(peers_config, resolver);
-    let (store_in, store_view) = watch::channel(StoreState::default());
-    let store_in = Arc::new(store_in);
-    let waits_for_disk = Arc::new(AtomicBool::new(true));
-    let is_waited_for = waits_for_disk.clone();
-    let (submitter, reader) = start_store(store, move |event| {
-        store_in.send_if_modified(|state| match event {
-            StoreEvent::Durable(through) => {
-                groups.fetch_add(1, Ordering::Relaxed);
-                state.durable = state.durable.max(through);
-                is_waited_for.load(Ordering::Relaxed)
-            }
-            StoreEvent::Failed(error) => {
-                state.failed = Some(error);
-                true
-            }
-        });
-    })?;
-    let (reads, finished_reads) =
-        cold::start(ColdReader::new(reader.clone(), snapshots.clone()), clock)?;
-    let worker = SnapshotWorker::new(reader.clone(), snapshots.clone(), config.retention);
-    let (snapshot_thread, snapshot_events) = SnapshotThread::start(worker)?;
+    let (logs, reopened_logs) = std::sync::mpsc::channel();
+    let disk = Disk { fs, options, id, retention: config.retention, clock, groups, logs };
+    let reader = store.reader();
+    let threads = disk.start(store)?;
     let applier = Applier::new(host, reader, snapshots, bootstrap, config.snapshots);
-    let (apply_thread, taken) =
-        ApplyThread::start(applier, queue, clock, leadership, link.sender.clone())?;
+    let (apply_thread, reports) =
+        ApplyThread::start(applier, reopened_logs, queue, clock, leadership, link.sender.clone())?;
     Ok(DriverThread {
         driver,
         clock,
-        submitter,
-        store: store_view,
-        waits_for_disk,
+        disk: threads,
+        reopen: Box::new(move |driver| disk.reopen(driver)),
         requests,
         snapshot_requests: snapshot_wishes,
         fetch_progress: peers.fetch_progress(),
@@ -323,12 +313,8 @@ async fn build<F: FileSystem>(
         peers,
         peer_events,
         commands,
-        reads,
-        finished_reads,
         apply_thread,
-        taken,
-        snapshot_thread,
-        snapshot_events,
+        reports,
         service: link,
         context,
         listeners,

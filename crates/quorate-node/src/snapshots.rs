@@ -49,8 +49,9 @@ impl SnapshotThread {
     }
 
     /// Ends the thread after its current step. Incomplete files are deleted.
-    pub(crate) fn stop(self, events: async_mpsc::Receiver<SnapshotEvent>) {
-        drop((events, self.jobs));
+    pub(crate) fn stop(self, events: &mut async_mpsc::Receiver<SnapshotEvent>) {
+        events.close();
+        drop(self.jobs);
         if let Err(panic) = self.thread.join() {
             std::panic::resume_unwind(panic);
         }

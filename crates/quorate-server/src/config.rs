@@ -94,6 +94,10 @@ pub(crate) struct StorageSettings {
     pub(crate) segment_age: Duration,
     /// `quorate.log.preallocate.bytes`; 0 disables preallocation of the active segment.
     pub(crate) preallocate_bytes: u32,
+    /// `quorate.scrub.bytes.per.second`; 0 disables the scrub.
+    pub(crate) scrub_bytes_per_second: u32,
+    /// `quorate.scrub.interval.ms`.
+    pub(crate) scrub_interval: Duration,
     /// `metadata.log.max.record.bytes.between.snapshots`.
     pub(crate) bytes_between_snapshots: u64,
     /// `metadata.log.max.snapshot.interval.ms`; `None` if 0, which disables timed snapshots.
@@ -310,6 +314,10 @@ fn storage_settings(properties: &Properties) -> Result<StorageSettings, Error> {
     let age = properties.number("metadata.log.segment.ms", 1..=LONG_MAX)?;
     let preallocate = properties.number("quorate.log.preallocate.bytes", 0..=INT_MAX)?;
     Ok(StorageSettings {
+        scrub_bytes_per_second: properties.number("quorate.scrub.bytes.per.second", 0..=INT_MAX)?,
+        scrub_interval: Duration::from_millis(
+            properties.number("quorate.scrub.interval.ms", 1..=INT_MAX)?.into(),
+        ),
         segment_bytes: bytes,
         segment_age: Duration::from_millis(age),
         preallocate_bytes: preallocate,

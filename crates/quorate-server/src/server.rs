@@ -55,7 +55,9 @@ impl Server {
             sender.send_replace(statistics.clone());
         });
 
-        let node = Node::builder(directory, node_config).start_service(controller);
+        let node = Node::builder(directory, node_config)
+            .scrub(config.storage.scrub_bytes_per_second.into(), config.storage.scrub_interval)
+            .start_service(controller);
         let node = node.map_err(start_error)?;
         info!(node = id.0, "started");
         Ok(Server { id, node, active, statistics })

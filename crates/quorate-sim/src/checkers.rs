@@ -22,6 +22,7 @@ mod outcomes;
 mod own_epoch;
 mod persist_before_act;
 mod recovery;
+mod repair;
 mod retention;
 mod roles;
 mod single_step;
@@ -49,6 +50,7 @@ pub(crate) trait Checker {
 pub(crate) fn all() -> Vec<Box<dyn Checker>> {
     vec![
         Box::new(recovery::Recovery),
+        Box::new(repair::Repair::default()),
         Box::new(election_safety::ElectionSafety::default()),
         Box::new(epoch_monotonic::EpochMonotonic),
         Box::new(one_vote::OneVote::default()),

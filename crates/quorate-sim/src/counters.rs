@@ -129,6 +129,8 @@ counters! {
     SnapshotRequested "snapshot: created on request";
     SnapshotRefused "snapshot: request beyond a limit";
     SnapshotOvertaken "lag: snapshot overtaken by the leader's";
+    Repaired "disk: repaired from a leader";
+    ElectionStateLost "disk: election state lost";
     Rollback "controller: uncommitted records undone";
     HeldResponseFailed "controller: held response failed";
     BackPressure "controller: back-pressure";

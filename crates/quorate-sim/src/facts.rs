@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quorate_core::config::Recovered;
 use quorate_core::io::{CorrelationId, ElectionState, Event, Message, Snapshot, WriteId};
 use quorate_core::message::{ControlRecord, ReplicaDescription, Request};
+use quorate_core::repair::Loss;
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use quorate_driver::driver::Step;
@@ -73,6 +74,11 @@ impl Image {
                 _ => false,
             },
         }
+    }
+
+    /// Whether this log has `entry`, with the same history, as its batch number `index`.
+    pub(crate) fn has(&self, index: usize, entry: &Entry) -> bool {
+        self.log.get(index).is_some_and(|mine| mine.chain == entry.chain)
     }
 
     /// A directory with this election state and an empty log.
@@ -198,8 +204,12 @@ pub(crate) struct NodeFacts {
     /// Its voters before the latest change, and the step that made it.
     pub(crate) last_voters: Option<(u64, VoterSet)>,
     pub(crate) is_up: bool,
-    /// Its disk is gone for good.
-    pub(crate) is_lost: bool,
+    /// Whether its disk was damaged since its last start.
+    pub(crate) is_damaged: bool,
+    /// The loss that its replica is repairing.
+    pub(crate) loss: Option<Loss>,
+    /// The durable content before each loss that is not repaired yet.
+    pub(crate) promised: Vec<Image>,
     /// What is on stable media, as far as storage has said so.
     pub(crate) durable: Image,
     /// What its process sees.
@@ -266,6 +276,11 @@ impl Facts {
         alive.map(|node| &node.durable).or_else(|| self.graves.get(voter))
     }
 
+    /// The content that a voter under repair had synced before. A leader may still count it.
+    pub(crate) fn promises_of(&self, voter: &ReplicaKey) -> &[Image] {
+        self.nodes.iter().find(|node| node.key.is_named_by(voter)).map_or(&[], |it| &it.promised)
+    }
+
     pub(crate) fn committed_end(&self) -> Offset {
         self.committed.last().map_or(Offset::ZERO, |(entry, _)| entry.end)
     }
@@ -286,8 +301,12 @@ impl Facts {
     /// Takes over what was seen, after the checkers have.
     pub(crate) fn take(&mut self, seen: &Seen<'_>) {
         match seen {
-            Seen::Started { node, recovered, found, description } => {
+            Seen::Started { node, recovered, found, description, loss } => {
                 let facts = &mut self.nodes[*node];
+                if std::mem::take(&mut facts.is_damaged) && loss.is_some() {
+                    facts.promised.push(facts.durable.clone());
+                }
+                facts.loss = *loss;
                 facts.durable = (*found).clone();
                 facts.view = (*found).clone();
                 facts.pending.clear();
@@ -299,6 +318,10 @@ impl Facts {
                 let latest = recovered.snapshots.last();
                 facts.high_watermark = latest.map_or(Offset::ZERO, |latest| latest.id.offset);
                 facts.described = None;
+            }
+            Seen::Repaired { node } => {
+                self.nodes[*node].loss = None;
+                self.nodes[*node].promised.clear();
             }
             Seen::Landing { node, id } => {
                 self.nodes[*node].landed.insert(*id);
@@ -361,8 +384,11 @@ pub(crate) enum Seen<'a> {
         node: usize,
         recovered: &'a Recovered,
         found: &'a Image,
+        loss: Option<Loss>,
         description: &'a ReplicaDescription,
     },
+    /// A replica ends its repair.
+    Repaired { node: usize },
     /// A replica asked for a write.
     Submitted { node: usize, id: WriteId, write: &'a StoreWrite },
     /// Storage has done it.

@@ -1,5 +1,6 @@
 //! A machine: its disk and clocks, which outlive processes, and the process that runs on it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -40,10 +41,12 @@ pub(crate) struct Machine<M> {
     pub(crate) refuses_until: Micros,
     /// Its process ends in the middle of the next writes.
     pub(crate) doom: Option<Doom>,
-    /// Its disk is damaged: what the next process finds may be less than was promised.
+    /// Its disk is damaged or under repair.
     pub(crate) is_rotten: bool,
-    /// Its disk is gone for good, and nobody starts it again.
-    pub(crate) is_lost: bool,
+    /// The files that the run has damaged.
+    pub(crate) damaged_files: BTreeSet<PathBuf>,
+    /// Whether it has ever lost its epoch, alone or with its disk.
+    pub(crate) has_lost_epoch: bool,
     /// A start is under way.
     pub(crate) is_starting: bool,
 }
@@ -148,6 +151,10 @@ pub(crate) fn config(plan: &Plan, index: usize, directory: DirectoryId, seed: u6
 pub(crate) fn options(plan: &Plan, index: usize) -> Options {
     let limits = RollLimits { segment_bytes: plan.disk.segment_bytes, ..RollLimits::default() };
     Options { dir: PathBuf::from(DIR), node: node_id(index), limits }
+}
+
+pub(crate) fn data_dir() -> PathBuf {
+    PathBuf::from(DIR)
 }
 
 pub(crate) fn log_dir() -> PathBuf {

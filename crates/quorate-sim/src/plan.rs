@@ -283,7 +283,7 @@ pub enum Action {
         /// How long.
         lasts: Micros,
     },
-    /// A bit on a disk goes wrong.
+    /// Synced data is damaged or deleted. The seed decides how.
     Rot {
         /// Whose.
         who: Target,
@@ -296,7 +296,7 @@ pub enum Action {
     Wipe {
         /// Which.
         who: Target,
-        /// Also where voters are configured, and go by their id: it may vote twice.
+        /// Also where voters are configured, and go by their id. Such a disk starts under repair.
         even_static: bool,
         /// How long until it is back.
         down: Micros,

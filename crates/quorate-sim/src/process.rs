@@ -11,6 +11,7 @@ use quorate_core::{Epoch, Instant, Offset, OffsetAndEpoch};
 use quorate_driver::LeaderToken;
 use quorate_driver::apply::{Applier, ApplyQueue, Taken, Task};
 use quorate_driver::cold::{ColdRead, ColdReader};
+use quorate_driver::damage::{Damage, Scrubbed};
 use quorate_driver::driver::{Driver, Replies};
 use quorate_driver::service::{ServiceAction, ServiceInput};
 use quorate_driver::snapshot_worker::{SnapshotEvent, SnapshotJob, SnapshotWorker};
@@ -149,6 +150,8 @@ pub(crate) enum Inbound {
     Shutdown,
     Read(Box<ColdRead<Reply>>, Duration),
     Taken(Taken),
+    Damaged(Damage),
+    Scrubbed(Scrubbed),
     Snapshot(SnapshotEvent),
     /// A request of the embedding program, whose state machine had reached this offset.
     SnapshotRequest(Offset),

@@ -3,6 +3,7 @@
 mod caught_up;
 mod clock_jumps;
 mod commit_latency;
+mod corruption;
 mod dead_disk;
 mod default;
 mod dying_connections;
@@ -92,6 +93,7 @@ pub const ALL: &[Scenario] = &[
     caught_up::SCENARIO,
     clock_jumps::SCENARIO,
     commit_latency::SCENARIO,
+    corruption::SCENARIO,
     dead_disk::SCENARIO,
     dying_connections::SCENARIO,
     failed_sync::SCENARIO,

@@ -10,6 +10,7 @@ use quorate_core::message::{
     ControlRecord, CurrentLeader, ErrorCode, FetchOutcome, FetcherHighWatermark, Received, Request,
     Response, Unreachable,
 };
+use quorate_core::repair::Loss;
 use quorate_core::voters::VoterSet;
 use quorate_core::{Endpoint, Instant, NodeId, Offset, ReplicaKey};
 
@@ -40,8 +41,17 @@ pub struct Step {
 }
 
 impl Recording {
-    pub(crate) fn of_start(config: &Config, recovered: &Recovered) -> Recording {
-        let commands = vec![opening(config, recovered)];
+    pub(crate) fn of_start(
+        config: &Config,
+        recovered: &Recovered,
+        loss: Option<Loss>,
+    ) -> Recording {
+        let lost = match loss {
+            None => "",
+            Some(Loss::ElectionState) => " lost=election-state",
+            Some(_) => " lost=records",
+        };
+        let commands = vec![opening(config, recovered) + lost];
         Recording { steps: vec![Step { commands, ..Step::default() }] }
     }
 

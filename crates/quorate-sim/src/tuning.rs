@@ -6,7 +6,7 @@ use quorate_driver::apply::SnapshotTriggers;
 use quorate_driver::{Limits, Retention};
 
 use crate::clock::{MS, Micros, SECOND};
-use crate::plan::Plan;
+use crate::plan::{Action, Plan};
 use crate::random::keyed;
 
 /// Settings that follow from the plan and the seed. A plan whose disks can be slow
@@ -35,6 +35,10 @@ impl Tuning {
         // No grace period is the hardest case for fetchers.
         limits.new_snapshot_grace = Duration::ZERO;
         limits.served_snapshot_grace = Duration::ZERO;
+        limits.scrub_interval = Duration::from_secs(4);
+        if !plan.schedule.iter().any(|(_, it)| matches!(it, Action::Rot { live: true, .. })) {
+            limits.scrub_bytes_per_second = 0;
+        }
         let bytes_between = if has_snapshots { plan.snapshots.every } else { u64::MAX };
         let mut tuning = Tuning {
             limits,

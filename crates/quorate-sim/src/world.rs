@@ -2,6 +2,7 @@
 
 mod apply;
 mod clients;
+mod damage;
 mod drive;
 mod faults;
 mod members;
@@ -336,14 +337,7 @@ impl<'a, W: Workload> World<'a, W> {
         }
     }
 
-    /// Whether a node is out for good, or had another disk.
-    fn has_lost_disks(&self) -> bool {
-        self.machines
-            .iter()
-            .any(|machine| machine.is_lost || machine.is_rotten || machine.past_disks > 0)
-    }
-
-    /// How many nodes that were voters at first are out for good, or have another disk.
+    /// How many of the first voters are damaged, or have another disk.
     fn lost_voters(&self) -> usize {
         self.gone(&crate::machine::voters(self.plan))
     }

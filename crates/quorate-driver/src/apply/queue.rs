@@ -19,6 +19,10 @@ pub(crate) enum Notice {
     },
     /// A snapshot from the leader replaced the log.
     Install(OffsetAndEpoch),
+    /// The directory was reopened, and may have lost the log from `committed` on.
+    Reopened {
+        committed: Offset,
+    },
     Service(ServiceInput),
     /// The first high watermark since the start.
     CatchUp(Offset),
@@ -117,6 +121,10 @@ impl ApplyQueue {
             Notice::Service(input) => self.service_inputs.push(input),
             Notice::CatchUp(at) => self.catch_up = Some(at),
             Notice::Install(id) => self.install(id),
+            Notice::Reopened { committed } => {
+                self.batches.clear();
+                (self.bytes, self.queued_end, self.readable) = (0, committed, committed);
+            }
             Notice::SnapshotRequested(by) => {
                 self.requester = self.requester.max(Some(by));
                 if let Requester::Local(number) = by {

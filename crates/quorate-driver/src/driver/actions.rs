@@ -10,6 +10,7 @@ use quorate_storage::StoreWrite;
 use super::{LeaderCall, NotTaken};
 use crate::Outcome;
 use crate::cold::ColdRead;
+use crate::damage::ScrubJob;
 use crate::service::{Features, ReplyId};
 use crate::snapshot_worker::SnapshotJob;
 
@@ -38,6 +39,10 @@ pub trait Replies {
 pub struct Actions<R: Replies> {
     /// Writes for the store.
     pub writes: Vec<(WriteId, StoreWrite)>,
+    /// Whether to end the directory's repair state. Reset it when that is under way.
+    pub finishes_repair: bool,
+    /// A scrub step for the [`ColdReader`](crate::cold::ColdReader).
+    pub scrub: Option<ScrubJob>,
     /// Jobs for the [`SnapshotWorker`](crate::snapshot_worker::SnapshotWorker).
     pub snapshot_jobs: Vec<SnapshotJob>,
     /// Reads for the [`ColdReader`](crate::cold::ColdReader).
@@ -66,6 +71,8 @@ impl<R: Replies> Default for Actions<R> {
     fn default() -> Actions<R> {
         Actions {
             writes: Vec::new(),
+            finishes_repair: false,
+            scrub: None,
             snapshot_jobs: Vec::new(),
             reads: Vec::new(),
             requests: Vec::new(),

@@ -32,7 +32,10 @@ impl<R: Replies> Driver<R> {
     }
 
     /// Takes back a read that the [`ColdReader`](crate::cold::ColdReader) has finished.
-    pub fn on_read(&mut self, now: Instant, read: ColdRead<R::Request>, took: Duration) {
+    pub fn on_read(&mut self, now: Instant, mut read: ColdRead<R::Request>, took: Duration) {
+        if let Some(damage) = read.damage.take() {
+            self.on_damage(now, *damage);
+        }
         self.reads_in_flight -= 1;
         if read.is_observer {
             self.observers.on_read(now, took);
@@ -122,7 +125,7 @@ impl<R: Replies> Driver<R> {
                 (Source::Snapshot(range), response)
             }
         };
-        let read = ColdRead { source, response, reply, is_observer, records: None };
+        let read = ColdRead { source, response, reply, is_observer, records: None, damage: None };
         let is_in_progress = matches!(source, Source::Snapshot(range) if range.position > 0);
         if !is_observer {
             self.start_read(read);

@@ -94,7 +94,9 @@ impl<R: Replies> Driver<R> {
             Capture::Declined => requests.on_declined(&mut self.actions),
             Capture::Snapshot { id, timestamp, records, is_remote } => {
                 let progress = requests.on_taken(id, is_remote, now);
-                if latest.is_some_and(|latest| latest.id.offset >= id.offset) {
+                // The state machine is ahead of the log after the directory was reopened.
+                let is_ahead = id.offset > self.committed;
+                if is_ahead || latest.is_some_and(|latest| latest.id.offset >= id.offset) {
                     return self.actions.snapshot_jobs.push(SnapshotJob::Drop(records));
                 }
                 let control = self.replica.control_at(id.offset);
@@ -138,10 +140,7 @@ impl<R: Replies> Driver<R> {
                 self.end_snapshot(now, Err(NotTaken::Failed(reason)));
             }
             SnapshotEvent::Dropped => self.end_snapshot(now, Err(NotTaken::Overtaken)),
-            SnapshotEvent::CleanFailed(error) => tracing::warn!(
-                target: snapshot_worker::TARGET, %error,
-                "the log is not cleaned: a snapshot cannot be read"
-            ),
+            SnapshotEvent::CleanFailed(error) => self.on_clean_failed(now, &error),
             SnapshotEvent::Broken(error) => self.on_storage_failed(now, error),
         }
     }

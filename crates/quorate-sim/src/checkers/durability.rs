@@ -64,9 +64,10 @@ impl Durability {
             match alive.and_then(|node| disks.get(node)) {
                 Some(Some(disk)) => has(disk, entry),
                 // What went wrong later has kept its promise until then.
-                Some(None) | None => facts.disk_of(key).is_some_and(|disk| {
-                    disk.log.get(index).is_some_and(|mine| mine.chain == entry.chain)
-                }),
+                Some(None) | None => {
+                    let mut disks = facts.disk_of(key).into_iter().chain(facts.promises_of(key));
+                    disks.any(|disk| disk.has(index, entry))
+                }
             }
         };
         let holders = |voters: &VoterSet| {
@@ -121,10 +122,7 @@ fn on_a_disk(facts: &Facts) -> Result<(), String> {
     let due = facts.committed.partition_point(|(entry, _)| entry.base < facts.acknowledged);
     let Some(last) = due.checked_sub(1) else { return Ok(()) };
     let committed = &facts.committed[last].0;
-    let holders = facts.nodes.iter().filter(|node| {
-        !node.is_lost
-            && node.durable.log.get(last).is_some_and(|mine| mine.chain == committed.chain)
-    });
+    let holders = facts.nodes.iter().filter(|node| node.durable.has(last, committed));
     ensure(holders.count() > 0, || {
         format!("the acknowledged {}@{} is on no disk", committed.base, committed.epoch)
     })

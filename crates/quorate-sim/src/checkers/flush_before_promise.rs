@@ -18,6 +18,10 @@ impl Checker for FlushBeforePromise {
         let Message::Request { request: Request::Fetch(fetch), .. } = message else {
             return Ok(());
         };
+        if !fetch.replica.id.is_replica() {
+            // No leader counts an anonymous Fetch.
+            return Ok(());
+        }
         let node = &facts.nodes[*node];
         let durable = (node.durable.end(), node.durable.last_epoch());
         let asked = (fetch.offset, fetch.last_fetched_epoch);

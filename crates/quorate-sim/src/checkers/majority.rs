@@ -26,7 +26,8 @@ impl Checker for Majority {
         let holders = |voters: &VoterSet| {
             let keys = voters.ids().filter_map(|id| voters.key(id));
             let has = |key: &ReplicaKey| {
-                facts.disk_of(key).is_some_and(|disk| disk.has_prefix(&leader.view.log, below))
+                let mut disks = facts.disk_of(key).into_iter().chain(facts.promises_of(key));
+                disks.any(|disk| disk.has_prefix(&leader.view.log, below))
             };
             keys.filter(has).count()
         };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::io::{CorrelationId, Event, Message};
 use quorate_core::message::Request;
+use quorate_core::repair::PROBE_OFFSET;
 
 use super::{Checker, ensure};
 use crate::clock::Micros;
@@ -25,6 +26,10 @@ impl Checker for OneFetch {
                 let (Request::Fetch(_) | Request::FetchSnapshot(_)) = request else {
                     return Ok(());
                 };
+                if matches!(request, Request::Fetch(fetch) if fetch.offset == PROBE_OFFSET) {
+                    // A probe brings no records.
+                    return Ok(());
+                }
                 // By its own clock: an answer that is late is given up.
                 let now = facts.nodes[*node].local;
                 let before = self.under_way.insert(*node, (*id, now));

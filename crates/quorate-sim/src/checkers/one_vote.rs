@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::io::Message;
 use quorate_core::message::{Request, Response};
+use quorate_core::repair::Loss;
 use quorate_core::{DirectoryId, Epoch, ReplicaKey};
 use quorate_storage::StoreWrite;
 
@@ -23,6 +24,11 @@ impl Checker for OneVote {
 
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
+            // A candidacy ends with the candidate's election state, so its votes elect nobody.
+            Seen::Started { node, loss: Some(Loss::ElectionState), .. } => {
+                self.votes.retain(|_, voted| voted.id != facts.nodes[*node].id);
+                Ok(())
+            }
             Seen::Submitted { node, write: StoreWrite::ElectionState(new), .. } => {
                 let node = &facts.nodes[*node];
                 let old = node.view.election.as_ref().filter(|old| old.epoch == new.epoch);

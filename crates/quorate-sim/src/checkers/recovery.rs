@@ -1,6 +1,7 @@
 //! What recovery finds is what was durable, and of the writes after it a part that their order allows: the
 //! barriers hold, and torn writes are seen.
 
+use quorate_core::repair::Loss;
 use quorate_storage::StoreWrite;
 
 use super::{Checker, ensure};
@@ -14,8 +15,14 @@ impl Checker for Recovery {
     }
 
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
-        let Seen::Started { node, found, .. } = seen else { return Ok(()) };
+        let Seen::Started { node, found, loss, .. } = seen else { return Ok(()) };
         let before = &facts.nodes[*node];
+        ensure(before.loss.is_none() || loss.is_some(), || {
+            format!("n{} forgets its repair in a restart", before.id)
+        })?;
+        if let Some(loss) = loss.filter(|_| before.is_damaged) {
+            return check_remains(facts, before, found, loss);
+        }
         let mut image = before.durable.clone();
         let is_possible = |image: &Image, next: Option<&StoreWrite>| {
             is_state(image, next, found) || is_snapshot(facts, before, image, found)
@@ -40,6 +47,23 @@ impl Checker for Recovery {
             )
         })
     }
+}
+
+/// A damaged directory keeps a prefix of its log, and its election state unless it reports the loss.
+fn check_remains(facts: &Facts, node: &NodeFacts, found: &Image, loss: Loss) -> Result<(), String> {
+    let mut image = node.durable.clone();
+    // All below the log start comes from a snapshot, which has its own checker.
+    let (mut has_log, mut has_election) = (found.start == found.end(), loss == Loss::ElectionState);
+    for write in node.pending.iter().map(|(_, write)| Some(write)).chain([None]) {
+        has_log |= image.has_prefix(&found.log, found.log.len());
+        has_election |= image.election == found.election;
+        if let Some(write) = write {
+            image.apply(write, &facts.committed);
+        }
+    }
+    ensure(has_log && has_election, || {
+        format!("n{} recovers {} from the damaged {}", node.id, tell(found), tell(&node.durable))
+    })
 }
 
 /// Whether a disk may be found like this when these writes are done and the next was begun.

@@ -17,8 +17,6 @@ fn plan(random: &mut Random) -> Plan {
     let mut plan = Plan::calm(3, 0, false, 20 * SECOND);
     plan.propose_every(random, SECOND, 20 * MS);
     let (who, down) = (Target::Other(random.index(2)), random.within(50, 500) * MS);
-    // What is under way just then is on one disk alone.
-    plan.schedule.retain(|(at, _)| !(AT - 300 * MS..AT + 100 * MS).contains(at));
     plan.at(AT, Action::Wipe { who, even_static: true, down });
     plan
 }

@@ -101,6 +101,10 @@ impl<W: Workload> World<'_, W> {
                     process.old_token = Some(token);
                 }
             }
+            Report::Damaged(damage) => {
+                self.on_read_error(node, damage.error());
+                self.send_to_driver(node, Inbound::Damaged(damage));
+            }
             Report::Taken(taken) => {
                 let at = process.applier.position();
                 self.note(node, || format!("its state machine is asked for a snapshot at {at}"));

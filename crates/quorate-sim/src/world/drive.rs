@@ -12,7 +12,6 @@ use quorate_driver::cold::ColdRead;
 use quorate_driver::driver::StopReason;
 use quorate_rpc::ApiKey;
 use quorate_rpc::server::{Decoded, decode_request};
-use quorate_storage::StorageError;
 
 use super::network::joined;
 use super::{Draw, Happening, World, micros};
@@ -109,7 +108,11 @@ impl<W: Workload> World<'_, W> {
             self.at(at, Happening::Timer { node, boot });
         }
         match process.driver.stopped(now) {
-            _ if self.machines[node].is_lost => {}
+            // A node keeps its state machine when it reopens its directory. Here it restarts.
+            None if process.driver.must_reopen() => {
+                process.down = 1;
+                self.exit(node, process, &StopReason::ShutDown);
+            }
             Some(reason) => self.exit(node, process, &reason),
             None => self.machines[node].process = Some(process),
         }
@@ -161,6 +164,8 @@ impl<W: Workload> World<'_, W> {
                     driver.on_service_action(now, action, &process.context);
                 }
             }
+            Inbound::Damaged(damage) => driver.on_damage(now, damage),
+            Inbound::Scrubbed(result) => driver.on_scrubbed(now, result),
             Inbound::Taken(taken) => driver.on_taken(now, taken),
             Inbound::Snapshot(event) => driver.on_snapshot_event(now, event),
             Inbound::SnapshotRequest(applied) => {
@@ -227,6 +232,7 @@ impl<W: Workload> World<'_, W> {
     /// Carries out the driver's actions.
     fn dispatch(&mut self, node: usize, process: &mut Process<W::Machine>) {
         process.context.kraft_version = process.driver.replica().kraft_version();
+        self.dispatch_health(node, process);
         let writes = process.driver.actions().writes.drain(..);
         process.waiting.extend(writes.filter(|_| !process.store_failed));
         self.begin_commit(node, process);
@@ -289,15 +295,6 @@ impl<W: Workload> World<'_, W> {
             self.on_read_error(node, &error);
         }
         self.receive(node, Inbound::Read(read, Duration::from_micros(took)));
-    }
-
-    /// A read may fail only on a disk that the run has damaged.
-    pub(super) fn on_read_error(&mut self, node: usize, error: &StorageError) {
-        if !self.machines[node].is_rotten {
-            return self.fail("cold-read", error.to_string());
-        }
-        self.count(Count::RotRead);
-        self.trace.tell(self.now, node, || What::Disk(error.to_string()));
     }
 
     /// Ends a process whose driver has stopped, and schedules its restart.

@@ -1,21 +1,18 @@
 //! Disturbances, as the schedule has them.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
 
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, Offset};
-use quorate_storage::mem_fs::MemFs;
-use quorate_storage::read_log;
+use quorate_storage::repair;
 
 use super::{Draw, Happening, World};
 use crate::clock::Micros;
 use crate::counters::Count;
 use crate::facts::Image;
-use crate::machine::{self, Doom, directory_id, log_dir};
+use crate::machine::{self, Doom, data_dir, directory_id};
 use crate::plan::{Action, Target};
 use crate::process::Inbound;
-use crate::random::Random;
 use crate::service::ClientEvent;
 use crate::workload::Workload;
 
@@ -250,37 +247,15 @@ impl<W: Workload> World<'_, W> {
         self.links.of(from, to).cut_until = until;
     }
 
-    /// Whether one more voter may be lost for good.
-    fn can_lose(&mut self, node: usize) -> bool {
+    /// Whether one more voter may lose data, with an undamaged majority left.
+    pub(super) fn can_lose(&mut self, node: usize) -> bool {
         let machine = &self.machines[node];
         if self.plan.changes_voters {
-            return !machine.is_lost && !machine.is_rotten && self.can_do_without(node);
+            return !machine.is_rotten && self.can_do_without(node);
         }
-        let is_first =
-            machine.directory == directory_id(node, 0) && !machine.is_lost && !machine.is_rotten;
+        let is_first = machine.directory == directory_id(node, 0) && !machine.is_rotten;
         let budget = (self.plan.voters - 1) / 2;
         is_first && (node >= self.plan.voters || self.lost_voters() < budget)
-    }
-
-    /// Flips a bit in a log.
-    fn rot(&mut self, node: usize, live: bool, down: Micros) {
-        if !self.can_lose(node) || self.machines[node].process.is_none() {
-            return;
-        }
-        if !live {
-            self.end_process(node, false, None);
-        }
-        let mut random = self.draw(Draw::Fault, node, self.events);
-        let disk = self.machines[node].disk.inner.clone();
-        if flip_a_bit(&disk, &mut random, live) {
-            self.count(if live { Count::LiveRot } else { Count::BitRot });
-            self.machines[node].is_rotten = true;
-            self.last_loss = self.now;
-            self.note(node, || "a bit on its disk goes wrong".to_owned());
-        }
-        if !live {
-            self.start_in(node, down);
-        }
     }
 
     /// An empty disk, and a new directory id: whoever it was is gone, and it comes back as an observer.
@@ -304,9 +279,12 @@ impl<W: Workload> World<'_, W> {
         );
         self.machines[node].disk = fresh;
         self.machines[node].directory = directory;
-        self.machines[node].is_rotten = false;
+        self.machines[node].has_lost_epoch = true;
         let facts = &mut self.facts.nodes[node];
         let gone = std::mem::take(&mut facts.durable);
+        if !machine::is_recorded(self.plan, node, directory) {
+            facts.promised.push(gone.clone());
+        }
         self.facts.graves.insert(facts.key, gone);
         facts.key = self.machines[node].key(node);
         facts.view = Image::default();
@@ -317,30 +295,11 @@ impl<W: Workload> World<'_, W> {
         }
         facts.high_watermark = Offset::ZERO;
         facts.role_epoch = Epoch(0);
+        if !machine::is_recorded(self.plan, node, directory) {
+            // A static voter has no directory id to tell the disks apart.
+            repair::begin(&self.machines[node].disk.inner, &data_dir()).expect("the disk works");
+            self.mark_damaged(node);
+        }
         self.start_in(node, down);
     }
-}
-
-/// Changes one bit of one batch in a log.
-fn flip_a_bit(disk: &MemFs, random: &mut Random, live: bool) -> bool {
-    let Ok(found) = read_log(disk, &log_dir()) else { return false };
-    let places: Vec<(PathBuf, u64, usize)> = found
-        .map_while(Result::ok)
-        .map(|found| ((*found.path).clone(), found.batch.position(), found.batch.bytes().len()))
-        .collect();
-    if places.is_empty() {
-        return false;
-    }
-    let (path, position, len) = places[random.index(places.len())].clone();
-    // The epoch, four bytes after offset and length, is covered by no checksum: a process that runs knows what it was, one
-    // that starts may not.
-    let byte = loop {
-        let byte = if random.percent(50) { random.index(24.min(len)) } else { random.index(len) };
-        if live || !(12..16).contains(&byte) {
-            break byte;
-        }
-    };
-    let Ok(position) = usize::try_from(position) else { return false };
-    let bit = u8::try_from(random.below(8)).unwrap_or(0);
-    disk.damage(&path, position + byte, bit)
 }

@@ -166,7 +166,7 @@ impl<W: Workload> World<'_, W> {
     }
 
     fn is_out(&self, node: usize) -> bool {
-        self.machines[node].is_lost || self.machines[node].is_rotten
+        self.machines[node].is_rotten
     }
 
     fn entry(&self, node: usize) -> Voter {
@@ -228,8 +228,7 @@ impl<W: Workload> World<'_, W> {
 
     /// Whether every directory knows voters by their directories, so that a new one is not taken for the old.
     pub(super) fn is_recorded_everywhere(&self) -> bool {
-        let mut nodes = self.facts.nodes.iter().filter(|node| !node.is_lost);
-        nodes.all(|node| node.durable.voters_from(0).next().is_some())
+        self.facts.nodes.iter().all(|node| node.durable.voters_from(0).next().is_some())
     }
 
     /// In the quiet phase: what is still to change.
@@ -252,7 +251,7 @@ impl<W: Workload> World<'_, W> {
         let joins = |node: &usize| {
             let view = self.facts.nodes[*node].described.as_ref();
             let was_removed = view.is_some_and(|view| view.removed_at.is_some());
-            self.plan.joins[*node] && !self.machines[*node].is_lost && !was_removed
+            self.plan.joins[*node] && !was_removed
         };
         let outside = (0..self.machines.len())
             .filter(joins)

@@ -58,10 +58,6 @@ impl<W: Workload> World<'_, W> {
                 }
             }
             self.at(self.now, Happening::Wake { node, boot });
-            if self.machines[node].is_rotten && self.machines[node].process.is_some() {
-                // Somebody reads what it says of its disk, and looks whether it starts again.
-                self.end_process(node, false, None);
-            }
             self.machines[node].is_starting = false;
             if self.machines[node].process.is_none() {
                 self.start_in(node, 1 + u64::try_from(node).unwrap_or(0) * MS);
@@ -118,17 +114,16 @@ impl<W: Workload> World<'_, W> {
     /// with, and no other voter has got there: leaders of older epochs are none for it, and KRaft has no way back.
     fn is_stranded(&self, node: usize) -> bool {
         let epoch = |node: usize| self.facts.nodes[node].durable.election_epoch();
-        let mut voters = self.voters();
-        voters.retain(|voter| !self.machines[*voter].is_lost);
+        let voters = self.voters();
         !voters.contains(&node)
-            && (self.has_lost_disks() || self.plan.changes_voters)
+            && (self.machines.iter().any(|it| it.has_lost_epoch) || self.plan.changes_voters)
             && voters.into_iter().all(|voter| epoch(voter) < epoch(node))
     }
 
     /// The nodes that must follow the leader in the end.
     pub(super) fn running(&self) -> Vec<usize> {
         (0..self.machines.len())
-            .filter(|node| !self.machines[*node].is_lost && !self.is_stranded(*node))
+            .filter(|node| !self.is_stranded(*node))
             .filter(|node| !self.comes_later(*node))
             .collect()
     }
@@ -145,6 +140,9 @@ impl<W: Workload> World<'_, W> {
                     .described
                     .as_ref()
                     .is_some_and(|view| view.epoch == epoch && view.leader == Some(id));
+            if let Some(what) = self.unhealed(*node) {
+                return Some(format!("n{} {what}", node + 1));
+            }
             if !follows {
                 return Some(format!("n{} does not follow n{id}", node + 1));
             }

@@ -164,7 +164,7 @@ impl<W: Workload> World<'_, W> {
                 self.count(Count::SnapshotFailed);
                 *reason = format!("{ITS_DISK} {reason}").replace(' ', "_");
             }
-            SnapshotEvent::CleanFailed(error) => self.fail("cold-read", error.to_string()),
+            SnapshotEvent::CleanFailed(error) => self.on_read_error(node, error),
             _ => {}
         }
         self.trace.tell(self.now, node, || match event {

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use quorate_core::io::{ElectionState, WriteId};
 use quorate_core::message::{ControlRecord, KRaftVersion};
+use quorate_core::repair::Loss;
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, Offset};
 use quorate_driver::Directory;
@@ -20,7 +21,7 @@ use quorate_wire::batch::{encode_control, encode_data};
 use super::{Draw, Happening, World};
 use crate::checkers::PRELOADED;
 use crate::clock::{Clock, SECOND, instant};
-use crate::counters::Count;
+use crate::counters::{Count, Extra};
 use crate::disk::SimFs;
 use crate::facts::{Image, NodeFacts, Seen, as_stored};
 use crate::machine::{self, CLUSTER, Machine, directory_id, log_dir, node_id};
@@ -56,7 +57,8 @@ pub(super) fn machines<M>(plan: &Plan, bootstrap: &[Bytes]) -> (Vec<Machine<M>>,
             refuses_until: 0,
             doom: None,
             is_rotten: false,
-            is_lost: false,
+            damaged_files: BTreeSet::new(),
+            has_lost_epoch: false,
             is_starting: false,
         };
         facts.push(NodeFacts {
@@ -66,7 +68,9 @@ pub(super) fn machines<M>(plan: &Plan, bootstrap: &[Bytes]) -> (Vec<Machine<M>>,
             first_voters: first,
             last_voters: None,
             is_up: false,
-            is_lost: false,
+            is_damaged: false,
+            loss: None,
+            promised: Vec::new(),
             durable: image.clone(),
             view: image,
             pending: VecDeque::new(),
@@ -139,17 +143,13 @@ impl<W: Workload> World<'_, W> {
     pub(super) fn start(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         machine.is_starting = false;
-        if machine.process.is_some() || machine.is_lost {
+        if machine.process.is_some() {
             return;
         }
         if self.comes_later(node) {
             return self.start_in(node, SECOND);
         }
         let machine = &mut self.machines[node];
-        if machine.is_rotten {
-            // What a start finds must be told by that start.
-            machine.disk.heal();
-        }
         machine.boot += 1;
         let boot = machine.boot;
         let opened = Directory::open(machine.disk.clone(), machine::options(self.plan, node));
@@ -161,10 +161,6 @@ impl<W: Workload> World<'_, W> {
                 // Its disk is still full, or not well. Somebody tries again.
                 self.reboot_if_aborted(node);
                 return self.start_in(node, SECOND);
-            }
-            Err(error) if machine.is_rotten => {
-                self.note(node, || format!("does not start: {error}"));
-                return self.lose(node);
             }
             Err(error) => {
                 let what = format!("n{} does not start: {error}", node_id(node));
@@ -181,10 +177,10 @@ impl<W: Workload> World<'_, W> {
             note.path.extension().is_some_and(|it| it == "checkpoint")
                 && machine.disk.inner.content(&note.path.with_extension("damaged")).is_some()
         });
-        if let Some(note) = set_aside.filter(|_| !machine.is_rotten) {
+        if let Some(note) = set_aside.filter(|note| !machine.damaged_files.contains(&note.path)) {
             return self.fail("recovery", format!("n{} finds {note}", node_id(node)));
         }
-        let id = directory.id();
+        let (id, loss) = (directory.id(), directory.loss());
         let bootstrap = directory.bootstrap_records().to_vec();
         let (recovered, store) = directory.into_parts();
         let mut found = Image::of(recovered.election.as_ref().map(as_stored));
@@ -216,18 +212,18 @@ impl<W: Workload> World<'_, W> {
         }
         let before = &self.facts.nodes[node];
         let survived = found.log.len() > before.durable.log.len() && !before.pending.is_empty();
-        let has_all = found.has_prefix(&before.durable.log, before.durable.log.len());
-        if self.machines[node].is_rotten {
-            self.machines[node].is_rotten = false;
-            if !has_all {
-                // Damage was seen, and what was promised is gone: no operator lets it vote again. Or it was not
-                // seen: the checksum of a batch covers neither its offset nor its epoch, and not every wrong
-                // epoch contradicts what stands around it.
-                let seen = if lost_bytes { "seen" } else { "not seen" };
-                self.note(node, || format!("its disk is damaged, which was {seen}: it stays out"));
-                drop(store);
-                return self.lose(node);
-            }
+        let machine = &mut self.machines[node];
+        if loss.is_some() && !machine.is_rotten {
+            return self.fail("recovery", format!("n{} repairs a sound disk", node + 1));
+        }
+        machine.is_rotten = loss.is_some();
+        if loss == Some(Loss::ElectionState) {
+            machine.has_lost_epoch = true;
+            self.counters.hit_extra(Extra::ElectionStateLost);
+        }
+        let has_no_checkpoint = recovered.bootstrap.is_empty() && recovered.snapshots.is_empty();
+        if loss.is_some() && has_no_checkpoint && machine::is_recorded(self.plan, node, id) {
+            self.facts.nodes[node].first_voters = VoterSet::default();
         }
         if lost_bytes {
             self.count(Count::TailCut);
@@ -260,10 +256,11 @@ impl<W: Workload> World<'_, W> {
         };
         self.stepped = node;
         if self.trace.is_on {
-            self.trace.recordings.insert(node, Recording::of_start(&config, &recovered));
+            self.trace.recordings.insert(node, Recording::of_start(&config, &recovered, loss));
         }
         let mut config = DriverConfig::new(config);
         (config.limits, config.records_steps) = (self.tuning.limits, true);
+        config.loss = loss;
         let wall_ms = self.machines[node].clock.wall_ms(self.now);
         let start = Driver::start(config, recovered.clone(), store.reader(), wall_ms);
         let (driver, apply_queue) = match start {
@@ -289,6 +286,7 @@ impl<W: Workload> World<'_, W> {
             node,
             recovered: &recovered,
             found: &found,
+            loss,
             description: &description,
         });
         self.history.starts.push((self.now, node));
@@ -333,16 +331,10 @@ impl<W: Workload> World<'_, W> {
 
     pub(super) fn start_in(&mut self, node: usize, wait: u64) {
         let machine = &mut self.machines[node];
-        if machine.is_lost || machine.is_starting {
+        if machine.is_starting {
             return;
         }
         machine.is_starting = true;
         self.after(wait, Happening::Start { node });
-    }
-
-    /// A disk is gone for good.
-    pub(super) fn lose(&mut self, node: usize) {
-        self.machines[node].is_lost = true;
-        self.facts.nodes[node].is_lost = true;
     }
 }

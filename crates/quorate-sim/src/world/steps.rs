@@ -23,6 +23,7 @@ impl<W: Workload> World<'_, W> {
         process: &mut Process<W::Machine>,
         mut reply: Option<Reply>,
     ) {
+        self.watch_repair(node, process);
         let mut steps = std::mem::take(&mut process.driver.actions().steps);
         for step in steps.drain(..) {
             self.facts.step += 1;
@@ -169,8 +170,8 @@ impl<W: Workload> World<'_, W> {
 
     pub(super) fn on_refused(&mut self, node: usize, peer: Option<NodeId>, what: &str) {
         // Correct replicas send nothing that is rejected as invalid. The exceptions are a wiped
-        // node, whose id has had two directories, a local disk error, and late messages.
-        let excused = self.has_lost_disks()
+        // node that hears of its former leadership, a local disk error, and late messages.
+        let excused = self.machines[node].past_disks > 0 && what.contains("as leader of epoch")
             || what.contains(ITS_DISK)
             || what.starts_with("its high watermark")
             || what.contains("an old Fetch came late");

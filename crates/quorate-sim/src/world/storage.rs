@@ -3,7 +3,7 @@
 use quorate_core::io::{Input, WriteId};
 use quorate_driver::snapshot_worker::SnapshotEvent;
 use quorate_storage::mem_fs::Fault;
-use quorate_storage::{FileSystem, StoreWrite, checkpoint};
+use quorate_storage::{FileSystem, StorageError, StoreWrite, checkpoint};
 
 use super::{Draw, Happening, World};
 use crate::clock::{Micros, SECOND};
@@ -75,6 +75,9 @@ impl<W: Workload> World<'_, W> {
                 }
             }
             Err(error) => {
+                if !matches!(error, StorageError::Io { .. }) {
+                    self.fail("recovery", format!("n{} closes its store: {error}", node + 1));
+                }
                 self.trace.tell(self.now, node, || What::Disk(error.to_string()));
                 process.store_failed = true;
                 self.send_to_driver(node, Inbound::StoreFailed(error));

@@ -1,0 +1,154 @@
+//! The threads that work on an open directory. They are replaced when it is reopened.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use quorate_core::DirectoryId;
+use quorate_core::io::WriteId;
+use quorate_driver::cold::ColdReader;
+use quorate_driver::driver::{Actions, Driver};
+use quorate_driver::snapshot_worker::{SnapshotEvent, SnapshotWorker};
+use quorate_driver::{Directory, OpenError, Retention};
+use quorate_storage::fs::FileSystem;
+use quorate_storage::{LogReader, Options, StorageError, Store, StoreEvent, Submitter};
+use tokio::sync::{mpsc, watch};
+
+use crate::StartError;
+use crate::clock::Clock;
+use crate::cold::{self, FinishedReads, ReadJob, Reads};
+use crate::driver::Channels;
+use crate::snapshots::SnapshotThread;
+
+/// The latest report of the commit thread.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StoreState {
+    pub(crate) durable: WriteId,
+    pub(crate) failed: Option<StorageError>,
+}
+
+pub(crate) struct DiskThreads {
+    pub(crate) store: watch::Receiver<StoreState>,
+    /// Whether the commit thread must wake the driver after a write.
+    pub(crate) waits_for_disk: Arc<AtomicBool>,
+    pub(crate) finished_reads: FinishedReads,
+    pub(crate) snapshot_events: mpsc::Receiver<SnapshotEvent>,
+    reads: Reads,
+    /// The threads that write, until the directory is closed.
+    writers: Option<(Submitter, SnapshotThread)>,
+}
+
+impl DiskThreads {
+    /// Submits the writes to the commit thread.
+    pub(crate) fn submit(&self, actions: &mut Actions<Channels>) {
+        let Some((submitter, _)) = &self.writers else { return };
+        if std::mem::take(&mut actions.finishes_repair) {
+            submitter.finish_repair();
+        }
+        submitter.submit(std::mem::take(&mut actions.writes));
+    }
+
+    /// Passes on snapshot jobs and reads. The driver detects a dead thread by its closed channel.
+    pub(crate) fn dispatch(&self, actions: &mut Actions<Channels>) {
+        let Some((_, snapshots)) = &self.writers else { return };
+        actions.snapshot_jobs.drain(..).for_each(|job| snapshots.send(job));
+        let reads = actions.reads.drain(..).map(|read| ReadJob::Read(Box::new(read)));
+        for job in reads.chain(actions.scrub.take().map(ReadJob::Scrub)) {
+            let _ = self.reads.send(job);
+        }
+    }
+
+    pub(crate) fn set_committing(&self, is_committing: bool) {
+        if let Some((_, snapshots)) = &self.writers {
+            snapshots.set_committing(is_committing);
+        }
+    }
+
+    pub(crate) fn has_died(&self) -> bool {
+        self.finished_reads.is_closed()
+            || (self.snapshot_events.is_closed() && self.snapshot_events.is_empty())
+    }
+
+    /// Finishes the submitted writes and unlocks the directory.
+    pub(crate) fn close(&mut self) -> Result<(), StorageError> {
+        let Some((submitter, snapshots)) = self.writers.take() else { return Ok(()) };
+        snapshots.stop(&mut self.snapshot_events);
+        submitter.close()
+    }
+}
+
+/// [`Disk::reopen`], without the type of the file system.
+pub(crate) type Reopen = Box<dyn Fn(&mut Driver<Channels>) -> Result<DiskThreads, StorageError>>;
+
+/// The parts of a node's storage that outlive an open directory.
+pub(crate) struct Disk<F: FileSystem> {
+    pub(crate) fs: F,
+    pub(crate) options: Options,
+    pub(crate) id: DirectoryId,
+    pub(crate) retention: Retention,
+    pub(crate) clock: Clock,
+    pub(crate) groups: Arc<AtomicU64>,
+    /// Takes a reopened log to the apply thread.
+    pub(crate) logs: std::sync::mpsc::Sender<LogReader<F>>,
+}
+
+impl<F: FileSystem> Disk<F> {
+    pub(crate) fn start(&self, store: Store<F>) -> Result<DiskThreads, StartError> {
+        let snapshots = store.snapshots();
+        let (reports, state) = watch::channel(StoreState::default());
+        let waits_for_disk = Arc::new(AtomicBool::new(true));
+        let (is_waited_for, groups) = (waits_for_disk.clone(), self.groups.clone());
+        let (submitter, reader) = quorate_storage::start(store, move |event| {
+            reports.send_if_modified(|state| match event {
+                StoreEvent::Durable(through) => {
+                    groups.fetch_add(1, Ordering::Relaxed);
+                    state.durable = state.durable.max(through);
+                    is_waited_for.load(Ordering::Relaxed)
+                }
+                StoreEvent::Failed(error) => {
+                    state.failed = Some(error);
+                    true
+                }
+            });
+        })?;
+        let (reads, finished_reads) =
+            cold::start(ColdReader::new(reader.clone(), snapshots.clone()), self.clock)?;
+        let (snapshot_thread, snapshot_events) =
+            SnapshotThread::start(SnapshotWorker::new(reader, snapshots, self.retention))?;
+        let writers = Some((submitter, snapshot_thread));
+        Ok(DiskThreads {
+            store: state,
+            waits_for_disk,
+            finished_reads,
+            snapshot_events,
+            reads,
+            writers,
+        })
+    }
+
+    /// Recovers the closed directory, and restarts the replica on it.
+    pub(crate) fn reopen(
+        &self,
+        driver: &mut Driver<Channels>,
+    ) -> Result<DiskThreads, StorageError> {
+        let directory = match Directory::open(self.fs.clone(), self.options.clone()) {
+            Ok(directory) if directory.id() == self.id => directory,
+            Ok(other) => return Err(self.failure(format!("directory.id is now {}", other.id()))),
+            Err(OpenError::Storage(error)) => return Err(error),
+            Err(error) => return Err(self.failure(error)),
+        };
+        for note in directory.notes() {
+            tracing::warn!("{note}");
+        }
+        let loss = directory.loss();
+        let (recovered, store) = directory.into_parts();
+        let restarted = driver.on_reopened(self.clock.now(), recovered, loss, store.reader());
+        restarted.map_err(|error| self.failure(error))?;
+        let _ = self.logs.send(store.reader());
+        self.start(store).map_err(|error| self.failure(error))
+    }
+
+    fn failure(&self, reason: impl ToString) -> StorageError {
+        let source = Arc::new(std::io::Error::other(reason.to_string()));
+        StorageError::Io { action: "reopen", path: self.options.dir.clone(), source }
+    }
+}
