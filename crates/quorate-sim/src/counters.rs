@@ -148,6 +148,10 @@ counters! {
     IsrExpand "controller: ISR expanded on request";
     IneligibleReplica "controller: ineligible replica rejected";
     ControlledShutdown "controller: broker allowed to shut down";
+    ReassignmentCompleted "controller: reassignment completed";
+    ReassignmentCancelled "controller: reassignment cancelled";
+    DirectoryFailed "controller: log directory failed";
+    DirectoriesAssigned "controller: log directories assigned";
     TopicCreated "controller: topic created";
     TopicDeleted "controller: topic deleted";
     ProducerIds "controller: producer ids allocated";

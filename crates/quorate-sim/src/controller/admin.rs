@@ -1,10 +1,12 @@
-//! Admin clients: they create and delete topics, and describe the quorum.
+//! Admin clients: they create and delete topics, move partitions and leaders, and describe the quorum.
 
 use std::collections::BTreeSet;
 
 use quorate_wire::message::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-    DeleteTopicState, DeleteTopicsRequest, DescribeQuorumRequest, DescribeQuorumRequestTopic,
+    AlterPartitionReassignmentsRequest, CreatableReplicaAssignment, CreatableTopic,
+    CreatableTopicConfig, CreateTopicsRequest, DeleteTopicState, DeleteTopicsRequest,
+    DescribeQuorumRequest, DescribeQuorumRequestTopic, ElectLeadersRequest, ReassignablePartition,
+    ReassignableTopic,
 };
 
 use super::broker::broker_id;
@@ -19,6 +21,8 @@ const MAX_TOPICS: usize = 6;
 pub(super) struct Admin {
     /// The names of the topics that a client has tried to delete.
     pub(super) deletions: BTreeSet<String>,
+    /// The topic, partition and target of each requested reassignment. `None` cancels.
+    pub(super) reassignments: BTreeSet<(String, i32, Option<Vec<i32>>)>,
     names: u64,
 }
 
@@ -31,8 +35,16 @@ impl Admin {
     ) -> Request {
         let is_forwarded = random.percent(50);
         let timeout_ms = random.pick(&[50, 30_000, 30_000]);
-        let request = if is_forwarded && random.percent(30) {
+        let is_moving = model.partitions.values().any(|it| it.is_reassigning());
+        let reassigns = random.percent(if is_moving { 50 } else { 25 });
+        let request = if reassigns && !model.partitions.is_empty() {
+            self.reassign(model, brokers, random)
+        } else if is_forwarded && random.percent(30) {
             describe_quorum(random)
+        } else if random.percent(8) {
+            let body =
+                ElectLeadersRequest { topic_partitions: None, timeout_ms, ..Default::default() };
+            Request::new(random.pick(&[1, 2]), Body::ElectLeaders(body))
         } else if model.topics.len() >= MAX_TOPICS || random.percent(15) {
             self.delete(model, timeout_ms, random)
         } else {
@@ -44,6 +56,24 @@ impl Admin {
             Request::new(random.pick(&[2, 4, 5, 7, 7]), Body::CreateTopics(body))
         };
         Request { is_forwarded, ..request }
+    }
+
+    fn reassign(&mut self, model: &Model, brokers: usize, random: &mut Random) -> Request {
+        // Reassignments are short, so a random choice would rarely replace or cancel one.
+        let moving = model.partitions.iter().find(|(_, it)| it.is_reassigning());
+        let moving = moving.map(|(key, _)| key).filter(|_| random.percent(60));
+        let keys: Vec<_> = model.partitions.keys().collect();
+        let &(topic, partition_index) = moving.unwrap_or_else(|| random.pick(&keys));
+        let (first, count) = (random.index(brokers), random.pick(&[1, 2, 2, 3, 3]));
+        let replicas: Option<Vec<_>> = (moving.is_none() || random.percent(50))
+            .then(|| (0..count).map(|n| broker_id((first + n) % brokers)).collect());
+        let name = model.topics[&topic].name.to_string();
+        self.reassignments.insert((name.clone(), partition_index, replicas.clone()));
+        let partitions =
+            vec![ReassignablePartition { partition_index, replicas, ..Default::default() }];
+        let topics = vec![ReassignableTopic { name, partitions, ..Default::default() }];
+        let body = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+        Request::new(random.pick(&[0, 1]), Body::Reassign(body))
     }
 
     fn delete(&mut self, model: &Model, timeout_ms: i32, random: &mut Random) -> Request {

@@ -1,5 +1,7 @@
 //! A simulated broker: its life cycle, its view of the metadata and its requests (KIP-631).
 
+mod directories;
+
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -30,6 +32,11 @@ pub(super) fn broker_index(id: i32) -> usize {
     usize::try_from(id - FIRST_ID).expect("the id is a broker's")
 }
 
+/// The id of a broker's incarnation or directory.
+fn uuid(broker: i32, number: u32) -> Uuid {
+    Uuid((u128::from(broker.unsigned_abs()) << 64 | u128::from(number)).to_be_bytes())
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
     #[default]
@@ -48,6 +55,7 @@ pub(super) struct Outages {
     pub(super) controller: Micros,
     pub(super) metadata: Micros,
     pub(super) replication: Micros,
+    pub(super) directory: Micros,
 }
 
 #[derive(Debug, Default)]
@@ -62,19 +70,27 @@ pub(super) struct Broker {
     pub(super) next_heartbeat: Micros,
     /// Whether a power cut has yet to take its unflushed messages.
     pub(super) has_lost_power: bool,
+    /// The epoch that each incarnation found in the clean shutdown file.
+    pub(super) previous_epochs: BTreeMap<Uuid, Option<i64>>,
+    /// It stays offline until the broker restarts.
+    pub(super) failed_directory: Option<Uuid>,
+    pub(super) directories: Vec<Uuid>,
     metadata_end: Offset,
     /// The epoch in the clean shutdown file (KIP-966).
     clean_epoch: Option<i64>,
 }
 
 impl Broker {
-    pub(super) fn new(index: usize) -> Broker {
-        Broker { id: broker_id(index), ..Broker::default() }
+    pub(super) fn new(index: usize, settings: &Settings) -> Broker {
+        let id = broker_id(index);
+        let directories = (0..settings.directories).map(|number| uuid(id, number)).collect();
+        Broker { id, directories, ..Broker::default() }
     }
 
     pub(super) fn start(&mut self) {
         self.phase = Phase::Registering;
         self.starts += 1;
+        self.previous_epochs.insert(uuid(self.id, self.starts), self.clean_epoch);
         self.next_heartbeat = 0;
     }
 
@@ -88,6 +104,7 @@ impl Broker {
         if is_clean {
             self.flush();
         }
+        self.repair_directory();
     }
 
     pub(super) fn flush(&mut self) {
@@ -117,11 +134,14 @@ impl Broker {
         if !self.is_serving() {
             return;
         }
-        self.replicas.retain(|key, _| self.metadata.partitions.contains_key(key));
+        self.replicas.retain(|key, _| {
+            self.metadata.partitions.get(key).is_some_and(|it| it.replicas.contains(&self.id))
+        });
         for (key, state) in &self.metadata.partitions {
             if state.replicas.contains(&self.id) {
                 let min_isr = self.metadata.min_isr(*key);
-                self.replicas.entry(*key).or_default().on_metadata(now, self.id, state, min_isr);
+                let new = Replica { directory: self.choose_directory(*key), ..Replica::default() };
+                self.replicas.entry(*key).or_insert(new).on_metadata(now, self.id, state, min_isr);
             }
         }
     }
@@ -138,6 +158,7 @@ impl Broker {
             current_metadata_offset: self.metadata_end.0 - 1,
             want_fence: self.phase == Phase::CatchingUp,
             want_shut_down: self.phase == Phase::ShuttingDown,
+            offline_log_dirs: self.failed_directory.into_iter().collect(),
             cordoned_log_dirs: (version >= 2 && self.is_serving()).then(Vec::new),
             ..Default::default()
         };
@@ -145,23 +166,21 @@ impl Broker {
     }
 
     fn registration(&self, settings: &Settings) -> BrokerRegistrationRequest {
-        let id = u128::from(self.id.unsigned_abs());
-        let uuid = |number: u32| Uuid((id << 64 | u128::from(number)).to_be_bytes());
         let features = supported_ranges().map(|(name, levels)| RegisteredFeature {
             name: name.to_owned(),
             min_supported_version: *levels.start(),
             max_supported_version: *levels.end(),
             ..Default::default()
         });
-        let (name, host) = ("PLAINTEXT".to_owned(), format!("b{id}"));
+        let (name, host) = ("PLAINTEXT".to_owned(), format!("b{}", self.id));
         BrokerRegistrationRequest {
             broker_id: self.id,
             cluster_id: CLUSTER.to_owned(),
-            incarnation_id: uuid(self.starts),
+            incarnation_id: uuid(self.id, self.starts),
             listeners: vec![RegisteredListener { name, host, port: 9092, ..Default::default() }],
             features: features.collect(),
             rack: broker_index(self.id).checked_rem(settings.racks).map(|rack| format!("r{rack}")),
-            log_dirs: vec![uuid(0)],
+            log_dirs: self.directories.clone(),
             previous_broker_epoch: self.clean_epoch.unwrap_or(-1),
             ..Default::default()
         }

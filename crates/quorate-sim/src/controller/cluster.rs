@@ -85,7 +85,7 @@ impl Cluster {
             replayed: 0,
             timeline: Timeline::new(settings.min_isr),
             network: Network::new(plan.network),
-            brokers: (0..settings.brokers).map(Broker::new).collect(),
+            brokers: (0..settings.brokers).map(|index| Broker::new(index, &settings)).collect(),
             admin: Admin::default(),
             prefix: AppendPrefix::default(),
             images: Images::default(),
@@ -140,7 +140,7 @@ impl Cluster {
         let broker = random.index(self.brokers.len());
         if random.percent(self.settings.broker_faults) {
             self.disturb_brokers(broker, random);
-        } else if random.percent(40) {
+        } else if random.percent(25) {
             if let Some(request) = self.brokers[broker].allocate_producer_ids() {
                 self.call(facts, Caller::ProducerIds(broker), request);
             }

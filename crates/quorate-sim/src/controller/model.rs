@@ -14,6 +14,7 @@ pub(super) const NO_LEADER: i32 = -1;
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 pub(super) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 const LEADER_UNCHANGED: i32 = -2;
+const UNASSIGNED: Uuid = Uuid(1u128.to_be_bytes());
 const TOPIC_RESOURCE: i8 = 2;
 
 /// The metadata at one offset.
@@ -27,7 +28,7 @@ pub(super) struct Model {
     default_min_isr: usize,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Registration {
     pub(super) epoch: i64,
     pub(super) incarnation: Uuid,
@@ -35,6 +36,7 @@ pub(super) struct Registration {
     pub(super) offset: Offset,
     pub(super) is_fenced: bool,
     pub(super) is_shutting_down: bool,
+    pub(super) directories: Rc<[Uuid]>,
 }
 
 #[derive(Clone, Debug)]
@@ -47,6 +49,9 @@ pub(super) struct Topic {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Partition {
     pub(super) replicas: Vec<i32>,
+    pub(super) adding: Vec<i32>,
+    pub(super) removing: Vec<i32>,
+    pub(super) directories: Vec<Uuid>,
     pub(super) isr: Vec<i32>,
     pub(super) elr: Vec<i32>,
     pub(super) last_known_elr: Vec<i32>,
@@ -60,6 +65,9 @@ impl Partition {
     pub(super) fn new(record: PartitionRecord) -> Partition {
         Partition {
             replicas: record.replicas,
+            adding: record.adding_replicas,
+            removing: record.removing_replicas,
+            directories: record.directories,
             isr: record.isr,
             elr: record.eligible_leader_replicas.unwrap_or_default(),
             last_known_elr: record.last_known_elr.unwrap_or_default(),
@@ -79,9 +87,27 @@ impl Partition {
         self.candidates().any(|id| id == broker)
     }
 
+    pub(super) fn is_reassigning(&self) -> bool {
+        !self.adding.is_empty() || !self.removing.is_empty()
+    }
+
+    pub(super) fn replicas_without(&self, excluded: &[i32]) -> Vec<i32> {
+        self.replicas.iter().copied().filter(|id| !excluded.contains(id)).collect()
+    }
+
+    /// The directory of a replica, if the `metadata.version` has directories.
+    pub(super) fn directory(&self, broker: i32) -> Option<Uuid> {
+        self.directories.get(self.replicas.iter().position(|id| *id == broker)?).copied()
+    }
+
     fn change(&mut self, record: &PartitionChangeRecord) {
+        if let Some(directories) = &record.directories {
+            self.directories.clone_from(directories);
+        }
         for (list, new) in [
             (&mut self.replicas, &record.replicas),
+            (&mut self.adding, &record.adding_replicas),
+            (&mut self.removing, &record.removing_replicas),
             (&mut self.isr, &record.isr),
             (&mut self.elr, &record.eligible_leader_replicas),
             (&mut self.last_known_elr, &record.last_known_elr),
@@ -106,6 +132,10 @@ impl Model {
         self.topics.iter().find(|(_, topic)| &*topic.name == name).map(|(id, _)| *id)
     }
 
+    pub(super) fn partition(&self, topic: &str, index: i32) -> Option<&Partition> {
+        self.partitions.get(&(self.topic_id(topic)?, index)).map(Rc::as_ref)
+    }
+
     /// The registration of a broker, if it has this epoch.
     pub(super) fn registration(&self, broker: i32, epoch: i64) -> Option<&Registration> {
         self.brokers.get(&broker).filter(|registration| registration.epoch == epoch)
@@ -113,6 +143,12 @@ impl Model {
 
     pub(super) fn is_active(&self, broker: i32) -> bool {
         self.brokers.get(&broker).is_some_and(|it| !it.is_fenced && !it.is_shutting_down)
+    }
+
+    /// Whether a replica is assigned to a directory that its broker no longer lists.
+    pub(super) fn is_offline(&self, state: &Partition, broker: i32) -> bool {
+        let assigned = state.directory(broker).filter(|id| *id != UNASSIGNED);
+        assigned.is_some_and(|id| !self.brokers[&broker].directories.contains(&id))
     }
 
     /// The effective `min.insync.replicas` of an existing partition.
@@ -131,6 +167,7 @@ impl Model {
                     offset: amended.map_or(offset, |old| old.offset),
                     is_fenced: record.fenced,
                     is_shutting_down: record.in_controlled_shutdown,
+                    directories: record.log_dirs.as_slice().into(),
                 };
                 self.brokers.insert(record.broker_id, registration);
             }
@@ -140,6 +177,9 @@ impl Model {
                 let broker = broker.ok_or("the broker is not registered with this epoch")?;
                 if record.fenced != 0 {
                     broker.is_fenced = record.fenced == 1;
+                }
+                if !record.log_dirs.is_empty() {
+                    broker.directories = record.log_dirs.as_slice().into();
                 }
                 broker.is_shutting_down |= record.in_controlled_shutdown == 1;
             }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_wire::Uuid;
 use quorate_wire::message::{
     AlterPartitionRequestPartition, AlterPartitionResponsePartition, IsrBrokerState,
 };
@@ -23,6 +24,9 @@ pub(super) struct Replica {
     pub(super) log: Vec<Message>,
     /// The number of messages that survive a power cut.
     pub(super) flushed: usize,
+    pub(super) directory: Uuid,
+    /// Its directory has failed, so it neither leads nor fetches.
+    pub(super) is_offline: bool,
     pub(super) leader: Option<Leader>,
 }
 
@@ -63,8 +67,9 @@ impl Replica {
     /// Becomes the leader or a follower, as the metadata says.
     pub(super) fn on_metadata(&mut self, now: Micros, id: i32, state: &Partition, min_isr: usize) {
         match &mut self.leader {
-            _ if state.leader != id => self.leader = None,
+            _ if state.leader != id || self.is_offline => self.leader = None,
             Some(leader) if leader.epoch == state.leader_epoch => {
+                leader.min_isr = min_isr;
                 leader.set_isr(state.epoch, &state.isr);
             }
             _ => {

@@ -17,10 +17,13 @@ pub(super) mod code {
     pub(crate) const NOT_CONTROLLER: i16 = 41;
     pub(crate) const FENCED_LEADER_EPOCH: i16 = 74;
     pub(crate) const STALE_BROKER_EPOCH: i16 = 77;
+    pub(crate) const PREFERRED_LEADER_NOT_AVAILABLE: i16 = 80;
+    pub(crate) const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
     pub(crate) const INVALID_UPDATE_VERSION: i16 = 95;
     pub(crate) const UNKNOWN_TOPIC_ID: i16 = 100;
     pub(crate) const DUPLICATE_BROKER_REGISTRATION: i16 = 101;
     pub(crate) const INELIGIBLE_REPLICA: i16 = 107;
+    pub(crate) const NEW_LEADER_ELECTED: i16 = 108;
 }
 
 macro_rules! apis {
@@ -60,6 +63,9 @@ apis! {
     ProducerIds(wire::AllocateProducerIdsRequest),
     CreateTopics(wire::CreateTopicsRequest),
     DeleteTopics(wire::DeleteTopicsRequest),
+    Reassign(wire::AlterPartitionReassignmentsRequest),
+    ElectLeaders(wire::ElectLeadersRequest),
+    AssignDirectories(wire::AssignReplicasToDirsRequest),
     DescribeQuorum(wire::DescribeQuorumRequest),
     RegisterController(wire::ControllerRegistrationRequest),
 }
@@ -113,7 +119,7 @@ impl Request {
 }
 
 impl Response {
-    /// Whether this error code occurs anywhere in the response.
+    /// Whether this error code is that of the response, of a topic or of an ISR change.
     pub(super) fn has(&self, code: i16) -> bool {
         match self {
             Response::Register(it) => it.error_code == code,
@@ -121,6 +127,9 @@ impl Response {
             Response::ProducerIds(it) => it.error_code == code,
             Response::DescribeQuorum(it) => it.error_code == code,
             Response::RegisterController(it) => it.error_code == code,
+            Response::Reassign(it) => it.error_code == code,
+            Response::ElectLeaders(it) => it.error_code == code,
+            Response::AssignDirectories(it) => it.error_code == code,
             Response::EnvelopeError(error) => *error == code,
             Response::CreateTopics(it) => it.topics.iter().any(|it| it.error_code == code),
             Response::DeleteTopics(it) => it.responses.iter().any(|it| it.error_code == code),

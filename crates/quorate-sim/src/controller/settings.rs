@@ -16,6 +16,8 @@ pub(super) struct Settings {
     pub(super) metadata_version: i16,
     pub(super) has_elr: bool,
     pub(super) brokers: usize,
+    /// The log directories of each broker.
+    pub(super) directories: u32,
     pub(super) racks: usize,
     pub(super) min_isr: usize,
     pub(super) heartbeat_interval: Micros,
@@ -39,8 +41,11 @@ impl Settings {
         let has_elr = random.percent(60);
         let versions: &[i16] = if has_elr { &[23, 27, 30, 33] } else { &[7, 11, 14, 17, 25, 33] };
         let heartbeat_interval = random.pick(&[200, 400]) * MS;
+        let metadata_version = random.pick(versions);
         Settings {
-            metadata_version: random.pick(versions),
+            metadata_version,
+            // KIP-858, 3.7-IV2.
+            directories: if metadata_version >= 17 { random.pick(&[1, 2, 2]) } else { 1 },
             has_elr,
             brokers: random.pick(&[3, 3, 4, 5]),
             racks: random.pick(&[0, 2, 3]),

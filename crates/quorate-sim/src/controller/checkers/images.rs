@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::Offset;
 use quorate_metadata::Metadata;
+use quorate_wire::Uuid;
 
 use crate::checkers::ensure;
 use crate::controller::model::{Model, Partition};
@@ -44,15 +45,30 @@ fn compare(image: &Metadata, model: &Model) -> Result<(), String> {
     )?;
     equal(
         image.partitions(None).map(|it| {
-            let lists = [it.replicas(), it.isr(), it.elr(), it.last_known_elr()];
+            let lists = [
+                it.replicas(),
+                it.isr(),
+                it.elr(),
+                it.last_known_elr(),
+                it.adding_replicas(),
+                it.removing_replicas(),
+            ];
             let numbers = [it.leader(), it.leader_epoch(), it.partition_epoch()];
             ((it.id().topic, it.id().index), lists, numbers, it.leader_recovery_state() == 1)
         }),
         model.partitions.iter().map(|(key, it)| {
-            let Partition { replicas, isr, elr, last_known_elr, .. } = &**it;
-            let lists = [replicas, isr, elr, last_known_elr].map(Vec::as_slice);
+            let Partition { replicas, isr, elr, last_known_elr, adding, removing, .. } = &**it;
+            let lists = [replicas, isr, elr, last_known_elr, adding, removing].map(Vec::as_slice);
             (*key, lists, [it.leader, it.leader_epoch, it.epoch], it.is_recovering)
         }),
+    )?;
+    equal(
+        image.brokers().map(|it| it.directories()),
+        model.brokers.values().map(|it| &*it.directories),
+    )?;
+    equal(
+        image.partitions(None).flat_map(|it| it.directories()).filter(|id| *id != Uuid::ZERO),
+        model.partitions.values().flat_map(|it| it.directories.iter().copied()),
     )?;
     let (found, expected) = (image.next_producer_id(), model.next_producer_id);
     ensure(found == expected, || format!("the next producer id is {found}, expected {expected}"))

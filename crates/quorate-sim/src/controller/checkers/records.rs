@@ -1,10 +1,9 @@
 //! Every committed record replays, and keeps brokers and partitions valid. The rules hold after
 //! each record, because a failover can end a long operation anywhere.
 
-use std::collections::BTreeSet;
-
 use quorate_wire::metadata::MetadataRecord;
 
+use crate::controller::admin::Admin;
 use crate::controller::broker::{Broker, broker_index};
 use crate::controller::model::{Model, NO_LEADER, Partition, PartitionKey};
 
@@ -23,14 +22,27 @@ impl Election {
     pub(crate) fn between(old: &Partition, new: &Partition) -> Option<Election> {
         // The same record can remove restarted brokers from the ELR.
         let is_abandoned = old.isr.is_empty() && new.elr.is_empty();
+        // The record that completes a reassignment can add the new leader to the ISR.
+        let is_handover = old.removing.contains(&old.leader)
+            && !new.replicas.contains(&old.leader)
+            && !new.is_recovering;
         Some(match new.leader {
             leader if leader == NO_LEADER || leader == old.leader => return None,
-            leader if old.isr.contains(&leader) => Election::Isr,
+            leader if old.isr.contains(&leader) || is_handover => Election::Isr,
             leader if old.elr.contains(&leader) => Election::Elr,
             leader if is_abandoned && old.last_known_elr == [leader] => Election::LastKnownLeader,
             _ => Election::Unclean,
         })
     }
+}
+
+/// Whether a cancelled reassignment removes the whole ISR, and a replica that cannot lead yet takes
+/// its place. That is an unclean election in advance.
+pub(crate) fn replaces_isr(old: &Partition, new: &Partition) -> bool {
+    new.leader == NO_LEADER
+        && !new.isr.is_empty()
+        && !old.isr.is_empty()
+        && !old.isr.iter().any(|id| new.replicas.contains(id))
 }
 
 /// The effect of one record.
@@ -39,8 +51,7 @@ pub(crate) struct Change<'a> {
     pub(crate) after: &'a Model,
     pub(crate) has_elr: bool,
     pub(crate) brokers: &'a [Broker],
-    /// The topics that clients have tried to delete.
-    pub(crate) deletions: &'a BTreeSet<String>,
+    pub(crate) admin: &'a Admin,
 }
 
 fn rule(holds: bool, violation: &'static str) -> Result<(), &'static str> {
@@ -58,7 +69,7 @@ impl Change<'_> {
             }
             MetadataRecord::RemoveTopic(it) => {
                 let name = &*self.before.topics[&it.topic_id].name;
-                rule(self.deletions.contains(name), "no client deleted the topic")?;
+                rule(self.admin.deletions.contains(name), "no client deleted the topic")?;
             }
             MetadataRecord::ProducerIds(it) => {
                 let grows = it.next_producer_id > self.before.next_producer_id;
@@ -72,13 +83,28 @@ impl Change<'_> {
     fn broker(&self, id: i32) -> Result<(), String> {
         let new = &self.after.brokers[&id];
         match self.before.brokers.get(&id).filter(|old| old.incarnation == new.incarnation) {
-            Some(old) => rule(old.epoch == new.epoch, "an incarnation changes its epoch")?,
+            Some(old) => {
+                rule(old.epoch == new.epoch, "an incarnation changes its epoch")?;
+                let mut failed =
+                    self.after.partitions.values().filter(|it| {
+                        self.after.is_offline(it, id) && !self.before.is_offline(it, id)
+                    });
+                let have_left = failed.all(|it| !it.isr.contains(&id) || it.isr == [id]);
+                rule(have_left, "a replica stays in the ISR when its directory fails")?;
+            }
             None => {
                 let grows = self.before.brokers.get(&id).is_none_or(|old| old.epoch < new.epoch);
                 rule(grows, "the broker epoch does not grow")?;
                 // Kafka derives the next epoch from the log end offset.
                 rule(new.epoch <= new.offset.0, "the broker epoch is above the record's offset")?;
                 rule(new.is_fenced, "a new incarnation is not fenced")?;
+                let previous = self.brokers[broker_index(id)].previous_epochs[&new.incarnation];
+                let is_clean = previous == self.before.brokers.get(&id).map(|old| old.epoch);
+                let is_eligible = self.after.partitions.values().any(|it| it.elr.contains(&id));
+                rule(
+                    is_clean || !is_eligible,
+                    "a broker stays in an ELR after an unclean restart",
+                )?;
             }
         }
         self.after.partitions.keys().try_for_each(|key| self.partition(*key))
@@ -103,6 +129,11 @@ impl Change<'_> {
         let is_registered = |id| self.after.brokers.contains_key(id);
         rule(replicas.iter().all(is_registered), "a replica is not registered")?;
         rule(*leader == NO_LEADER || isr.contains(leader), "the leader is not in the ISR")?;
+        rule(!self.after.is_offline(state, *leader), "the leader is in a failed directory")?;
+        let has_directories = [0, replicas.len()].contains(&state.directories.len());
+        rule(has_directories, "the directories do not match the replicas")?;
+        let mut moving = state.adding.iter().chain(&state.removing);
+        rule(moving.all(|id| replicas.contains(id)), "a moving replica is not listed")?;
         let are_replicas = state.candidates().all(|id| replicas.contains(&id));
         rule(are_replicas, "the ISR or ELR is not within the replicas")?;
         rule(!elr.iter().any(|id| isr.contains(id)), "the ISR and the ELR overlap")?;
@@ -118,13 +149,51 @@ impl Change<'_> {
         rule(keeps_last_member || !has_fenced, "a fenced broker is in the ISR")
     }
 
+    fn reassignment(
+        &self,
+        key: PartitionKey,
+        old: &Partition,
+        new: &Partition,
+    ) -> Result<(), &'static str> {
+        if (&old.replicas, &old.adding, &old.removing)
+            == (&new.replicas, &new.adding, &new.removing)
+        {
+            return Ok(());
+        }
+        let name = &self.after.topics[&key.0].name;
+        let was_requested =
+            |target| self.admin.reassignments.contains(&(name.to_string(), key.1, target));
+        let target = new.replicas_without(&new.removing);
+        let is_cancelled = target == old.replicas_without(&old.adding) && was_requested(None);
+        rule(is_cancelled || was_requested(Some(target)), "no client requested these replicas")?;
+
+        let is_added = |id: &&i32| old.adding.contains(id) || !old.replicas.contains(id);
+        let have_joined = new.replicas.iter().filter(is_added).all(|id| new.isr.contains(id));
+        rule(new.is_reassigning() || have_joined, "a reassignment ends before it is in sync")?;
+        let mut kept = old.replicas.iter().filter(|id| new.replicas.contains(id));
+        let is_fenced =
+            kept.clone().count() == old.replicas.len() || new.leader_epoch > old.leader_epoch;
+        rule(is_fenced, "a replica is removed within a leader epoch")?;
+        // AssignReplicasToDirs can complete a reassignment, and change a directory in that record.
+        let is_own = |id| {
+            new.directory(id)
+                .is_some_and(|it| self.brokers[broker_index(id)].directories.contains(&it))
+        };
+        let are_kept = kept.all(|&id| old.directory(id) == new.directory(id) || is_own(id));
+        rule(are_kept, "a replica loses its directory")
+    }
+
     fn transition(
         &self,
         key: PartitionKey,
         old: &Partition,
         new: &Partition,
     ) -> Result<(), &'static str> {
-        rule(old.replicas == new.replicas, "the replicas change without a reassignment")?;
+        self.reassignment(key, old, new)?;
+        let is_allowed = self.after.topics[&key.0].allows_unclean_election;
+        if replaces_isr(old, new) {
+            return rule(is_allowed && !self.has_elr, "a cancellation replaces the ISR");
+        }
         let may_be_member = |id: &i32| old.isr.contains(id) || self.after.is_active(*id);
         rule(new.isr.iter().all(may_be_member), "an inactive broker joins the ISR")?;
         let were_in_sync = new.elr.iter().all(|id| old.is_candidate(*id));
@@ -133,7 +202,6 @@ impl Change<'_> {
             rule(self.after.is_active(new.leader), "an inactive broker is elected")?;
             let is_alone = new.isr == [new.leader];
             rule(election == Election::Isr || is_alone, "the ISR is kept but has no leader")?;
-            let is_allowed = self.after.topics[&key.0].allows_unclean_election;
             rule(
                 election != Election::Unclean || is_allowed,
                 "the leader is elected from outside the ISR and the ELR",
@@ -147,7 +215,11 @@ impl Change<'_> {
         }
         // KIP-966: only restarts can leave fewer candidates than the min ISR.
         let is_protected = self.has_elr && new.candidates().count() < self.after.min_isr(key);
-        let is_dropped = |id| !new.is_candidate(id) && self.brokers[broker_index(id)].starts == 1;
+        let is_dropped = |id| {
+            new.replicas.contains(&id)
+                && !new.is_candidate(id)
+                && self.brokers[broker_index(id)].starts == 1
+        };
         rule(!is_protected || !old.candidates().any(is_dropped), "a replica is missing in the ELR")
     }
 }

@@ -4,8 +4,9 @@
 use quorate_core::Offset;
 use quorate_wire::Uuid;
 use quorate_wire::message::{
-    AlterPartitionRequest, AlterPartitionResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse,
-    CreatableTopic, CreatableTopicResult, DeletableTopicResult, DescribeQuorumResponse,
+    AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsResponseDirectory,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, CreatableTopic, CreatableTopicResult,
+    DeletableTopicResult, DescribeQuorumResponse, ReassignableTopic, ReplicaElectionResult,
 };
 
 use crate::checkers::ensure;
@@ -88,6 +89,21 @@ impl Window<'_> {
             (_, Response::DeleteTopics(response)) => {
                 matches!(&response.responses[..], [result] if self.delete_topic(result))
             }
+            (Body::Reassign(request), Response::Reassign(response)) => {
+                self.reassign(&request.topics[0], response.responses[0].partitions[0].error_code)
+            }
+            (_, Response::ElectLeaders(response)) => match response.error_code {
+                code::NONE => response.replica_election_results.iter().all(|it| self.elect(it)),
+                error => is_retriable(error),
+            },
+            (Body::AssignDirectories(request), Response::AssignDirectories(response)) => {
+                match response.error_code {
+                    code::NONE => {
+                        response.directories.iter().all(|it| self.assign(request.broker_id, it))
+                    }
+                    error => self.rejects(error, request.broker_id, request.broker_epoch),
+                }
+            }
             (_, Response::DescribeQuorum(response)) => self.describe_quorum(response),
             (Body::RegisterController(request), Response::RegisterController(response)) => {
                 let (id, incarnation) = (request.controller_id, request.incarnation_id);
@@ -148,19 +164,74 @@ impl Window<'_> {
             let members = change.new_isr_with_epochs.iter().map(|member| &member.broker_id);
             match result.error_code {
                 code::NONE => {
-                    members.chain(&change.new_isr).eq(&result.isr)
-                        && result.partition_epoch == change.partition_epoch + 1
+                    result.partition_epoch == change.partition_epoch + 1
                         && was(&|it| {
-                            (it.leader, it.leader_epoch) == (request.broker_id, result.leader_epoch)
+                            // The change can complete a reassignment, which removes replicas.
+                            let proposed = members.clone().chain(&change.new_isr);
+                            proposed.filter(|id| it.replicas.contains(id)).eq(&result.isr)
+                                && (it.leader, it.leader_epoch)
+                                    == (request.broker_id, result.leader_epoch)
                                 && (it.epoch, &it.isr) == (result.partition_epoch, &result.isr)
                         })
                 }
                 code::UNKNOWN_TOPIC_ID => self.any(|model| !model.topics.contains_key(&key.0)),
+                code::NEW_LEADER_ELECTED => was(&|it| {
+                    it.epoch == change.partition_epoch + 1 && it.leader != request.broker_id
+                }),
                 code::FENCED_LEADER_EPOCH => was(&|it| it.leader_epoch > change.leader_epoch),
                 code::INVALID_UPDATE_VERSION => was(&|it| it.epoch > change.partition_epoch),
                 // Kafka's leader takes this to mean that no earlier attempt has succeeded.
                 code::INELIGIBLE_REPLICA => was(&|it| it.epoch == change.partition_epoch),
                 error => is_retriable(error),
+            }
+        })
+    }
+
+    fn reassign(&self, topic: &ReassignableTopic, error: i16) -> bool {
+        let entry = &topic.partitions[0];
+        self.any(|model| {
+            match (error, model.partition(&topic.name, entry.partition_index), &entry.replicas) {
+                (code::UNKNOWN_TOPIC_OR_PARTITION, None, _) => true,
+                (code::NONE, Some(it), Some(target)) => {
+                    it.replicas_without(&it.removing) == *target
+                }
+                (code::NONE | code::NO_REASSIGNMENT_IN_PROGRESS, Some(it), None) => {
+                    !it.is_reassigning()
+                }
+                (code::INVALID_REPLICA_ASSIGNMENT, _, Some(target)) => {
+                    target.iter().any(|id| !model.brokers.contains_key(id))
+                }
+                (code::INVALID_REPLICA_ASSIGNMENT, Some(it), None) => {
+                    it.isr.iter().all(|id| it.adding.contains(id))
+                }
+                _ => is_retriable(error),
+            }
+        })
+    }
+
+    fn elect(&self, results: &ReplicaElectionResult) -> bool {
+        results.partition_result.iter().all(|result| {
+            let models = self.timeline.since(self.start);
+            let mut states =
+                models.filter_map(|it| it.partition(&results.topic, result.partition_id));
+            let Some(old) = states.find(|it| it.leader != it.replicas[0]) else { return false };
+            match result.error_code {
+                code::NONE => states.any(|new| new.leader != old.leader),
+                error => error == code::PREFERRED_LEADER_NOT_AVAILABLE,
+            }
+        })
+    }
+
+    fn assign(&self, broker: i32, directory: &AssignReplicasToDirsResponseDirectory) -> bool {
+        let (topic, result) = (&directory.topics[0], &directory.topics[0].partitions[0]);
+        self.any(|model| {
+            match (
+                result.error_code,
+                model.partitions.get(&(topic.topic_id, result.partition_index)),
+            ) {
+                (code::NONE, Some(it)) => it.directory(broker) == Some(directory.id),
+                (code::NOT_LEADER_OR_FOLLOWER, Some(it)) => !it.replicas.contains(&broker),
+                (error, state) => error == code::UNKNOWN_TOPIC_ID && state.is_none(),
             }
         })
     }

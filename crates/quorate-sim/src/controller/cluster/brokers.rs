@@ -18,6 +18,8 @@ enum Fault {
     Stop,
     Kill,
     PowerCut,
+    /// A log directory fails, and the operator restarts the broker later.
+    DiskFailure,
     NoController,
     NoMetadata,
     NoReplication,
@@ -40,6 +42,10 @@ impl Cluster {
                 }
                 continue;
             }
+            if broker.failed_directory.is_some() && broker.outages.directory <= now {
+                self.stop_broker(index, true);
+                continue;
+            }
             if broker.outages.metadata <= now && self.random.percent(50) {
                 // Any node's high watermark is a batch boundary, and some of them lag.
                 let end = facts.nodes[self.random.index(facts.nodes.len())].high_watermark;
@@ -55,6 +61,11 @@ impl Cluster {
             if self.brokers[index].is_serving() && self.random.percent(40) {
                 self.follow(index);
                 self.lead(facts, index);
+                if self.random.percent(20)
+                    && let Some(request) = self.brokers[index].assign_directories()
+                {
+                    self.call(facts, Caller::Directories(index), request);
+                }
             }
         }
     }
@@ -68,6 +79,7 @@ impl Cluster {
             if let Ok([follower, leader]) = pair
                 && follower.outages.replication.max(leader.outages.replication) <= now
                 && let Some(replica) = follower.replicas.get_mut(key)
+                && !replica.is_offline
                 && let Some(source) = leader.replicas.get_mut(key)
             {
                 let epoch = follower.epoch.filter(|_| self.settings.has_replica_epochs());
@@ -145,8 +157,8 @@ impl Cluster {
         use Fault::*;
         let brokers = self.brokers.len();
         for index in (first..).take(random.pick(&[1, 1, 1, 1, 2, 3])).map(|it| it % brokers) {
-            let fault = match random.percent(50) {
-                true => random.pick(&[ControlledShutdown, PowerCut]),
+            let fault = match random.percent(60) {
+                true => random.pick(&[ControlledShutdown, PowerCut, DiskFailure]),
                 false => {
                     random.pick(&[Stop, Kill, NoController, NoMetadata, NoReplication, Zombie])
                 }
@@ -167,6 +179,10 @@ impl Cluster {
                     broker.outages.process = until;
                     broker.has_lost_power |= matches!(fault, PowerCut) && broker.is_serving();
                     self.stop_broker(index, !matches!(fault, Kill | PowerCut));
+                }
+                DiskFailure => {
+                    broker.outages.directory = until;
+                    broker.fail_directory(random);
                 }
                 NoController => broker.outages.controller = until,
                 NoMetadata => broker.outages.metadata = until,

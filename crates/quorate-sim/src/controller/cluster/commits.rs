@@ -39,9 +39,8 @@ impl Cluster {
         let before = &Rc::clone(self.timeline.latest());
         self.timeline.push(offset, &record).map_err(|error| format!("{error}: {record:?}"))?;
         let after = &Rc::clone(self.timeline.latest());
-        let (brokers, deletions) = (&self.brokers, &self.admin.deletions);
-        Change { before, after, has_elr: self.settings.has_elr, brokers, deletions }
-            .check(&record)?;
+        let (brokers, admin, has_elr) = (&self.brokers, &self.admin, self.settings.has_elr);
+        let result = Change { before, after, has_elr, brokers, admin }.check(&record);
         match record {
             MetadataRecord::RegisterBroker(it)
                 if before.registration(it.broker_id, it.broker_epoch).is_none() =>
@@ -52,11 +51,14 @@ impl Cluster {
             MetadataRecord::PartitionChange(it) => {
                 self.on_partition_change((it.topic_id, it.partition_id), before, after);
             }
+            MetadataRecord::BrokerRegistrationChange(it) if !it.log_dirs.is_empty() => {
+                self.count(Extra::DirectoryFailed)
+            }
             MetadataRecord::Topic(_) => self.count(Extra::TopicCreated),
             MetadataRecord::RemoveTopic(_) => self.count(Extra::TopicDeleted),
             _ => {}
         }
-        Ok(())
+        result
     }
 
     fn on_partition_change(&mut self, key: PartitionKey, before: &Model, after: &Model) {
@@ -69,6 +71,12 @@ impl Cluster {
                 self.count(Extra::UncleanElection);
                 self.messages.on_unclean_election(key, new);
             }
+            None if records::replaces_isr(old, new) => self.messages.on_unclean_election(key, new),
+            None => {}
+        }
+        match old.adding.first().filter(|_| !new.is_reassigning()) {
+            Some(added) if new.replicas.contains(added) => self.count(Extra::ReassignmentCompleted),
+            Some(_) => self.count(Extra::ReassignmentCancelled),
             None => {}
         }
         self.check_messages(key);

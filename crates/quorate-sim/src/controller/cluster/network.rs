@@ -25,12 +25,13 @@ use crate::service::Effect;
 const REQUEST_TIMEOUT: Micros = SECOND;
 const RETRY_BACKOFF: Micros = 50 * MS;
 
-/// A connection with at most one request in flight. A broker, named by its index, has three.
+/// A connection with at most one request in flight. A broker, named by its index, has four.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Caller {
     Heartbeat(usize),
     AlterPartition(usize),
     ProducerIds(usize),
+    Directories(usize),
     Admin(u64),
     Controller(usize, CallId),
 }
@@ -38,9 +39,10 @@ pub(super) enum Caller {
 impl Caller {
     fn broker(self) -> Option<usize> {
         match self {
-            Caller::Heartbeat(it) | Caller::AlterPartition(it) | Caller::ProducerIds(it) => {
-                Some(it)
-            }
+            Caller::Heartbeat(it)
+            | Caller::AlterPartition(it)
+            | Caller::ProducerIds(it)
+            | Caller::Directories(it) => Some(it),
             Caller::Admin(_) | Caller::Controller(..) => None,
         }
     }
@@ -233,6 +235,7 @@ impl Cluster {
                     });
                 }
             }
+            Response::AssignDirectories(_) => self.count(Extra::DirectoriesAssigned),
             Response::DescribeQuorum(_) => self.count(Extra::ForwardedToRaft),
             Response::RegisterController(_) => self.count(Extra::ControllerRegistered),
             _ => {}

@@ -17,11 +17,15 @@ impl Cluster {
             ensure(phase == Phase::Running && is_active, || {
                 format!("broker {id} is {phase:?} with the registration {registration:?}")
             })?;
+            ensure(broker.assign_directories().is_none(), || {
+                format!("the metadata lacks directory assignments of broker {id}")
+            })?;
         }
         for (key, state) in &model.partitions {
             ensure(state.leader != NO_LEADER && state.isr.len() == state.replicas.len(), || {
                 format!("{key:?} lacks a leader or a full ISR: {state:?}")
             })?;
+            ensure(!state.is_reassigning(), || format!("{key:?} is still moving: {state:?}"))?;
         }
         for id in nodes.iter().map(|node| node_id(*node).0) {
             let is_registered = model.controllers.contains_key(&id);
