@@ -77,8 +77,11 @@ impl<'a> Change<'a> {
     }
 
     /// Completes a reassignment if the ISR allows it.
-    pub(super) fn complete_reassignment(&mut self) {
-        if let Some((assignment, isr)) = self.assignment.completed(&self.isr) {
+    pub(super) fn complete_reassignment(&mut self, is_online: impl Fn(i32) -> bool) {
+        // Differs from Kafka, which also removes the old replicas if only failed ones remain.
+        if let Some((assignment, isr)) = self.assignment.completed(&self.isr)
+            && isr.iter().copied().any(is_online)
+        {
             self.assignment = assignment;
             // No leader ever uses the ISR from before the completion, so that ISR must not clear
             // the ELR.

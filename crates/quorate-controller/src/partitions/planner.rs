@@ -132,7 +132,7 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         if target.assignment.is_some()
             || !change.isr.iter().any(|replica| leaving.contains(replica))
         {
-            change.complete_reassignment();
+            change.complete_reassignment(is_online);
         }
         change.elr.retain(|&replica| !self.removals.is_unclean(replica));
         let prefers_first = target.election == Election::Preferred;

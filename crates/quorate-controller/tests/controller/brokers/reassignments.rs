@@ -129,3 +129,16 @@ fn a_completion_below_the_min_isr_keeps_the_eligible_replicas() {
     cluster.alter(0, &[1, 4, 3]);
     assert_eq!(cluster.show(0), "leader 1 isr [1, 3] elr [2]");
 }
+
+#[test]
+fn a_reassignment_does_not_leave_only_replicas_in_failed_directories() {
+    let mut cluster = Cluster::new();
+    cluster.create(1, vec![moving(&[2, 1], &[1], &[2], &[1])]);
+    cluster.beat(2, |request| request.offline_log_dirs = vec![directory(2, 0)]);
+    cluster.alter(0, &[1, 2]);
+    assert_eq!(cluster.show(0), "leader 1 isr [1, 2]");
+    cluster.pass(9, &[1]);
+    cluster.start(2, false);
+    cluster.alter(0, &[1, 2]);
+    assert_eq!(cluster.partition(0).replicas, [2]);
+}
