@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod controller;
 pub mod files;
 pub mod log;
 pub mod replica;

@@ -45,12 +45,13 @@ struct Target {
     max_len: u32,
 }
 
-const TARGETS: [Target; 5] = [
+const TARGETS: [Target; 6] = [
     Target { name: "wire", max_len: 1024 },
     Target { name: "rpc", max_len: 1024 },
     Target { name: "log", max_len: 4096 },
     Target { name: "files", max_len: 1024 },
     Target { name: "replica", max_len: 1024 },
+    Target { name: "controller", max_len: 1024 },
 ];
 
 const SMOKE_SECONDS: u32 = 5;
