@@ -191,3 +191,36 @@ fn a_decision_does_not_scan_the_acls() {
     println!("{few:?} with 100 ACLs, {many:?} with 100,000");
     assert!(many < few * 30);
 }
+
+#[test]
+fn topic_apis_are_authorized_per_topic() {
+    let (mut h, app) = (secured(&[]), user("app"));
+    let hidden = create(&mut h, topic("other", 1, 1)).topic_id;
+    add(&mut h, [5, 6, 7].map(|operation| format!("2 app- 4 User:app * {operation} 3")));
+    let names = ["app-1", "other"];
+
+    let created = app.call(&mut h, &creation(names.map(|name| topic(name, 1, 1)))).topics;
+    let codes = created.iter().map(|result| (result.error_code, result.topic_config_error_code));
+    assert_eq!(codes.collect::<Vec<_>>(), [(0, 29), (29, 0)]);
+
+    let topics = names.map(|name| CreatePartitionsTopic {
+        name: name.into(),
+        count: 2,
+        assignments: None,
+        ..Default::default()
+    });
+    let request =
+        CreatePartitionsRequest { topics: topics.into(), timeout_ms: 1000, ..Default::default() };
+    let results = app.call(&mut h, &request).results;
+    let code = |name| results.iter().find(|result| result.name == name).unwrap().error_code;
+    assert_eq!(names.map(code), [0, 29]);
+
+    // The response reveals neither the name of a topic nor whether it exists.
+    for (name, id, code) in
+        [(None, hidden, 29), (Some("none"), Uuid::ZERO, 29), (Some("app-1"), Uuid::ZERO, 0)]
+    {
+        let result = app.call(&mut h, &deletion(&[(name, id)])).responses.remove(0);
+        assert_eq!((result.name.as_deref(), result.error_code), (name, code));
+    }
+    assert_eq!(h.state().partition_count(), 1);
+}

@@ -200,3 +200,30 @@ fn a_small_request_cannot_take_much_memory() {
     });
     assert!(memory.bytes_max < 48 << 20, "{memory:?}");
 }
+
+#[test]
+fn a_standby_changes_its_log_levels_only_for_a_valid_resource() {
+    struct Root(String);
+    impl quorate_controller::Loggers for Root {
+        fn levels(&self) -> std::collections::BTreeMap<String, String> {
+            [("root".into(), self.0.clone())].into()
+        }
+
+        fn set_level(&mut self, _: &str, level: Option<&str>) {
+            self.0 = level.unwrap().into();
+        }
+    }
+    let mut controller = formatted(FEATURES, config());
+    controller.set_loggers(Box::new(Root("INFO".into())));
+    let mut h = Harness::start(controller, 8 << 20);
+    for (edit, expected) in [
+        ("root=WARN", "0"),
+        ("root=warn", "40 Cannot set the log level"),
+        ("other=WARN", "40 Logger other does not exist!"),
+        ("root!", "42 Removing the log level"),
+        ("root+WARN", "42 APPEND operation"),
+    ] {
+        assert_starts(&alter(&mut h, 8, "3000", &["root=TRACE", edit]), expected);
+        assert_eq!(describe(&mut h, 8, "3000", "root").unwrap(), "WARN");
+    }
+}
