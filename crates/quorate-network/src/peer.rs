@@ -288,7 +288,7 @@ impl Peer {
             && may_warn(&mut self.warned)
         {
             let endpoint = &outgoing.endpoint;
-            warn!(peer = %self.to, %endpoint, api = api.name(), error = error.0, "peer rejected a request");
+            warn!(peer = %self.to, %endpoint, api = api.name(), %error, "peer rejected a request");
         }
         End::Answered(response)
     }

@@ -26,6 +26,7 @@ pub use config::listeners::split_host_port;
 pub use config::report::Setting;
 pub use config::{Config, keys};
 pub use error::{Error, ErrorKind};
+pub use quorate_controller::Loggers;
 pub use quorate_controller::Statistics;
 pub use server::Server;
 pub use workload::Workload;

@@ -1,6 +1,6 @@
 //! Assembles the Raft node and the controller.
 
-use quorate_controller::{Controller, Statistics};
+use quorate_controller::{Controller, Loggers, Statistics};
 use quorate_core::{Epoch, NodeId};
 use quorate_node::{Directory, Node, StartError};
 use quorate_storage::fs::FileSystem;
@@ -25,6 +25,15 @@ impl Server {
     ///
     /// Like the JVM, this raises the process's soft limit on open files to the hard limit.
     pub fn start(config: &Config, disk: impl FileSystem) -> Result<Server, Error> {
+        Server::start_with_loggers(config, disk, None)
+    }
+
+    /// Like [`Server::start`], and lets clients read and change the levels of `loggers`.
+    pub fn start_with_loggers(
+        config: &Config,
+        disk: impl FileSystem,
+        loggers: Option<Box<dyn Loggers>>,
+    ) -> Result<Server, Error> {
         config.check_can_run()?;
         config.directory_problems(&disk).into_iter().next().map_or(Ok(()), Err)?;
         let max_connections = connections::limit(config.network.total.max_connections);
@@ -46,6 +55,9 @@ impl Server {
         );
 
         let mut controller = controller(config, &directory)?;
+        if let Some(loggers) = loggers {
+            controller.set_loggers(loggers);
+        }
         let (sender, active) = watch::channel(None);
         controller.on_active(move |epoch| {
             sender.send_replace(Some(epoch));

@@ -24,6 +24,7 @@ impl Config {
         let mut errors = Vec::new();
         for key in properties.values.keys() {
             let value = properties.get(key).unwrap_or("");
+            config.report(key, if properties.is_secret(key) { "" } else { value });
             if keys::support(key, &[]) != Support::Unsupported
                 && let Err(error) = config.set(key, value)
             {

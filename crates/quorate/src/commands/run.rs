@@ -1,5 +1,6 @@
 //! `quorate run`: a controller, from its configuration until it is told to stop.
 
+mod levels;
 mod logging;
 mod queue;
 mod signals;
@@ -10,6 +11,7 @@ use quorate_node::StopReason;
 use quorate_server::{Config, Server, Workload};
 use tracing::{info, warn};
 
+use self::levels::Levels;
 use crate::counts;
 use crate::failure::{Exit, Failure};
 
@@ -73,11 +75,11 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     }
     let config = args.source.load()?;
     config.check_can_run()?;
-    let log = logging::Log::start(&args.log, args.log_format)?;
-    log.finish(run_node(args, &config))
+    let (log, levels) = logging::Log::start(&args.log, args.log_format)?;
+    log.finish(run_node(args, &config, levels))
 }
 
-fn run_node(args: &Args, config: &Config) -> Result<(), Failure> {
+fn run_node(args: &Args, config: &Config, levels: Levels) -> Result<(), Failure> {
     for warning in &config.warnings {
         warn!("{warning}");
     }
@@ -85,7 +87,7 @@ fn run_node(args: &Args, config: &Config) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| internal(format!("cannot start the runtime: {error}")))?;
-    let stopped = runtime.block_on(serve(args, config))?;
+    let stopped = runtime.block_on(serve(args, config, levels))?;
     match stopped {
         StopReason::ShutDown => {
             info!("stopped");
@@ -102,10 +104,10 @@ fn run_node(args: &Args, config: &Config) -> Result<(), Failure> {
     }
 }
 
-async fn serve(args: &Args, config: &Config) -> Result<StopReason, Failure> {
+async fn serve(args: &Args, config: &Config, levels: Levels) -> Result<StopReason, Failure> {
     let mut stop_signals = signals::StopSignals::install()
         .map_err(|error| internal(format!("cannot install signal handlers: {error}")))?;
-    let server = Server::start(config, disk())?;
+    let server = Server::start_with_loggers(config, disk(), Some(Box::new(levels)))?;
     if let Some(file) = &args.counts_file {
         tokio::spawn(counts::publish(file.clone(), server.statistics()));
     }

@@ -2,6 +2,7 @@
 
 mod admin;
 mod alarms;
+mod authorization;
 mod config;
 mod disk_failure;
 mod format;

@@ -13,6 +13,7 @@ use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
+use super::levels::Levels;
 use super::queue::Queue;
 use crate::failure::{Exit, Failure};
 
@@ -37,7 +38,7 @@ pub(super) struct Log {
 
 impl Log {
     /// Starts logging, and makes a panic on any thread exit with [`Exit::Internal`].
-    pub(super) fn start(level: &str, format: Format) -> Result<Log, Failure> {
+    pub(super) fn start(level: &str, format: Format) -> Result<(Log, Levels), Failure> {
         let filter = parse_filter(level).map_err(|reason| {
             Failure::new(format!("invalid --log or QUORATE_LOG value {level:?}: {reason}")).next(
                 "use error, warn, info, debug or trace, or filters such as info,quorate_node=debug",
@@ -52,14 +53,23 @@ impl Log {
         let writer = log.clone();
         let builder = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter);
         let builder = builder.with_writer(move || writer.clone());
-        match format {
+        let levels = match format {
             Format::Text => {
-                builder.with_ansi(io::stderr().is_terminal()).fmt_fields(EscapedFields).init();
+                let builder = builder.with_ansi(io::stderr().is_terminal());
+                let builder = builder.fmt_fields(EscapedFields).with_filter_reloading();
+                let handle = builder.reload_handle();
+                builder.init();
+                Levels::new(level, move |filter| _ = handle.reload(filter))
             }
-            Format::Json => builder.json().flatten_event(true).init(),
-        }
+            Format::Json => {
+                let builder = builder.json().flatten_event(true).with_filter_reloading();
+                let handle = builder.reload_handle();
+                builder.init();
+                Levels::new(level, move |filter| _ = handle.reload(filter))
+            }
+        };
         log.exit_on_panic();
-        Ok(log)
+        Ok((log, levels))
     }
 
     /// Writes the remaining lines and the failure, if any. The returned failure has no message,
