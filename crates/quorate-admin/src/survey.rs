@@ -1,5 +1,6 @@
 //! Discovery of a quorum's nodes and its leader.
 
+use quorate_core::message::ErrorCode;
 use quorate_wire::message::{DescribeReplicaRequest, DescribeReplicaResponse, Listener};
 use tokio::task::JoinSet;
 
@@ -44,6 +45,15 @@ pub struct UnreachableNode {
     pub endpoint: Endpoint,
     /// The error, without the address.
     pub reason: String,
+}
+
+/// A response with an error, such as the authorizer's, describes no replica.
+fn accepted(view: DescribeReplicaResponse) -> Result<DescribeReplicaResponse, Error> {
+    match ErrorCode(view.error_code) {
+        ErrorCode::NONE => Ok(view),
+        error => Err(ErrorKind::Rejected
+            .error(format!("DescribeReplica failed with {error}; see the node's log"))),
+    }
 }
 
 impl Survey {
@@ -120,7 +130,7 @@ impl Survey {
         for (index, (node, endpoint)) in nodes.into_iter().enumerate() {
             requests.spawn(async move {
                 let view = send(&endpoint, &DescribeReplicaRequest::default(), READ_TIMEOUT).await;
-                (index, node, endpoint, view)
+                (index, node, endpoint, view.and_then(accepted))
             });
         }
         let mut responses = requests.join_all().await;
