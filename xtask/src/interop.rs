@@ -3,6 +3,7 @@
 //! - [`brokers`]: brokers and clients keep working while controllers and brokers fail;
 //! - [`tools`]: Kafka's tools, and bad input, against a Quorate leader;
 //! - [`inherit`]: Quorate takes over a cluster from a Java controller, and hands it back;
+//! - [`inspect`]: `metadata` and `migrate check` read a running Java controller;
 //! - [`follow`]: Quorate votes and follows, and either side opens what the other wrote;
 //! - [`lead`]: Quorate leads Java followers, and leadership goes to and fro;
 //! - [`mutations`]: a quorum of Quorate alone, and frames that are almost right;
@@ -21,6 +22,7 @@ mod checkpoints;
 mod follow;
 pub(crate) mod history;
 mod inherit;
+mod inspect;
 mod lead;
 pub(crate) mod logs;
 mod mutations;
@@ -59,6 +61,8 @@ enum What {
     Tools(tools::Options),
     /// Quorate takes over a cluster from a Java controller, and hands it back.
     Inherit(inherit::Options),
+    /// `quorate metadata` and `quorate migrate check` against a running Java controller.
+    Inspect(inspect::Options),
     /// A Quorate voter that never campaigns among Java controllers, with a broker attached.
     Follow(follow::Options),
     /// A Quorate leader with Java followers, and leader changes in both directions.
@@ -80,6 +84,7 @@ impl Options {
             What::Brokers(_) => "interop brokers".to_owned(),
             What::Tools(_) => "interop tools".to_owned(),
             What::Inherit(_) => "interop inherit".to_owned(),
+            What::Inspect(_) => "interop inspect".to_owned(),
             What::Follow(_) => "interop follow".to_owned(),
             What::Lead(_) => "interop lead".to_owned(),
             What::Snapshots(_) => "interop snapshots".to_owned(),
@@ -96,6 +101,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         What::Brokers(options) => brokers::run(options, binary, dir),
         What::Tools(options) => tools::run(options, binary, dir),
         What::Inherit(options) => inherit::run(options, binary, dir),
+        What::Inspect(options) => inspect::run(options, binary, dir),
         What::Follow(options) => follow::run(options, binary, dir),
         What::Lead(options) => lead::run(options, binary, dir),
         What::Snapshots(options) => snapshots::run(options, binary, dir),

@@ -13,7 +13,7 @@ use quorate_testkit::kafka::VERSIONS;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 
-use crate::step::{output, root, target};
+use crate::step::{output, root, succeed, target};
 
 /// Flags of `cargo xtask properties`.
 #[derive(clap::Args)]
@@ -54,11 +54,15 @@ fn hex(bytes: impl AsRef<[u8]>) -> String {
 pub(crate) fn run(options: &Options) -> Result<String> {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(options.seed);
     let files: Vec<_> = (0..options.files).map(|_| generate(&mut random)).collect();
-    let input = target().join("properties.hex");
+    let dir = target().join("properties");
+    let mut javac = Command::new("javac");
+    javac.args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-d"]).arg(&dir);
+    succeed(javac.arg(root().join("xtask/src/properties/Reference.java")))?;
+    let input = dir.join("files.hex");
     fs::write(&input, files.iter().map(|file| hex(file) + "\n").collect::<String>())?;
     let mut java = Command::new("java");
     java.arg("-XX:TieredStopAtLevel=1");
-    java.arg(root().join("xtask/src/properties/Reference.java")).arg(&input);
+    java.arg("-cp").arg(&dir).arg("Reference").arg(&input);
     for version in VERSIONS {
         java.arg(Release::installed(version)?.libs());
     }

@@ -307,7 +307,8 @@ fn storage_settings(properties: &Properties) -> Result<StorageSettings, Error> {
     let retention_ms = properties.number("metadata.max.retention.ms", i64::MIN..=i64::MAX)?;
     properties.number("metadata.max.idle.interval.ms", 0..=INT_MAX)?;
     properties.optional("internal.metadata.delete.delay.millis", 0..=LONG_MAX)?;
-    let bytes = properties.number("metadata.log.segment.bytes", (8 << 20)..=INT_MAX)?;
+    let least = properties.number("metadata.log.segment.min.bytes", 14..=INT_MAX)?;
+    let bytes = properties.number("metadata.log.segment.bytes", least..=INT_MAX)?;
     // Kafka's own tests make small segments with this key.
     let bytes =
         properties.optional("internal.metadata.log.segment.bytes", 14..=INT_MAX)?.unwrap_or(bytes);

@@ -88,8 +88,9 @@ impl Listeners {
         if controller {
             if !broker && let Some(other) = all.iter().find(|listener| !is_ours(listener)) {
                 let what = format!(
-                    "has the listener {}, which is not in controller.listener.names",
-                    other.name
+                    "has the listener {}, which is not in controller.listener.names={}",
+                    other.name,
+                    properties.get("controller.listener.names").unwrap_or("")
                 );
                 return Err(properties
                     .bad("listeners", what)

@@ -192,7 +192,9 @@ impl Properties {
             format!("{key}={HIDDEN} is invalid")
         } else {
             let value = abbreviate(self.get(key).unwrap_or(""));
-            format!("{key}={value} {}", abbreviate(&what.to_string()))
+            let is_literal = value.starts_with(['"', '\'']) || value.contains(" #");
+            let hint = if is_literal { " (quotes and comments are part of the value)" } else { "" };
+            format!("{key}={value} {}{hint}", abbreviate(&what.to_string()))
         };
         match self.values.get(key) {
             Some(Value { line: None, .. }) => Error::config(format!("--override {text}")),

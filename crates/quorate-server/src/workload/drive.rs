@@ -47,7 +47,7 @@ pub(crate) fn start(
         Some(measure) => {
             let record = records.make();
             let (_, value) = record
-                .map_err(|error| Error::internal(format!("a record does not encode: {error}")))?;
+                .map_err(|error| Error::internal(format!("cannot encode a record: {error}")))?;
             // Static bytes have no reference count, so cloning them does not distort the result.
             (Output::Measured { measure, value: Bytes::from_static(value.to_vec().leak()) }, None)
         }
@@ -160,8 +160,8 @@ async fn append_and_print(
     while leads || !in_flight.is_empty() {
         while leads && in_flight.len() < workload.in_flight && due <= Instant::now() {
             let (id, value) = records.make().map_err(|error| {
-                error!(%error, "a record does not encode");
-                End("a record does not encode")
+                error!(%error, "cannot encode a record");
+                End("cannot encode a record")
             })?;
             in_flight.push_back((id, handle.append(token, vec![value])));
             due = after(due, workload.rate);
@@ -182,7 +182,7 @@ async fn append_and_print(
         let (id, outcome) = outcome;
         let full = matches!(outcome, Outcome::NotAppended(NotAppended::QueueFull));
         leads &= full || matches!(outcome, Outcome::Committed { .. });
-        lines.send((id, line(&outcome))).await.map_err(|_| End("nobody reads stdout"))?;
+        lines.send((id, line(&outcome))).await.map_err(|_| End("stdout is closed"))?;
         if full {
             sleep(Duration::from_millis(5)).await;
         }
@@ -227,8 +227,8 @@ async fn measure_and_print(
     });
     thread.map_err(|_| End("cannot start a thread"))?;
     let printed = printed.await.map_err(|_| End("the measuring thread stopped"))?;
-    printed.map_err(|_| End("nobody reads stdout"))?;
-    Err(End("it was measured"))
+    printed.map_err(|_| End("stdout is closed"))?;
+    Err(End("the measurement is complete"))
 }
 
 fn print(line: &str) -> io::Result<()> {

@@ -169,7 +169,7 @@ fn directory_ids_are_checked_and_may_be_missing() {
 fn meta_properties_that_do_not_read_are_refused_by_field() {
     let fs = formatted();
     for (content, field) in [
-        ("", "version"),
+        ("", "node.id"),
         ("version=0\nbroker.id=1\n", "version"),
         ("version=2\nnode.id=1\ncluster.id=C\n", "version"),
         ("version=1\nnode.id=1\n", "cluster.id"),

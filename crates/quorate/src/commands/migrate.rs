@@ -7,7 +7,7 @@ use quorate_metadata::features::{self, KRAFT_VERSION, METADATA_VERSION};
 use quorate_metadata::{BROKER_RESOURCE, MetadataVersion};
 use quorate_server::Config;
 use quorate_storage::verify::{AtStart, Damage, Loss, verify};
-use quorate_storage::{RealFs, meta_properties};
+use quorate_storage::{RealFs, meta_properties, repair};
 use quorate_wire::metadata::MetadataRecord;
 use rustix::fs::{Access, access};
 
@@ -17,6 +17,7 @@ use crate::failure::Failure;
 use crate::replay::{self, Replay};
 use crate::say;
 
+const REPAIR: &str = "see `quorate log verify`, and repair this node before you stop any other";
 const KEEP_KAFKA: &str = "keep Apache Kafka's controllers until a Quorate release supports it";
 
 #[derive(Debug, clap::Subcommand)]
@@ -150,14 +151,16 @@ impl Report {
             self.problem(error, "check the disk and the file's permissions");
             Vec::new()
         });
+        // A voter under repair does not count towards the majority.
+        let needs_repair = !damage.is_empty()
+            && repair::inspect(&RealFs, &config.metadata_dir).is_ok_and(|i| i.repair.is_some());
         for Damage { path, reason, at_start, .. } in damage {
             let message = format!("{}: {reason}", path.display());
             match at_start {
-                AtStart::Refuses | AtStart::Cuts(Loss { readable_to: Some(_), .. }) => self
-                    .problem(
-                        message,
-                        "see `quorate log verify`, and repair this node before you stop any other",
-                    ),
+                _ if needs_repair => self.problem(message, REPAIR),
+                AtStart::Refuses | AtStart::Cuts(Loss { readable_to: Some(_), .. }) => {
+                    self.problem(message, REPAIR)
+                }
                 _ => {
                     self.warn(message, "Quorate handles this at startup; see `quorate log verify`")
                 }

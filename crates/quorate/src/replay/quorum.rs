@@ -168,8 +168,7 @@ impl Reader<'_> {
             _ if is_denied => "this needs ClusterAction on the cluster; or use --directory",
             _ => "try again, or raise --timeout",
         };
-        Err(failure(format!("the leader refused to send its log: {:?}", ErrorCode(code)))
-            .next(step))
+        Err(failure(format!("the leader refused to send its log: {}", ErrorCode(code))).next(step))
     }
 
     fn progress(&mut self, what: &str, done: i64, total: i64) {

@@ -201,6 +201,7 @@ fn kafkas_controllers_are_ready_to_migrate() {
     for (name, quorum) in [
         ("run-plain-4.0.0", "dynamic"),
         ("run-plain-4.2.1", "dynamic"),
+        ("run-snapshot-4.0.0", "dynamic"),
         ("run-snapshot-4.4.0", "dynamic"),
         ("run-full", "dynamic"),
         ("run-killed", "dynamic"),
@@ -211,6 +212,9 @@ fn kafkas_controllers_are_ready_to_migrate() {
         let report = Tree::new(name).check(&[]);
         assert!(report["ready"] == true && report["quorum"] == quorum, "{name}: {report}");
     }
+    let tree = Tree::new("run-full");
+    fs::remove_file(tree.path("n1/__cluster_metadata-0/quorum-state")).unwrap();
+    assert!(tree.check(&[])["problems"].to_string().contains("quorum-state"));
     for name in ["damaged-first-segment", "damaged-newest-segment", "damaged-epoch-higher"] {
         let report = Tree::new(name).check(&[]);
         assert!(report["problems"][0].to_string().contains("log verify"), "{name}: {report}");

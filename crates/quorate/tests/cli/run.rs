@@ -55,7 +55,7 @@ fn a_workload_without_a_reader_ends_and_the_node_goes_on() {
     let mut home = Home::formatted("");
     let node = home.start(&["--workload", "inflight=8,rate=0"]);
     drop(stdout(node));
-    home.wait_for("nobody reads stdout");
+    home.wait_for("stdout is closed");
     home.stop();
 }
 
@@ -76,7 +76,7 @@ fn a_measured_workload_prints_its_marks_and_one_report_and_the_node_goes_on() {
     assert_eq!(["not_appended", "unknown", "unfinished"].map(count), [0; 3], "{report}");
     let latency = |name: &str| report["latency_us"][name].as_f64().expect(name);
     assert!(latency("p50") > 0.0 && latency("p50") <= latency("max"), "{report}");
-    home.wait_for("it was measured");
+    home.wait_for("the measurement is complete");
     let output = quorate(["quorum", "describe", "--bootstrap-controller", &home.endpoint()]);
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     home.stop();
@@ -175,7 +175,7 @@ fn without_a_leader_the_nodes_say_why() {
 
     let nobody = quorate(describe.iter().copied().chain([home.endpoint().as_str()]));
     assert_eq!(nobody.status.code(), Some(1));
-    assert!(text(&nobody.stderr).starts_with("cannot reach any controller: "));
+    assert!(text(&nobody.stderr).starts_with("error: cannot reach any controller: "));
 }
 
 /// `dev --json` in a directory, until it has a leader.

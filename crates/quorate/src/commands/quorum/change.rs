@@ -50,7 +50,7 @@ pub(super) fn run(
         notes.iter().try_for_each(|note| say(out, note))?;
     }
     for warning in warnings {
-        let _ = writeln!(std::io::stderr(), "warning: overridden by --force: {warning}");
+        crate::terminal::note(&format!("warning: overridden by --force: {warning}"));
     }
     if !flags.dry_run {
         block_on(plan.run())?;

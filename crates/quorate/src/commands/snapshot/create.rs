@@ -57,7 +57,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let interval = if std::io::stderr().is_terminal() { ON_A_TERMINAL } else { OTHERWISE };
     let timeout = Duration::from_secs(args.timeout);
     let created = block_on(create_snapshot(&endpoint, timeout, interval, |response, waited| {
-        let _ = writeln!(std::io::stderr(), "{}", progress(response, waited));
+        crate::terminal::note(&progress(response, waited));
     }));
     let CreatedSnapshot { id, is_new, bytes, records, elapsed, .. } =
         created.map_err(|error| match error.snapshot_response() {
