@@ -41,7 +41,7 @@ impl Source {
         Ok((config, errors.into_iter().map(Problem::from).collect()))
     }
 
-    fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.config.as_deref().or(self.file.as_deref()).expect("clap requires one of them")
     }
 

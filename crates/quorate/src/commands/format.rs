@@ -65,6 +65,9 @@ pub(crate) struct Args {
     /// Join an existing cluster as an observer. Use this for a replacement disk.
     #[arg(short = 'N', long)]
     no_initial_controllers: bool,
+    /// Replace a voter's lost disk: the node does not vote until a leader has restored its log.
+    #[arg(long, conflicts_with = "standalone")]
+    repair: bool,
     /// Skip directories that are already formatted.
     #[arg(short = 'g', long)]
     ignore_formatted: bool,
@@ -97,6 +100,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) bootstrap: Bootstrap,
     pub(crate) layout: Layout,
     pub(crate) ignore_formatted: bool,
+    /// A new metadata log directory starts under repair.
+    pub(crate) repair: bool,
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
@@ -117,6 +122,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         bootstrap,
         layout: args.layout,
         ignore_formatted: args.ignore_formatted,
+        repair: args.repair,
     };
     format(&plan, out)
 }
@@ -138,10 +144,15 @@ pub(crate) fn plan_release<'a>(
         })?,
         layout: Layout::default(),
         ignore_formatted: true,
+        repair: false,
     })
 }
 
 fn initial_voters(args: &Args, config: &Config) -> Result<Option<VoterSet>, Failure> {
+    if args.repair && !config.controller {
+        return Err(Failure::new("You can only use --repair on a controller.")
+            .next("omit the flag: this node does not have the controller role"));
+    }
     let is_static = !config.static_voters.is_empty();
     if is_static && (args.standalone || args.initial_controllers.is_some()) {
         return Err(Failure::new(
@@ -275,6 +286,9 @@ fn unused(used: &[DirectoryId]) -> Result<DirectoryId, Failure> {
 fn write_directory(plan: &Plan<'_>, dir: &Path, id: DirectoryId) -> Result<(), Failure> {
     create_dirs(dir)?;
     checkpoint::write(plan, dir)?;
+    if plan.repair && dir == plan.config.metadata_dir {
+        quorate_storage::repair::begin(&RealFs, dir).map_err(disk)?;
+    }
     let meta = MetaProperties {
         cluster: plan.cluster.to_owned(),
         node: plan.config.node,

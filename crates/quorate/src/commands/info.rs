@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use quorate_storage::meta_properties::MetaProperties;
+use quorate_storage::repair;
 
 use super::config::Source;
 use crate::directories::{self, State};
@@ -34,6 +35,10 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let mut found = look(&directories::survey(&config.directories));
     if let Err(error) = config.check_log_location(&quorate_storage::RealFs) {
         found.problems.push(error.to_string().replace("\n  ", "; "));
+    }
+    // An unreadable directory is among the problems already.
+    if let Ok(Some(repair)) = repair::status(&quorate_storage::RealFs, &config.metadata_dir) {
+        found.problems.push(super::log::repair::summary(&config.metadata_dir, &repair));
     }
     if args.json {
         say(out, &serde_json::to_string(&found).unwrap_or_default())?;

@@ -3,6 +3,7 @@
 mod batches;
 pub(super) mod dump;
 pub(crate) mod progress;
+pub(super) mod repair;
 mod verify;
 
 use std::io::Write;
@@ -15,11 +16,14 @@ pub(crate) enum Command {
     Dump(dump::Args),
     /// Checks a metadata log directory for damage, without changing it.
     Verify(verify::Args),
+    /// Shows whether a directory has lost synced data; as a last resort, accepts the loss.
+    Repair(repair::Args),
 }
 
 pub(crate) fn run(command: &Command, out: &mut dyn Write) -> Result<(), Failure> {
     match command {
         Command::Dump(args) => dump::run(args, out),
         Command::Verify(args) => verify::run(args, out),
+        Command::Repair(args) => repair::run(args, out),
     }
 }

@@ -9,6 +9,7 @@ mod format;
 mod host;
 mod log;
 mod metadata;
+mod repair;
 mod run;
 mod server;
 mod snapshot;

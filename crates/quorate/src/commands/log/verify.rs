@@ -3,8 +3,9 @@
 use std::io::Write;
 use std::path::PathBuf;
 
-use quorate_storage::RealFs;
+use quorate_storage::repair::inspect;
 use quorate_storage::verify::{AtStart, Damage, Verified, verify};
+use quorate_storage::{LOG_DIR, RealFs};
 use serde_json::{Value, json};
 
 use super::progress::Meter;
@@ -43,10 +44,19 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
                  meta.properties",
         )
     })?;
+    let dir = with_name(&args.dir);
+    let dir = dir.parent().filter(|_| dir.ends_with(LOG_DIR)).unwrap_or(&dir);
+    // A directory that cannot be inspected has its reason in the list of damage.
+    let repair = found.damage.first().and_then(|_| inspect(&RealFs, dir).ok()?.repair);
     if args.json {
-        say(out, &object(args, &found).to_string())?;
+        let mut report = object(args, &found);
+        report["repair"] = repair.as_ref().map(super::repair::to_json).into();
+        say(out, &report.to_string())?;
     } else {
-        for line in lines(args, &found) {
+        let repair = repair.map(|repair| super::repair::summary(dir, &repair));
+        let mut lines = lines(args, &found);
+        let verdict = lines.pop();
+        for line in lines.into_iter().chain(repair).chain(verdict) {
             say(out, &line)?;
         }
     }
@@ -83,21 +93,21 @@ fn line(damage: &Damage) -> String {
     let offset = damage.offset.map(|at| format!(", offset {at}")).unwrap_or_default();
     let at_start = match &damage.at_start {
         AtStart::Refuses => "the node will refuse to start".to_owned(),
-        AtStart::Repairs => "the node will rebuild the file at startup".to_owned(),
-        AtStart::SetsAside => {
-            "the node will quarantine the file at startup; its records are still available"
-                .to_owned()
+        AtStart::Repairs if damage.path.ends_with(LOG_DIR) => {
+            "the node needs a leader to repair it".to_owned()
         }
+        AtStart::Repairs => "the node will rebuild the file at startup".to_owned(),
+        AtStart::SetsAside => "the node will quarantine the file at startup".to_owned(),
         AtStart::Ignores => "the node will start anyway".to_owned(),
         AtStart::Cuts(loss) => {
             let readable = match loss.readable_to {
                 Some(end) => {
-                    format!(", including readable batches up to offset {end}")
+                    format!(", including readable batches up to offset {end}, which it quarantines")
                 }
                 None => ", which contain no readable batch".to_owned(),
             };
             format!(
-                "at startup the node will truncate the log to offset {} and discard {} \
+                "at startup the node will truncate the log to offset {} and remove {} \
                      bytes{readable}",
                 loss.end, loss.bytes
             )
