@@ -6,14 +6,17 @@
 //! memory, so that SIGKILL loses them.
 //!
 //! - [`rounds`]: what is killed when;
+//! - [`damage`] and [`java`]: the disk faults of `--corrupt`, and its run with Apache Kafka;
 //! - [`output`]: the lines that the processes print;
 //! - [`history`] and [`elections`]: what was promised, checked as it comes in and after each kill;
 //! - [`log_copy`], [`snapshot_copy`] and [`verdict`]: the logs and snapshots, and what must be in them;
 //! - [`plant`]: copies of the tree with a fault in it, which the loop has to find.
 
+mod damage;
 mod elections;
 mod failure;
 mod history;
+mod java;
 mod lines;
 mod log_copy;
 mod output;
@@ -48,6 +51,13 @@ pub(crate) struct Options {
     /// and hold the last acknowledged record of each key.
     #[arg(long, conflicts_with = "plant")]
     snapshots: bool,
+    /// In each round, damage one voter's files while another lags, and await the repair.
+    #[arg(long, conflicts_with_all = ["plant", "power_cut", "snapshots"])]
+    corrupt: bool,
+    /// With --corrupt: repair from a leader that runs this Apache Kafka release, and check that it
+    /// refuses a directory under repair and causes no false alarm.
+    #[arg(long, value_name = "VERSION", requires = "corrupt")]
+    kafka: Option<String>,
     /// The random seed for victims and pauses. Process timing is not reproducible.
     #[arg(long)]
     seed: Option<u64>,
@@ -65,6 +75,8 @@ impl Options {
         let name = match self.plant {
             Some(plant) => format!("kill-loop plant {plant}"),
             None if self.power_cut => "kill-loop power-cut".to_owned(),
+            None if self.kafka.is_some() => "kill-loop corrupt kafka".to_owned(),
+            None if self.corrupt => "kill-loop corrupt".to_owned(),
             None => "kill-loop".to_owned(),
         };
         name + if self.snapshots { " snapshots" } else { "" }
@@ -90,6 +102,11 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let seed = options.seed.unwrap_or_else(clock_seed);
     let dir = target().join("kill-loop").join(format!("{}-{seed}", std::process::id()));
     println!("kill-loop: seed {seed}, directories and logs in {}", dir.display());
+    if let Some(version) = &options.kafka {
+        let figures = java::run(&binary, &dir, version, options.rounds, seed)?;
+        clean_up(&dir, options.keep)?;
+        return Ok(figures);
+    }
     let mut rounds_done = 0;
     let result = judge(options, &binary, seed, &dir, &mut rounds_done);
     let keep = options.keep || (result.is_err() && options.plant.is_none());
@@ -121,6 +138,7 @@ fn judge(
     rounds_done: &mut u32,
 ) -> Result<Figures, Failure> {
     let properties = match options.snapshots {
+        _ if options.corrupt => rounds::corrupt::PROPERTIES.to_owned(),
         true => SMALL_SNAPSHOTS.to_owned(),
         false => format!("internal.metadata.log.segment.bytes={SEGMENT_BYTES}\n"),
     };
@@ -129,9 +147,12 @@ fn judge(
         .properties(NO_SNAPSHOTS)
         .properties(&properties)
         .format()?;
-    let mut looping = Loop::start(cluster, seed, options.snapshots)?;
+    let mut looping = Loop::start(cluster, seed, options.snapshots || options.corrupt)?;
     for round in 1..=options.rounds {
-        looping.round(round, options.rounds)?;
+        match options.corrupt {
+            true => looping.corrupt_round(round, options.rounds)?,
+            false => looping.round(round, options.rounds)?,
+        }
         *rounds_done = round;
     }
     looping.finish()

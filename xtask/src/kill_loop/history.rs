@@ -40,7 +40,7 @@ impl History {
 
     fn acknowledge(&mut self, id: Id, Place { offset, epoch }: Place) -> Checked {
         if let Some((other, _)) = self.acknowledged.insert(offset, (id, epoch)) {
-            let detail = format!("records {other} and {id} are both acknowledged at {offset}");
+            let detail = format!("acknowledged record {other} is lost: {id} took offset {offset}");
             return found("offset-twice", detail);
         }
         let before = self.acknowledged.range(..offset).next_back();

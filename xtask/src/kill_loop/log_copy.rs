@@ -181,7 +181,7 @@ pub(super) fn files(log_dir: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// The `.log` files by base offset.
-fn segments(log_dir: &Path) -> Result<Vec<(i64, PathBuf)>> {
+pub(super) fn segments(log_dir: &Path) -> Result<Vec<(i64, PathBuf)>> {
     let mut found = Vec::new();
     for path in files(log_dir)? {
         if path.extension().is_some_and(|extension| extension == "log")

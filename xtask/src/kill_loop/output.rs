@@ -29,6 +29,8 @@ pub(super) enum Event {
     Leads(i32),
     /// The node believes that committed data is lost.
     IntegrityFault(String),
+    /// The node reports the state of its repair.
+    UnderRepair(String),
     /// A complete line on stdout that cannot be parsed.
     Malformed(String),
     /// Stdout or stderr was closed.
@@ -52,6 +54,7 @@ pub(super) fn watch(
         let _ = writeln!(log, "{line}");
         match leader_epoch(&line) {
             Some(epoch) => Some(Event::Leads(epoch)),
+            None if line.contains("under repair and not voting") => Some(Event::UnderRepair(line)),
             None => is_integrity_fault(&line).then_some(Event::IntegrityFault(line)),
         }
     })

@@ -1,5 +1,7 @@
 //! The rounds: load, kills, restarts, and the wait until records are acknowledged again.
 
+pub(super) mod corrupt;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -72,6 +74,7 @@ pub(super) struct Loop {
     random: Xoshiro256PlusPlus,
     history: History,
     elections: Elections,
+    corruption: corrupt::Corruption,
     said: (SyncSender<Printed>, Receiver<Printed>),
     /// How many streams of a process have ended.
     ended: HashMap<Incarnation, u8>,
@@ -95,6 +98,9 @@ pub(super) struct Figures {
     rounds: u32,
     kills: u32,
     leader_kills: u32,
+    repairs: u32,
+    /// Rounds in which a damaged voter had to wait for the third one, and said so.
+    diagnoses: u32,
     acknowledged: usize,
     unknown: usize,
     not_appended: usize,
@@ -115,6 +121,7 @@ impl Loop {
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
             history: History::default(),
             elections: Elections::new(NODES),
+            corruption: corrupt::Corruption::default(),
             said: sync_channel(QUEUE),
             ended: HashMap::new(),
             last_acknowledged: None,
@@ -566,6 +573,7 @@ impl Loop {
             }
             Event::Leads(epoch) => self.history.leader(epoch, who),
             Event::IntegrityFault(line) => found("integrity-fault", format!("node {node}: {line}")),
+            Event::UnderRepair(line) => self.corruption.on_report(who.node, line),
             Event::Malformed(line) => found("stdout", format!("node {node}: {line}")),
             Event::Closed => {
                 *self.ended.entry(who).or_default() += 1;
@@ -607,6 +615,7 @@ impl fmt::Display for Figures {
             at(leaderless.len().saturating_sub(1)),
             self.seconds,
         )?;
+        write!(f, " repairs={} diagnoses={}", self.repairs, self.diagnoses)?;
         if let Some((starts, compared)) = &self.snapshots {
             write!(f, " log_starts={starts:?} snapshots_compared={compared}")?;
         }
