@@ -16,6 +16,7 @@ mod fuzz;
 mod idle;
 mod interop;
 mod kafka;
+mod kafka_tests;
 mod kill_loop;
 mod nightly;
 mod partitions;
@@ -58,6 +59,8 @@ enum Check {
     Idle(idle::Options),
     /// Downloads Apache Kafka, and runs its controllers, brokers and tools.
     Kafka(kafka::Options),
+    /// Runs Apache Kafka's own integration tests against Quorate controllers.
+    KafkaTests(kafka_tests::Options),
     /// Tests interoperability with Apache Kafka.
     Interop(interop::Options),
     /// Runs a Kafka broker on three Quorate controllers, and kills the active one.
@@ -94,6 +97,7 @@ fn main() -> ExitCode {
         Check::Demo(options) => ("demo".to_owned(), demo::run(&options)),
         Check::Partitions(options) => ("partitions".to_owned(), partitions::run(&options)),
         Check::Kafka(options) => ("kafka".to_owned(), kafka::run(&options)),
+        Check::KafkaTests(options) => ("kafka-tests".to_owned(), kafka_tests::run(&options)),
         Check::Voters(options) => (options.name(), voters::run(&options)),
         Check::Bench(options) => (options.name(), bench::run(&options)),
         Check::Planted(options) => ("planted".to_owned(), planted::run(&options)),

@@ -73,9 +73,28 @@ impl Release {
         check_java()?;
         let release = Release { version: version.to_owned() };
         if !release.is_installed()? {
-            release.download()?;
+            release.download(&release.dir(), &[format!("org.slf4j:slf4j-simple:{SLF4J}")])?;
         }
         Ok(release)
+    }
+
+    /// Installs the release with further Maven artifacts in `kafka/VERSION/NAME/libs`, and returns
+    /// that directory. Downloads nothing if the same artifacts are already there.
+    ///
+    /// An artifact is `GROUP:ARTIFACT:VERSION[:CLASSIFIER]`. One must be an slf4j binding.
+    pub fn install_with(version: &str, name: &str, artifacts: &[String]) -> Result<PathBuf> {
+        check_java()?;
+        let release = Release { version: version.to_owned() };
+        let dir = release.dir().join(name);
+        let libs = dir.join("libs");
+        if libs.try_exists()? {
+            if fs::read_to_string(dir.join("pom.xml")).ok() == Some(release.pom(artifacts)) {
+                return Ok(libs);
+            }
+            fs::remove_dir_all(&libs).with_context(|| libs.display().to_string())?;
+        }
+        release.download(&dir, artifacts)?;
+        Ok(libs)
     }
 
     /// Returns the version, such as `4.4.0`.
@@ -111,15 +130,14 @@ impl Release {
         libs.try_exists().with_context(|| libs.display().to_string())
     }
 
-    fn download(&self) -> Result<()> {
-        let dir = self.dir();
+    fn download(&self, dir: &Path, artifacts: &[String]) -> Result<()> {
         let partial = dir.join("partial");
         if partial.try_exists()? {
             fs::remove_dir_all(&partial).with_context(|| partial.display().to_string())?;
         }
-        fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+        fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
         let pom = dir.join("pom.xml");
-        fs::write(&pom, self.pom()).with_context(|| pom.display().to_string())?;
+        fs::write(&pom, self.pom(artifacts)).with_context(|| pom.display().to_string())?;
         let mut maven = Command::new("mvn");
         maven.args(["--batch-mode", "--quiet", "--file"]).arg(&pom).stdin(Stdio::null());
         maven.args(["-Dstyle.color=never", "-Dmaven.wagon.http.retryHandler.count=5"]);
@@ -138,21 +156,21 @@ impl Release {
             )
         })?;
         check_bindings(&partial)?;
-        fs::rename(&partial, self.libs()).with_context(|| self.libs().display().to_string())
+        let libs = dir.join("libs");
+        fs::rename(&partial, &libs).with_context(|| libs.display().to_string())
     }
 
-    fn pom(&self) -> String {
-        let dependency = |group: &str, artifact: &str, version: &str| {
-            format!(
-                "    <dependency><groupId>{group}</groupId><artifactId>{artifact}</artifactId>\
-                 <version>{version}</version></dependency>\n"
-            )
-        };
+    fn pom(&self, artifacts: &[String]) -> String {
+        let kafka = ["kafka_2.13", "kafka-tools"]
+            .map(|name| format!("org.apache.kafka:{name}:{}", self.version));
         let mut dependencies = String::new();
-        for artifact in ["kafka_2.13", "kafka-tools"] {
-            dependencies.push_str(&dependency("org.apache.kafka", artifact, &self.version));
+        for artifact in kafka.iter().chain(artifacts) {
+            let fields =
+                artifact.split(':').zip(["groupId", "artifactId", "version", "classifier"]);
+            let xml: String =
+                fields.map(|(value, tag)| format!("<{tag}>{value}</{tag}>")).collect();
+            dependencies.push_str(&format!("    <dependency>{xml}</dependency>\n"));
         }
-        dependencies.push_str(&dependency("org.slf4j", "slf4j-simple", SLF4J));
         format!(
             "<project xmlns=\"http://maven.apache.org/POM/4.0.0\">\n  \
              <modelVersion>4.0.0</modelVersion>\n  \
