@@ -114,7 +114,7 @@ impl Connection {
                             "no common version of ApiVersions".to_owned()
                         }
                         Unreachable::TopLevel(code) => {
-                            format!("ApiVersions failed with error {}", code.0)
+                            format!("ApiVersions failed with {code}")
                         }
                         _ => "cannot decode the ApiVersions response".to_owned(),
                     };

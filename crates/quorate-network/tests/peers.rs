@@ -303,6 +303,7 @@ async fn requests_reach_a_listener_and_their_answers_come_back() {
 
 #[tokio::test]
 async fn each_kind_of_failure_has_its_name() {
+    let (log, _guard) = Log::start();
     for (manner, expected) in [
         (Manner::HangUp, Unreachable::Reset),
         (Manner::Unwell, Unreachable::Reset),
@@ -316,6 +317,7 @@ async fn each_kind_of_failure_has_its_name() {
         let mut sender = Sender::new(Duration::from_millis(200));
         assert_eq!(sender.ask(peer.port, vote(1, true)).await, Err(expected), "{manner:?}");
     }
+    assert_eq!(log.lines("error=INCONSISTENT_CLUSTER_ID").len(), 1);
     let port = fake(Manner::Answer).await.port;
     sleep(Duration::from_millis(20)).await;
     let mut sender = Sender::new(Duration::from_millis(200));

@@ -1,32 +1,58 @@
-//! The connection limit. It leaves file descriptors for the log, which fails without them.
+//! Applies the configured connection limits, within the limit on open files.
 
+use std::net::ToSocketAddrs as _;
+
+use quorate_network::Limits;
+use quorate_node::NodeConfig;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
-/// Five connections for each of 1,000 brokers, and 1,000 more for controllers and tools.
-///
-/// Differs from Kafka: it has no limit by default.
-const DEFAULT: u64 = 6000;
-/// The most descriptors reserved for segments, snapshots and outbound connections.
-const MAX_RESERVED: u64 = 1024;
+use crate::config::INT_MAX;
+use crate::{Config, Error};
 
-/// Raises the limit on open files, and returns how many inbound connections to allow.
-pub(crate) fn limit(max_connections: Option<u32>) -> usize {
+/// The memory for requests that are being read, on all connections. Kafka has no limit by default.
+const MAX_REQUEST_BYTES: usize = 128 << 20;
+
+/// Raises the limit on open files, and resolves the hosts that have their own connection limit.
+pub(crate) fn limits(config: &Config) -> Result<Limits, Error> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     // If this fails, the current limit applies.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-    let open_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let requested = max_connections.map_or(DEFAULT, u64::from);
-    let limit = requested.min(open_files - (open_files / 4).min(MAX_RESERVED));
+
+    let network = &config.network;
+    let size = |value: u32| usize::try_from(value).unwrap_or(usize::MAX);
+    let requested = network.total.max_connections.map_or(NodeConfig::MAX_CONNECTIONS, size);
+    let request_bytes = MAX_REQUEST_BYTES.max(size(network.request_max_bytes));
+    let limits = NodeConfig::limits(requested, size(network.max_connections_per_ip), request_bytes);
     // Kafka's default means "as many as possible".
-    if limit < requested && max_connections != Some(crate::config::INT_MAX) {
+    if limits.max_connections() < requested && requested != size(INT_MAX) {
         warn!(
             requested,
-            limit,
-            open_files,
+            limit = limits.max_connections(),
+            open_files = getrlimit(Resource::Nofile).current,
             "max.connections is reduced to fit the limit on open files; raise that limit \
              (ulimit -n, or LimitNOFILE in systemd) or lower max.connections"
         );
     }
-    usize::try_from(limit).unwrap_or(usize::MAX)
+    if let Some(rate) = network.total.creation_rate {
+        limits.set_creation_rate(None, rate);
+    }
+    for (name, listener) in &network.listeners {
+        if let Some(limit) = listener.max_connections {
+            limits.set_listener_limit(name.clone(), size(limit));
+        }
+        if let Some(rate) = listener.creation_rate {
+            limits.set_creation_rate(Some(name.clone()), rate);
+        }
+    }
+    for (host, limit) in &network.per_ip_overrides {
+        let addresses = (host.as_str(), 0).to_socket_addrs().map_err(|error| {
+            let key = "max.connections.per.ip.overrides";
+            Error::config(format!("cannot resolve {host:?} in {key}: {error}"))
+                .next("correct the host name, or use its IP address")
+        })?;
+        // Differs from Kafka, which uses only the first address of a host.
+        addresses.for_each(|address| limits.set_address_limit(address.ip(), size(*limit)));
+    }
+    Ok(limits)
 }

@@ -36,13 +36,14 @@ impl Server {
     ) -> Result<Server, Error> {
         config.check_can_run()?;
         config.directory_problems(&disk).into_iter().next().map_or(Ok(()), Err)?;
-        let max_connections = connections::limit(config.network.total.max_connections);
+        let limits = connections::limits(config)?;
+        let max_connections = limits.max_connections();
         let directory = Directory::open(disk, config.storage_options())
             .map_err(|error| Error::new(ErrorKind::Directory, error))?;
         for note in directory.notes() {
             warn!("{note}");
         }
-        let node_config = config.node_config(directory.id(), max_connections)?;
+        let node_config = config.node_config(directory.id(), limits)?;
         let (id, cluster) = (config.node, directory.cluster_id());
         info!(
             version = env!("CARGO_PKG_VERSION"),

@@ -146,3 +146,20 @@ async fn a_client_accepts_a_response_of_100_mebibytes_and_no_more() {
         assert_eq!(response.ok().map(|response| response.len()), is_accepted.then_some(size));
     }
 }
+
+#[tokio::test]
+async fn a_request_of_any_size_is_abandoned_when_its_client_disconnects() {
+    let mut routed = Routed::start(wide()).await;
+    for size in [50, REQUEST_MAX] {
+        let stream = routed.send(&request(NORMAL, 2, size)).await;
+        let (request, _reply) = routed.next().await;
+        assert!(!request.is_abandoned());
+        drop(stream);
+        let abandoned = async {
+            while !request.is_abandoned() {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        timeout(LONG, abandoned).await.unwrap();
+    }
+}

@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use quorate_core::DirectoryId;
-use quorate_network::ListenerConfig;
+use quorate_network::{Limits, ListenerConfig};
 use quorate_node::{NodeConfig, Retention, SnapshotTriggers};
 use quorate_storage::{Options, RollLimits};
 
 use crate::{Config, Error, uuid};
 
-/// The buffer budgets of all connections together. Kafka has none by default.
-const MAX_REQUEST_BYTES: usize = 128 << 20;
 /// The time allowed between the first and last byte of a frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 /// The idle timeout that stands for no timeout.
@@ -30,11 +28,17 @@ impl Config {
         }
     }
 
+    /// As in Java, a wildcard accepts both IPv4 and IPv6, unless another listener needs the port.
+    pub(super) fn bind_host<'a>(&self, host: &'a str, port: u16) -> &'a str {
+        let on_port = self.listeners.bind.iter().filter(|listener| listener.port == port);
+        if host == "0.0.0.0" && on_port.count() == 1 { "" } else { host }
+    }
+
     /// Returns the settings of the Raft node.
     pub(crate) fn node_config(
         &self,
         directory: DirectoryId,
-        max_connections: usize,
+        limits: Limits,
     ) -> Result<NodeConfig, Error> {
         let seed = u64::from_be_bytes(uuid::random_bytes()?);
         let network = &self.network;
@@ -42,7 +46,7 @@ impl Config {
         let request_max_bytes = bytes(network.request_max_bytes);
         let listeners = self.listeners.bind.iter().map(|listener| ListenerConfig {
             name: listener.name.clone(),
-            host: listener.host.clone(),
+            host: self.bind_host(&listener.host, listener.port).to_owned(),
             port: listener.port,
             idle: network.max_idle.map_or(NEVER, |idle| idle.min(NEVER)),
             patience: FRAME_TIMEOUT,
@@ -52,11 +56,7 @@ impl Config {
         Ok(NodeConfig {
             core: self.core(directory, seed),
             listeners: listeners.collect(),
-            limits: NodeConfig::limits(
-                max_connections,
-                bytes(network.max_connections_per_ip),
-                MAX_REQUEST_BYTES.max(request_max_bytes),
-            ),
+            limits,
             snapshots: SnapshotTriggers {
                 bytes_between: self.storage.bytes_between_snapshots,
                 interval: self.storage.snapshot_interval,

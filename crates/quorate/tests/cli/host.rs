@@ -1,7 +1,7 @@
-//! `quorate run` with broken output streams, few file descriptors and SIGHUP.
+//! `quorate run` with broken output streams, connection limits and SIGHUP.
 
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::process::Command;
@@ -35,6 +35,27 @@ fn wait_for_new_commit(home: &Home, node: &mut Process) {
         let now = probe.describe().ok().flatten().map_or(0, |now| now.high_watermark);
         now > 0 && now > *first.get_or_insert(now)
     });
+}
+
+/// Connects and sends ApiVersions.
+fn client(endpoint: &str) -> TcpStream {
+    let request = encode_request(0, 0, "client", &ApiVersionsRequest::default()).unwrap().concat();
+    let mut stream = TcpStream::connect(endpoint).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    // The node may have closed it already.
+    let _ = stream.write_all(&request);
+    stream
+}
+
+fn is_served(mut client: &TcpStream) -> bool {
+    client.read_exact(&mut [0; 4]).is_ok()
+}
+
+fn started(properties: &str) -> Home {
+    let mut home = Home::formatted(properties);
+    home.start(&[]);
+    home.wait_for(LEADER);
+    home
 }
 
 #[test]
@@ -88,16 +109,50 @@ fn followers_with_more_clients_than_descriptors_elect_a_leader() {
         started.unwrap();
     }
     let before = cluster.wait_for_leader(0).unwrap();
-    let request = encode_request(0, 0, "idle", &ApiVersionsRequest::default()).unwrap().concat();
     let mut clients = Vec::new();
     for node in cluster.controllers().filter(|node| node.id != before.leader) {
-        for _ in 0..200 {
-            let mut client = TcpStream::connect(node.endpoint()).unwrap();
-            // The node may have closed it already.
-            let _ = client.write_all(&request);
-            clients.push(client);
-        }
+        clients.extend((0..200).map(|_| client(&node.endpoint())));
     }
     cluster.end(before.leader, End::Terminate).unwrap();
     assert_ne!(cluster.wait_for_leader(before.epoch).unwrap().leader, before.leader);
+}
+
+#[test]
+fn per_ip_overrides_allow_and_deny() {
+    for (default, overrides, is_allowed) in
+        [(0, "127.0.0.1:9", true), (0, "127.0.0.2:9", false), (9, "localhost:0", false)]
+    {
+        let key = "max.connections.per.ip";
+        let home = started(&format!("{key}={default}\n{key}.overrides={overrides}"));
+        assert_eq!(is_served(&client(&home.endpoint())), is_allowed, "{overrides}");
+    }
+}
+
+#[test]
+fn clients_beyond_a_listener_limit_or_a_creation_rate_wait() {
+    for (property, warning) in [
+        ("listener.name.controller.max.connections=2", "its max.connections is 2"),
+        ("listener.name.controller.max.connection.creation.rate=4", "creation.rate is 4"),
+        ("max.connection.creation.rate=5", "creation.rate is 5"),
+    ] {
+        let home = started(property);
+        let clients: Vec<_> = (0..9).map(|_| client(&home.endpoint())).collect();
+        home.wait_for(warning);
+        let readers: Vec<_> = clients
+            .into_iter()
+            .map(|client| std::thread::spawn(move || is_served(&client)))
+            .collect();
+        assert!(readers.into_iter().all(|reader| reader.join().unwrap()), "{property}");
+    }
+}
+
+#[test]
+fn the_startup_line_identifies_the_node_and_shows_an_explicit_connection_limit() {
+    let log = started("max.connections=2147483647").log();
+    let line = log.lines().find(|line| line.contains(" starting ")).unwrap();
+    let open_files = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum.unwrap();
+    let limit = format!("max_connections={}", open_files - (open_files / 4).min(1024));
+    for part in [env!("CARGO_PKG_VERSION"), "node=1", "cluster=\"cluster\"", "directory=", &limit] {
+        assert!(line.contains(part), "no {part} in {line}");
+    }
 }

@@ -122,7 +122,7 @@ fn connections_leave_file_descriptors_for_storage() {
     let script = r#"ulimit -Sn 64 && ulimit -Hn 160 && exec "$0" run -c "$1""#;
     command.args(["-c", script, BINARY, &home.config()]);
     let node = Process::start("node", &mut command, &home.node.log()).unwrap();
-    home.wait_for("requested=6000 limit=120 open_files=160");
+    home.wait_for("requested=6000 limit=64 open_files=160");
     home.wait_for("this node is the active controller");
 
     let mut connection = BlockingConnection::open(&endpoint(&home.endpoint()), TIMEOUT).unwrap();

@@ -86,6 +86,14 @@ fn a_listener_without_a_host_advertises_the_canonical_name() {
 }
 
 #[test]
+fn the_ipv4_wildcard_binds_both_families() {
+    for (host, bound) in [("0.0.0.0", ""), ("127.0.0.1", "127.0.0.1")] {
+        let config = with(&format!("listeners=CONTROLLER://{host}:9093")).unwrap();
+        assert_eq!(config.bind_host(host, 9093), bound);
+    }
+}
+
+#[test]
 fn large_input_gives_short_output() {
     let endless = Config::load("/dev/zero".as_ref()).unwrap_err();
     assert!(endless.message.contains("larger than the limit of 1 MiB"));
