@@ -376,7 +376,7 @@ mod tests {
         for (bytes, text) in [
             (*b"GET ", "looks like HTTP"),
             ([0x16, 3, 1, 2], "looks like TLS on a plaintext listener"),
-            ([0xff; 4], "-1 bytes"),
+            ([0xff; 4], "invalid frame size -1"),
             ([0x7f, 0xff, 0xff, 0xff], "2147483647 bytes is larger than 9"),
         ] {
             let mut reader = FrameReader { buffer: BytesMut::from(&bytes[..]), share: None };

@@ -146,7 +146,7 @@ async fn strange_bytes_cost_their_own_connection_and_one_line_of_the_log() {
         (b"GET / HTTP/1.1\r\n\r\n", "looks like HTTP"),
         (&[0x7f, 0xff, 0xff, 0xff, 0, 1], "2147483647"),
         (&[0xff, 0xff, 0xff, 0xff], "-1"),
-        (&[0, 0, 0, 0], "0 bytes"),
+        (&[0, 0, 0, 0], "invalid frame size 0"),
         (&[0, 0, 0, 2, 0, 1], "RequestHeader"),
         (&unknown_api, "malformed request"),
         (&unknown_version, "Vote request has unsupported version 9"),

@@ -64,7 +64,7 @@ enum Command {
     Migrate(migrate::Command),
     /// Prints a random UUID to use as a cluster id or a directory id.
     RandomUuid,
-    /// Runs a Kafka controller until SIGTERM or SIGINT.
+    /// Runs a Kafka controller until SIGTERM, SIGINT or SIGHUP.
     Run(run::Args),
     /// Describes a running quorum and changes its voters.
     Quorum(quorum::Args),

@@ -67,7 +67,11 @@ struct Fixture {
 impl Fixture {
     /// The leader of epoch 1, with a log that ends at offset 10.
     fn new(service: Echo) -> Fixture {
-        let config = HostConfig { max_batch_bytes: 400, max_uncommitted_bytes: 200, seed: [1; 32] };
+        let config = HostConfig {
+            max_batch_bytes: 400,
+            max_uncommitted_bytes: 200,
+            ..HostConfig::new([1; 32])
+        };
         let host = ServiceHost::new(service, config);
         let mut fixture = Fixture { host, epoch: Epoch(0), tickets: Vec::new() };
         fixture.commit(9);

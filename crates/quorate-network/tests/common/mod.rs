@@ -109,6 +109,9 @@ pub(crate) struct Log(Arc<Mutex<Vec<u8>>>);
 
 impl Log {
     pub(crate) fn start() -> (Log, tracing::subscriber::DefaultGuard) {
+        // With only one subscriber, `tracing` disables a log statement for all threads if a thread
+        // without a subscriber reaches it first.
+        let _ = tracing::subscriber::set_global_default(tracing_subscriber::registry());
         let log = Log::default();
         let writer = log.clone();
         let subscriber = tracing_subscriber::fmt()
