@@ -101,7 +101,7 @@ impl Tree {
         let output = Command::new(quorate).args(args).output()?;
         ensure!(!output.status.success(), "Kafka refuses this command, we do not: {command}");
         let stderr = String::from_utf8_lossy(&output.stderr);
-        let first = stderr.lines().next().unwrap_or_default();
+        let first = stderr.lines().next().unwrap_or_default().trim_start_matches("error: ");
         let theirs = text_of(&self.expected["refused"]["err"][0])?;
         ensure!(
             !first.is_empty() && theirs.starts_with(first),
