@@ -97,6 +97,9 @@ impl<F: FileSystem> Store<F> {
         partition_metadata::check(&fs, &log_dir)?;
         let recovered = recovery::recover(&fs, &dir, limits, &meta, &evidence)?;
         partition_metadata::write_if_missing(&fs, &log_dir)?;
+        if let Some(repair) = recovered.committer.repair() {
+            tracing::warn!(reason = %repair.reason, "the directory needs a repair from the leader");
+        }
         Ok(Opened {
             meta,
             election: recovered.election,

@@ -337,7 +337,8 @@ impl<F: FileSystem> Looking<'_, F> {
             .iter()
             .any(|damage| matches!(damage.at_start, AtStart::Cuts(_) | AtStart::SetsAside));
         if let Some(repair) = survey.repair.filter(|_| !is_explained) {
-            self.damage(dir, repair.reason, AtStart::Repairs);
+            let reason = repair.reason.trim_start_matches(&format!("{}: ", dir.display()));
+            self.damage(dir, reason, AtStart::Repairs);
         }
         Ok(())
     }

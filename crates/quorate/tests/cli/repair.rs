@@ -121,6 +121,7 @@ fn a_sole_voter_leads_again_only_after_the_loss_is_accepted() {
     assert_eq!(fs::read(segment(&home.node)).unwrap(), before, "a dry run");
     home.start(&[]);
     home.wait_for(WAITING);
+    home.wait_for(&format!("was synced up to {}", last.end()));
     assert_refused(&home.node, &[], "is locked");
     home.stop();
     assert!(!home.log().contains(LEADER));
