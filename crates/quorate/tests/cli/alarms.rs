@@ -14,9 +14,9 @@ use quorate_wire::message::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{Home, LEADER, TIMEOUT, quorate, text, three_controllers, wait_until};
+use crate::support::{BINARY, Home, LEADER, TIMEOUT, quorate, text, wait_until};
 
-/// Three running voters.
+/// Running voters, with their first leader and two of its followers.
 struct Quorum {
     cluster: ProcessCluster,
     leader: i32,
@@ -26,8 +26,14 @@ struct Quorum {
 
 impl Quorum {
     fn start() -> Quorum {
+        Quorum::of(3)
+    }
+
+    fn of(voters: usize) -> Quorum {
         let dir = tempfile::tempdir().unwrap();
-        let mut cluster = three_controllers(&dir).cluster_id("cluster").format().unwrap();
+        let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path());
+        let builder = builder.controllers(vec![NodeSpec::quorate(); voters]);
+        let mut cluster = builder.cluster_id("cluster").format().unwrap();
         cluster.start_controllers().unwrap();
         let leader = cluster.wait_for_voters().unwrap().leader;
         Quorum { cluster, leader, followers: [leader % 3 + 1, (leader + 1) % 3 + 1], _dir: dir }
@@ -193,6 +199,23 @@ fn a_voter_that_never_campaigns_is_named_when_it_blocks_the_election() {
     quorum.restart(lagging, "");
     assert_eq!(shows(&all, &["but a voter with quorate.campaign=never has the longest log"]), 1);
     quorum.wait_for_log(passive, "election-blocked");
+}
+
+#[test]
+fn a_voter_under_repair_is_shown_and_does_not_count() {
+    let mut quorum = Quorum::of(5);
+    let [damaged, absent] = quorum.followers;
+    let all = quorum.cluster.bootstrap();
+    quorum.kill(damaged);
+    fs::remove_file(quorum.cluster.node(damaged).unwrap().log_dir().join("quorum-state")).unwrap();
+    // The repair of a lost election state cannot finish while a voter is down.
+    quorum.kill(absent);
+    quorum.restart(damaged, "");
+    let repair = format!("node {damaged} is under repair");
+    shows(&all, &[&repair, "every voter must report", "Tolerated:      0: 3 of 5"]);
+    quorum.restart(absent, "");
+    shows(&all, &["Tolerated:      2"]);
+    assert_eq!(report(&all)["findings"], json!([]));
 }
 
 #[test]

@@ -170,7 +170,6 @@ mod tests {
         String::from_utf8(out).expect("text")
     }
 
-    /// B051: the last machine that could fail was gone before anybody looked.
     #[test]
     fn a_voter_whose_disk_was_replaced_is_named_before_another_one_fails() {
         let endpoint = Endpoint::new("c", 9093);

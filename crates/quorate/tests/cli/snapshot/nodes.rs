@@ -90,7 +90,7 @@ fn a_node_makes_a_snapshot_when_it_is_asked_to() {
     assert_eq!(said.matches(&endpoint).count(), 1, "{said}");
     assert!(said.contains("check --bootstrap-controller"), "{said}");
     let said = refused(&["snapshot", "create", "--bootstrap-controller", "c1"]);
-    assert!(said.contains("no HOST:PORT"), "{said}");
+    assert!(said.contains("not HOST:PORT"), "{said}");
     let said = format!("127.0.0.1:{}", free_port().unwrap());
     assert!(refused(&["snapshot", "create", "--bootstrap-controller", &said]).contains("refused"));
 }

@@ -98,7 +98,6 @@ fn what_would_stop_the_quorum_is_refused_unless_it_is_forced() {
     assert_eq!((code, &forced["forced"]), (Some(0), &json!(true)), "{err}");
     assert!(err.starts_with("warning: overridden by --force: cannot remove"), "{err}");
     assert!(forced["warnings"][0].as_str().is_some_and(|said| err.contains(said)), "{forced}");
-    // B051: it shows as long as there is time to do something.
     let missing = &object("describe", &first)["membership"]["missingVoters"][0];
     assert_eq!((&missing["voterId"], missing["observesAs"].is_string()), (&json!(3), true));
     let shown = done("describe", &first);
