@@ -113,15 +113,20 @@ impl Replica {
         if self.is_election_state_lost() { ANONYMOUS } else { self.config.key() }
     }
 
-    /// Ends the repair if it is complete, or else sends the probes that it needs.
-    pub(crate) fn advance_repair(&mut self, turn: &mut Turn<'_>) {
+    /// Ends a complete repair. Timers must run afterwards, since a campaign may be overdue.
+    pub(crate) fn check_repair(&mut self) {
+        if self.repair_target().is_some_and(|target| self.is_repaired(target)) {
+            self.repair = None;
+        }
+    }
+
+    pub(crate) fn send_repair_probes(&mut self, turn: &mut Turn<'_>) {
         if self.repair.is_none() || self.is_shutting_down() {
             return;
         }
         let Some(leader) = self.responding_leader() else { return };
         match self.repair_target() {
             None => self.send_repair_probe(turn, leader),
-            Some(target) if self.is_repaired(target) => self.repair = None,
             Some(_) => {
                 for voter in self.unconfirmed_voters().collect::<Vec<_>>() {
                     self.send_repair_probe(turn, voter);

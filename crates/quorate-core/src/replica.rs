@@ -476,6 +476,7 @@ impl Replica {
     /// What every step ends with: timers that are due, what the role wants to send, the leader for listeners,
     /// and the next deadline.
     fn finish(&mut self, turn: &mut Turn<'_>, is_tick: bool) {
+        self.check_repair();
         self.expire(turn, is_tick);
         self.act(turn);
         self.check_shutdown(turn);

@@ -43,7 +43,7 @@ impl Replica {
         if !self.takes_part() && !matches!(self.role, Role::Resigned(_)) {
             return;
         }
-        self.advance_repair(turn);
+        self.send_repair_probes(turn);
         self.send_own_voter(turn);
         match &self.role {
             Role::Prospective(_) | Role::Candidate(_) => self.send_votes(turn),

@@ -428,7 +428,9 @@ impl<R: Replies> Driver<R> {
             let in_tail = self.log.tail().is_boundary(target);
             let is_boundary = target >= self.replica.log_end()
                 || target.0 <= 0
-                || in_tail.unwrap_or_else(|| self.check_boundary_on_disk(now, target));
+                || in_tail
+                    .or_else(|| self.check_boundary_on_disk(now, target))
+                    .ok_or(Unreachable::Malformed)?;
             if !is_boundary {
                 tracing::warn!(
                     target: TARGET, peer = %from, %diverging,

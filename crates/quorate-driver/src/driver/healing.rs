@@ -176,15 +176,16 @@ impl<R: Replies> Driver<R> {
         Ok(())
     }
 
-    /// Whether a sound batch starts at an offset below the tail.
-    pub(super) fn check_boundary_on_disk(&mut self, now: Instant, offset: Offset) -> bool {
-        (self.is_boundary_on_disk)(offset).unwrap_or_else(|error| {
-            if let Some(damage) = Damage::of(Place::Log(offset), &error) {
-                self.health.blocks_truncation = true;
-                self.on_damage(now, damage);
-            }
-            false
-        })
+    /// Whether a batch starts at an offset below the tail. Returns `None` if it is unreadable.
+    pub(super) fn check_boundary_on_disk(&mut self, now: Instant, offset: Offset) -> Option<bool> {
+        let result = (self.is_boundary_on_disk)(offset);
+        if let Err(error) = &result
+            && let Some(damage) = Damage::of(Place::Log(offset), error)
+        {
+            self.health.blocks_truncation = true;
+            self.on_damage(now, damage);
+        }
+        result.ok()
     }
 
     /// Heals a damaged snapshot that retention has found, which would otherwise block it for good.

@@ -133,7 +133,10 @@ impl<W: Workload> World<'_, W> {
                 let is_valid = response.is_ok();
                 driver.on_response(now, node_id(from), id, response);
                 let input = driver.actions().steps.first().and_then(|step| step.input.as_ref());
-                if is_valid && matches!(input, Some(Input::Response { response: Err(_), .. })) {
+                if is_valid
+                    && matches!(input, Some(Input::Response { response: Err(_), .. }))
+                    && driver.storage_health().damage.is_none()
+                {
                     self.on_refused(node, Some(node_id(from)), "a truncation inside a batch");
                 }
             }
