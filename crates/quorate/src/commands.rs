@@ -1,6 +1,7 @@
 //! One module a subcommand.
 
 pub(crate) mod config;
+pub(crate) mod container;
 pub(crate) mod dev;
 pub(crate) mod format;
 pub(crate) mod generate;

@@ -48,6 +48,8 @@ enum Command {
     /// Checks a configuration file and shows its effective values.
     #[command(subcommand)]
     Config(config::Command),
+    /// Configures, formats and runs a controller from environment variables.
+    Container(commands::container::Args),
     /// Runs three local controllers and shows how to attach a Kafka broker.
     Dev(dev::Args),
     /// Formats the directories of a node, as kafka-storage does.
@@ -94,6 +96,7 @@ fn main() -> ExitCode {
     let done = match &arguments.command {
         Command::Run(args) => run::run(args),
         Command::Config(command) => config::run(command, out),
+        Command::Container(args) => commands::container::run(args),
         Command::Dev(args) => dev::run(args, out),
         Command::Format(args) => format::run(args, out),
         Command::Info(args) => info::run(args, out),

@@ -1,0 +1,182 @@
+//! `quorate container`: the image's entry point, which configures, formats and runs a controller.
+
+mod environment;
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Read as _, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate_admin::{Admin, ErrorKind, block_on};
+use quorate_server::Config;
+
+use super::{format, run};
+use crate::directories::{self, State};
+use crate::failure::Failure;
+use crate::terminal::note;
+
+/// Above the size limit of a configuration file, so that `Config::load` reports an oversized one.
+const MAX_MOUNTED_BYTES: u64 = 2 << 20;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+KAFKA_* variables override the mounted file, as in the apache/kafka image:
+KAFKA_NODE_ID sets node.id. In a name, _ is a dot, __ an underscore and ___ a dash.
+
+An empty volume joins the existing cluster CLUSTER_ID: as an observer, or under
+repair if controller.quorum.voters is set. Only QUORATE_NEW_CLUSTER creates a
+cluster. Remove that variable once every controller has started.
+
+The exit codes are those of `quorate run`.")]
+pub(crate) struct Args {
+    /// The cluster id. Required for an empty volume.
+    #[arg(long, value_name = "ID", env = "CLUSTER_ID", allow_hyphen_values = true)]
+    cluster_id: Option<String>,
+    /// Create a cluster with these voters: `standalone`, `static` (controller.quorum.voters), or
+    /// ID@HOST:PORT:DIRECTORY-ID,...
+    #[arg(long, value_name = "VOTERS", env = "QUORATE_NEW_CLUSTER")]
+    new_cluster: Option<String>,
+    /// A properties file to start from, if it exists.
+    #[arg(long, value_name = "FILE", default_value = "/mnt/shared/config/server.properties")]
+    mounted_config: PathBuf,
+    /// The file to which the resulting configuration is written.
+    #[arg(long, value_name = "FILE", default_value = "/opt/kafka/config/server.properties")]
+    final_config: PathBuf,
+    /// The --release-version of `quorate format`: the Kafka release of your oldest node.
+    #[arg(long, value_name = "RELEASE", env = "QUORATE_RELEASE_VERSION")]
+    release_version: Option<String>,
+    /// The --layout of `quorate format`.
+    #[arg(long, value_name = "4.0|4.4", env = "QUORATE_LAYOUT")]
+    layout: Option<String>,
+    /// More options for `quorate run`.
+    #[arg(last = true, value_name = "RUN-OPTIONS")]
+    run_options: Vec<String>,
+}
+
+pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    if args.run_options.iter().any(|option| option.starts_with("--override")) {
+        return Err(Failure::new("--override would not apply to formatting")
+            .next("use a KAFKA_* variable instead"));
+    }
+    let run_args = parse("quorate run", &args.final_config, &args.run_options)?;
+    write_config(args)?;
+    let config = Config::load(&args.final_config)?;
+    config.check_can_run()?;
+    let found = directories::survey(&config.directories);
+    if let Some(cluster) = non_empty(&args.cluster_id) {
+        directories::check_identity(&found, cluster, config.node)?;
+    }
+    let is_empty = |state: &State| matches!(state, State::Absent | State::Unformatted);
+    if found.iter().any(|(dir, state)| *dir == config.metadata_dir && is_empty(state)) {
+        let format_args =
+            parse("quorate format", &args.final_config, &format_flags(args, &config)?)?;
+        format::run(&format_args, &mut io::stderr())?;
+    } else if non_empty(&args.new_cluster).is_some() {
+        note(
+            "warning: this node is formatted, but QUORATE_NEW_CLUSTER is still set. Remove it, or \
+             an empty volume could create a second cluster while the other controllers are down.",
+        );
+    }
+    run::run(&run_args)
+}
+
+/// Chooses how to format an empty volume.
+fn format_flags(args: &Args, config: &Config) -> Result<Vec<String>, Failure> {
+    let cluster = non_empty(&args.cluster_id).ok_or_else(|| {
+        let dir = config.metadata_dir.display();
+        Failure::new(format!("{dir} is not formatted, and CLUSTER_ID is not set"))
+            .next("check that the volume is mounted there; for a new volume, set CLUSTER_ID")
+    })?;
+    let is_static = !config.static_voters.is_empty();
+    let voters = non_empty(&args.new_cluster);
+    if let Some(voters) = voters.filter(|voters| (*voters == "static") != is_static) {
+        return Err(Failure::new(format!(
+            "QUORATE_NEW_CLUSTER={voters} does not match the configuration"
+        ))
+        .next(
+            "use `static` if controller.quorum.voters is set, else `standalone` or a voter list",
+        ));
+    }
+    let creates = voters.is_some() && !cluster_exists(config)?;
+    let (mode, outcome) = match (voters, creates) {
+        (Some("static"), true) => (vec![], "creating a static quorum"),
+        (Some("standalone"), true) => (vec!["--standalone"], "creating a quorum of one"),
+        (Some(list), true) => (vec!["--initial-controllers", list], "creating a quorum"),
+        _ if is_static => (vec!["--repair"], "joining under repair"),
+        (None | Some("standalone"), _) => {
+            (vec!["--no-initial-controllers"], "joining as an observer")
+        }
+        // An initial voter that starts late cannot be told from one that lost its disk.
+        (Some(list), _) => {
+            (vec!["--initial-controllers", list, "--repair"], "joining under repair")
+        }
+    };
+    note(&format!("The volume is empty: {outcome}."));
+    let mut flags = vec![format!("--cluster-id={cluster}"), "--ignore-formatted".to_owned()];
+    flags.extend(mode.into_iter().map(str::to_owned));
+    flags.extend(non_empty(&args.release_version).map(|it| format!("--release-version={it}")));
+    flags.extend(non_empty(&args.layout).map(|it| format!("--layout={it}")));
+    Ok(flags)
+}
+
+/// Tells whether a reachable controller leads or has records. A Java controller does not report
+/// its log, so it counts as having records.
+fn cluster_exists(config: &Config) -> Result<bool, Failure> {
+    let admin = Admin::new(config.quorum_endpoints()).with_timeout(Duration::ZERO);
+    match block_on(admin.describe()) {
+        Ok((survey, leader)) => {
+            let mut views = survey.nodes.iter().map(|node| node.view.as_ref());
+            Ok(leader.is_some() || views.any(|view| view.is_none_or(|it| it.log_end_offset > 0)))
+        }
+        Err(error) if error.kind() == ErrorKind::Unreachable => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Writes the mounted file and the variables to a file that only this user can read.
+fn write_config(args: &Args) -> Result<(), Failure> {
+    let mut text = Vec::new();
+    let read = File::open(&args.mounted_config)
+        .and_then(|file| file.take(MAX_MOUNTED_BYTES).read_to_end(&mut text));
+    if let Some(error) = read.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+        return Err(Failure::new(format!(
+            "cannot read {}: {error}",
+            args.mounted_config.display()
+        )));
+    }
+    let path = &args.final_config;
+    if path.exists() && path.canonicalize().ok() == args.mounted_config.canonicalize().ok() {
+        return Err(Failure::new("--final-config would overwrite --mounted-config")
+            .next("choose another file for --final-config"));
+    }
+    text.extend(environment::properties(std::env::vars_os())?);
+    let write = || -> io::Result<()> {
+        let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+        file.write_all(&text)?;
+        file.persist(path)?;
+        Ok(())
+    };
+    write().map_err(|error| {
+        Failure::new(format!("cannot write {}: {error}", path.display()))
+            .next("make its directory writable, or choose another file with --final-config")
+    })
+}
+
+/// Parses the arguments of another subcommand.
+fn parse<A: clap::Args>(name: &'static str, config: &Path, flags: &[String]) -> Result<A, Failure> {
+    let words = [name.into(), "--config".into(), OsString::from(config)];
+    A::augment_args(clap::Command::new(name))
+        .try_get_matches_from(words.into_iter().chain(flags.iter().map(OsString::from)))
+        .and_then(|matches| A::from_arg_matches(&matches))
+        .map_err(|error| {
+            let text = error.to_string();
+            let reason = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
+            Failure::new(reason).next(format!("see `{name} --help`"))
+        })
+}
+
+/// Treats an empty variable as unset, which is how Compose passes on an unset one.
+fn non_empty(value: &Option<String>) -> Option<&str> {
+    value.as_deref().filter(|value| !value.is_empty())
+}

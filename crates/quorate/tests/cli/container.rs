@@ -1,0 +1,143 @@
+//! The container entry point, run as a process.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+
+use quorate_testkit::{End, Process, ProcessCluster, run};
+
+use crate::support::{BINARY, TIMEOUT, quorate, text, three_controllers, wait_until};
+
+/// Builds the entry point's command, with the node's whole configuration in variables.
+fn entry_point(cluster: &ProcessCluster, id: i32, new_cluster: &str) -> Command {
+    let config = cluster.node(id).unwrap().config();
+    let mut command = Command::new(BINARY);
+    command.env_clear().arg("container");
+    command.arg("--mounted-config").arg(config.with_extension("mounted"));
+    command.arg("--final-config").arg(config.with_extension("final"));
+    for (key, value) in fs::read_to_string(config).unwrap().lines().flat_map(|l| l.split_once('='))
+    {
+        command.env(format!("KAFKA_{}", key.to_uppercase().replace('.', "_")), value);
+    }
+    command.env("CLUSTER_ID", cluster.cluster_id()).env("QUORATE_NEW_CLUSTER", new_cluster);
+    command
+}
+
+fn start(cluster: &mut ProcessCluster, id: i32, new_cluster: &str) {
+    let mut command = entry_point(cluster, id, new_cluster);
+    let node = cluster.node_mut(id).unwrap();
+    fs::write(node.log(), "").unwrap();
+    node.start_with(|name, _, log| Process::start(name, &mut command, log)).unwrap();
+}
+
+fn replace_volume(cluster: &mut ProcessCluster, id: i32, new_cluster: &str) {
+    cluster.end(id, End::Kill).unwrap();
+    fs::remove_dir_all(cluster.node(id).unwrap().data()).unwrap();
+    start(cluster, id, new_cluster);
+}
+
+#[track_caller]
+fn wait_for_line(cluster: &mut ProcessCluster, id: i32, line: &str) {
+    let log = cluster.node(id).unwrap().log();
+    wait_until(line, || {
+        cluster.check().unwrap();
+        fs::read_to_string(&log).unwrap().contains(line)
+    });
+}
+
+/// Checks that node 3 finishes its repair, and that its vote then counts.
+fn assert_repaired(cluster: &mut ProcessCluster) {
+    wait_for_line(cluster, 3, "joining under repair");
+    wait_for_line(cluster, 3, "the repair is complete");
+    let before = cluster.wait_for_voters().unwrap();
+    cluster.end(before.leader, End::Kill).unwrap();
+    assert!(cluster.wait_for_leader(before.epoch).unwrap().high_watermark > before.high_watermark);
+    start(cluster, before.leader, "");
+    cluster.wait_for_voters().unwrap();
+}
+
+#[test]
+fn a_replaced_volume_joins_a_dynamic_quorum_as_an_observer() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = three_controllers(&dir).unformatted().unwrap();
+    let voters = cluster.controllers().map(|node| {
+        format!("{}@{}:{}", node.id, node.endpoint(), text(&quorate(["random-uuid"]).stdout).trim())
+    });
+    let voters = voters.collect::<Vec<_>>().join(",");
+    (1..=2).for_each(|id| start(&mut cluster, id, &voters));
+    cluster.wait_for_leader(0).unwrap();
+    start(&mut cluster, 3, &voters);
+    assert_repaired(&mut cluster);
+
+    let old = cluster.directory(3).unwrap();
+    replace_volume(&mut cluster, 3, "");
+    wait_for_line(&mut cluster, 3, "joining as an observer");
+    cluster.run_quorum_command(&["remove", "3", "--directory", &old]).unwrap();
+    cluster.run_quorum_command(&["add", "3"]).unwrap();
+    assert_ne!(cluster.directory(3).unwrap(), old);
+    assert_eq!(cluster.wait_for_voters().unwrap().voters.len(), 3);
+}
+
+#[test]
+fn a_replaced_volume_starts_under_repair_in_a_static_quorum() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = three_controllers(&dir).static_voters(true).unformatted().unwrap();
+    (1..=3).for_each(|id| start(&mut cluster, id, "static"));
+    cluster.wait_for_voters().unwrap();
+    for new_cluster in ["", "static"] {
+        replace_volume(&mut cluster, 3, new_cluster);
+        assert_repaired(&mut cluster);
+    }
+}
+
+#[test]
+fn standalone_creates_no_second_cluster_beside_a_running_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = three_controllers(&dir).unformatted().unwrap();
+    start(&mut cluster, 1, "standalone");
+    cluster.wait_for_leader(0).unwrap();
+    cluster.end(1, End::Terminate).unwrap();
+    start(&mut cluster, 1, "standalone");
+    wait_for_line(&mut cluster, 1, "QUORATE_NEW_CLUSTER is still set");
+    cluster.wait_for_leader(1).unwrap();
+    start(&mut cluster, 2, "standalone");
+    wait_for_line(&mut cluster, 2, "joining as an observer");
+    cluster.run_quorum_command(&["add", "2"]).unwrap();
+}
+
+#[test]
+fn variables_override_the_mounted_file_and_the_result_is_private() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = three_controllers(&dir).unformatted().unwrap();
+    let config = cluster.node(1).unwrap().config();
+    let metadata = dir.path().join("metadata");
+    let mounted = format!("metadata.log.dir={}\nnode.id=7\\", metadata.display());
+    fs::write(config.with_extension("mounted"), mounted).unwrap();
+    start(&mut cluster, 1, "standalone");
+    assert_eq!(cluster.wait_for_leader(0).unwrap().leader, 1);
+    assert!(metadata.join("__cluster_metadata-0").is_dir());
+    let mode = fs::metadata(config.with_extension("final")).unwrap().permissions().mode();
+    assert_eq!(mode & 0o777, 0o600);
+
+    cluster.end(1, End::Terminate).unwrap();
+    let other = run(entry_point(&cluster, 1, "").env("CLUSTER_ID", "other"), TIMEOUT).unwrap();
+    assert!(text(&other.stderr).contains("Invalid cluster.id"), "{other:?}");
+}
+
+#[test]
+fn wrong_settings_leave_the_volume_empty() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = three_controllers(&dir).unformatted().unwrap();
+    for (name, value, error) in [
+        ("CLUSTER_ID", "", "CLUSTER_ID is not set"),
+        ("QUORATE_NEW_CLUSTER", "static", "does not match the configuration"),
+        ("QUORATE_NEW_CLUSTER", "true", "true"),
+        ("QUORATE_LAYOUT", "3.9", "3.9"),
+        ("KAFKA_NODE_ID", "one", "node.id"),
+    ] {
+        let output = run(entry_point(&cluster, 1, "standalone").env(name, value), TIMEOUT).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        assert!(text(&output.stderr).contains(error), "{output:?}");
+        assert!(!cluster.node(1).unwrap().data().exists());
+    }
+}
