@@ -4,6 +4,7 @@
 //! - [`tools`]: Kafka's tools, and bad input, against a Quorate leader;
 //! - [`inherit`]: Quorate takes over a cluster from a Java controller, and hands it back;
 //! - [`inspect`]: `metadata` and `migrate check` read a running Java controller;
+//! - [`migrate`]: the migration runbook, from Java controllers to Quorate and back;
 //! - [`follow`]: Quorate votes and follows, and either side opens what the other wrote;
 //! - [`lead`]: Quorate leads Java followers, and leadership goes to and fro;
 //! - [`mutations`]: a quorum of Quorate alone, and frames that are almost right;
@@ -25,6 +26,7 @@ mod inherit;
 mod inspect;
 mod lead;
 pub(crate) mod logs;
+mod migrate;
 mod mutations;
 mod slow_link;
 mod snapshots;
@@ -63,6 +65,10 @@ enum What {
     Inherit(inherit::Options),
     /// `quorate metadata` and `quorate migrate check` against a running Java controller.
     Inspect(inspect::Options),
+    /// The migration runbook under load. Without flags, covers every release and kind of quorum.
+    Migrate(migrate::Options),
+    /// A rolling upgrade of brokers under Quorate controllers, and then of metadata.version.
+    Upgrade,
     /// A Quorate voter that never campaigns among Java controllers, with a broker attached.
     Follow(follow::Options),
     /// A Quorate leader with Java followers, and leader changes in both directions.
@@ -85,6 +91,8 @@ impl Options {
             What::Tools(_) => "interop tools".to_owned(),
             What::Inherit(_) => "interop inherit".to_owned(),
             What::Inspect(_) => "interop inspect".to_owned(),
+            What::Migrate(_) => "interop migrate".to_owned(),
+            What::Upgrade => "interop upgrade".to_owned(),
             What::Follow(_) => "interop follow".to_owned(),
             What::Lead(_) => "interop lead".to_owned(),
             What::Snapshots(_) => "interop snapshots".to_owned(),
@@ -102,6 +110,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         What::Tools(options) => tools::run(options, binary, dir),
         What::Inherit(options) => inherit::run(options, binary, dir),
         What::Inspect(options) => inspect::run(options, binary, dir),
+        What::Migrate(options) => migrate::run(options, binary, dir),
+        What::Upgrade => brokers::upgrade::run(binary, dir),
         What::Follow(options) => follow::run(options, binary, dir),
         What::Lead(options) => lead::run(options, binary, dir),
         What::Snapshots(options) => snapshots::run(options, binary, dir),

@@ -1,7 +1,7 @@
 //! The checks that end every run with real brokers.
 
 use anyhow::{Context, Result, ensure};
-use quorate_testkit::{End, ProcessCluster, Release, matching_lines};
+use quorate_testkit::{End, Node, ProcessCluster, Release, matching_lines};
 
 use super::{logs, say_errors};
 
@@ -20,14 +20,7 @@ pub(super) fn finish(
     cluster.kill_all();
 
     say_errors(check, cluster)?;
-    for node in cluster.nodes() {
-        let faults = matching_lines(&node.log(), |line| match node.is_java() {
-            // A broker only logs a record that it cannot decode or apply, and keeps running.
-            true => line.contains("FaultHandler") && line.contains("Encountered "),
-            false => line.contains(" ERROR "),
-        })?;
-        ensure!(faults.is_empty(), "{} logged a fault: {}", node.name(), faults[0]);
-    }
+    cluster.nodes().try_for_each(check_faults)?;
 
     let dump = logs::dump(release, &log_dir)?;
     ensure!(dump.complaints.is_empty(), "kafka-dump-log reports {:?}", dump.complaints);
@@ -38,4 +31,15 @@ pub(super) fn finish(
         "kafka-dump-log read {dumped} of {written} records"
     );
     Ok(format!("kafka-dump-log read {dumped} records"))
+}
+
+/// Fails if a node has logged a fault.
+pub(super) fn check_faults(node: &Node) -> Result<()> {
+    let faults = matching_lines(&node.log(), |line| match node.is_java() {
+        // A broker only logs a record that it cannot decode or apply, and keeps running.
+        true => line.contains("FaultHandler") && line.contains("Encountered "),
+        false => line.contains(" ERROR "),
+    })?;
+    ensure!(faults.is_empty(), "{} logged a fault: {}", node.name(), faults[0]);
+    Ok(())
 }

@@ -3,8 +3,9 @@
 //! Controllers run with default settings. Their kills are spread over the shutdowns and starts of
 //! the brokers, so that a new leader finds controlled shutdowns and registrations under way.
 
-mod clients;
+pub(super) mod clients;
 mod ledger;
+pub(super) mod upgrade;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -151,9 +152,7 @@ impl Run {
     }
 
     fn record_stop(&mut self, broker: i32) -> Result<()> {
-        let history = self.history.update(&mut self.cluster)?;
-        let epoch = history.broker(broker)?.epoch;
-        self.stops.push(BrokerEvent { broker, epoch, offset: history.end });
+        self.stops.push(self.history.update(&mut self.cluster)?.stop_of(broker)?);
         Ok(())
     }
 
@@ -190,7 +189,7 @@ impl Run {
     }
 
     fn verify(&mut self, check: &str) -> Result<()> {
-        step(check, "messages", || self.verify_messages())?;
+        step(check, "messages", || self.clients.verify_messages())?;
         step(check, "transaction", || self.verify_transaction())?;
         step(check, "kcat", || {
             clients::kcat(self.cluster.dir(), &self.cluster.bootstrap_servers())
@@ -198,18 +197,6 @@ impl Run {
         step(check, "topics", || self.verify_topics())?;
         step(check, "leaders", || self.verify_leaders())?;
         self.history.update(&mut self.cluster)?.check_fencings(&self.stops)
-    }
-
-    fn verify_messages(&mut self) -> Result<String> {
-        self.clients.execute("stop")?;
-        self.clients.execute("read")?;
-        let caught_up = self.clients.wait("the group to consume every message", |ledger| {
-            ledger.consumed.len() >= ledger.acknowledged.len()
-        });
-        let ledger = &self.clients.ledger;
-        ledger.check_messages().and(caught_up)?;
-        let count = ledger.acknowledged.len();
-        Ok(format!("{count} stored once and consumed, {} redelivered", ledger.redelivered))
     }
 
     fn verify_transaction(&mut self) -> Result<String> {

@@ -92,6 +92,11 @@ impl History {
         self.brokers.get(&id).with_context(|| format!("broker {id} is not registered"))
     }
 
+    /// Returns the event for a broker that is about to be stopped.
+    pub(super) fn stop_of(&self, broker: i32) -> Result<BrokerEvent> {
+        Ok(BrokerEvent { broker, epoch: self.broker(broker)?.epoch, offset: self.end })
+    }
+
     /// Returns the finalized level of a feature.
     pub(super) fn level(&self, feature: &str) -> i16 {
         self.features.get(feature).copied().unwrap_or(0)

@@ -2,6 +2,7 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -35,19 +36,24 @@ public final class Clients {
     private static final String TRANSACTIONS = "transactions";
     private static final List<Integer> BROKERS = List.of(11, 12, 13);
     private static final int PARTITIONS = 6;
-    private static final int TIMEOUT_MS = 170_000;
+    static final int TIMEOUT_MS = 170_000;
     private static final Duration POLL = Duration.ofMillis(200);
 
     private final String bootstrap;
     private final Admin admin;
+    private final Entities entities;
+    /** The replication factor: one replica on each bootstrap server. */
+    private final short replicas;
     /** Each permit lets the CreateTopics loop skip one pause. */
     private final Semaphore burst = new Semaphore(0);
     private volatile boolean writing = true;
-    private List<Thread> writers = List.of();
+    private final List<Thread> writers = new ArrayList<>();
 
     private Clients(String bootstrap) {
         this.bootstrap = bootstrap;
         admin = Admin.create(config(Map.of("default.api.timeout.ms", TIMEOUT_MS)));
+        entities = new Entities(admin);
+        replicas = (short) bootstrap.split(",").length;
     }
 
     public static void main(String[] args) {
@@ -63,23 +69,35 @@ public final class Clients {
     }
 
     private void execute(String command) throws Exception {
-        switch (command) {
+        String[] words = command.split(" ");
+        switch (words[0]) {
             case "start" -> start();
+            case "start-messages" -> startMessages();
             case "burst" -> burst.release(4);
             case "stop" -> stop();
             case "read" -> read(MESSAGES, "stored");
             case "transact" -> transact();
             case "read-transactions" -> read(TRANSACTIONS, "committed");
             case "describe" -> describe();
+            case "populate" ->
+                entities.populate(words[1], Integer.parseInt(words[2]), Integer.parseInt(words[3]));
+            case "probe" -> entities.probe(words[1], words[2]);
+            case "list" -> entities.list(words[1]);
             default -> throw new IllegalArgumentException("unknown command: " + command);
         }
     }
 
     private void start() throws Exception {
-        for (String topic : List.of(MESSAGES, TRANSACTIONS, "kcat")) {
-            create(new NewTopic(topic, PARTITIONS, (short) 3));
+        for (String topic : List.of(TRANSACTIONS, "kcat")) {
+            create(new NewTopic(topic, PARTITIONS, replicas));
         }
-        writers = List.of(spawn(this::produce), spawn(this::createTopics));
+        startMessages();
+        writers.add(spawn(this::createTopics));
+    }
+
+    private void startMessages() throws Exception {
+        create(new NewTopic(MESSAGES, PARTITIONS, replicas));
+        writers.add(spawn(this::produce));
         spawn(this::consume);
         spawn(this::consume);
     }
@@ -123,7 +141,7 @@ public final class Clients {
         for (int number = 0; writing; number++) {
             String name = "topic-" + number;
             try {
-                create(new NewTopic(name, 1, (short) 3));
+                create(new NewTopic(name, 1, replicas));
             } catch (InvalidReplicationFactorException error) {
                 // Automatic placement skips a broker in controlled shutdown, which leaves two.
                 create(new NewTopic(name, Map.of(0, BROKERS)));
@@ -133,7 +151,7 @@ public final class Clients {
     }
 
     private void create(NewTopic topic) throws Exception {
-        topic.configs(Map.of("min.insync.replicas", "2"));
+        topic.configs(Map.of("min.insync.replicas", replicas > 1 ? "2" : "1"));
         try {
             var id = admin.createTopics(List.of(topic)).topicId(topic.name()).get();
             System.out.println("created " + topic.name() + " " + id);
@@ -188,6 +206,7 @@ public final class Clients {
         config.put("acks", "all");
         config.put("enable.idempotence", true);
         config.put("delivery.timeout.ms", TIMEOUT_MS);
+        config.put("max.block.ms", TIMEOUT_MS);
         return new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
     }
 

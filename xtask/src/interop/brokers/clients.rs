@@ -11,23 +11,30 @@ use quorate_testkit::{Process, Release, TIMEOUT, stdout_of};
 
 use super::ledger::Ledger;
 
+const SOURCES: [(&str, &str); 2] = [
+    ("Clients.java", include_str!("Clients.java")),
+    ("Entities.java", include_str!("Entities.java")),
+];
+
 /// The running JVM and its output so far.
-pub(super) struct Clients {
+pub(crate) struct Clients {
     process: Process,
     lines: Receiver<String>,
-    pub(super) ledger: Ledger,
+    pub(crate) ledger: Ledger,
 }
 
 impl Clients {
     /// Compiles and starts the program, which then waits for commands.
-    pub(super) fn start(release: &Release, dir: &Path, brokers: &str) -> Result<Clients> {
-        let source = dir.join("Clients.java");
-        fs::write(&source, include_str!("Clients.java"))
-            .with_context(|| source.display().to_string())?;
+    pub(crate) fn start(release: &Release, dir: &Path, brokers: &str) -> Result<Clients> {
         let mut javac = Command::new("javac");
         javac.args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-cp"]);
         javac.arg(release.libs().join(format!("kafka-clients-{}.jar", release.version())));
-        stdout_of(javac.arg(&source))?;
+        for (name, text) in SOURCES {
+            let source = dir.join(name);
+            fs::write(&source, text).with_context(|| source.display().to_string())?;
+            javac.arg(source);
+        }
+        stdout_of(&mut javac)?;
 
         let mut java = release.jvm();
         java.arg("-cp").arg(std::env::join_paths([&release.libs().join("*"), dir])?);
@@ -38,7 +45,7 @@ impl Clients {
     }
 
     /// Sends a command and waits until it has finished.
-    pub(super) fn execute(&mut self, command: &str) -> Result<()> {
+    pub(crate) fn execute(&mut self, command: &str) -> Result<()> {
         let done = self.ledger.done;
         self.process.check()?;
         self.process.send_line(command)?;
@@ -53,10 +60,23 @@ impl Clients {
     }
 
     /// Waits until the group consumes a message that has not been acknowledged yet.
-    pub(super) fn wait_for_traffic(&mut self) -> Result<()> {
+    pub(crate) fn wait_for_traffic(&mut self) -> Result<()> {
         self.lines.try_iter().try_for_each(|line| self.ledger.record(&line).context(line))?;
         let acknowledged = self.ledger.acknowledged.len();
         self.wait("new messages", |ledger| ledger.consumed.len() > acknowledged)
+    }
+
+    /// Stops the producer, and checks that every message was stored once and consumed.
+    pub(crate) fn verify_messages(&mut self) -> Result<String> {
+        self.execute("stop")?;
+        self.execute("read")?;
+        let caught_up = self.wait("the group to consume every message", |ledger| {
+            ledger.consumed.len() >= ledger.acknowledged.len()
+        });
+        let ledger = &self.ledger;
+        ledger.check_messages().and(caught_up)?;
+        let count = ledger.acknowledged.len();
+        Ok(format!("{count} stored once and consumed, {} redelivered", ledger.redelivered))
     }
 
     /// Reads output until a condition holds.

@@ -7,7 +7,7 @@ use quorate_wire::Uuid;
 
 /// A message and its position. Values count from 0 in the order of sending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Message {
+pub(crate) struct Message {
     partition: i32,
     offset: i64,
     pub(super) value: usize,
@@ -15,11 +15,11 @@ pub(super) struct Message {
 
 /// The parsed output of `Clients.java`.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(crate) struct Ledger {
     /// The number of commands that have finished.
     pub(super) done: usize,
     sent: Option<usize>,
-    pub(super) acknowledged: BTreeSet<Message>,
+    pub(crate) acknowledged: BTreeSet<Message>,
     /// The messages that the consumer group received.
     pub(super) consumed: BTreeSet<Message>,
     /// Repeated deliveries of one offset, which Kafka allows after a rebalance.
@@ -32,6 +32,8 @@ pub(super) struct Ledger {
     pub(super) created: BTreeMap<String, Option<Uuid>>,
     /// Each topic's id and smallest ISR, according to a broker.
     pub(super) described: BTreeMap<String, (Uuid, usize)>,
+    /// The lines that `Entities.java` has listed.
+    pub(crate) entities: BTreeSet<String>,
 }
 
 impl Ledger {
@@ -39,6 +41,7 @@ impl Ledger {
     pub(super) fn record(&mut self, line: &str) -> Result<()> {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["done"] => self.done += 1,
+            ["entity", ref fields @ ..] => _ = self.entities.insert(fields.join(" ")),
             ["sent", count] => self.sent = Some(count.parse()?),
             ["created", name, id] => _ = self.created.insert(name.to_owned(), Some(id.parse()?)),
             ["exists", name] => _ = self.created.insert(name.to_owned(), None),

@@ -1,0 +1,105 @@
+//! `cargo xtask interop migrate`: follows `docs/operating/migrate.md` from Java controllers to
+//! Quorate and back, while clients produce and consume.
+
+mod combined;
+mod in_place;
+mod view;
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use quorate_testkit::kafka::VERSIONS;
+use quorate_testkit::{Node, ProcessCluster, Release, TIMEOUT, wait_for};
+use serde_json::Value;
+
+use super::{audit, logs};
+
+const AUTHORIZER: &str = "super.users=User:ANONYMOUS\n\
+    authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
+
+const ALL_RUNS: [(&str, Quorum); 4] = [
+    (VERSIONS[0], Quorum::Dynamic),
+    (VERSIONS[1], Quorum::Static),
+    (VERSIONS[2], Quorum::Dynamic),
+    (VERSIONS[0], Quorum::Combined),
+];
+
+/// Flags of `cargo xtask interop migrate`.
+#[derive(clap::Args)]
+pub(super) struct Options {
+    /// Run once, with this release of Apache Kafka [default: the newest].
+    #[arg(long)]
+    version: Option<String>,
+    /// Run once, with this kind of quorum [default: dynamic].
+    #[arg(long)]
+    quorum: Option<Quorum>,
+    /// Run once, with one broker under load instead of three.
+    #[arg(long)]
+    quick: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Quorum {
+    Dynamic,
+    Static,
+    /// One static voter that is also the broker. Needs Kafka 4.1 or newer.
+    Combined,
+}
+
+pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
+    let runs = match (options.version.as_deref(), options.quorum, options.quick) {
+        (None, None, false) => ALL_RUNS.to_vec(),
+        (version, quorum, _) => {
+            vec![(version.unwrap_or(VERSIONS[0]), quorum.unwrap_or(Quorum::Dynamic))]
+        }
+    };
+    let brokers: &[i32] = if options.quick { &[11] } else { &[11, 12, 13] };
+    let (mut names, mut messages) = (Vec::new(), 0);
+    for (version, quorum) in runs {
+        let release = Release::installed(version)?;
+        let name = format!("{version} {quorum:?}").to_lowercase();
+        let (check, dir) = (format!("interop migrate {name}"), dir.join(name.replace(' ', "-")));
+        println!("{check}: start the cluster ...");
+        let result = match quorum {
+            Quorum::Combined => combined::run(&check, &release, binary, &dir),
+            _ => in_place::run(&check, &release, quorum, brokers, binary, &dir),
+        };
+        messages += result.context(name.clone())?;
+        names.push(name);
+    }
+    Ok(format!(
+        "{}: to Quorate and back with equal metadata, {messages} messages, none lost or \
+         duplicated, no live broker fenced",
+        names.join(", ")
+    ))
+}
+
+/// Returns whether `quorate migrate check` succeeded, and its report.
+fn migrate_check(binary: &Path, node: &Node, overrides: &[&str]) -> Result<(bool, Value)> {
+    let mut command = Command::new(binary);
+    command.args(["migrate", "check", "--json"]).arg(node.config());
+    command.args(overrides.iter().flat_map(|setting| ["--override", setting]));
+    let output = quorate_testkit::run(&mut command, TIMEOUT)?;
+    let report = serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+    Ok((output.status.success(), report))
+}
+
+/// Waits for the runbook's condition for stopping one of three voters.
+fn wait_until_healthy(cluster: &mut ProcessCluster) -> Result<()> {
+    wait_for("the quorum to tolerate a failure", TIMEOUT, || {
+        cluster.wait_for_voters()?;
+        let quorum: Value =
+            serde_json::from_str(&cluster.run_quorum_command(&["describe", "--json"])?)?;
+        Ok((quorum["membership"]["toleratedFailures"] == 1).then_some(()))
+    })
+}
+
+/// Stops the cluster. Checks that the controllers have the same log, and that no node had a fault.
+fn finish(check: &str, cluster: &mut ProcessCluster) -> Result<()> {
+    logs::compare_committed(cluster)?;
+    cluster.check()?;
+    cluster.kill_all();
+    super::say_errors(check, cluster)?;
+    cluster.nodes().try_for_each(audit::check_faults)
+}

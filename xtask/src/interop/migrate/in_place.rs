@@ -1,0 +1,186 @@
+//! Replaces three dedicated controllers one at a time, keeping their files.
+//!
+//! Each implementation creates a set of entities and writes a snapshot, from which the other starts.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, TIMEOUT, free_port, wait_for};
+use quorate_wire::metadata::MetadataRecord;
+use serde_json::json;
+
+use super::view::View;
+use super::{AUTHORIZER, Quorum, finish, migrate_check, wait_until_healthy};
+use crate::interop::brokers::clients::Clients;
+use crate::interop::history::{BrokerEvent, History};
+use crate::interop::{audit, checkpoints};
+use crate::step::step;
+
+const CONTROLLERS: [i32; 3] = [1, 2, 3];
+/// The broker that the reassignments move away from.
+const SOURCE: i32 = 11;
+/// The broker that they move to. It stays down during the migration, so they cannot complete.
+const TARGET: i32 = 14;
+/// The ACLs of one user exceed this size.
+const SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=12000\n";
+
+/// Returns the number of messages that the clients exchanged.
+pub(super) fn run(
+    check: &str,
+    release: &Release,
+    quorum: Quorum,
+    brokers: &[i32],
+    binary: &Path,
+    dir: &Path,
+) -> Result<usize> {
+    let java = NodeSpec::java(release);
+    let builder = ProcessCluster::builder(binary, dir).static_voters(quorum == Quorum::Static);
+    let builder = builder.properties(AUTHORIZER).properties(SNAPSHOTS);
+    let mut cluster = builder.controllers(CONTROLLERS.map(|_| java.clone())).format()?;
+    cluster.start_controllers()?;
+    let spec = NodeSpec::broker(release, brokers.len().try_into()?).properties(AUTHORIZER);
+    let target_login = start_broker(&mut cluster, TARGET, &spec)?;
+    let logins = brokers.iter().map(|&id| start_broker(&mut cluster, id, &spec));
+    let login = logins.collect::<Result<Vec<_>>>()?.join(",");
+    brokers.iter().chain(&[TARGET]).try_for_each(|&id| cluster.wait_for_broker(id))?;
+    let mut history = History::default();
+    let stop = history.update(&mut cluster)?.stop_of(TARGET)?;
+    cluster.end(TARGET, End::Terminate)?;
+    let mut clients = Clients::start(release, dir, &cluster.bootstrap_servers())?;
+    clients.execute("start-messages")?;
+    clients.wait_for_traffic()?;
+
+    let mut run = Run { binary, quorum, cluster, clients, history, stop, login, names: Vec::new() };
+    run.migrate(&format!("{check}, to Quorate"), "from-java", &NodeSpec::quorate())?;
+    run.migrate(&format!("{check}, back to Java"), "from-quorate", &java)?;
+    step(check, "complete the reassignments", || run.restart_target(&target_login))?;
+    step(check, "messages", || run.clients.verify_messages())?;
+    let messages = run.clients.ledger.acknowledged.len();
+    drop(run.clients);
+    finish(check, &mut run.cluster)?;
+    Ok(messages)
+}
+
+/// Starts a broker with an additional SCRAM listener, and returns that listener's address.
+fn start_broker(cluster: &mut ProcessCluster, id: i32, spec: &NodeSpec) -> Result<String> {
+    cluster.add_broker(id, spec.clone())?;
+    let login = format!("127.0.0.1:{}", free_port()?);
+    let listeners = format!(
+        "listeners=PLAINTEXT://{},SASL_PLAINTEXT://{login}\n\
+         listener.security.protocol.map=\
+         CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT\n\
+         sasl.enabled.mechanisms=SCRAM-SHA-256\n\
+         listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config=\
+         org.apache.kafka.common.security.scram.ScramLoginModule required;",
+        cluster.node(id)?.endpoint()
+    );
+    cluster.replace(id, spec.clone().properties(&listeners))?;
+    cluster.start(id)?;
+    Ok(login)
+}
+
+struct Run<'a> {
+    binary: &'a Path,
+    quorum: Quorum,
+    cluster: ProcessCluster,
+    clients: Clients,
+    history: History,
+    /// The shutdown of [`TARGET`].
+    stop: BrokerEvent,
+    /// The SCRAM listeners of the other brokers.
+    login: String,
+    /// Each name is that of a user and of a topic that is being reassigned.
+    names: Vec<&'a str>,
+}
+
+impl<'a> Run<'a> {
+    fn migrate(&mut self, check: &str, name: &'a str, to: &NodeSpec) -> Result<()> {
+        step(check, "create entities", || self.populate(name))?;
+        let before = self.view()?;
+        wait_until_healthy(&mut self.cluster)?;
+        let leader = self.cluster.wait_for_leader(0)?.leader;
+        for id in CONTROLLERS.into_iter().filter(|&id| id != leader).chain([leader]) {
+            step(check, &format!("replace controller {id}"), || {
+                self.replace(id, to)?;
+                before.compare(&self.view()?)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn populate(&mut self, name: &'a str) -> Result<String> {
+        self.clients.execute(&format!("populate {name} {SOURCE} {TARGET}"))?;
+        self.names.push(name);
+        let mut entries = self.history.update(&mut self.cluster)?.entries.iter();
+        let last = entries.rfind(|it| matches!(it.record, MetadataRecord::AccessControlEntry(_)));
+        let offset = last.context("the log has no ACL")?.offset;
+        for node in self.cluster.controllers() {
+            wait_for("a snapshot with the new entities", TIMEOUT, || {
+                Ok(checkpoints::latest(&node.log_dir())?.filter(|it| it.id.offset.0 > offset))
+            })?;
+        }
+        Ok(String::new())
+    }
+
+    fn replace(&mut self, id: i32, to: &NodeSpec) -> Result<()> {
+        let node = self.cluster.node(id)?;
+        if node.is_java() {
+            let (is_ready, report) = migrate_check(self.binary, node, &[])?;
+            let kind = format!("{:?}", self.quorum).to_lowercase();
+            let found = json!([report["quorum"], report["voters"], report["warnings"]]);
+            ensure!(is_ready && found == json!([kind, CONTROLLERS, []]), "migrate check: {report}");
+        }
+        self.cluster.end(id, End::Terminate)?;
+        // The two implementations log faults differently, so each gets its own file.
+        let node = self.cluster.node(id)?;
+        audit::check_faults(node)?;
+        let name = if node.is_java() { "java.log" } else { "quorate.log" };
+        fs::rename(node.log(), node.log().with_file_name(name))?;
+        self.cluster.replace(id, to.clone())?;
+        self.cluster.start(id)?;
+
+        // The new process has to fetch these writes before it counts as caught up.
+        self.probe(&self.login.clone())?;
+        wait_until_healthy(&mut self.cluster)?;
+        self.clients.wait_for_traffic()?;
+        self.history.update(&mut self.cluster)?.check_fencings(&[self.stop])
+    }
+
+    fn probe(&mut self, login: &str) -> Result<()> {
+        self.names
+            .iter()
+            .try_for_each(|name| self.clients.execute(&format!("probe {name} {login}")))
+    }
+
+    fn view(&mut self) -> Result<View> {
+        let expected = self.names.iter().flat_map(|name| {
+            [
+                format!("partition {name} 0 [{TARGET}, {SOURCE}]"),
+                format!("reassignment {name}-0"),
+                format!("user {name}"),
+                format!("quota {{user={name}}}"),
+                format!("broker acl User:{name}"),
+                format!("controller acl User:{name}"),
+                format!("broker config {name} retention.ms"),
+                format!("controller config {name} retention.ms"),
+            ]
+        });
+        let expected: Vec<String> = expected.collect();
+        View::read(self.binary, &["--all"], &self.cluster, &mut self.clients, &expected)
+    }
+
+    /// Without its own metadata log, the broker loads a controller's snapshot. A login there tests
+    /// the SCRAM keys, which no listing shows.
+    fn restart_target(&mut self, login: &str) -> Result<String> {
+        fs::remove_dir_all(self.cluster.node(TARGET)?.log_dir())?;
+        self.cluster.start(TARGET)?;
+        self.cluster.wait_for_broker(TARGET)?;
+        self.history.wait(&mut self.cluster, "the reassignments to complete", |history| {
+            self.names.iter().all(|name| history.topic(name).iter().any(|p| p.replicas == [TARGET]))
+        })?;
+        self.probe(login)?;
+        self.history.check_fencings(&[self.stop])?;
+        Ok(String::new())
+    }
+}
