@@ -99,7 +99,8 @@ impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             StartError::NoPeers => f.write_str(
-                "nobody to talk to: set controller.quorum.bootstrap.servers, or controller.quorum.voters for a static quorum",
+                "no peers are configured: set controller.quorum.bootstrap.servers, or \
+                 controller.quorum.voters for a static quorum",
             ),
             StartError::StaticDirectory => f.write_str(
                 "the directory belongs to a static quorum (kraft.version 0, no voters in its log), but \
@@ -109,7 +110,8 @@ impl fmt::Display for StartError {
                 write!(f, "node.id {node} is not in controller.quorum.voters: add it, or correct node.id")
             }
             StartError::UnknownKRaftVersion(version) => {
-                write!(f, "the log is at kraft.version {version}, this version knows 0 to 1: use a newer one")
+                write!(f, "the log is at kraft.version {version}, but this release supports only 0 to 1: \
+                 use a newer release")
             }
         }
     }

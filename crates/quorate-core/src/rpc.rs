@@ -230,7 +230,7 @@ impl Replica {
         // Differs from Kafka: our own id in another's mouth, or an epoch near the end of int32, stops a Java
         // replica or its whole quorum. Nothing of such a request is taken over.
         if sender == self.config.node {
-            return Err(Refusal::Odd(format!("a request in the name of this node, epoch {epoch}")));
+            return Err(Refusal::Odd(format!("a request in epoch {epoch} uses this node's own id")));
         }
         if !self.epoch.may_jump_to(epoch) {
             let ours = self.epoch;
@@ -379,7 +379,7 @@ impl Replica {
                 current.epoch,
                 current.leader,
                 endpoints,
-                "learnt from an answer",
+                "learned from a response",
             );
             return if moved { Handled::Done } else { Handled::BackOff };
         }
@@ -392,7 +392,7 @@ impl Replica {
                 current.epoch,
                 current.leader,
                 endpoints,
-                "learnt from an answer",
+                "learned from a response",
             );
             return if error == ErrorCode::NONE { Handled::GoOn } else { Handled::Done };
         }

@@ -92,7 +92,7 @@ impl Replica {
             }
             Role::Leader(role) => {
                 if self.checks_quorum() && role.check_quorum_deadline <= now {
-                    self.become_resigned(turn, "no majority fetches");
+                    self.become_resigned(turn, "a majority of the voters stopped fetching");
                     return true;
                 }
             }

@@ -91,18 +91,18 @@ where
         same("taking a snapshot changed the state", index, &view(&live), &seen)?;
         views.push(seen);
     }
-    same("the same batches gave another state", last, &seen, &views[last])?;
+    same("the same batches produced a different state", last, &seen, &views[last])?;
     // What counts of them is what the log has: these batches.
     let mut formatted = make();
     formatted.bootstrap(&batches[0]);
     same(
-        "records of the formatter counted before they were in the log",
+        "bootstrap records took effect before they were in the log",
         0,
         &view(&formatted),
         &nothing,
     )?;
     all_of(&mut formatted, &log);
-    same("records of the formatter counted twice", last, &view(&formatted), &views[last])?;
+    same("bootstrap records took effect twice", last, &view(&formatted), &views[last])?;
     let id_of = |index: usize| OffsetAndEpoch::new(log[index].end_offset(), EPOCH);
     for index in 0..=last {
         let id = id_of(index);
@@ -125,15 +125,16 @@ where
         same("a new state machine that loaded it differs", index, &view(&fresh), expected)?;
         let retaken = fresh
             .snapshot()
-            .ok_or(format!("there is no snapshot of what was loaded, of batch {index}"))?;
+            .ok_or(format!("no snapshot was returned after loading the snapshot of batch {index}"))?;
         let retaken = written(id, retaken).map_err(|error| {
-            format!("the snapshot of what was loaded, of batch {index}: {error}")
+            format!("the snapshot taken after loading the snapshot of batch {index}: {error}")
         })?;
         all_of(&mut fresh, &log[index + 1..]);
-        same("going on from it led elsewhere", index, &view(&fresh), &views[last])?;
+        same("applying the remaining batches after loading produced a different state", index, &view(&fresh), &views[last])?;
         let unread = fresh
             .snapshot()
-            .ok_or(format!("there is no snapshot after the last batch, from that of {index} on"))?;
+            .ok_or(format!("there is no snapshot after the last batch when starting from the snapshot of \
+             batch {index}"))?;
         load(&mut fresh, id, &retaken);
         same("loading did not replace everything", index, &view(&fresh), expected)?;
         let unread = written(id_of(last), unread)?;
@@ -151,9 +152,9 @@ fn is_independent<V: PartialEq + Debug>(found: &V, nothing: &V) -> Result<(), St
     match found == nothing {
         true => Ok(()),
         false => Err(format!(
-            "a state machine that applied nothing has what another applied: {found:?}, not {nothing:?}. Each that is made has \
-             to be empty, and to share no state with others: a node replays the log at each start, and what is there already \
-             would count twice"
+            "a state machine that applied nothing has another instance's state: {found:?}, not \
+             {nothing:?}. Each new instance must be empty and share no state with others, \
+             because a node replays the log at each start and would apply records twice"
         )),
     }
 }
@@ -176,7 +177,7 @@ fn committed(batches: &[Vec<Bytes>]) -> Result<Vec<CommittedBatch>, String> {
     let mut log = Vec::new();
     for (index, values) in batches.iter().enumerate() {
         if values.is_empty() || values.iter().any(Bytes::is_empty) {
-            return Err(format!("batch {index} or a record in it is empty, which no log has"));
+            return Err(format!("batch {index} or a record in it is empty, which a log does not allow"));
         }
         let base = if index % 3 == 0 { end + 1 } else { end };
         let bytes = encode_data(base, EPOCH.0, 1000, values);
@@ -321,8 +322,8 @@ mod tests {
             ("taking changes", "taking a snapshot changed"),
             ("load adds", "loading did not replace everything"),
             ("snapshot lacks one", "a new state machine that loaded it differs"),
-            ("formatter's records count", "counted before they were in the log"),
-            ("formatter's records count at the end", "counted twice"),
+            ("formatter's records count", "took effect before they were in the log"),
+            ("formatter's records count at the end", "took effect twice"),
             ("formatter's records outlive a load", "a new state machine that loaded it differs"),
             ("load drops one", "a new state machine that loaded it differs"),
         ] {
@@ -400,7 +401,7 @@ mod tests {
             checked(|kept| kept.disk.load(Ordering::Relaxed), |_| true),
         ] {
             let found = found.expect_err("it would count twice");
-            assert!(found.contains("would count twice"), "{found}");
+            assert!(found.contains("would apply records twice"), "{found}");
         }
     }
 }

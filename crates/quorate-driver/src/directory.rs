@@ -47,7 +47,7 @@ pub enum OpenError {
         file: String,
     },
     /// A directory id is missing, and the operating system gives no random numbers for one.
-    #[error("the system gives no random numbers: {0}")]
+    #[error("cannot get random numbers from the operating system: {0}")]
     NoRandomness(io::Error),
     /// A control record in it makes no sense.
     #[error("{dir}: {reason}")]
@@ -229,7 +229,7 @@ fn read_bootstrap<F: FileSystem>(
     match checkpoint::read_bootstrap(fs, dir) {
         Ok(data) => Ok(data.unwrap_or_default()),
         Err(StorageError::Corrupt { path, position, reason }) if has_data_records => {
-            let reason = format!("{reason}; the log has what this file was for, and it is ignored");
+            let reason = format!("{reason}; the file is ignored because the log supersedes it");
             notes.push(Note { path, position, reason, bytes_lost: 0 });
             Ok(Vec::new())
         }

@@ -240,7 +240,7 @@ impl<R: Replies> Driver<R> {
         if self.stopping.is_none() {
             tracing::error!(
                 target: TARGET, %error,
-                "storage failed: this node resigns, promises nothing more, and stops"
+                "storage failed: this node resigns, acknowledges no further writes, and stops"
             );
             self.step(now, Input::Storage(StorageTrouble::Failed));
             self.stop_at(now + FAILURE_GRACE, StopReason::StorageFailed(error));
@@ -398,7 +398,8 @@ impl<R: Replies> Driver<R> {
             if let Write::Removed(Some(offset)) = write {
                 tracing::info!(
                     target: TARGET, %offset,
-                    "this node was removed from the voters, and stays out until it is added"
+                    "this node was removed from the voters, and does not rejoin until it is \
+                     added again"
                 );
             }
             self.actions.writes.push((id, self.log.submit(id, write, self.wall_ms)));
@@ -407,7 +408,7 @@ impl<R: Replies> Driver<R> {
         let offset = self.replica.voters_offset();
         if mem::replace(&mut self.logged_voters, offset) != offset {
             let (voters, offset) = (self.replica.voters(), offset.map(|offset| offset.0));
-            tracing::info!(target: TARGET, %voters, offset, "the voters from now on");
+            tracing::info!(target: TARGET, %voters, offset, "the voter set changed");
         }
     }
 

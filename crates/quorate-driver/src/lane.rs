@@ -212,7 +212,7 @@ impl<F: FileSystem> SnapshotLane<F> {
     ) -> Result<Result<ReceivedSnapshot, String>, StorageError> {
         let file = match self.incoming.take_if(|incoming| incoming.id == id) {
             Some(Incoming { file, .. }) => file,
-            None => Err("what was received of it is gone".to_owned()),
+            None => Err("the partial download no longer exists".to_owned()),
         };
         let (file, control) = match file.and_then(|file| self.verify(id, file)) {
             Ok(verified) => verified,
@@ -236,7 +236,7 @@ impl<F: FileSystem> SnapshotLane<F> {
         let is_there = self.snapshots.open(id).map_err(|error| error.to_string())?.is_some();
         if is_there && self.received != Some(id) {
             // It may be served, and another file of the same records need not have the same bytes.
-            return Err("there is one of our own that ends there".to_owned());
+            return Err("a local snapshot already ends at that offset".to_owned());
         }
         let file = file.verify().map_err(|error| error.to_string())?;
         let control = file.summary().control.iter().cloned().map(records::control_in);

@@ -39,7 +39,7 @@ pub enum NotAppended {
     #[error("queue full: wait for earlier appends, then try again")]
     QueueFull,
     /// The records do not fit one batch.
-    #[error("too large: {bytes} bytes, a batch takes {limit}")]
+    #[error("too large: {bytes} bytes exceed the batch limit of {limit}")]
     TooLarge {
         /// What they would take in bytes.
         bytes: usize,
@@ -47,7 +47,7 @@ pub enum NotAppended {
         limit: usize,
     },
     /// There were no records, or one of them was empty.
-    #[error("no records, or an empty one")]
+    #[error("there are no records, or a record is empty")]
     Empty,
     /// The node has stopped, or is about to.
     #[error("the node is stopping")]

@@ -32,9 +32,10 @@ pub const BOOTSTRAP: OffsetAndEpoch =
 /// What the formatters of Kafka 3.3 to 4.3 write into the data directory, beside the log.
 pub const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
-const BOOTSTRAP_NEXT: &str = "it holds what this cluster was formatted with: copy the file from a controller that was \
-    formatted alike; or, if there is no quorum-state, so that this node has never voted, delete all that is in the directory and run \
-    `quorate format` as before; without this file alone the cluster would begin differently";
+const BOOTSTRAP_NEXT: &str = "this file holds the cluster's bootstrap records: copy the file from a controller that was \
+ formatted with the same options. Alternatively, if there is no quorum-state file (this node \
+ has never voted), empty the directory and run `quorate format` as before. Deleting only this \
+ file would change the cluster's initial state";
 
 /// No batch of a checkpoint is longer. Kafka makes them of 8 MiB at most; a reader needs no more memory than this.
 pub(crate) const MAX_BATCH_BYTES: usize = 16 << 20;
@@ -159,7 +160,7 @@ impl Order {
             self.is_bare = true;
         }
         if !self.has_begun && !has_header && !self.is_bare {
-            return Err("the first record is no snapshot header".to_owned());
+            return Err("the first record is not a snapshot header".to_owned());
         }
         let others = control.iter().skip(usize::from(!self.has_begun));
         if others.clone().any(|record| matches!(record, ControlRecord::SnapshotHeader(_))) {

@@ -75,16 +75,16 @@ fn parse(text: &str) -> Result<Vec<(Epoch, Offset)>, String> {
     let mut lines = text.lines();
     match lines.next() {
         Some("0") => {}
-        other => return Err(format!("line 1 is {other:?}, not the version 0")),
+        other => return Err(format!("line 1 is {other:?}, expected version 0")),
     }
     let count = lines.next().unwrap_or_default();
-    let count: usize = count.parse().map_err(|_| format!("line 2, {count:?}, is no number"))?;
+    let count: usize = count.parse().map_err(|_| format!("line 2, {count:?}, is not a number"))?;
     let mut entries: Vec<(Epoch, Offset)> = Vec::new();
     for line in lines {
         let entry = line.split_once(' ').and_then(|(epoch, start)| {
             Some((Epoch(epoch.parse().ok()?), Offset(start.parse().ok()?)))
         });
-        let entry = entry.ok_or_else(|| format!("{line:?} is no epoch and offset"))?;
+        let entry = entry.ok_or_else(|| format!("{line:?} is not an epoch and an offset"))?;
         if entries.last().is_some_and(|last| last.0 >= entry.0 || last.1 > entry.1) {
             return Err(format!("{line:?} is out of order"));
         }

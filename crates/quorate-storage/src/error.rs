@@ -9,8 +9,8 @@ use rustix::process::{Resource, getrlimit};
 
 /// How a replica begins anew that can no longer stand by what it has acknowledged. The name of a voter is its directory, and
 /// only a majority without it can say that it counts no longer.
-pub(crate) const LEAVE: &str = "take this replica out of the quorum with `quorate quorum remove ID`, and let it join \
-    with an empty directory, formatted anew";
+pub(crate) const LEAVE: &str = "take this replica out of the quorum with `quorate quorum remove ID`, then add it again with \
+ an empty directory formatted with --no-initial-controllers";
 
 /// Why a directory cannot be opened or written. Names the file, the value and, where there is one, the
 /// next step. Cheap to clone, since a failed store answers everything with its first error.
@@ -83,7 +83,8 @@ pub enum StorageError {
         path: PathBuf,
     },
     /// The log does not begin at offset 0, and nothing has what was before.
-    #[error("{}: the log begins at offset {start}, and no snapshot has what was before; copy a snapshot of offset {start} or above from another controller of this cluster; or {LEAVE}", path.display())]
+    #[error("{}: the log begins at offset {start}, and no snapshot covers the earlier records; copy a \
+     snapshot of offset {start} or above from another controller of this cluster; or {LEAVE}", path.display())]
     MissingSnapshot {
         /// The first segment.
         path: PathBuf,
@@ -91,7 +92,8 @@ pub enum StorageError {
         start: i64,
     },
     /// A truncation would cut a batch in two.
-    #[error("{}: offset {to} is inside the batch {base} to {end}; the log can be cut between batches only", path.display())]
+    #[error("{}: offset {to} is inside the batch {base} to {end}; the log can only be truncated \
+     between batches", path.display())]
     InsideBatch {
         /// The segment.
         path: PathBuf,

@@ -338,7 +338,7 @@ impl<F: FileSystem> Log<F> {
             Ok(()) => self.shared.write().active_mut().file_len = to,
             // A disk that has no room ahead, or a file system that cannot, may still take what is to be written.
             Err(error) if is_for_want_of_room(&error) => {
-                tracing::info!(%error, "no room is made ahead in this segment of the log: commits take a little longer");
+                tracing::info!(%error, "cannot preallocate this log segment; commits will be slightly slower");
                 self.has_no_room = true;
                 file.set_len(from).map_err(StorageError::io("cut", &self.active_path()))?;
             }
@@ -422,7 +422,7 @@ impl<F: FileSystem> Log<F> {
                 }
                 // Damage before the offset must not close the store: the node can still heal it.
                 let found = find_batch(&*file, &path, position + 1..size, Some(to))?;
-                let reason = format!("the log is damaged, and offset {to} is not there");
+                let reason = format!("the log is damaged, and offset {to} is missing");
                 position = found.ok_or_else(|| StorageError::corrupt(&path, position, reason))?;
                 break;
             };

@@ -212,7 +212,7 @@ impl<F: FileSystem> BatchFile<F> {
     /// An error, if zeros are behind the last batch: in front of a later segment they may be in the place of batches.
     fn ends_with_a_batch(&self) -> Result<(), StorageError> {
         if self.size()? > self.position() {
-            let reason = "zeros stand in front of a later segment";
+            let reason = "the segment ends in zeros, but is not the last one";
             return Err(StorageError::corrupt(&self.path, self.position(), reason));
         }
         Ok(())

@@ -87,7 +87,7 @@ fn parse(text: &str, path: &Path) -> Result<ElectionState, StorageError> {
         refuse("line 1", format!("is not one line of JSON ({error}); {NEXT_STEP}; or {LEAVE}"))
     })?;
     let Value::Object(fields) = value else {
-        return Err(refuse("line 1", format!("is no JSON object; {NEXT_STEP}; or {LEAVE}")));
+        return Err(refuse("line 1", format!("is not a JSON object; {NEXT_STEP}; or {LEAVE}")));
     };
     let fields = Fields { fields: &fields, path };
     let version = match fields.int("data_version")? {
@@ -95,7 +95,8 @@ fn parse(text: &str, path: &Path) -> Result<ElectionState, StorageError> {
         1 => KRaftVersion(1),
         other => {
             let reason = format!(
-                "{other} is a version of this file that is not known (0 and 1 are); a newer release wrote it"
+                "{other} is not a supported version (expected 0 or 1); a newer release wrote \
+                 it"
             );
             return Err(refuse("data_version", reason));
         }
@@ -141,7 +142,7 @@ impl Fields<'_> {
 
     fn long(&self, field: &str) -> Result<i64, StorageError> {
         let value = self.value(field)?;
-        value.as_i64().ok_or_else(|| self.refuse(field, format!("{value} is no whole number")))
+        value.as_i64().ok_or_else(|| self.refuse(field, format!("{value} is not an integer")))
     }
 
     fn int(&self, field: &str) -> Result<i32, StorageError> {
@@ -151,7 +152,7 @@ impl Fields<'_> {
 
     fn text(&self, field: &str) -> Result<&str, StorageError> {
         let value = self.value(field)?;
-        value.as_str().ok_or_else(|| self.refuse(field, format!("{value} is no text")))
+        value.as_str().ok_or_else(|| self.refuse(field, format!("{value} is not a string")))
     }
 
     /// A node's id, or -1 for none.
@@ -159,14 +160,14 @@ impl Fields<'_> {
         match self.int(field)? {
             -1 => Ok(None),
             id if id >= 0 => Ok(Some(NodeId(id))),
-            id => Err(self.refuse(field, format!("{id} is no node id"))),
+            id => Err(self.refuse(field, format!("{id} is not a valid node id"))),
         }
     }
 
     fn directory(&self, field: &str) -> Result<Option<DirectoryId>, StorageError> {
         let text = self.text(field)?;
         let bytes = parse_uuid(text)
-            .ok_or_else(|| self.refuse(field, format!("{text:?} is no base64 uuid")))?;
+            .ok_or_else(|| self.refuse(field, format!("{text:?} is not a base64 UUID")))?;
         Ok(DirectoryId::from_bytes(bytes))
     }
 
@@ -174,7 +175,7 @@ impl Fields<'_> {
         const FIELD: &str = "currentVoters";
         let value = self.value(FIELD)?;
         let Some(elements) = value.as_array() else {
-            return Err(self.refuse(FIELD, format!("{value} is no list")));
+            return Err(self.refuse(FIELD, format!("{value} is not a list")));
         };
         let voter = |element: &Value| {
             let fields = element.as_object()?;

@@ -194,7 +194,7 @@ impl Places {
         let due = self.epochs.iter().rfind(|(_, start)| *start <= base);
         match due {
             Some((due, _)) if *due != epoch => {
-                Err(format!("the batch is of epoch {epoch}, the log has epoch {due} there"))
+                Err(format!("the batch has epoch {epoch}, but the log has epoch {due} at that offset"))
             }
             _ => Ok(()),
         }
@@ -222,7 +222,7 @@ fn collect<F: File>(
         let batch = match next {
             Ok(Some(batch)) => batch,
             Ok(None) if batches.is_empty() => {
-                let reason = format!("offset {from} is not there");
+                let reason = format!("offset {from} is missing");
                 return Err(StorageError::corrupt(path, scan.position(), reason));
             }
             Ok(None) => break,

@@ -79,7 +79,7 @@ impl Note {
 
     fn zeros(Zeros { path, position, len, .. }: Zeros) -> Note {
         let reason = format!(
-            "{len} zero bytes are behind the last batch and were truncated; preallocation or a \
+            "{len} zero bytes follow the last batch and were truncated; preallocation or a \
              power cut leaves them when a node does not stop cleanly"
         );
         Note { path, position, reason, bytes_lost: 0 }
@@ -270,16 +270,17 @@ pub(crate) fn check_names(
         if let Some(id) = checkpoint::parse_file_name(name) {
             // Whatever a snapshot contains was written in an epoch, and epochs begin at 1.
             if id != checkpoint::BOOTSTRAP && (id.offset < Offset(1) || id.epoch < Epoch(1)) {
-                let reason = "no snapshot ends there; move it away";
+                let reason = "the name is not a valid snapshot id; move the file out of the directory";
                 return Err(StorageError::unreadable(&path, "name", reason));
             }
         } else if name.contains(".checkpoint") && !is_leftover_checkpoint(name) {
             notes.push(Note::odd(
                 path,
-                "is not named as a checkpoint is, and Kafka would not start",
+                "is not a valid checkpoint name, and Kafka would not start",
             ));
         } else if name.ends_with(".swap") && name != repair::MARKER_FILE {
-            let reason = "a log that is never compacted has no such file; move it away";
+            let reason = "this file belongs to log compaction, but the metadata log is never compacted; \
+             move it out of the directory";
             return Err(StorageError::unreadable(&path, "name", reason));
         } else if let Some((base, segment::LOG)) = segment::parse_name(name) {
             bases.push(base);
@@ -555,7 +556,7 @@ impl<F: FileSystem> Found<F> {
             return Err(Misfit::Offset(reason));
         }
         if end.0 - segment.base.0 > i64::from(i32::MAX) {
-            let reason = format!("offset {end} is too far from the segment's first");
+            let reason = format!("offset {end} is too far from the segment's base offset");
             return Err(Misfit::Offset(reason));
         }
         if self.altered == Some(base) {
@@ -595,13 +596,14 @@ impl<F: FileSystem> Found<F> {
         let last = self.epochs.last().map(|(last, _)| *last).or(self.epoch_before);
         let last = last.unwrap_or_default();
         let reason = match epoch.cmp(&last) {
-            _ if epoch < Epoch(1) => format!("the batch is of epoch {epoch}, which has no leader"),
-            Ordering::Less => format!("the batch is of epoch {epoch}, after one of epoch {last}"),
+            _ if epoch < Epoch(1) => format!("the batch has epoch {epoch}, which cannot have a leader"),
+            Ordering::Less => format!("the batch has epoch {epoch}, but follows a batch of epoch {last}"),
             Ordering::Equal if opens => {
-                format!("a leader begins epoch {epoch}, but the batch before is of that epoch")
+                format!("a LeaderChange record begins epoch {epoch}, but the previous batch already \
+                 has that epoch")
             }
             Ordering::Greater if !opens && last > Epoch(0) => {
-                format!("epoch {epoch} follows epoch {last} without its leader's record")
+                format!("epoch {epoch} follows epoch {last} without a LeaderChange record")
             }
             _ => return Ok(()),
         };
@@ -707,7 +709,7 @@ fn repair_checkpoint<F: FileSystem>(
     let reason = match epoch_checkpoint::read(fs, dir)? {
         // Behind the log: it is brought up to date when there is time.
         Ok(entries) if epoch_checkpoint::follows(&entries, epochs, start) => return Ok(entries),
-        Ok(_) => "it has other epochs than the log".to_owned(),
+        Ok(_) => "its epochs differ from the log's".to_owned(),
         Err(reason) => reason,
     };
     small_file::replace(fs, &path, epoch_checkpoint::format(epochs).as_bytes())?;

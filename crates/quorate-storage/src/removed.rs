@@ -27,8 +27,9 @@ pub(crate) fn read<F: FileSystem>(fs: &F, log_dir: &Path) -> Result<Option<Offse
         .and_then(|value| value.get("votersOffset")?.as_i64())
         .filter(|offset| *offset >= 0);
     offset.map(|offset| Some(Offset(offset))).ok_or_else(|| {
-        let reason = "does not say from which voters this node was removed: write {\"votersOffset\":0} if it is to stay out, \
-                      or remove the file if it may join by itself";
+        let reason = "does not give the offset at which this node was removed from the voters: write \
+         {\"votersOffset\":0} to prevent it from rejoining automatically, or remove the file \
+         to allow that";
         StorageError::unreadable(&path, "votersOffset", reason)
     })
 }

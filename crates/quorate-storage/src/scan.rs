@@ -121,7 +121,7 @@ impl<'a, F: File> Scan<'a, F> {
         let len = header.total_len();
         if len > self.max_batch {
             let reason =
-                format!("a batch of {len} bytes is longer than any is ({})", self.max_batch);
+                format!("a batch of {len} bytes exceeds the size limit ({})", self.max_batch);
             return Err(StorageError::corrupt(self.path, self.position, reason));
         }
         if len > self.ahead.len() {

@@ -18,7 +18,7 @@ pub(crate) fn read<F: FileSystem>(fs: &F, path: &Path) -> Result<Option<Vec<u8>>
     };
     let len = file.size().map_err(StorageError::io("read", path))?;
     if len > MAX_LEN {
-        let reason = format!("{len} bytes are more than this file ever has ({MAX_LEN})");
+        let reason = format!("the file has {len} bytes, which exceeds its size limit ({MAX_LEN})");
         return Err(StorageError::unreadable(path, "size", reason));
     }
     let mut content = vec![0; usize::try_from(len).unwrap_or(0)];

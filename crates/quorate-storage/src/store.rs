@@ -189,8 +189,8 @@ pub(crate) fn check_epochs(
         _ => return Ok(()),
     };
     let reason = format!(
-        "{election} is below {what}: this file was restored from an older time, or that batch is damaged; \
-         restore both together; or {LEAVE}"
+        "{election} is below {what}: either this file was restored from an older backup, or \
+         that batch is damaged; restore both together; or {LEAVE}"
     );
     let path = log_dir.join(quorum_state::FILE_NAME);
     Err(StorageError::unreadable(&path, "leaderEpoch", reason))
@@ -251,7 +251,8 @@ pub(crate) fn not_formatted<F: FileSystem>(fs: &F, dir: &Path) -> StorageError {
         return StorageError::HalfFormatted {
             dir,
             found: format!("{LOG_DIR}/{name}"),
-            next: "a replica has run here; restore meta.properties: the directory.id in it is what the other voters know it by",
+            next: "a replica has run here; restore meta.properties, because the other voters \
+             identify this replica by its directory.id",
         };
     }
     let leftover = own.iter().find(|name| *name == BOOTSTRAP_FILE || *name == LOG_DIR);

@@ -186,7 +186,8 @@ pub fn verify<F: FileSystem>(
     if names.iter().any(|name| name == LOCK_FILE) {
         let path = dir.join(LOCK_FILE);
         looking.found.remarks.push(format!(
-            "{} is there: a node has this directory open, and what it is writing may look torn; or it was killed",
+            "{} exists: either a node has this directory open, and its latest write may look \
+             torn, or a node was killed",
             path.display()
         ));
     }
@@ -258,8 +259,8 @@ impl<F: FileSystem> Looking<'_, F> {
         }
         match removed::read(self.fs, dir) {
             Ok(Some(at)) => self.found.remarks.push(format!(
-                "{}: this node was removed from the voters, which the record at offset {at} has without it, and does not join \
-                 them by itself",
+                "{}: this node was removed from the voters by the record at offset {at}, and \
+                 does not rejoin automatically",
                 dir.join(removed::FILE_NAME).display()
             )),
             Ok(None) => {}
@@ -441,7 +442,8 @@ impl<F: FileSystem> Looking<'_, F> {
         let bases_found = bases(names, segment::LOG);
         for base in bases_found.difference(&bases(names, segment::INDEX)) {
             self.found.remarks.push(format!(
-                "{} is missing: a start of ours writes it, Kafka would cut damage in this segment wrongly",
+                "{} is missing: Quorate rebuilds it at startup, but Kafka would truncate \
+                 damage in this segment incorrectly",
                 segment::path(dir, *base, segment::INDEX).display()
             ));
         }
@@ -541,7 +543,7 @@ impl<F: FileSystem> Looking<'_, F> {
     /// Zeros at the end of a segment are room for more, unless whoever made it had the time to give it back.
     fn zeros(&mut self, zeros: &Zeros) {
         let Zeros { path, position, end, len } = zeros;
-        let reason = format!("{len} zero bytes are behind the last batch");
+        let reason = format!("{len} zero bytes follow the last batch");
         if self.was_closed {
             let loss = Loss { end: self.found.log_end, bytes: 0, readable_to: None };
             self.found.damage.push(Damage {
@@ -553,7 +555,8 @@ impl<F: FileSystem> Looking<'_, F> {
             });
         } else {
             self.found.remarks.push(format!(
-                "{}, position {position}: {reason}: room for more; a start cuts them off",
+                "{}, position {position}: {reason}: this is preallocated space, which is \
+                 truncated at startup",
                 path.display()
             ));
         }
@@ -594,7 +597,7 @@ impl<F: FileSystem> Looking<'_, F> {
             Ok(entries) if epoch_checkpoint::follows(&entries, epochs, self.found.log_start) => {
                 return Ok(());
             }
-            Ok(_) => "it has other epochs than the log, and Kafka would believe it".to_owned(),
+            Ok(_) => "its epochs differ from the log's, and Kafka would trust this file".to_owned(),
             Err(reason) => reason,
         };
         self.damage(&path, reason, AtStart::Repairs);

@@ -97,7 +97,7 @@ impl Download {
         if let Some(known) = self.size
             && known != *size
         {
-            return Err(Misfit::Whole(format!("{size} bytes of size after it was {known}")));
+            return Err(Misfit::Whole(format!("the size changed from {known} to {size} bytes")));
         }
         // The wire has signed numbers.
         let is_possible = i64::try_from(*size).is_ok_and(|size| size > 0);
@@ -109,7 +109,7 @@ impl Download {
                 Ok(())
             }
             _ => Err(Misfit::Slice(format!(
-                "{} bytes at {position} of {size}, where those from {} on were asked for",
+                "received {} bytes at position {position} of {size}, but requested position {}",
                 bytes.len(),
                 self.position
             ))),

@@ -40,16 +40,17 @@ impl Replica {
         self.check_change()?;
         if let Some(there) = self.voters.voters().key(voter.id) {
             let message = match there == voter {
-                true => format!("{voter} is a voter already"),
+                true => format!("{voter} is already a voter"),
                 false => format!(
-                    "node {} is a voter already, with another directory: remove {there} first",
+                    "node {} is already a voter with another directory id: remove {there} \
+                     first",
                     voter.id
                 ),
             };
             return Err(Changed::refused(ErrorCode::DUPLICATE_VOTER, message));
         }
         if !self.outbox.is_ready(voter.id) {
-            let message = format!("{voter} was asked a moment ago: try again");
+            let message = format!("a request to {voter} is still in flight or backing off: try again");
             return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
         }
         let timeout = self.config.request_timeout;
@@ -78,10 +79,11 @@ impl Replica {
         let refused = match supported {
             Some((least, most)) if least <= version && version <= most => None,
             Some((least, most)) => Some(format!(
-                "{voter} supports kraft.version {} to {}, the cluster is at {}: run another release there",
+                "{voter} supports kraft.version {} to {}, but the cluster is at {}: run a \
+                 compatible release on that node",
                 least.0, most.0, version.0
             )),
-            None => Some(format!("{voter} does not say which levels of kraft.version it supports")),
+            None => Some(format!("{voter} does not report which levels of kraft.version it supports")),
         };
         if let Some(message) = refused {
             let refused = Changed::refused(ErrorCode::INVALID_REQUEST, message);
@@ -92,8 +94,8 @@ impl Replica {
         let late = self.late(turn.now);
         if !matches!(&self.role, Role::Leader(leader) if leader.is_caught_up(&voter, &late)) {
             let message = format!(
-                "{voter} has not caught up with the log, or does not fetch as an observer with this directory: start it, and \
-                 look at its lag with DescribeQuorum"
+                "{voter} has not caught up with the log, or is not fetching as an observer \
+                 with this directory id: start it, and check its lag with DescribeQuorum"
             );
             let refused = Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message);
             self.answer_change(turn, change.asker, refused);
@@ -123,7 +125,8 @@ impl Replica {
     ) {
         if let Some((change, request)) = self.take_probe(from) {
             let message = format!(
-                "{} cannot be asked what it supports ({why:?}): see that it runs, and that this leader reaches it there",
+                "the ApiVersions request to {} failed ({why:?}): check that the node is \
+                 running and that the leader can reach its endpoint",
                 request.voter
             );
             let refused = Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message);
@@ -149,7 +152,7 @@ pub(super) fn check_key(voter: &ReplicaKey) -> Result<(), Changed> {
         return Ok(());
     }
     let message =
-        format!("{voter} names no voter: an id that is not negative and a directory id are needed");
+        format!("{voter} is not a valid voter: a non-negative node id and a directory id are required");
     Err(Changed::refused(ErrorCode::INVALID_REQUEST, message))
 }
 
@@ -159,7 +162,8 @@ pub(super) fn default_endpoint<'a>(
     listener: &crate::ListenerName,
 ) -> Result<&'a crate::Endpoint, Changed> {
     endpoints.get(listener).ok_or_else(|| {
-        let message = format!("there is no endpoint of the listener {listener}, by which controllers speak to each other");
+        let message = format!("no endpoint was given for the listener {listener}, which controllers use to reach \
+         each other");
         Changed::refused(ErrorCode::INVALID_REQUEST, message)
     })
 }

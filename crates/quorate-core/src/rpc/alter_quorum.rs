@@ -58,16 +58,16 @@ impl Replica {
         if target.is_empty() || target.iter().any(|id| !id.is_replica()) {
             return refused(
                 ErrorCode::INVALID_REQUEST,
-                "a quorum needs voters, with ids that are not negative",
+                "a quorum needs at least one voter, and node ids must not be negative",
             );
         }
         if target.len() > MAX_TARGET {
-            return refused(ErrorCode::INVALID_REQUEST, "no quorum has so many voters");
+            return refused(ErrorCode::INVALID_REQUEST, "the target has too many voters");
         }
         if !self.voters.kraft_version().is_reconfigurable() {
             return refused(
                 ErrorCode::UNSUPPORTED_VERSION,
-                "the voters of this cluster are configured: raise kraft.version to 1 first",
+                "this cluster has a static quorum: raise kraft.version to 1 first",
             );
         }
         Ok(())
@@ -122,13 +122,14 @@ impl Replica {
         let (voter, endpoints) = match known.as_slice() {
             [] => {
                 return waits(format!(
-                    "node {id} does not fetch, or does not say where it listens: start it, or add it with its endpoint"
+                    "node {id} is not fetching or does not report its endpoint: start it, or \
+                     add it with its endpoint"
                 ));
             }
             [(voter, endpoints)] => (*voter, (*endpoints).clone()),
             several => {
                 let keys: Vec<String> = several.iter().map(|(key, _)| format!("{key}")).collect();
-                return waits(format!("{} fetch at once: stop all but one", keys.join(" and ")));
+                return waits(format!("{} are fetching with the same node id: stop all but one", keys.join(" and ")));
             }
         };
         if !leader.is_caught_up(&voter, &late) {
@@ -170,7 +171,7 @@ impl Replica {
         let live = leader.live_voters(&left, &late);
         if live < left.majority() {
             let message =
-                format!("without node {id} only {live} of {} voters are known to live", left.len());
+                format!("without node {id} only {live} of {} voters are known to be alive", left.len());
             return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
         }
         let voter = self.voters.voters().key(id).unwrap_or(ReplicaKey::new(id, None));

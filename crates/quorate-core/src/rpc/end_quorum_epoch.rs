@@ -56,7 +56,7 @@ impl Replica {
                 request.epoch,
                 request.leader,
                 &request.endpoints,
-                "a leader resigns",
+                "the leader resigned",
             )
         });
         let error = match learnt {

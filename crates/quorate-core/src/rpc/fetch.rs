@@ -143,8 +143,8 @@ impl Replica {
             leader.on_heard(replica, voters, deadline);
             if let Some(before) = before {
                 let what = format!(
-                    "voter {replica} asks from offset {offset} after it had acknowledged all below {before}: an old \
-                     Fetch came late, or it has lost its log"
+                    "voter {replica} fetches from offset {offset} after acknowledging up to \
+                     {before}: either an old Fetch arrived late, or the voter has lost its log"
                 );
                 self.odd(turn, Some(replica.id), what);
                 self.audit_regression(turn.now, replica);

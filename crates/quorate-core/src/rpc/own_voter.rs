@@ -116,7 +116,7 @@ impl Replica {
         if !is_usual {
             let why = outcome.message.as_deref().unwrap_or_default();
             let what =
-                format!("does not let this node join the voters: error {}, {why}", outcome.error.0);
+                format!("the leader rejected this node's request to join the voters with {}: {why}", outcome.error);
             let leader = self.leader();
             self.odd(turn, leader, what);
         }

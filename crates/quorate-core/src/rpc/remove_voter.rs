@@ -52,8 +52,8 @@ impl Replica {
             && leader.live_voters(&voters, &late) < voters.majority()
         {
             let message = format!(
-                "{voter} lives and the quorum needs it, while another directory fetches with its id: stop that one, or start the \
-                 voters that are down"
+                "{voter} is alive and needed for a majority, but another directory is fetching \
+                 with its node id: stop that process, or start the voters that are down"
             );
             return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
         }

@@ -47,7 +47,7 @@ impl Replica {
         if wanted == present {
             // Somebody else has asked for it a moment ago: that may still come to nothing.
             let is_committed = self.voters.kraft_version_offset() < self.high_watermark;
-            let message = "kraft.version is being raised to that level: ask again in a moment";
+            let message = "kraft.version is already being raised to that level: try again in a moment";
             return match is_committed || !present.is_reconfigurable() {
                 true => Ok(None),
                 false => Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message)),
@@ -69,12 +69,13 @@ impl Replica {
             .iter()
             .filter_map(|(id, voter)| match (voter.directory, voter.kraft_versions) {
                 (None, _) => Some(format!(
-                    "voter {id} has not told this leader its directory and what it supports: see that it runs, with a release \
-                     of Kafka from 4.1 on"
+                    "voter {id} has not reported its directory id and supported versions to \
+                     this leader: check that it is running Quorate, or Kafka 4.1 or later"
                 )),
                 (told, _) if leader.fetches_with(id).is_some_and(|directory| told != Some(directory)) => {
                     Some(format!(
-                        "voter {id} fetches with another directory than it has told this leader: ask again in a moment"
+                        "voter {id} is fetching with a different directory id than it reported \
+                         to this leader: try again in a moment"
                     ))
                 }
                 (Some(_), (least, most)) if wanted < least || most < wanted => {
@@ -82,7 +83,7 @@ impl Replica {
                 }
                 // It may have lost that directory.
                 _ if !leader.is_live(id, &self.late(now)) => {
-                    Some(format!("voter {id} has not fetched records of late: see that it runs"))
+                    Some(format!("voter {id} has not fetched records recently: check that it is running"))
                 }
                 _ => None,
             })

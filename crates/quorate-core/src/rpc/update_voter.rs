@@ -36,7 +36,7 @@ impl Replica {
         let (least, most) = kraft_versions;
         let invalid = |message: &str| Err(Changed::refused(ErrorCode::INVALID_REQUEST, message));
         if least.0 < 0 || most < least {
-            return invalid("the supported levels of kraft.version are no range");
+            return invalid("the supported kraft.version range is invalid");
         }
         default_endpoint(&endpoints, &self.config.default_listener)?;
         let high_watermark = self.check_may_change()?;
@@ -45,7 +45,7 @@ impl Replica {
             self.check_voters_committed(high_watermark)?;
         }
         if version < least || most < version {
-            return invalid("the present level of kraft.version is not supported");
+            return invalid("the voter does not support the current kraft.version");
         }
         // Differs from Kafka, which stops where somebody speaks in the leader's own name.
         if voter.id == self.config.node || !self.voters.voters().contains(&voter) {
@@ -58,7 +58,7 @@ impl Replica {
                 // Differs from Kafka, which believes anybody, and then records voters that nobody is.
                 if leader.fetches_with(voter.id).is_some_and(|known| voter.directory != Some(known))
                 {
-                    let message = "this voter fetches with another directory";
+                    let message = "the voter is fetching with a different directory id";
                     return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
                 }
                 let introduced = leader.introduced.as_ref().unwrap_or(voters);

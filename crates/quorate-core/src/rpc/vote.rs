@@ -64,7 +64,7 @@ impl Replica {
             }
         }
         if request.epoch > self.epoch {
-            self.become_unattached(turn, request.epoch, None, "a vote of a higher epoch");
+            self.become_unattached(turn, request.epoch, None, "a Vote request has a higher epoch");
         }
         if !self.is_addressed(request.voter) {
             return self.answer_vote(turn, id, (from, via), ErrorCode::INVALID_VOTER_KEY, false);
@@ -186,7 +186,7 @@ impl Replica {
             Role::Prospective(role)
                 if role.is_hinted() && role.leader == Some(from) && !response.granted =>
             {
-                self.give_up_pre_vote(turn, "the leader lives")
+                self.give_up_pre_vote(turn, "the leader is alive")
             }
             Role::Candidate(role) if role.tally.is_lost() => self.end_round(turn, Some(false)),
             _ => {
@@ -214,7 +214,7 @@ impl Replica {
             && matches!(&self.role, Role::Prospective(role) if !role.is_hinted())
             && self.can_campaign(turn.now)
         {
-            self.become_candidate(turn, "a voter has no pre-vote");
+            self.become_candidate(turn, "a voter does not support pre-vote");
         }
     }
 

@@ -16,8 +16,8 @@ use crate::role::{Change, ChangeKind, Late, Role, Stage};
 use crate::voters::VoterSet;
 
 /// What it means that a leader stopped waiting for a record that is in its log.
-const MAY_STILL_COMMIT: &str = "the new voters are in this leader's log and may still be committed: look with DescribeQuorum \
-     before asking again";
+const MAY_STILL_COMMIT: &str = "the new voter set is in this leader's log and may still be committed: check with \
+ DescribeQuorum before retrying";
 
 impl Replica {
     /// The time within which a live replica has fetched.
@@ -29,11 +29,11 @@ impl Replica {
     pub(crate) fn check_leads(&self) -> Result<(), Changed> {
         self.check_leader(self.epoch).map_err(|error| {
             let message = match self.other_leader() {
-                Some(leader) => format!("this node does not lead the quorum, node {leader} does"),
+                Some(leader) => format!("this node is not the leader (current leader: node {leader})"),
                 None if error == ErrorCode::BROKER_NOT_AVAILABLE => {
-                    "this node leads the quorum, and is shutting down: ask the next leader".into()
+                    "the leader is shutting down: retry with the next leader".into()
                 }
-                None => "this node does not lead the quorum, and knows no leader".into(),
+                None => "this node is not the leader, and no leader is known".into(),
             };
             Changed::refused(error, message)
         })
@@ -46,7 +46,7 @@ impl Replica {
             return self.check_leads().map(|()| Offset(0));
         };
         if leader.change.is_some() {
-            let message = "another change of the voters is under way: wait for its end";
+            let message = "another voter change is in progress: wait for it to finish";
             return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
         }
         self.high_watermark.ok_or_else(|| {
@@ -60,8 +60,8 @@ impl Replica {
     pub(crate) fn check_change(&self) -> Result<(), Changed> {
         let high_watermark = self.check_may_change()?;
         if !self.voters.kraft_version().is_reconfigurable() {
-            let message = "the voters of this cluster are configured, not recorded, since its kraft.version is 0: raise that to 1 \
-                           first";
+            let message = "this cluster has a static quorum (kraft.version 0): raise kraft.version to 1 \
+             first";
             return Err(Changed::refused(ErrorCode::UNSUPPORTED_VERSION, message));
         }
         self.check_voters_committed(high_watermark)
@@ -72,8 +72,8 @@ impl Replica {
         match self.voters.voters_offset() {
             Some(at) if at < high_watermark => Ok(()),
             _ => {
-                let message = "the last change of the voters is not committed yet: wait for it, and see that a majority of the \
-                               voters runs";
+                let message = "the last voter change is not committed yet: wait for it, and check that a \
+                 majority of the voters is running";
                 Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message))
             }
         }
@@ -122,10 +122,11 @@ impl Replica {
         };
         let message = match &change.stage {
             Stage::Probe(request) => {
-                format!("{} did not say in time what it supports", request.voter)
+                format!("the ApiVersions request to {} timed out", request.voter)
             }
             Stage::Appended(_) => {
-                format!("no majority of the new voters has the change yet: {MAY_STILL_COMMIT}")
+                format!("the change has not reached a majority of the new voters yet: \
+                 {MAY_STILL_COMMIT}")
             }
         };
         let outcome = Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message);
@@ -208,8 +209,8 @@ impl Replica {
         let Role::Leader(leader) = &self.role else { return None };
         let under_way = leader.change.as_ref().map(|change| -> String {
             match &change.stage {
-                Stage::Probe(request) => format!("asks {} what it supports", request.voter),
-                Stage::Appended(at) => format!("waits for the commit of the voters at offset {at}"),
+                Stage::Probe(request) => format!("requesting the supported versions of {}", request.voter),
+                Stage::Appended(at) => format!("waiting for the voter set at offset {at} to be committed"),
             }
         });
         let reassignment = leader.reassignment.as_ref();

@@ -78,7 +78,7 @@ impl Download {
         let took = now.since(self.began);
         tracing::info!(
             target: TARGET, snapshot = %self.id, bytes = self.size, ms = took.as_millis(),
-            bytes_per_second = overall(self.size, took), "the snapshot is received: looking it over"
+            bytes_per_second = overall(self.size, took), "verifying the received snapshot"
         );
     }
 }

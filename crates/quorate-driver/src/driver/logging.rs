@@ -22,9 +22,9 @@ pub(super) fn log_event(local: NodeId, event: &Event) {
             tracing::info!(target: TARGET, %to, generation, "the log was truncated");
         }
         Event::Installed { id, generation } => tracing::info!(
-            target: TARGET, snapshot = %id, generation, "a snapshot took the place of the log"
+            target: TARGET, snapshot = %id, generation, "a snapshot replaced the log"
         ),
-        Event::LogStart(start) => tracing::info!(target: TARGET, %start, "the log begins here"),
+        Event::LogStart(start) => tracing::info!(target: TARGET, %start, "the log start offset advanced"),
         Event::Role { role, epoch, reason } => {
             tracing::info!(target: TARGET, role, %epoch, reason, "role");
         }

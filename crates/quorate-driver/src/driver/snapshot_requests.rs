@@ -19,16 +19,16 @@ use crate::{Limits, SnapshotRecords};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotTaken {
     /// The state machine returned no snapshot.
-    #[error("the state machine has no snapshot to give now")]
+    #[error("the state machine cannot provide a snapshot now")]
     NotNow,
     /// Too many requests are waiting for a snapshot.
-    #[error("too many wait for a snapshot already")]
+    #[error("too many snapshot requests are pending")]
     Busy,
     /// The snapshot could not be written.
     #[error("the snapshot could not be written: {0}")]
     Failed(String),
     /// A later snapshot from the leader replaced the log meanwhile.
-    #[error("a later snapshot came from the leader meanwhile")]
+    #[error("a later snapshot was received from the leader in the meantime")]
     Overtaken,
     /// The node has stopped, or is about to.
     #[error("the node is stopping")]

@@ -135,7 +135,7 @@ impl<R: Replies> Driver<R> {
             SnapshotEvent::Failed(id, reason) => {
                 tracing::warn!(
                     target: TARGET, snapshot = %id, reason,
-                    "a snapshot was given up; it is tried again later"
+                    "a snapshot failed and will be retried later"
                 );
                 self.end_snapshot(now, Err(NotTaken::Failed(reason)));
             }
@@ -164,7 +164,7 @@ impl<R: Replies> Driver<R> {
                 }
                 SnapshotWrite::Abandon { id } => {
                     download.take_if(|download| download.id == *id);
-                    tracing::info!(target: TARGET, snapshot = %id, "snapshot given up");
+                    tracing::info!(target: TARGET, snapshot = %id, "snapshot abandoned");
                 }
             }
             self.actions.snapshot_jobs.push(SnapshotJob::Receive(write));

@@ -34,6 +34,6 @@ fn expect(_: &Plan, history: &History) -> Result<(), String> {
         format!("the leader was there {} times of 20", history.hits.len())
     })?;
     let fallbacks =
-        history.roles.iter().filter(|change| change.reason == "a voter has no pre-vote");
+        history.roles.iter().filter(|change| change.reason == "a voter does not support pre-vote");
     at_least("fallbacks", fallbacks.count(), 1)
 }

@@ -173,8 +173,8 @@ impl<W: Workload> World<'_, W> {
         // node that hears of its former leadership, a local disk error, and late messages.
         let excused = self.machines[node].past_disks > 0 && what.contains("as leader of epoch")
             || what.contains(ITS_DISK)
-            || what.starts_with("its high watermark")
-            || what.contains("an old Fetch came late");
+            || what.starts_with("the leader's high watermark")
+            || what.contains("an old Fetch arrived late");
         if !excused {
             self.fail("nothing-odd", format!("n{} refuses what {peer:?} sent: {what}", node + 1));
         }
@@ -183,9 +183,9 @@ impl<W: Workload> World<'_, W> {
     fn on_role(&mut self, node: usize, role: &'static str, epoch: Epoch, reason: &'static str) {
         self.history.roles.push(RoleChange { at: self.now, node, role, epoch, reason });
         let path = match reason {
-            "no majority fetches" => Count::CheckQuorum,
-            "a voter has no pre-vote" => Count::NoPreVote,
-            "lost the pre-vote" | "pre-vote timeout" | "the leader lives" => Count::PreVoteLost,
+            "a majority of the voters stopped fetching" => Count::CheckQuorum,
+            "a voter does not support pre-vote" => Count::NoPreVote,
+            "lost the pre-vote" | "pre-vote timeout" | "the leader is alive" => Count::PreVoteLost,
             "its oldest write is stuck" => Count::StuckResignation,
             "storage failed" => Count::DiskResignation,
             "its state machine resigned" => Count::StateMachineResigns,

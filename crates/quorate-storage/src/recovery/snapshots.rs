@@ -62,7 +62,8 @@ impl Standing {
             if a.id.offset == b.id.offset || a.id.epoch > b.id.epoch {
                 let (a, b) = (checkpoint::file_name(a.id), checkpoint::file_name(b.id));
                 let reason = format!(
-                    "{a} contradicts it: one log cannot have both; take away the one that was put here by hand"
+                    "{a} contradicts it: the two snapshots cannot come from the same log; \
+                     remove the one that was copied here manually"
                 );
                 return Err(StorageError::unreadable(&dir.join(b), "name", reason));
             }
@@ -148,7 +149,8 @@ impl Standing {
         let Some(latest) = self.latest() else { return Ok(None) };
         let foreign = |id, why: &str| {
             let reason = format!(
-                "{why}, and the log goes on to offset {}: this snapshot is of another log; move it away",
+                "{why}, and the log continues to offset {}: this snapshot belongs to another \
+                 log; move it out of the directory",
                 found.end()
             );
             Err(StorageError::unreadable(&dir.join(checkpoint::file_name(id)), "name", reason))
@@ -164,7 +166,7 @@ impl Standing {
         {
             return foreign(latest, &why);
         }
-        Ok(Some((latest, format!("{why}: this snapshot takes the place of the log"))))
+        Ok(Some((latest, format!("{why}: this snapshot replaces the log"))))
     }
 
     /// Whether the voters of the latest snapshot lack this replica, and those that it is about to replace had it. The core

@@ -119,7 +119,7 @@ impl<F: FileSystem> Drop for Part<F> {
         if !self.is_frozen
             && let Err(error) = remove_if_there(&self.fs, &self.path)
         {
-            tracing::debug!(%error, "the next start removes it");
+            tracing::debug!(%error, "cannot remove a partial snapshot; the next start removes it");
         }
     }
 }

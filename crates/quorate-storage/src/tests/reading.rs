@@ -138,7 +138,7 @@ fn a_batch_with_a_wrong_offset_or_epoch_is_not_served() {
     let position = head + 20 * size + 15;
     assert!(fs.damage(&path, position, 0));
     let error = reader.read(Offset(41), Offset(42), 0).unwrap_err().to_string();
-    assert!(error.contains("epoch 3, the log has epoch 2"), "{error}");
+    assert!(error.contains("epoch 3, but the log has epoch 2"), "{error}");
 }
 
 /// Readers beside truncations and overwrites get the old log, the new one, or nothing.

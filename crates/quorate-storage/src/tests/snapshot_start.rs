@@ -206,7 +206,7 @@ fn a_snapshot_of_another_log_replaces_nothing() {
     for (log, id, why) in cases {
         let fs = with_snapshots(with_log(&log), &[id]);
         let error = start(&fs).unwrap_err().to_string();
-        assert!(error.contains(why) && error.contains("move it away"), "{error}");
+        assert!(error.contains(why) && error.contains("move it out"), "{error}");
         fs.remove(&snapshot_file(id)).unwrap();
         assert_eq!(start(&fs).unwrap().log_end, Offset(60));
     }

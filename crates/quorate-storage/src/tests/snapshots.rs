@@ -309,8 +309,8 @@ fn batches_that_make_no_snapshot_are_refused() {
     let cases: [(&[Bytes], &str); 9] = [
         (&[control(0, &header), late.into(), control(2, &footer)], "a timestamp delta"),
         (&[], "without a snapshot footer"),
-        (&[data(0), control(1, &footer)], "no snapshot header"),
-        (&[control(0, &level(1)), control(1, &footer)], "no snapshot header"),
+        (&[data(0), control(1, &footer)], "not a snapshot header"),
+        (&[control(0, &level(1)), control(1, &footer)], "not a snapshot header"),
         (&[control(0, &header), data(1)], "without a snapshot footer"),
         (&[control(0, &header), data(2), control(3, &footer)], "begins at offset 2, not 1"),
         (
@@ -335,7 +335,7 @@ fn batches_that_make_no_snapshot_are_refused() {
     std::fs::OpenOptions::new().write(true).open(&path).unwrap().set_len(3 << 30).unwrap();
     let file = SnapshotFile::open(&fs, &path).unwrap().unwrap();
     let error = file.check(&mut |_| ()).unwrap_err().to_string();
-    assert!(error.contains("is longer than any is"), "{error}");
+    assert!(error.contains("exceeds the size limit"), "{error}");
 }
 
 /// A file with a hole before its batches: gigabytes that take no room.

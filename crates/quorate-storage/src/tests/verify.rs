@@ -128,7 +128,7 @@ fn a_start_takes_the_checkpoints_that_are_whole() {
         (&whole[..2], "without a snapshot footer"),
         (&[], "without a snapshot footer"),
         (&[control(0, &header), data(2), control(3, &footer)], "begins at offset 2, not 1"),
-        (&[data(0), control(1, &footer)], "no snapshot header"),
+        (&[data(0), control(1, &footer)], "not a snapshot header"),
     ];
     for (batches, expected) in bad {
         let (at_start, seen) = refusals(name, &batches.concat()).expect(expected);
@@ -163,7 +163,7 @@ fn a_damaged_bootstrap_file_counts_where_nothing_has_what_it_is_for() {
     for damaged in [&damaged[..], b"", &header] {
         let (at_start, reason) = look_at(&formatted(), damaged);
         assert_eq!(at_start, Some(AtStart::Refuses));
-        assert!(reason.contains("delete all that is in the directory and run"), "{reason}");
+        assert!(reason.contains("empty the directory and run"), "{reason}");
     }
 
     let with = |name: &str, content: &[u8]| {

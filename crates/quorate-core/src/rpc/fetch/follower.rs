@@ -166,7 +166,7 @@ impl Replica {
                 turn,
                 Some(from),
                 format!(
-                    "diverging at {diverging}, which cuts nothing of {}",
+                    "divergence at {diverging} would not truncate the log, which ends at {}",
                     self.log.end_and_epoch()
                 ),
             );
@@ -289,7 +289,8 @@ impl Replica {
                 self.odd(
                     turn,
                     Some(from),
-                    format!("its high watermark {theirs} is below ours, {ours}, which we keep"),
+                    format!("the leader's high watermark {theirs} is below this node's {ours} and is \
+                     ignored"),
                 );
             }
             ours => {

@@ -32,7 +32,8 @@ impl Replica {
         // Differs from Kafka, which downloads whatever it is told to, and stops if that is not ahead of its log.
         if !is_possible || id.offset <= self.committed {
             let committed = self.committed;
-            let what = format!("snapshot {id} for a log to {log_end}, committed up to {committed}");
+            let what = format!("snapshot {id} was offered for a log that ends at {log_end} and is committed up to \
+             {committed}");
             self.odd(turn, Some(from), what);
             return Handled::BackOff;
         }
@@ -41,7 +42,7 @@ impl Replica {
             return self.truncate_to(turn, from, id);
         }
         if id <= log_end {
-            self.odd(turn, Some(from), format!("snapshot {id} for a log to {log_end}"));
+            self.odd(turn, Some(from), format!("snapshot {id} was offered for a log that ends at {log_end}"));
             return Handled::BackOff;
         }
         // Storage has one at a time.
@@ -155,11 +156,11 @@ impl Replica {
             return Ok(());
         };
         let (Some(download), Some(slice)) = (&mut role.download, slice) else {
-            return Err(format!("no slice of snapshot {id}"));
+            return Err(format!("the response has no chunk of snapshot {id}"));
         };
         let known = download.id;
         if id != known {
-            return Err(format!("a slice of snapshot {id}, where {known} was asked for"));
+            return Err(format!("received a chunk of snapshot {id}, but requested {known}"));
         }
         let is_first = !download.has_begun();
         match download.accept(&slice) {

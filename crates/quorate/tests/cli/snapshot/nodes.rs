@@ -168,10 +168,10 @@ fn a_download_shows_while_it_goes_on() {
 
     process.signal(Signal::CONT).unwrap();
     assert_eq!(describe(&follower)["leaderId"], 1, "found through a node that knows no voters");
-    follower.wait_for("a snapshot took the place of the log");
+    follower.wait_for("a snapshot replaced the log");
     let log = follower.log();
     let begins = log.find("receiving a snapshot from the leader").expect("logged at its begin");
-    let ends = log.find("the snapshot is received: looking it over").expect("and at its end");
+    let ends = log.find("verifying the received snapshot").expect("and at its end");
     assert!(begins < ends && log[ends..].contains("bytes_per_second="), "{log}");
     let installed = describe(&follower);
     let own = installed["replicas"].as_array().expect("views").iter();

@@ -139,7 +139,7 @@ fn what_has_no_majority_is_called_unknown_and_may_come_about() {
     assert!(err.contains("node 2 may or may not be removed: "), "{err}");
     let log = one.log();
     assert!(log.contains("RemoveRaftVoter was requested with --force"), "{log}");
-    assert!(log.matches("the voters from now on").count() >= 3, "{log}");
+    assert!(log.matches("the voter set changed").count() >= 3, "{log}");
     three.start(&[]);
     wait_until("it has come about", || {
         let (code, out, _) = quorum("describe --json", &all);

@@ -49,7 +49,7 @@ dry run: nothing was changed
     let mut command = started("reassign --target 4,5,6", &all);
     let waits = || {
         let way = object("describe", &all)["membership"]["reassignment"].clone();
-        way["waitsFor"].as_str().is_some_and(|text| text.contains("node 6 does not fetch"))
+        way["waitsFor"].as_str().is_some_and(|text| text.contains("node 6 is not fetching"))
     };
     wait_until("it waits for node 6", waits);
     command.signal(Signal::INT).unwrap();

@@ -34,7 +34,7 @@ fn static_voters_are_recorded_while_they_run_and_stay_so() {
     // Who is down cannot say what it supports.
     cluster.end(3, End::Kill).unwrap();
     let said = refused("upgrade --timeout 1", &all);
-    let obstacle = "cannot upgrade kraft.version: voter 3 has not told this leader its directory";
+    let obstacle = "cannot upgrade kraft.version: voter 3 has not reported its directory id";
     assert!(said.contains(obstacle), "{said}");
     cluster.start(3).unwrap();
     let would = done("upgrade --dry-run", &all);
