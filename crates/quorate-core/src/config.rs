@@ -1,4 +1,4 @@
-//! What a replica is told at its start.
+//! The configuration and recovered state with which a replica starts.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -23,16 +23,18 @@ pub struct Config {
     pub default_listener: ListenerName,
     /// `controller.quorum.voters`; empty unless they are configured.
     pub static_voters: VoterSet,
-    /// `controller.quorum.bootstrap.servers`; where it is empty the static voters stand in.
+    /// `controller.quorum.bootstrap.servers`. If it is empty, the static voters are used.
     pub bootstrap_servers: Vec<Endpoint>,
-    /// Whether this replica stands for election. One that does not follows and votes, and never leads, not even as the
+    /// Whether this replica campaigns. If false, it follows and votes but never leads, even as the
     /// only voter.
     pub campaigns: bool,
-    /// `controller.quorum.auto.join.enable`: this replica joins the voters by itself (KIP-1186).
+    /// `controller.quorum.auto.join.enable`: whether to join the voters automatically (KIP-1186).
     pub auto_join: bool,
-    /// `controller.quorum.election.timeout.ms`; each election draws from it up to twice as much.
+    /// `controller.quorum.election.timeout.ms`. Each election uses a random timeout between this
+    /// value and twice this value.
     pub election_timeout: Duration,
-    /// `controller.quorum.election.backoff.max.ms`: for whom the resigned leader did not prefer.
+    /// `controller.quorum.election.backoff.max.ms`: the longest delay before a voter campaigns when
+    /// the resigning leader preferred other candidates.
     pub election_backoff_max: Duration,
     /// `controller.quorum.fetch.timeout.ms`.
     pub fetch_timeout: Duration,
@@ -40,28 +42,28 @@ pub struct Config {
     pub request_timeout: Duration,
     /// `controller.quorum.retry.backoff.ms`.
     pub retry_backoff: Duration,
-    /// `controller.quorum.append.linger.ms`: an upper bound, see `append.rs`.
+    /// `controller.quorum.append.linger.ms`: the longest time that a batch stays open.
     pub linger: Duration,
     /// `controller.quorum.fetch.max.bytes`.
     pub fetch_max_bytes: u32,
-    /// `controller.quorum.fetch.snapshot.max.bytes`: how many bytes of a snapshot are asked for at once, which is also
-    /// what a receiver holds in memory. At least one is.
+    /// `controller.quorum.fetch.snapshot.max.bytes`: the snapshot chunk size to request, which also
+    /// bounds the receiver's memory use. At least one byte is requested.
     pub fetch_snapshot_max_bytes: u32,
-    /// How long a leader lets a Fetch wait that only a new high watermark would answer, so that records which come next
-    /// find it parked: an answer without records keeps its fetcher away for a round trip.
+    /// The time for which a leader delays a Fetch response that would carry only a new high
+    /// watermark. Records appended meanwhile join that response, which saves a round trip.
     pub high_watermark_linger: Duration,
-    /// How long a leader may hold a Fetch of ours.
+    /// The longest time for which a leader may hold this replica's Fetch requests.
     pub fetch_max_wait: Duration,
-    /// The largest batch, in bytes of its encoding.
+    /// The size limit of an encoded batch, in bytes.
     pub max_batch_bytes: usize,
-    /// How many bytes a leader may have appended that are not committed.
+    /// The limit on a leader's appended but uncommitted bytes.
     pub max_uncommitted_bytes: usize,
-    /// How many Fetches a leader parks; beyond it the oldest is answered early.
+    /// The limit on parked Fetch requests. Beyond it, the leader responds to the oldest early.
     pub max_parked_fetches: usize,
-    /// How far apart the voters' campaigns lie after the leader's death has shown on the socket, at the least:
-    /// some round trips and a sync. Zero turns such hints off. See `hints.rs`.
+    /// The minimum spacing of the voters' campaigns after a leader failure is detected on the
+    /// connection. It should cover a few round trips and a sync. Zero disables this detection.
     pub hint_delay: Duration,
-    /// How long a shutdown may take before the node stops waiting for its successor.
+    /// The longest time that a shutdown waits for a new leader.
     pub shutdown_timeout: Duration,
     /// The seed of the replica's random choices, such as election timeouts. Voters with equal seeds
     /// split their votes. `quorate-node` replaces the default, 0, with a random seed.
@@ -69,7 +71,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Kafka's defaults (except the linger, which is 0) for a replica that knows nobody yet.
+    /// Creates a configuration with no peers and Kafka's defaults, except that the linger is 0.
     pub fn new(node: NodeId, directory: DirectoryId, default_listener: ListenerName) -> Config {
         Config {
             node,
@@ -99,7 +101,7 @@ impl Config {
         }
     }
 
-    /// How long a leader goes on without hearing from a majority: one and a half fetch timeouts.
+    /// The time after which a leader resigns without fetches from a majority: 1.5 fetch timeouts.
     pub fn check_quorum_timeout(&self) -> Duration {
         self.fetch_timeout * 3 / 2
     }
@@ -119,14 +121,15 @@ impl Config {
     }
 }
 
-/// What storage found in the directory.
+/// The state that storage recovered from the directory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Recovered {
     /// The quorum-state file, if there is one.
     pub election: Option<ElectionState>,
-    /// Where the voters were recorded from which this directory was removed, if it was ([`Write::Removed`](crate::io::Write)).
+    /// The offset of the Voters record that removed this directory, if any. See
+    /// [`Write::Removed`](crate::io::Write).
     pub removed_at: Option<Offset>,
-    /// The first offset of the log. Above 0 there is a snapshot that ends there or above.
+    /// The first offset of the log. If it is above 0, a snapshot ends at or after it.
     pub log_start: Offset,
     /// The log end.
     pub log_end: Offset,
@@ -136,10 +139,10 @@ pub struct Recovered {
     pub bootstrap: Vec<ControlRecord>,
     /// The control records of the log with their offsets, ascending.
     pub control: Vec<(Offset, ControlRecord)>,
-    /// The snapshots without the 0-0 checkpoint, ascending. Each ends within the log: storage has replaced a log that
-    /// its latest snapshot was ahead of.
+    /// The snapshots in ascending order, excluding the 0-0 checkpoint. Each ends within the log,
+    /// because recovery replaces a log that is behind the latest snapshot.
     pub snapshots: Vec<Snapshot>,
-    /// The control records of the latest snapshot. They count instead of the 0-0 checkpoint and all records below the
-    /// snapshot's end.
+    /// The control records of the latest snapshot. They supersede the 0-0 checkpoint and all
+    /// records below the snapshot's end.
     pub snapshot_control: Vec<ControlRecord>,
 }

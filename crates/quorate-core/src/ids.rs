@@ -1,4 +1,4 @@
-//! The field's words as types: who, when, where in the log.
+//! Types for node ids, epochs, offsets, endpoints and time.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -12,11 +12,11 @@ use core::time::Duration;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub i32);
 
-/// A leader's term: Raft's word is *term*. Zero before the first leader.
+/// A leader epoch, which Raft calls a *term*. Zero before the first leader.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(pub i32);
 
-/// A place in the log. An end offset is exclusive: it names the next record to come.
+/// A position in the log. End offsets are exclusive: they give the offset of the next record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Offset(pub i64);
 
@@ -31,16 +31,17 @@ pub struct OffsetAndEpoch {
     pub epoch: Epoch,
 }
 
-/// The uuid in `meta.properties` of a metadata log directory: which disk (KIP-853). Never zero.
+/// The UUID in `meta.properties` that identifies a metadata log directory (KIP-853). Never zero.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DirectoryId([u8; 16]);
 
-/// Who votes, and on which disk (KIP-853). Ordered by id, then directory, absent first.
+/// A replica's node id and directory id (KIP-853). Ordered by node id, then by directory id with
+/// `None` first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaKey {
     /// The replica's id.
     pub id: NodeId,
-    /// Its directory; absent where the sender does not know it or has none.
+    /// The directory id, or `None` if the sender has none or does not know it.
     pub directory: Option<DirectoryId>,
 }
 
@@ -48,7 +49,7 @@ pub struct ReplicaKey {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListenerName(Arc<str>);
 
-/// Where a replica listens: a name or address that is not resolved yet, and a port.
+/// A listener's unresolved host and port.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Endpoint {
     /// A DNS name or an IP address.
@@ -60,10 +61,10 @@ pub struct Endpoint {
 /// A replica's endpoints by listener name.
 pub type Endpoints = BTreeMap<ListenerName, Endpoint>;
 
-/// A moment on the replica's own monotonic clock, in microseconds since it started.
+/// A time on the replica's monotonic clock, in microseconds since it started.
 ///
-/// Instants are compared and never hashed: two replicas that differ in nothing but the time are one
-/// state to an explorer.
+/// Instants are excluded from hashes, so the explorer treats replicas that differ only in time as
+/// the same state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Instant(u64);
 
@@ -75,13 +76,13 @@ impl NodeId {
 }
 
 impl Epoch {
-    /// The last epoch that a replica may enter; the end of int32 is kept free (section 10, item 17).
+    /// The highest epoch that a replica may enter. It leaves a margin below the int32 limit.
     ///
-    /// Differs from Kafka: it steps past the end of int32 and stops.
+    /// Differs from Kafka, which overflows the epoch and stops.
     pub const MAX: Epoch = Epoch(i32::MAX - 1024);
 
-    /// Whether a request may move a replica from this epoch to `other`. Jumps are small in the upper
-    /// half of the range, so that one request cannot use up the epochs.
+    /// Whether a request may move a replica from this epoch to `other`. Jumps are small in the
+    /// upper half of the range, so that one request cannot use up the epochs.
     pub fn may_jump_to(self, other: Epoch) -> bool {
         const HALF: Epoch = Epoch(1 << 30);
         const ELECTIONS: i32 = 1024;
@@ -108,13 +109,14 @@ impl Epoch {
 }
 
 impl Offset {
-    /// The start of a log that never was cut.
+    /// The first offset of a new log.
     pub const ZERO: Offset = Offset(0);
 
-    /// A log cannot begin above it: the rest of int64 is kept for what is appended. No log comes near it.
+    /// The highest allowed log start. The rest of the int64 range is reserved for appends. No real
+    /// log approaches it.
     pub const MAX_START: Offset = Offset(1 << 62);
 
-    /// The offset `count` records further on. Offsets end long before int64 does.
+    /// Advances the offset by `count` records. Valid offsets stay far below the int64 limit.
     pub fn plus(self, count: usize) -> Offset {
         Offset(self.0.saturating_add(i64::try_from(count).unwrap_or(i64::MAX)))
     }
@@ -140,24 +142,25 @@ impl PartialOrd for OffsetAndEpoch {
 }
 
 impl DirectoryId {
-    /// From the 16 bytes of the wire; zero means *not given*.
+    /// Converts the 16 bytes used on the wire. Returns `None` for zero, which means unset.
     pub fn from_bytes(bytes: [u8; 16]) -> Option<DirectoryId> {
         (bytes != [0; 16]).then_some(DirectoryId(bytes))
     }
 
-    /// The 16 bytes, high ones first.
+    /// The 16 bytes in big-endian order.
     pub fn as_bytes(&self) -> &[u8; 16] {
         &self.0
     }
 }
 
 impl ReplicaKey {
-    /// A key of both parts.
+    /// Creates a key from a node id and a directory id.
     pub fn new(id: NodeId, directory: Option<DirectoryId>) -> ReplicaKey {
         ReplicaKey { id, directory }
     }
 
-    /// Whether a stored key names this replica: same id, and the same directory unless none is stored.
+    /// Whether a stored key names this replica: same id, and the same directory unless none is
+    /// stored.
     pub fn is_named_by(&self, stored: &ReplicaKey) -> bool {
         self.id == stored.id && (stored.directory.is_none() || stored.directory == self.directory)
     }
@@ -176,24 +179,24 @@ impl ListenerName {
 }
 
 impl Endpoint {
-    /// An endpoint of both parts.
+    /// Creates an endpoint from a host and a port.
     pub fn new(host: &str, port: u16) -> Endpoint {
         Endpoint { host: Arc::from(host), port }
     }
 }
 
 impl Instant {
-    /// The moment so long after the start.
+    /// Creates an instant from the time elapsed since the start.
     pub fn from_start(since_start: Duration) -> Instant {
         Instant(u64::try_from(since_start.as_micros()).unwrap_or(u64::MAX))
     }
 
-    /// How long after the start.
+    /// The time elapsed since the start.
     pub fn since_start(self) -> Duration {
         Duration::from_micros(self.0)
     }
 
-    /// How long after `earlier`; zero if it is not after it.
+    /// The time elapsed since `earlier`, saturating at zero.
     pub fn since(self, earlier: Instant) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }

@@ -1,9 +1,9 @@
-//! Everything that goes into a replica and comes out of it, on one page.
+//! The inputs and outputs of a replica.
 //!
-//! The driver calls [`Replica::step`](crate::Replica::step) with one [`Input`] after another, and then
-//! does what the [`Output`] asks: submit the writes, send the messages, notify the listeners, step
-//! again by the deadline. No item waits for another to be finished: what must wait for a write waits
-//! inside the replica, until [`Input::Durable`] reports that write.
+//! The driver calls [`Replica::step`](crate::Replica::step) for each [`Input`] and then carries out
+//! the [`Output`]: it submits the writes, sends the messages, notifies the listeners and steps
+//! again by the deadline. Output items never wait for each other. The replica holds back anything
+//! that depends on a write until [`Input::Durable`] reports that write.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -17,194 +17,196 @@ use crate::message::{
     Via,
 };
 
-/// Numbers the writes of a replica, in the order in which they are asked for. A write number never
-/// comes back, as an offset does after a truncation.
+/// The sequence number of a write. Unlike an offset, it is not reused after a truncation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct WriteId(pub u64);
 
-/// Names a request that came in, until it is answered. Chosen by the driver.
+/// Identifies an incoming request until its response is sent. Chosen by the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// Names a request that went out, until its answer or failure comes in.
+/// Identifies an outgoing request until it completes or fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CorrelationId(pub u64);
 
-/// Names a proposal, until its fate is known. Chosen by the driver.
+/// Identifies a proposal until its outcome is known. Chosen by the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId(pub u64);
 
-/// Everything that can happen to a replica.
+/// An input to a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Input {
-    /// A peer or a client asked; it is answered under the same id, perhaps much later.
+    /// A request from a peer or client. The response has the same id, and can come much later.
     Request {
-        /// For the answer.
+        /// The id that the response will carry.
         id: RequestId,
-        /// The listener that it came in on.
+        /// The listener that received the request.
         via: Via,
-        /// What it asks.
+        /// The request.
         request: Request,
     },
-    /// A peer answered a request of ours, or the network knows that it never will.
+    /// An outgoing request completed or failed.
     Response {
         /// The request.
         id: CorrelationId,
-        /// The answer.
+        /// The response, or the reason why there is none.
         response: Result<Response<Received>, Unreachable>,
     },
-    /// The local state machine asks the leader of this epoch to append these records, all or none.
+    /// The local state machine proposes records, to be appended atomically in this epoch.
     Propose {
-        /// For the outcome.
+        /// The id under which the outcome is reported.
         id: ProposalId,
-        /// The epoch in which the caller believes to lead.
+        /// The epoch in which the caller expects this replica to be the leader.
         epoch: Epoch,
         /// The values of one or more data records.
         records: Vec<Bytes>,
     },
-    /// The local state machine wants to lead no longer: leadership of this epoch ends.
+    /// The local state machine asks the leader to resign.
     Resign {
-        /// Another epoch than the present one is ignored.
+        /// The epoch to resign from. The input is ignored unless this is the current epoch.
         epoch: Epoch,
     },
     /// Every write up to and including this one is on stable media.
     Durable {
-        /// The last of them.
+        /// The last durable write.
         through: WriteId,
     },
-    /// The state machine's own snapshot is durable in the directory. It holds committed records alone and ends where a
-    /// batch does. One that is not newer than the latest is ignored.
+    /// A local snapshot has become durable. It holds only committed records and ends at a batch
+    /// boundary. Ignored unless it is newer than the latest snapshot.
     SnapshotFrozen {
         /// The snapshot.
         snapshot: Snapshot,
     },
-    /// The log may begin at the end of this snapshot: what is below is to be cleaned (KIP-630). Ignored unless the directory
-    /// has exactly this one, and it lies above the present start; else [`Write::MoveStart`] follows.
+    /// Requests that the log start advance to the end of this snapshot (KIP-630). Results in a
+    /// [`Write::MoveStart`] if the snapshot exists and ends above the current log start, and is
+    /// ignored otherwise.
     MoveLogStart {
         /// The snapshot.
         to: OffsetAndEpoch,
     },
-    /// Storage is at what was received of a snapshot up to here, or has written it, perhaps without a sync: the next slice may
-    /// come. If it cannot be written after all, [`Input::SnapshotReceived`] tells.
+    /// Storage is writing or has written the download up to this position, possibly without a sync,
+    /// and can accept the next chunk. [`Input::SnapshotReceived`] reports a failed write.
     SnapshotStored {
-        /// Which snapshot.
+        /// The snapshot id.
         id: OffsetAndEpoch,
-        /// So many bytes from its begin on.
+        /// The number of bytes from the start of the snapshot.
         through: u64,
     },
-    /// How receiving a snapshot ended; one report for each [`SnapshotWrite::Finish`], at the latest then.
+    /// The result of a snapshot download. Each [`SnapshotWrite::Finish`] has one such report, which
+    /// can come earlier if the download fails.
     SnapshotReceived {
-        /// Which snapshot.
+        /// The snapshot id.
         id: OffsetAndEpoch,
-        /// It is whole, right and durable under its name; or why it is not.
+        /// The snapshot, verified and durable under its final name, or the reason for the failure.
         result: Result<ReceivedSnapshot, String>,
     },
-    /// Storage is in trouble.
+    /// Storage has a problem.
     Storage(StorageTrouble),
-    /// The operator wants this node to leave in good order.
+    /// The operator requested a graceful shutdown.
     Shutdown,
-    /// A deadline has passed, or nothing has: look at the clock.
+    /// Runs any expired timers.
     Tick,
 }
 
-/// What can be wrong with storage.
+/// A storage problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StorageTrouble {
-    /// A write or a sync failed. That is final: the store is closed, and nothing more is promised.
+    /// A write or sync failed. The store is closed permanently, and nothing more is acknowledged.
     Failed,
 }
 
-/// What steps ask of the world, one after another. No item waits for another to finish.
+/// The work produced by one or more steps. No item waits for another to finish.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Output {
-    /// For storage: in this order, after every earlier write.
+    /// Writes for storage, to be done in order after all earlier writes.
     pub writes: Vec<(WriteId, Write)>,
-    /// For what receives snapshots: in this order, beside the writes of the log.
+    /// Writes for the snapshot worker, to be done in order and independently of log writes.
     pub snapshot_writes: Vec<SnapshotWrite>,
-    /// For the network: send now. It may lose, delay, repeat or reorder them.
+    /// Messages to send now. The network may lose, delay, duplicate or reorder them.
     pub messages: Vec<Message>,
-    /// For the listeners: in this order.
+    /// Events to deliver to the listeners, in order.
     pub events: Vec<Event>,
-    /// Step again by this time, whatever else happens, and why. Of several steps the last one counts.
+    /// The latest time for the next step, and its purpose. Each step replaces this value.
     pub deadline: Option<(Instant, Timeout)>,
 }
 
-/// A write. The table of barriers is in `quorate-storage/src/lib.rs`: all but [`Write::Append`] are durable before
-/// any later write touches a file; appends in a row share a sync.
+/// A write to storage. Every write except [`Write::Append`] is durable before a later write touches
+/// a file. Consecutive appends share a sync. `quorate-storage` documents the barriers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Write {
     /// Replace the quorum-state file.
     ElectionState(ElectionState),
     /// Append one batch at the log end.
     Append(Batch),
-    /// Cut the log so that it ends here.
+    /// Truncate the log.
     Truncate {
         /// The new log end.
         to: Offset,
     },
-    /// Empty the log; it begins and ends where this snapshot does, which is durable in the directory (KIP-630). Older
-    /// snapshots are not needed any more.
+    /// Replace the log with an empty one that starts at the end of this durable snapshot (KIP-630).
+    /// Older snapshots become obsolete.
     Install {
         /// The snapshot.
         id: OffsetAndEpoch,
     },
-    /// Remember, or forget, that this directory was removed from the voters by a record at this offset: it must not join them
-    /// again by itself, and the log will not know of it for ever.
+    /// Store or clear the offset of the record that removed this directory from the voters. The
+    /// marker prevents an automatic rejoin even after the log has dropped that record.
     Removed(Option<Offset>),
-    /// The log begins here now: segments and snapshots wholly below may go. The snapshot of this name stays.
+    /// Advance the log start. Segments and snapshots entirely below it can be deleted. The snapshot
+    /// that ends there is kept.
     MoveStart {
         /// The snapshot that ends at the new log start.
         to: OffsetAndEpoch,
     },
 }
 
-/// A snapshot in the directory (KIP-630): all records below its end offset, in a form of their own. The 0-0 checkpoint
-/// is none.
+/// A snapshot in the directory (KIP-630): the state that results from all records below its end
+/// offset. The 0-0 checkpoint does not count as a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Snapshot {
     /// The end offset, and the epoch of the record before it.
     pub id: OffsetAndEpoch,
-    /// How many bytes the file has.
+    /// The file size in bytes.
     pub size: u64,
 }
 
-/// What becomes of a snapshot that is being received: one at a time, in a lane of its own, so that neither votes nor
-/// appends wait for it.
+/// A write for a snapshot download. One download runs at a time, on a separate worker so that it
+/// delays no vote or append.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum SnapshotWrite {
-    /// Bytes of this snapshot follow. Whatever was received of another, or of this one before, is dropped.
+    /// Start a download, discarding any earlier partial download.
     Begin {
-        /// Which snapshot.
+        /// The snapshot id.
         id: OffsetAndEpoch,
-        /// How many bytes it will have. Nothing may be reserved for it: it is a peer's claim.
+        /// The size in bytes that the peer claims. It is untrusted: do not allocate space from it.
         size: u64,
     },
-    /// The next bytes. [`Input::SnapshotStored`] tells when there is room for more.
+    /// Store the next chunk. [`Input::SnapshotStored`] reports when another can be accepted.
     Append {
-        /// Which snapshot.
+        /// The snapshot id.
         id: OffsetAndEpoch,
-        /// Where they begin: at the end of those before.
+        /// The position of the chunk, which is the end of the previous one.
         position: u64,
         /// The bytes, at least one.
         bytes: Bytes,
     },
-    /// All bytes are there: verify every batch, make it durable under its name, and tell by
-    /// [`Input::SnapshotReceived`], even if an [`SnapshotWrite::Abandon`] follows.
+    /// The download is complete. Verify every batch, make the file durable under its final name and
+    /// report [`Input::SnapshotReceived`], even if a [`SnapshotWrite::Abandon`] follows.
     Finish {
-        /// Which snapshot.
+        /// The snapshot id.
         id: OffsetAndEpoch,
     },
-    /// It is not wanted any more: remove what there is of it, the finished file too.
+    /// Cancel the download and delete its file, even if it is finished.
     Abandon {
-        /// Which snapshot.
+        /// The snapshot id.
         id: OffsetAndEpoch,
     },
 }
 
-/// A snapshot that came from a leader, verified.
+/// A verified snapshot from a leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ReceivedSnapshot {
-    /// How many bytes the file has.
+    /// The file size in bytes.
     pub size: u64,
     /// The kraft.version and the voters in it.
     pub control: Vec<ControlRecord>,
@@ -217,7 +219,7 @@ pub struct ElectionState {
     pub epoch: Epoch,
     /// Its leader, once known.
     pub leader: Option<NodeId>,
-    /// The replica that got this one's vote.
+    /// The candidate that this replica voted for.
     pub voted: Option<ReplicaKey>,
     /// Selects the file's version: 0, or 1 from kraft.version 1 on.
     pub kraft_version: KRaftVersion,
@@ -225,14 +227,14 @@ pub struct ElectionState {
     pub voters: Vec<NodeId>,
 }
 
-/// A batch to append: what the core knows of it.
+/// The core's view of a batch to append.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Batch {
     /// The offset of its first record.
     pub base: Offset,
     /// The offset after its last record.
     pub end: Offset,
-    /// The epoch of the leader that made it.
+    /// The epoch of the leader that created the batch.
     pub epoch: Epoch,
     /// The exact length of its encoding in bytes.
     pub encoded_len: usize,
@@ -240,72 +242,72 @@ pub struct Batch {
     pub content: Content,
 }
 
-/// The records of a batch. Whatever is not encoded yet is encoded once, by the driver.
+/// The records of a batch. The driver encodes them once, unless they are already encoded.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Content {
     /// Values of data records that this leader appends.
     Data(Vec<Bytes>),
     /// Control records that this leader appends.
     Control(Vec<ControlRecord>),
-    /// A batch as a leader encoded it.
+    /// A batch that a leader has already encoded.
     Encoded(Bytes),
 }
 
-/// What the network is to send.
+/// A message to send.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Message {
     /// A request to a peer.
     Request {
-        /// To whom.
+        /// The destination.
         to: Destination,
-        /// For the answer.
+        /// The id that the response will carry.
         id: CorrelationId,
         /// The request.
         request: Request,
     },
-    /// The answer to [`Input::Request`].
+    /// The response to an [`Input::Request`].
     Response {
         /// The request.
         id: RequestId,
-        /// The answer.
+        /// The response.
         response: Response<LogRange>,
     },
 }
 
-/// A peer as a destination.
+/// The peer to which a request is sent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Destination {
-    /// Its id, or a negative number: [`Destination::LEADER`], or from -2 down a bootstrap server. One request at a time goes to
-    /// each.
+    /// The peer's node id, [`Destination::LEADER`], or -2 and below for bootstrap servers. Each id
+    /// has at most one request in flight.
     pub id: NodeId,
-    /// Where it listens.
+    /// The peer's endpoint.
     pub endpoint: Endpoint,
 }
 
 impl Destination {
-    /// The leader, for what this replica wants the voter set to say of itself: on a connection of its own, so that no Fetch
-    /// waits behind it.
+    /// The leader, as the destination of requests about this replica's own voter entry. They use a
+    /// separate connection so that they do not delay a Fetch.
     pub const LEADER: NodeId = NodeId(-1);
 }
 
-/// What listeners learn.
+/// A notification for listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Event {
-    /// Everything below is committed. Comes once for each advance beyond the snapshot that the log starts on, never goes back.
+    /// All records below this offset are committed. Reported once for each advance beyond the
+    /// snapshot at the log start. The offset never decreases.
     HighWatermark(Offset),
-    /// The epoch or its leader changed. `leader` is this node itself only from the moment on at which it
-    /// may append.
+    /// The epoch or its leader changed. `leader` names this node only once it may append.
     Leader {
         /// The epoch.
         epoch: Epoch,
         /// Its leader, once known.
         leader: Option<NodeId>,
     },
-    /// The records of this proposal are in the leader's log and now either become committed or not. All
-    /// proposals of the epoch that are appended but not committed when `Leader` reports another leader or
-    /// epoch have an unknown outcome: they may still commit, each at most once.
+    /// The proposal's records are in the leader's log, but are not committed yet. If `Leader`
+    /// reports another leader or epoch first, their outcome is unknown: they may still be
+    /// committed, at most once.
     Appended {
-        /// Which proposal.
+        /// The proposal id.
         id: ProposalId,
         /// Its first offset.
         base: Offset,
@@ -314,29 +316,29 @@ pub enum Event {
         /// The epoch.
         epoch: Epoch,
     },
-    /// Nothing of this proposal was appended, nor will be.
+    /// The proposal was rejected. None of its records will be appended.
     NotAppended {
-        /// Which proposal.
+        /// The proposal id.
         id: ProposalId,
-        /// Why.
+        /// The reason.
         reason: NotAppended,
     },
-    /// The log was cut: records at and above this offset, none of them committed, are gone.
+    /// The log was truncated. The removed records, from this offset on, were uncommitted.
     Truncated {
         /// The new log end.
         to: Offset,
         /// The log's new generation, see [`LogRange`].
         generation: u64,
     },
-    /// The log was replaced by this snapshot, whose records are committed: the state machine is to load it. The high
-    /// watermark is at its end from now on.
+    /// A snapshot of committed records replaced the log, and the state machine must load it. The
+    /// high watermark moves to the snapshot's end.
     Installed {
         /// The snapshot; the log begins and ends at its offset.
         id: OffsetAndEpoch,
         /// The log's new generation, see [`LogRange`].
         generation: u64,
     },
-    /// The log begins here from now on.
+    /// The log start advanced to this offset.
     LogStart(OffsetAndEpoch),
     /// The role changed, for logs and metrics.
     Role {
@@ -344,56 +346,57 @@ pub enum Event {
         role: &'static str,
         /// The epoch.
         epoch: Epoch,
-        /// What made it change.
+        /// The reason for the change.
         reason: &'static str,
     },
-    /// An election round ended: one line of the log.
+    /// An election round ended. For logging.
     Round(ElectionRound),
-    /// Committed data would be lost if this replica went on: it votes and fetches no more.
+    /// Continuing would lose committed data, so this replica has stopped voting and fetching.
     IntegrityFault(IntegrityFault),
-    /// Something odd came from a peer and was refused or ignored: one line of the log.
+    /// An unexpected message from a peer was rejected or ignored. For logging.
     Refused {
-        /// The peer's id as it gave it, if it did.
+        /// The node id that the peer claimed, if any.
         peer: Option<NodeId>,
-        /// What was wrong.
+        /// A description of the problem.
         what: String,
     },
-    /// A shutdown that was asked for is complete: nobody waits for this node.
+    /// The requested shutdown is complete, and the node can exit.
     ShutDown,
 }
 
-/// Why a proposal was not appended.
+/// The reason why a proposal was not appended.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum NotAppended {
     /// This node does not lead the epoch.
     NotLeader {
-        /// The present epoch.
+        /// The current epoch.
         epoch: Epoch,
         /// Its leader, once known.
         leader: Option<NodeId>,
     },
-    /// As much as is allowed is appended and not yet committed.
+    /// The limit on uncommitted bytes has been reached.
     QueueFull,
-    /// The records do not fit one batch; the limit in bytes.
+    /// The records do not fit into one batch.
     TooLarge {
-        /// What the records would take.
+        /// The encoded size of the records in bytes.
         bytes: usize,
-        /// What a batch may take.
+        /// The batch size limit in bytes.
         limit: usize,
     },
-    /// There are no records, or one of them is empty, which no reader of the log would take.
+    /// There are no records, or a record is empty. Readers of the log reject empty records.
     Empty,
 }
 
-/// Evidence that committed data were lost somewhere: the leader that this replica follows says, in its
-/// own epoch, that this log parts from its own below the high watermark.
+/// Evidence that committed data was lost: the current leader reports, in its own epoch, that this
+/// replica's log diverges below the high watermark.
 ///
-/// Differs from Kafka, which stops the process: this replica stays up, takes no part, and says why.
+/// Differs from Kafka, which stops the process. This replica keeps running and reports the fault,
+/// but no longer participates in the quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct IntegrityFault {
-    /// The leader that said so.
+    /// The leader that reported the divergence.
     pub leader: NodeId,
-    /// In which epoch.
+    /// The leader's epoch.
     pub epoch: Epoch,
     /// Where the logs diverge. Equals `log_end` if they differ at an unknown offset below it.
     pub diverging: OffsetAndEpoch,
@@ -403,28 +406,28 @@ pub struct IntegrityFault {
     pub log_end: OffsetAndEpoch,
 }
 
-/// What a deadline is for.
+/// The purpose of a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Timeout {
-    /// An open batch is to be cut: now, once the driver has nothing more to step.
+    /// The open batch must be sealed as soon as the driver has no more inputs.
     Linger,
     /// A voter without a leader campaigns.
     Election,
-    /// A follower has not fetched.
+    /// A follower's fetch timeout expires.
     Fetch,
     /// A leader has not heard from a majority.
     CheckQuorum,
-    /// A leader announces itself to those that do not fetch.
+    /// A leader announces itself to voters that are not fetching.
     BeginQuorumEpoch,
-    /// A parked Fetch is answered.
+    /// A parked Fetch is due for its response.
     ParkedFetch,
-    /// A change of the voters has taken too long, or the next one towards a target may be tried.
+    /// A voter change times out, or the next step of a reassignment can be tried.
     VoterChange,
-    /// A follower tells its leader what has changed about it, or that it wants to be a voter.
+    /// A follower asks the leader to update its voter entry, or to add it as a voter.
     OwnVoter,
-    /// A request was not answered.
+    /// A request times out.
     Request,
-    /// A peer may be asked again.
+    /// The retry backoff for a peer ends.
     Backoff,
     /// A leader's oldest unfinished write is too old.
     StuckWrite,

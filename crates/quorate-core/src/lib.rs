@@ -1,10 +1,11 @@
-//! KRaft as a state machine: no I/O, no clock, no threads.
+//! KRaft as a deterministic state machine, without I/O, a clock or threads.
 //!
-//! A [`Replica`] is a value. It is told what happened and when, and says what it wants done: see
-//! [`io`] for the whole boundary. The same inputs give the same outputs.
+//! A [`Replica`] takes inputs with their times, and returns the writes, messages and events to
+//! carry out. [`io`] defines this interface. The same inputs always give the same outputs. To embed
+//! a quorum in a program, use `quorate-node`.
 //!
-//! Sources: KIP-595 (the protocol), KIP-630 (snapshots), KIP-853 (voters in the log), KIP-996 (pre-vote), KIP-1166 (the
-//! high watermark in Fetch).
+//! The crate implements KIP-595 (the protocol), KIP-630 (snapshots), KIP-853 (dynamic voters),
+//! KIP-996 (pre-vote) and KIP-1166 (the high watermark in Fetch).
 
 #![no_std]
 #![forbid(unsafe_code)]

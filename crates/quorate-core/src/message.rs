@@ -1,8 +1,8 @@
 //! The Raft RPCs as flat domain types (KIP-595, KIP-853, KIP-996).
 //!
-//! Kafka's messages nest one topic with one partition and exist in many versions; that is the edge's
-//! business. The edge also checks what needs no state: the cluster id, that the partition is ours,
-//! and that record batches are whole (CRC, bounds). What it passes on may still hold any number.
+//! The RPC layer handles Kafka's message versions and its nesting of topics and partitions. It also
+//! does the stateless checks: the cluster id, the partition, and the CRC and bounds of record
+//! batches. Numeric fields are not validated there, and can hold any value.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -19,7 +19,7 @@ use crate::ids::{
 use crate::io::Snapshot;
 use crate::voters::VoterSet;
 
-/// Kafka's error codes, as far as the Raft RPCs use them.
+/// The Kafka error codes that the Raft RPCs use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ErrorCode(pub i16);
 
@@ -71,7 +71,7 @@ impl core::fmt::Display for ErrorCode {
     }
 }
 
-/// A request from one replica, or from a tool, to another.
+/// A request to a replica from a peer or a tool.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Request {
     /// Vote, key 52.
@@ -90,56 +90,60 @@ pub enum Request {
     RemoveVoter(ReplicaKey),
     /// UpdateRaftVoter, key 82.
     UpdateVoter(UpdateVoterRequest),
-    /// ApiVersions, key 18: what a new voter supports. The edge answers it.
+    /// ApiVersions, key 18, to check the versions that a new voter supports. The RPC layer
+    /// responds.
     ApiVersions,
-    /// UpdateFeatures, key 57, for kraft.version alone.
+    /// UpdateFeatures, key 57, for kraft.version only.
     UpdateKRaftVersion(UpdateKRaftVersionRequest),
-    /// AlterQuorum of KIP-595: the voters' ids as they are to be in the end, or nothing more to be changed. Quorate's private
-    /// API.
+    /// AlterQuorum from KIP-595: sets the target voter ids, or cancels the reassignment. A private
+    /// Quorate API.
     AlterQuorum(Option<BTreeSet<NodeId>>),
     /// DescribeQuorum, key 55.
     DescribeQuorum,
-    /// What this replica itself believes; Quorate's private API.
+    /// Requests the replica's local view. A private Quorate API.
     DescribeReplica,
 }
 
-/// An answer to a [`Request`]. `R` is how records travel: out as a [`LogRange`], in as [`Received`].
+/// The response to a [`Request`]. `R` represents the records: [`LogRange`] in outgoing responses
+/// and [`Received`] in incoming ones.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Response<R: Payload> {
-    /// To Vote.
+    /// A Vote response.
     Vote(VoteResponse),
-    /// To BeginQuorumEpoch.
+    /// A BeginQuorumEpoch response.
     BeginQuorumEpoch(QuorumEpochResponse),
-    /// To EndQuorumEpoch.
+    /// An EndQuorumEpoch response.
     EndQuorumEpoch(QuorumEpochResponse),
-    /// To Fetch.
+    /// A Fetch response.
     Fetch(FetchResponse<R>),
-    /// To FetchSnapshot.
+    /// A FetchSnapshot response.
     FetchSnapshot(FetchSnapshotResponse<R::Slice>),
-    /// To AddRaftVoter.
+    /// An AddRaftVoter response.
     AddVoter(Changed),
-    /// To RemoveRaftVoter.
+    /// A RemoveRaftVoter response.
     RemoveVoter(Changed),
-    /// To UpdateRaftVoter.
+    /// An UpdateRaftVoter response.
     UpdateVoter(UpdateVoterResponse),
-    /// To ApiVersions: the levels of kraft.version that the node supports, both inclusive, if it names any.
+    /// An ApiVersions response: the inclusive range of supported kraft.version levels, if reported.
     ApiVersions(Option<(KRaftVersion, KRaftVersion)>),
-    /// To UpdateFeatures.
+    /// An UpdateFeatures response.
     UpdateKRaftVersion(Changed),
-    /// To AlterQuorum: whether the leader has taken it up. How it goes on is in its description.
+    /// An AlterQuorum response: whether the leader accepted the target. The leader's description
+    /// reports the progress.
     AlterQuorum(Changed),
-    /// To DescribeQuorum: who is behind, or why this node cannot tell.
+    /// A DescribeQuorum response: the replicas' progress, or an error.
     DescribeQuorum(Result<QuorumDescription, ErrorCode>),
-    /// To DescribeReplica.
+    /// A DescribeReplica response.
     DescribeReplica(alloc::boxed::Box<ReplicaDescription>),
-    /// To any request that is refused as a whole: an error at the top level, and nothing else. A Java peer
-    /// backs off after it. Incoming ones are [`Unreachable::TopLevel`].
+    /// A response with only a top-level error, which rejects the whole request. A Java peer backs
+    /// off after it. An incoming one is reported as [`Unreachable::TopLevel`].
     TopLevel(ErrorCode),
 }
 
-/// What answers carry: out as a description that the driver fills with bytes, in as the bytes that came.
+/// The data in a response. Outgoing responses hold a range for the driver to read, and incoming
+/// responses hold the received bytes.
 pub trait Payload: Clone + Debug + Eq + Hash {
-    /// How a piece of a snapshot travels the same way.
+    /// The corresponding representation of a snapshot chunk.
     type Slice: Clone + Debug + Eq + Hash;
 }
 
@@ -151,66 +155,66 @@ impl Payload for Received {
     type Slice = SnapshotSlice;
 }
 
-/// Why a request has no usable answer, as far as the network can tell.
+/// The reason why a request has no usable response, as seen by the network layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Unreachable {
-    /// The peer's host did not accept the connection: nothing listens there.
+    /// The connection was refused: nothing is listening at the endpoint.
     Refused,
-    /// The connection was reset or ended while the answer was awaited.
+    /// The connection was reset or closed before the response arrived.
     Reset,
-    /// No answer, or no connection, within the time that the network allows; or no such host.
+    /// The connection attempt or the request timed out, or the host name did not resolve.
     TimedOut,
     /// The peer lists no version of this API that can carry the request.
     UnsupportedVersion,
-    /// The peer's answer has this error at its top level.
+    /// The response has this top-level error.
     TopLevel(ErrorCode),
-    /// The peer's answer does not decode, or speaks of another partition.
+    /// The response cannot be decoded, or is for another partition.
     Malformed,
 }
 
-/// The epoch of the node that answers, its leader, and where that leader listens.
+/// The responding node's epoch, with the leader and its endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct CurrentLeader {
-    /// The answering node's epoch.
+    /// The responding node's epoch.
     pub epoch: Epoch,
     /// The leader of that epoch, once known.
     pub leader: Option<NodeId>,
-    /// The leader's endpoint under the listener that the request came in on.
+    /// The leader's endpoint for the listener that received the request.
     pub endpoint: Option<Endpoint>,
 }
 
-/// Asks for a vote, or before that whether one would be granted (KIP-996).
+/// A request for a vote or pre-vote (KIP-996).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct VoteRequest {
-    /// The replica that is asked; absent below version 1.
+    /// The intended recipient. Absent below version 1.
     pub voter: Option<ReplicaKey>,
-    /// The asking replica; its id may be any number.
+    /// The candidate. Its id is not validated.
     pub replica: ReplicaKey,
-    /// The asking replica's epoch.
+    /// The candidate's epoch.
     pub epoch: Epoch,
     /// Its log end and the epoch of its last record.
     pub log_end: OffsetAndEpoch,
-    /// Whether this only asks how a vote would go.
+    /// Whether this is a pre-vote.
     pub pre_vote: bool,
 }
 
-/// How a vote was decided.
+/// A Vote response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct VoteResponse {
     /// Partition-level error.
     pub error: ErrorCode,
-    /// The answering node's epoch and leader.
+    /// The responding node's epoch and leader.
     pub current: CurrentLeader,
     /// Whether the vote is granted.
     pub granted: bool,
 }
 
-/// A leader announces itself to a voter that does not fetch.
+/// A leader's announcement to a voter that is not fetching.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BeginQuorumEpochRequest {
-    /// The voter that is meant; absent below version 1.
+    /// The intended recipient. Absent below version 1.
     pub voter: Option<ReplicaKey>,
-    /// The leader; may be any number.
+    /// The leader's id, not validated.
     pub leader: NodeId,
     /// Its epoch.
     pub epoch: Epoch,
@@ -218,111 +222,112 @@ pub struct BeginQuorumEpochRequest {
     pub endpoints: Endpoints,
 }
 
-/// A leader gives up its epoch.
+/// A leader's notice of resignation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct EndQuorumEpochRequest {
-    /// The leader that resigns; may be any number.
+    /// The resigning leader's id, not validated.
     pub leader: NodeId,
     /// The epoch that ends.
     pub epoch: Epoch,
-    /// Who should succeed, best first.
+    /// The preferred successors, best first.
     pub preferred_candidates: Vec<ReplicaKey>,
     /// The resigning leader's endpoints; empty below version 1 and from Java.
     pub endpoints: Endpoints,
 }
 
-/// To BeginQuorumEpoch and EndQuorumEpoch.
+/// A BeginQuorumEpoch or EndQuorumEpoch response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct QuorumEpochResponse {
     /// Partition-level error.
     pub error: ErrorCode,
-    /// The answering node's epoch and leader.
+    /// The responding node's epoch and leader.
     pub current: CurrentLeader,
 }
 
-/// Asks a leader for records from an offset, and so acknowledges all below it.
+/// A request for records from an offset. It acknowledges all records below that offset.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FetchRequest {
     /// The fetching replica; id -1 for an anonymous observer.
     pub replica: ReplicaKey,
     /// The fetcher's epoch.
     pub epoch: Epoch,
-    /// The first offset wanted, the fetcher's log end.
+    /// The fetch offset, which is the fetcher's log end.
     pub offset: Offset,
     /// The epoch of the record before it.
     pub last_fetched_epoch: Epoch,
-    /// How long the answer may wait for news. Negative is malformed.
+    /// The longest time that the leader may wait for new data. A negative value is invalid.
     pub max_wait_ms: i32,
-    /// How many bytes of records the fetcher wants at most; one batch comes in any case.
+    /// The size limit of the records in bytes. The first batch is returned even if it is larger.
     pub max_bytes: i32,
     /// The fetcher's high watermark (KIP-1166).
     pub high_watermark: FetcherHighWatermark,
-    /// Where an observer listens that may become a voter: so its id alone says whom to add. Kafka's say nothing.
+    /// The endpoints of an observer that may become a voter, so that it can be added by id alone.
+    /// Kafka does not send them.
     pub endpoints: Endpoints,
 }
 
-/// What a fetcher says of its high watermark (KIP-1166).
+/// The high watermark that a fetcher reports (KIP-1166).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FetcherHighWatermark {
-    /// Below Fetch 18: nothing is said, and a parked Fetch is not answered for its sake.
+    /// Not reported (Fetch below version 18). A new high watermark does not complete a parked
+    /// Fetch.
     Unsaid,
-    /// The fetcher does not know one.
+    /// The fetcher does not know the high watermark.
     Unknown,
-    /// The fetcher knows this one.
+    /// The fetcher's high watermark.
     Known(Offset),
 }
 
-/// To Fetch.
+/// A Fetch response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FetchResponse<R> {
     /// Partition-level error.
     pub error: ErrorCode,
-    /// The answering node's epoch and leader.
+    /// The responding node's epoch and leader.
     pub current: CurrentLeader,
     /// The leader's high watermark; absent while it is unknown, and in errors.
     pub high_watermark: Option<Offset>,
-    /// Where the answering node's log starts.
+    /// The responding node's log start offset.
     pub log_start: Option<Offset>,
-    /// What the leader has for the fetcher.
+    /// The result of a fetch.
     pub outcome: FetchOutcome<R>,
 }
 
-/// What a leader has for a fetcher.
+/// The result of a fetch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum FetchOutcome<R> {
-    /// Records from the asked offset on, perhaps none.
+    /// Zero or more records, starting at the fetch offset.
     Records(R),
-    /// The logs part: the largest epoch not above the asked one, and where it ends.
+    /// The logs diverge. Holds the largest epoch not above the last fetched epoch, and its end.
     Diverging(OffsetAndEpoch),
-    /// The asked offset is gone; this snapshot holds what was there.
+    /// The fetch offset is no longer in the log. The fetcher needs this snapshot.
     Snapshot(OffsetAndEpoch),
 }
 
-/// A piece of the log that the driver puts into a Fetch answer: whole batches, the first of them
-/// starting at `from`.
+/// A range of whole batches, starting at `from`, that the driver reads into a Fetch response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LogRange {
     /// The first offset.
     pub from: Offset,
-    /// The end; equal to `from` if there is nothing.
+    /// The end offset. Equals `from` if the range is empty.
     pub to: Offset,
-    /// As many bytes at most, but one batch in any case.
+    /// The size limit of the records in bytes. The first batch is returned even if it is larger.
     pub max_bytes: u32,
-    /// How often the log had been truncated or replaced. If the log has moved on when the bytes are read, the
-    /// answer becomes NOT_LEADER_OR_FOLLOWER.
+    /// The number of times that the log had been truncated or replaced. If it has changed when the
+    /// batches are read, the response becomes NOT_LEADER_OR_FOLLOWER.
     pub generation: u64,
 }
 
-/// Records of a Fetch answer, checked at the edge: whole batches with right CRCs.
+/// The records of a Fetch response: complete batches whose CRCs the RPC layer has checked.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Received {
-    /// The batches up to the first that is not whole or not right.
+    /// The batches before the first incomplete or invalid one.
     pub batches: Vec<ReceivedBatch>,
-    /// What was wrong with the rest, if it was more than cut short.
+    /// The reason why the rest was rejected, unless it was merely incomplete.
     pub rejected: Option<String>,
 }
 
-/// One record batch as it came.
+/// A received record batch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ReceivedBatch {
     /// The offset of its first record.
@@ -331,22 +336,22 @@ pub struct ReceivedBatch {
     pub end: Offset,
     /// Its `partitionLeaderEpoch`.
     pub epoch: Epoch,
-    /// The encoded batch, header and all.
+    /// The encoded batch, including its header.
     pub bytes: Bytes,
     /// The control records in it that the core reads, with their offsets.
     pub control: Vec<(Offset, ControlRecord)>,
 }
 
-/// A record that steers the quorum itself (KIP-595, KIP-630, KIP-853).
+/// A control record of the Raft layer (KIP-595, KIP-630, KIP-853).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ControlRecord {
     /// The first record of every epoch.
     LeaderChange {
-        /// Who leads.
+        /// The new leader.
         leader: NodeId,
         /// All voters.
         voters: Vec<NodeId>,
-        /// Who granted its vote.
+        /// The voters that granted their votes.
         granting: Vec<NodeId>,
     },
     /// The feature level of the quorum itself.
@@ -355,14 +360,16 @@ pub enum ControlRecord {
     Voters(VoterSet),
     /// Opens a snapshot.
     SnapshotHeader {
-        /// When the last record that it contains was appended, in milliseconds since 1970.
+        /// The append time of the last log record that the snapshot covers, in milliseconds since
+        /// 1970.
         last_contained_log_timestamp: i64,
     },
     /// Closes a snapshot.
     SnapshotFooter,
 }
 
-/// The level of the feature `kraft.version` (KIP-853): 0 for static voters, 1 for voters in the log.
+/// The level of the feature `kraft.version` (KIP-853): 0 for static voters, 1 for voters in the
+/// log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct KRaftVersion(pub i16);
 
@@ -370,129 +377,130 @@ impl KRaftVersion {
     /// The range that this implementation supports.
     pub const SUPPORTED: (KRaftVersion, KRaftVersion) = (KRaftVersion(0), KRaftVersion(1));
 
-    /// Whether voters stand in the log, with their directory ids.
+    /// Whether the voters and their directory ids are stored in the log.
     pub fn is_reconfigurable(self) -> bool {
         self.0 >= 1
     }
 }
 
-/// Asks for a slice of a snapshot (KIP-630).
+/// A request for a snapshot chunk (KIP-630).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FetchSnapshotRequest {
     /// The fetching replica.
     pub replica: ReplicaKey,
     /// The fetcher's epoch.
     pub epoch: Epoch,
-    /// Which snapshot.
+    /// The snapshot id.
     pub snapshot: OffsetAndEpoch,
-    /// From which byte on.
+    /// The byte position of the chunk.
     pub position: i64,
-    /// How many bytes at most; none is a sign of life alone.
+    /// The size limit of the chunk. A request for zero bytes only shows that the fetcher is alive.
     pub max_bytes: i32,
 }
 
-/// To FetchSnapshot. `S` is how the slice travels: out as a [`SnapshotRange`], in as a [`SnapshotSlice`].
+/// A FetchSnapshot response. `S` represents the chunk: [`SnapshotRange`] in outgoing responses and
+/// [`SnapshotSlice`] in incoming ones.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FetchSnapshotResponse<S> {
     /// Partition-level error.
     pub error: ErrorCode,
-    /// The answering node's epoch and leader.
+    /// The responding node's epoch and leader.
     pub current: CurrentLeader,
-    /// The snapshot that was asked for.
+    /// The requested snapshot.
     pub snapshot: OffsetAndEpoch,
-    /// The slice; absent in errors.
+    /// The chunk. Absent if there is an error.
     pub slice: Option<S>,
 }
 
-/// A piece of a snapshot that the driver puts into a FetchSnapshot answer. It lies within the file.
+/// A byte range within a snapshot file that the driver reads into a FetchSnapshot response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SnapshotRange {
-    /// Which snapshot.
+    /// The snapshot id.
     pub id: OffsetAndEpoch,
-    /// Its first byte.
+    /// The byte position of the chunk.
     pub position: u64,
-    /// How many bytes: 8 MiB at the most, perhaps none.
+    /// The length in bytes, from 0 to 8 MiB.
     pub len: u32,
-    /// How many bytes the whole snapshot has.
+    /// The total size of the snapshot in bytes.
     pub size: u64,
 }
 
-/// A piece of a snapshot as it came.
+/// A received snapshot chunk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SnapshotSlice {
-    /// Where it begins, as the peer says.
+    /// The byte position that the peer claims.
     pub position: u64,
-    /// How many bytes the whole snapshot has, as the peer says.
+    /// The total snapshot size that the peer claims.
     pub size: u64,
-    /// The bytes, cut anywhere.
+    /// The bytes, which need not align with batches.
     pub bytes: Bytes,
 }
 
 /// Asks the leader to make an observer a voter (KIP-853).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AddVoterRequest {
-    /// Which one; its directory may be absent in what a tool sends, and is then refused.
+    /// The replica to add. The request is rejected if the directory id is missing.
     pub voter: ReplicaKey,
-    /// Where it listens.
+    /// The voter's endpoints.
     pub endpoints: Endpoints,
-    /// Whether the answer waits until the change is committed, or only until it is in the leader's log (KIP-1186).
+    /// Whether to respond when the change is committed, rather than when it is appended (KIP-1186).
     pub ack_when_committed: bool,
 }
 
-/// A voter tells its leader what has changed about it (KIP-853).
+/// A voter's request to update its endpoints and supported versions (KIP-853).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct UpdateVoterRequest {
     /// The sender's epoch.
     pub epoch: Epoch,
     /// The sender.
     pub voter: ReplicaKey,
-    /// Where it listens now.
+    /// The voter's endpoints.
     pub endpoints: Endpoints,
-    /// The levels of kraft.version that it supports, both inclusive.
+    /// The inclusive range of kraft.version levels that the voter supports.
     pub kraft_versions: (KRaftVersion, KRaftVersion),
 }
 
-/// To UpdateRaftVoter.
+/// An UpdateRaftVoter response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct UpdateVoterResponse {
     /// The error.
     pub error: ErrorCode,
-    /// The answering node's epoch and leader.
+    /// The responding node's epoch and leader.
     pub current: CurrentLeader,
 }
 
 /// Asks the leader to raise kraft.version (KIP-853).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct UpdateKRaftVersionRequest {
-    /// The level wanted.
+    /// The requested level.
     pub version: KRaftVersion,
-    /// Whether this only asks if it could be done.
+    /// Whether to validate the upgrade without applying it.
     pub validate_only: bool,
 }
 
-/// Whether a change of the voters was made.
+/// The result of a voter change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Changed {
-    /// NONE if it was.
+    /// The error code, or NONE on success.
     pub error: ErrorCode,
-    /// For people: why not, and whether it may still happen.
+    /// A human-readable explanation of the error, including whether the change may still commit.
     pub message: Option<String>,
 }
 
 impl Changed {
-    /// It was made.
+    /// A successful change.
     pub const DONE: Changed = Changed { error: ErrorCode::NONE, message: None };
 
-    /// It was not made, or it is not known whether it will be.
+    /// Creates the result of a change that failed or whose outcome is unknown.
     pub fn refused(error: ErrorCode, message: impl Into<String>) -> Changed {
         Changed { error, message: Some(message.into()) }
     }
 }
 
-/// What a leader knows of its quorum (KIP-595, KIP-836).
+/// A leader's view of its quorum (KIP-595, KIP-836).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct QuorumDescription {
-    /// The leader that answers.
+    /// The responding leader.
     pub leader: NodeId,
     /// Its epoch.
     pub epoch: Epoch,
@@ -500,29 +508,29 @@ pub struct QuorumDescription {
     pub high_watermark: Option<Offset>,
     /// The voters by id.
     pub voters: Vec<ReplicaProgress>,
-    /// The observers that fetched of late.
+    /// The observers that fetched recently.
     pub observers: Vec<ReplicaProgress>,
     /// The voters' endpoints.
     pub nodes: BTreeMap<NodeId, Endpoints>,
 }
 
-/// How far a replica has come, as its leader sees it. Ages count back from now.
+/// A replica's progress as seen by the leader. Durations are measured back from now.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ReplicaProgress {
-    /// Which replica.
+    /// The replica's key.
     pub key: ReplicaKey,
-    /// The offset that it asked for last; the leader's own log end for itself.
+    /// The last fetch offset or, for the leader, its own log end.
     pub log_end: Option<Offset>,
-    /// How long ago it fetched.
+    /// The time since the last fetch.
     pub last_fetch: Option<Duration>,
-    /// How long ago it had all that the leader had.
+    /// The time since the replica was last caught up with the leader.
     pub last_caught_up: Option<Duration>,
 }
 
-/// What a replica believes, leader or not. What it does not know of its node is added at the edge.
+/// A replica's local view, in any role. The RPC layer adds information about the node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ReplicaDescription {
-    /// Who speaks.
+    /// The replica's key.
     pub key: ReplicaKey,
     /// `leader`, `follower`, `candidate`, `prospective`, `unattached` or `resigned`.
     pub role: &'static str,
@@ -538,15 +546,15 @@ pub struct ReplicaDescription {
     pub log_start: Offset,
     /// The oldest snapshot in its directory.
     pub earliest_snapshot: Option<Snapshot>,
-    /// The newest.
+    /// The newest snapshot in its directory.
     pub latest_snapshot: Option<Snapshot>,
-    /// The snapshot that it receives.
+    /// The snapshot download in progress.
     pub download: Option<SnapshotDownload>,
     /// The end of its log and its last record's epoch.
     pub log_end: OffsetAndEpoch,
-    /// All below is on stable media.
+    /// The offset below which the log is durable.
     pub durable_end: Offset,
-    /// All below is committed, as far as it knows.
+    /// The offset below which records are known to be committed.
     pub high_watermark: Option<Offset>,
     /// The level of kraft.version that it uses.
     pub kraft_version: KRaftVersion,
@@ -554,84 +562,85 @@ pub struct ReplicaDescription {
     pub voters: VoterSet,
     /// The offset of the record that the set comes from; absent for static voters.
     pub voters_offset: Option<Offset>,
-    /// The voters before a change that is not committed yet, as far as is known here.
+    /// The previous voter set, while the latest change is not known to be committed.
     pub committed_voters: Option<VoterSet>,
-    /// Where the voters were recorded from which this replica was removed: it does not join again by itself.
+    /// The offset of the Voters record that removed this replica. If set, the replica does not
+    /// rejoin automatically.
     pub removed_at: Option<Offset>,
-    /// What the leader alone knows of changes.
+    /// The state of voter changes. Only a leader has it.
     pub changes: Option<VoterChanges>,
-    /// How long it has been without a leader.
+    /// The time spent without a leader.
     pub leaderless: Option<Duration>,
-    /// How long its oldest unfinished write has taken so far.
+    /// The age of the oldest unfinished write.
     pub oldest_unfinished_write: Option<Duration>,
-    /// What each voter said in the last election round that it took part in as a nominee.
+    /// The last election round in which this replica campaigned.
     pub last_round: Option<ElectionRound>,
-    /// Why it takes no part, if it does not: see [`crate::io::IntegrityFault`].
+    /// The [fault](crate::io::IntegrityFault) that stops this replica from participating, if any.
     pub integrity_fault: Option<String>,
-    /// Peers that did not answer last time: what happened, and how long ago that began.
+    /// The peers whose last request failed, with the cause and the time since the failures began.
     pub unreachable: Vec<(NodeId, Unreachable, Duration)>,
 }
 
-/// What a leader knows of changes of its voters.
+/// A leader's view of voter changes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct VoterChanges {
-    /// The one under way, for people.
+    /// A human-readable description of the change in progress.
     pub under_way: Option<String>,
-    /// The voters that AlterQuorum wants in the end.
+    /// The target voters of an AlterQuorum request.
     pub target: Option<BTreeSet<NodeId>>,
-    /// What the next step towards them waits for, for people.
+    /// A human-readable reason why the next step towards the target is blocked.
     pub waits_for: Option<String>,
-    /// Where observers listen that may become voters.
+    /// The endpoints of observers that may become voters.
     pub observers: BTreeMap<ReplicaKey, Endpoints>,
 }
 
-/// How far a replica has come in receiving a snapshot.
+/// The progress of a snapshot download.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SnapshotDownload {
-    /// Which snapshot.
+    /// The snapshot id.
     pub id: OffsetAndEpoch,
-    /// So many bytes have come.
+    /// The number of bytes received.
     pub position: u64,
-    /// Of so many; absent until the first have come.
+    /// The total size in bytes, known after the first chunk.
     pub size: Option<u64>,
-    /// How long ago it began.
+    /// The time since the download began.
     pub age: Duration,
-    /// How fast it is at present, and how long it still takes at that pace. The driver's account: absent in the core's.
+    /// The current rate and remaining time. The driver sets this; the core leaves it `None`.
     pub pace: Option<DownloadPace>,
 }
 
-/// How fast a snapshot is received.
+/// The rate of a snapshot download.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DownloadPace {
-    /// Bytes a second, of late.
+    /// The recent rate in bytes per second.
     pub bytes_per_second: u64,
-    /// How long it still takes; unknown as long as the size is, or nothing comes.
+    /// The estimated remaining time. `None` if the size is unknown or the download has stalled.
     pub left: Option<Duration>,
 }
 
-/// One round of an election as the nominee saw it: why is there no leader?
+/// A candidate's view of an election round, for diagnosing a missing leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ElectionRound {
-    /// The epoch that votes were asked for.
+    /// The epoch for which votes were requested.
     pub epoch: Epoch,
     /// Whether it was a round of pre-votes.
     pub pre_vote: bool,
-    /// The nominee's log end.
+    /// The candidate's log end.
     pub log_end: OffsetAndEpoch,
-    /// How it ended; absent while it goes on.
+    /// Whether the round was won, or `None` while it is in progress.
     pub won: Option<bool>,
-    /// What each other voter said.
+    /// The responses of the other voters.
     pub answers: BTreeMap<NodeId, VoterAnswer>,
 }
 
-/// What a voter said to a nominee.
+/// A voter's response to a candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum VoterAnswer {
-    /// It has not answered.
+    /// The voter has not responded.
     None,
-    /// It granted its vote.
+    /// The voter granted its vote.
     Granted,
-    /// It refused: with this error, epoch and leader.
+    /// The voter rejected the request.
     Refused {
         /// The error, often NONE.
         error: ErrorCode,
@@ -640,10 +649,10 @@ pub enum VoterAnswer {
         /// The leader that it knows.
         leader: Option<NodeId>,
     },
-    /// It could not be asked.
+    /// The voter could not be reached.
     Unreachable(Unreachable),
 }
 
-/// The listener that a request came in on: answers name the leader's endpoint under it.
+/// The listener that received a request. Responses give the leader's endpoint for this listener.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Via(pub ListenerName);

@@ -1,7 +1,8 @@
-//! The way from one voter set to another, one voter at a time.
+//! Plans the change from one voter set to another, one voter at a time.
 //!
-//! First comes whoever is new, in the order of ids, then goes whoever is not wanted, the leader last: so the quorum never
-//! tolerates fewer failures on its way than at both ends, and changes its leader once at the most.
+//! New voters are added first, in order of id. Then the old voters are removed, the leader last.
+//! Fault tolerance thus never drops below that of both the initial and the target set, and the
+//! leader changes at most once.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

@@ -26,8 +26,9 @@ use crate::voters::{BOOTSTRAP_OFFSET, VoterHistory, VoterSet};
 
 /// One replica of the quorum.
 ///
-/// Its hash is the state of the protocol, for an explorer: it leaves out instants, chance, the numbers of writes
-/// and requests as such, and what is only told to people. Replicas that are equal but for these act alike.
+/// Its hash covers the protocol state, for use by the explorer. It excludes instants, the random
+/// number generator, absolute write and request ids, and diagnostics. Replicas that differ only in
+/// those behave alike.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
     pub(crate) config: Config,
@@ -82,16 +83,16 @@ pub(crate) enum Shutdown {
     Complete,
 }
 
-/// Why a replica cannot start on what storage found.
+/// The reason why a replica cannot start from the recovered state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum StartError {
     /// The configuration names neither static voters nor bootstrap servers.
     NoPeers,
     /// The configuration has only bootstrap servers, but the directory belongs to a static quorum.
     StaticDirectory,
-    /// The configuration's static voters do not have this node.
+    /// The configured static voters do not include this node.
     NotAStaticVoter(NodeId),
-    /// kraft.version in the log is beyond what this implementation knows.
+    /// The log's kraft.version is higher than this implementation supports.
     UnknownKRaftVersion(i16),
 }
 
@@ -161,10 +162,11 @@ impl Hash for Replica {
 }
 
 impl Replica {
-    /// A replica on what storage found, started: its first writes and messages are in `output`.
+    /// Starts a replica from the recovered state, and adds its first writes and messages to
+    /// `output`.
     ///
     /// # Errors
-    /// If configuration and directory do not fit together; see [`StartError`].
+    /// The configuration does not match the directory. See [`StartError`].
     pub fn start(
         config: Config,
         recovered: Recovered,
@@ -361,18 +363,19 @@ impl Replica {
         self.log.start()
     }
 
-    /// The snapshots in the directory that count, ascending.
+    /// The snapshots that the replica uses, in ascending order.
     pub fn snapshots(&self) -> &[Snapshot] {
         self.log.snapshots()
     }
 
-    /// What a snapshot that ends here says of kraft.version and the voters: the latest records before its end; nothing below
-    /// kraft.version 1 (KIP-853). It must not end below the latest snapshot, for older entries are forgotten.
+    /// Returns the latest KRaftVersion and Voters records for a snapshot that ends at this offset,
+    /// or nothing below kraft.version 1 (KIP-853). The offset must not be below the latest
+    /// snapshot, because older history is discarded.
     pub fn control_at(&self, end: Offset) -> Vec<ControlRecord> {
         self.voters.control_at(end)
     }
 
-    /// All below is on stable media.
+    /// The offset below which the log is durable.
     pub fn durable_end(&self) -> Offset {
         self.log.durable_end()
     }
@@ -387,8 +390,9 @@ impl Replica {
         })
     }
 
-    /// Whether anything waits for this replica's own writes. A leader whose followers have yet to acknowledge what it appended
-    /// need not be stepped with [`Durable`](crate::io::Input::Durable) before the next input.
+    /// Whether anything waits for this replica's own writes. A leader whose followers have yet to
+    /// acknowledge what it appended need not be stepped with [`Durable`](crate::io::Input::Durable)
+    /// before the next input.
     pub fn waits_for_disk(&mut self) -> bool {
         let (durable_end, log_end) = (self.log.durable_end(), self.log.end());
         match &mut self.role {
@@ -405,27 +409,28 @@ impl Replica {
         }
     }
 
-    /// Whether the answer to this request still counts: that to a request of an earlier role does not.
+    /// Whether the response to this request is still expected. A role change cancels requests.
     pub fn awaits(&self, id: CorrelationId) -> bool {
         self.outbox.awaits(id)
     }
 
-    /// The voter set that counts now.
+    /// The current voter set.
     pub fn voters(&self) -> &VoterSet {
         self.voters.voters()
     }
 
-    /// The offset of its record: -1 for the 0-0 checkpoint, none for static voters.
+    /// The offset of the current Voters record: -1 for the 0-0 checkpoint, `None` for static
+    /// voters.
     pub fn voters_offset(&self) -> Option<Offset> {
         self.voters.voters_offset()
     }
 
-    /// The level of kraft.version that counts now.
+    /// The current kraft.version level.
     pub fn kraft_version(&self) -> crate::message::KRaftVersion {
         self.voters.kraft_version()
     }
 
-    /// Takes one input at `now`, which never goes back, and adds to `output` what is to be done about it.
+    /// Processes one input and adds the resulting work to `output`. `now` must never decrease.
     pub fn step(&mut self, now: Instant, input: Input, output: &mut Output) {
         let mut turn = Turn { now, output, election_write: None };
         let turn = &mut turn;

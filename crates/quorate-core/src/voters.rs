@@ -1,6 +1,6 @@
-//! Voter sets and their history by offset (KIP-853; protocol reference 6.1 to 6.3).
+//! Voter sets and their history by offset (KIP-853).
 //!
-//! The latest entry counts for every decision, committed or not; truncation takes it back.
+//! The latest voter set applies to every decision, committed or not. Truncation reverts it.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -9,23 +9,23 @@ use core::fmt;
 use crate::ids::{DirectoryId, Endpoints, ListenerName, NodeId, Offset, ReplicaKey};
 use crate::message::{ControlRecord, KRaftVersion};
 
-/// Who votes. At most one entry for each id.
+/// A set of voters, with at most one entry for each node id.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct VoterSet(BTreeMap<NodeId, Voter>);
 
-/// What a voter set says of one voter.
+/// An entry of a voter set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Voter {
-    /// Its directory; absent for static voters, and then any directory will do.
+    /// The directory id. Static voters have none, and match any directory.
     pub directory: Option<DirectoryId>,
-    /// Where it listens.
+    /// The voter's endpoints.
     pub endpoints: Endpoints,
-    /// The levels of kraft.version that it supports, both inclusive.
+    /// The inclusive range of kraft.version levels that the voter supports.
     pub kraft_versions: (KRaftVersion, KRaftVersion),
 }
 
 impl VoterSet {
-    /// A set of these voters; none if an id comes twice.
+    /// Creates a voter set, or returns `None` if an id is repeated.
     pub fn new(voters: impl IntoIterator<Item = (NodeId, Voter)>) -> Option<VoterSet> {
         let mut set = BTreeMap::new();
         for (id, voter) in voters {
@@ -36,12 +36,12 @@ impl VoterSet {
         Some(VoterSet(set))
     }
 
-    /// How many voters there are.
+    /// The number of voters.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -61,13 +61,13 @@ impl VoterSet {
         self.0.keys().copied()
     }
 
-    /// The voter of this id, whatever its directory.
+    /// Finds a voter by node id, ignoring the directory id.
     pub fn find(&self, id: NodeId) -> Option<&Voter> {
         self.0.get(&id)
     }
 
-    /// Whether this replica is a voter: its id is in the set, and its directory too unless the set names
-    /// none.
+    /// Whether this replica is a voter: its id is in the set, and its directory too unless the set
+    /// names none.
     pub fn contains(&self, replica: &ReplicaKey) -> bool {
         self.key(replica.id).is_some_and(|stored| replica.is_named_by(&stored))
     }
@@ -82,7 +82,7 @@ impl VoterSet {
         self.0.len() == 1 && self.contains(replica)
     }
 
-    /// The set with the entry of a voter that is in it replaced.
+    /// Returns a copy with an existing voter's entry replaced.
     pub fn with_updated(&self, id: NodeId, voter: Voter) -> VoterSet {
         let mut set = self.clone();
         if let Some(entry) = set.0.get_mut(&id) {
@@ -91,21 +91,21 @@ impl VoterSet {
         set
     }
 
-    /// The set with one more voter; as it is if there is one of this id.
+    /// Returns a copy with the voter added. The copy is unchanged if the id is already present.
     pub fn with(&self, id: NodeId, voter: Voter) -> VoterSet {
         let mut set = self.clone();
         set.0.entry(id).or_insert(voter);
         set
     }
 
-    /// The set without the voter of this id.
+    /// Returns a copy without this voter.
     pub fn without(&self, id: NodeId) -> VoterSet {
         let mut set = self.clone();
         set.0.remove(&id);
         set
     }
 
-    /// Where a voter listens under this listener.
+    /// Returns a voter's endpoint for this listener.
     pub fn endpoint(&self, id: NodeId, listener: &ListenerName) -> Option<&crate::ids::Endpoint> {
         self.0.get(&id).and_then(|voter| voter.endpoints.get(listener))
     }

@@ -1,4 +1,4 @@
-//! What a state machine has to keep to, as a test that an embedder runs against its own.
+//! A test of the state machine contract, to run against your own implementation.
 //!
 //! ```
 //! use bytes::Bytes;
@@ -40,25 +40,24 @@ use crate::state_machine::{CommittedBatch, SnapshotRecords, StateMachine};
 
 const EPOCH: Epoch = Epoch(3);
 
-/// Replays these batches of records, takes a snapshot after each, and holds the state machine to its contract:
+/// Replays the batches, takes a snapshot after each, and checks the state machine's contract:
 ///
-/// - a new one is empty, whatever others have applied or left behind;
-/// - it is a function of what it applied, and taking a snapshot changes nothing;
-/// - a snapshot stays as it was, whatever is applied or loaded before it is read;
-/// - what its directory was formatted with counts only once it is in the log;
-/// - it can be written: no record is empty or too large;
-/// - loading it, into a new state machine or one that is far ahead, gives the state at which it was taken, also after a
-///   load that ended early;
-/// - from there the rest of the batches leads where it led without;
-/// - what was loaded can be taken again;
-/// - there is a snapshot after the last batch.
+/// - A new instance is empty, regardless of what other instances applied or left behind.
+/// - The state depends only on the applied records. Taking a snapshot does not change it.
+/// - A snapshot is unaffected by anything applied or loaded before it is read.
+/// - Bootstrap records take effect only once they are in the log.
+/// - No snapshot record is empty or too large.
+/// - Loading a snapshot restores its state, in a new instance, in one that is far ahead, and after
+///   an interrupted load.
+/// - Applying the remaining batches after a load gives the same final state.
+/// - A snapshot can be taken after a load, and after the last batch.
 ///
-/// `make` gives one as it is when a node starts on an empty directory; several are alive at once, each with one snapshot at a
-/// time. `view` is what counts of the state: all of it, if it can be compared. Takes time with the square of the number of
-/// batches.
+/// `make` creates an instance as for a node with an empty directory. Several instances exist at
+/// once, each with at most one snapshot. `view` extracts the state to compare, ideally all of it.
+/// The running time is quadratic in the number of batches.
 ///
 /// # Errors
-/// The first thing that is wrong, in words.
+/// A description of the first violation.
 pub fn check<M, V>(
     make: impl Fn() -> M,
     view: impl Fn(&M) -> V,

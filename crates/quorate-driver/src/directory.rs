@@ -31,13 +31,13 @@ pub struct Directory<F: FileSystem> {
     options: Options,
 }
 
-/// Why a directory cannot be used.
+/// The reason why a directory cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Storage refuses it.
+    /// A storage error.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// It has no directory id, which voters in the log need (KIP-853).
+    /// The directory id is missing, but a dynamic quorum requires it (KIP-853).
     #[error(
         "{file} has no directory.id, but the log is at kraft.version 1: add the directory.id under which this node \
          is a voter (`quorate quorum describe --replication` on another node shows it)"
@@ -49,21 +49,22 @@ pub enum OpenError {
     /// A directory id is missing, and the operating system gives no random numbers for one.
     #[error("cannot get random numbers from the operating system: {0}")]
     NoRandomness(io::Error),
-    /// A control record in it makes no sense.
+    /// A control record is invalid.
     #[error("{dir}: {reason}")]
     BadControlRecord {
         /// The directory.
         dir: String,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
 }
 
 impl<F: FileSystem> Directory<F> {
-    /// Opens a directory for writing: checks whose it is, locks it, recovers the log.
+    /// Opens a directory for writing: checks its identity, locks it and recovers the log.
     ///
     /// # Errors
-    /// See [`OpenError`]. What was made or mended by then stays: the lock file, an empty log, a torn end that was cut.
+    /// See [`OpenError`]. Changes made before the error remain, such as the lock file, a new empty
+    /// log or the truncation of a torn write.
     pub fn open(fs: F, options: Options) -> Result<Directory<F>, OpenError> {
         let dir = options.dir.clone();
         let opened = Store::open(fs.clone(), options.clone())?;
@@ -159,18 +160,19 @@ impl<F: FileSystem> Directory<F> {
         self.node
     }
 
-    /// What recovery found odd, and what it cut.
+    /// The anomalies and truncations found during recovery, for logging.
     pub fn notes(&self) -> &[Note] {
         &self.notes
     }
 
-    /// The data records that a formatter left for the state machine of the first leader; none once there is a snapshot.
+    /// The data records written by formatting, for the first leader's state machine. Empty once
+    /// there is a snapshot.
     pub fn bootstrap_records(&self) -> &[Bytes] {
         &self.bootstrap
     }
 
-    /// Whether a state machine has ever appended to this log, or has a snapshot in it: if not, and this node leads, it has to
-    /// begin with [`Directory::bootstrap_records`].
+    /// Whether the directory has a state machine's records or snapshot. If not, a leader must first
+    /// append the [`Directory::bootstrap_records`].
     pub fn has_data_records(&self) -> bool {
         self.has_data_records
     }
@@ -186,7 +188,7 @@ impl<F: FileSystem> Directory<F> {
         (self.fs.clone(), self.options.clone())
     }
 
-    /// What the core is told of it, and what writes to it.
+    /// Splits the directory into the core's recovered state and the store.
     pub fn into_parts(self) -> (Recovered, Store<F>) {
         (self.recovered, self.store)
     }
@@ -250,10 +252,10 @@ fn give_id<F: FileSystem>(
     Ok(id)
 }
 
-/// A fresh directory id: random, not one of the reserved ones, and its text has no `-`.
+/// Generates a random directory id that is not reserved and has no `-` in its text form.
 ///
 /// # Errors
-/// The operating system gives no random numbers.
+/// The operating system provides no random bytes.
 pub fn random_directory_id() -> io::Result<DirectoryId> {
     loop {
         let mut bytes = [0; 16];

@@ -20,26 +20,26 @@ use crate::state_machine::SnapshotRecords;
 
 /// A snapshot of the state machine, to be written.
 pub struct OwnSnapshot {
-    /// What it says of itself.
+    /// The metadata of a snapshot.
     pub content: SnapshotContent,
     /// The state.
     pub records: SnapshotRecords,
 }
 
-/// How far a snapshot of our own has come.
+/// The progress of writing a local snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Written {
-    /// None is being written.
+    /// No snapshot is being written.
     Nothing,
-    /// A batch; there is more to do.
+    /// A batch was written, and more work remains.
     Some,
-    /// It is durable in the directory: the core is to be told.
+    /// The snapshot is durable. Report it to the core.
     Frozen(Snapshot),
-    /// It cannot be written, and what there was of it is gone. Another may be tried later.
+    /// Writing failed, and the partial file was deleted. A later attempt may succeed.
     Failed {
-        /// Which one.
+        /// The snapshot id.
         id: OffsetAndEpoch,
-        /// Why.
+        /// The reason.
         reason: String,
     },
 }
@@ -74,7 +74,8 @@ struct Incoming<F: FileSystem> {
 }
 
 impl<F: FileSystem> SnapshotLane<F> {
-    /// A lane for this directory; `now_ms` dates batches, in milliseconds since 1970.
+    /// Creates a writer for this directory. `now_ms` supplies batch timestamps, in milliseconds
+    /// since 1970.
     pub fn new(
         snapshots: Snapshots<F>,
         now_ms: impl Fn() -> i64 + Send + Sync + 'static,
@@ -88,10 +89,11 @@ impl<F: FileSystem> SnapshotLane<F> {
         &self.snapshots
     }
 
-    /// Begins a snapshot of our own; [`write_some`](SnapshotLane::write_some) writes it. One that is not complete is dropped.
+    /// Starts a local snapshot, discarding any incomplete one. Call
+    /// [`write_some`](SnapshotLane::write_some) to write it.
     ///
     /// # Errors
-    /// Those of the disk: none is written then, and another may be tried later.
+    /// An I/O error. No snapshot is in progress afterwards, and a later attempt may succeed.
     pub fn begin(&mut self, own: OwnSnapshot) -> Result<(), StorageError> {
         self.own = None;
         let OwnSnapshot { content, records } = own;
@@ -103,12 +105,12 @@ impl<F: FileSystem> SnapshotLane<F> {
         Ok(())
     }
 
-    /// Whether a snapshot of our own is not complete yet.
+    /// Whether a local snapshot is in progress.
     pub fn is_writing(&self) -> bool {
         self.own.is_some()
     }
 
-    /// Writes the next batch of a snapshot of our own, or freezes it.
+    /// Writes the next batch of the local snapshot, or freezes it.
     ///
     /// # Errors
     /// The directory cannot be synced: the node must stop.
@@ -137,7 +139,7 @@ impl<F: FileSystem> SnapshotLane<F> {
         }
     }
 
-    /// Removes a snapshot of our own that the core does not count, because its log was replaced by a later one meanwhile.
+    /// Deletes a local snapshot that the core ignored because a later snapshot replaced the log.
     ///
     /// # Errors
     /// The directory cannot be synced: the node must stop.
@@ -148,8 +150,9 @@ impl<F: FileSystem> SnapshotLane<F> {
         }
     }
 
-    /// Does what the core asks for, in the core's order, and gives what the core is to be told. Each
-    /// [`Finish`](SnapshotWrite::Finish) has one answer, if it was not told before that there is nothing to finish.
+    /// Performs one of the core's download writes, which must be passed in order, and returns any
+    /// input for the core. Each [`Finish`](SnapshotWrite::Finish) has one result, unless the
+    /// download's failure was already reported.
     ///
     /// # Errors
     /// The directory cannot be synced: the node must stop.

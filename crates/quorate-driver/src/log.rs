@@ -8,26 +8,27 @@ use quorate_rpc::records;
 use quorate_storage::{EncodedBatch, StoreWrite, Tail, TailRead};
 use quorate_wire::batch::BatchHeader;
 
-/// The end of the log in memory, and how often the log was truncated.
+/// The in-memory tail of the log, and the log's generation.
 #[derive(Debug)]
 pub struct Log {
     tail: Tail,
     generation: u64,
 }
 
-/// An answer on its way out.
+/// The result of attaching data to an outgoing response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Filled {
-    /// It can leave, with these batches.
+    /// The response is ready to send with these batches.
     Ready(Response<LogRange>, Vec<Bytes>),
-    /// The batches of this range are on disk alone: read them and call [`Log::fill_cold`].
+    /// The batches are only on disk. Read them and call [`Log::fill_cold`].
     Cold(LogRange, Response<LogRange>),
-    /// This piece of a snapshot is to be read, at least one byte, and can leave then; else the answer is [`unreadable`].
+    /// The response needs this non-empty snapshot chunk. If the read fails, use [`unreadable`].
     Slice(SnapshotRange, Response<LogRange>),
 }
 
 impl Log {
-    /// A log that ends here and is durable. Of what becomes durable later, this many bytes stay in memory.
+    /// Starts from a durable log with this end offset. The byte limit applies to batches that are
+    /// kept in memory after they become durable.
     pub fn new(log_end: Offset, tail_bytes: usize) -> Log {
         Log { tail: Tail::new(log_end, tail_bytes), generation: 0 }
     }
@@ -37,8 +38,8 @@ impl Log {
         &self.tail
     }
 
-    /// A write of the core as storage takes it; readers see it from here on. A batch is encoded with this time, in
-    /// milliseconds since 1970.
+    /// Converts a write of the core for storage, and makes it visible to readers. A new batch gets
+    /// this timestamp, in milliseconds since 1970.
     pub fn submit(&mut self, id: WriteId, write: Write, now_ms: i64) -> StoreWrite {
         match write {
             Write::ElectionState(state) => StoreWrite::ElectionState(state),
@@ -62,12 +63,12 @@ impl Log {
         }
     }
 
-    /// Every write up to this one is durable.
+    /// Marks all writes up to this one as durable.
     pub fn on_durable(&mut self, through: WriteId) {
         self.tail.durable(through);
     }
 
-    /// Fills an answer, a Fetch with the batches of its range; the bytes of a snapshot are for others to read.
+    /// Attaches the batches to a Fetch response. The caller must read snapshot chunks itself.
     pub fn fill(&self, response: Response<LogRange>) -> Filled {
         let range = match &response {
             Response::Fetch(fetch) => match fetch.outcome {
@@ -91,7 +92,7 @@ impl Log {
         }
     }
 
-    /// Fills an answer with the batches that were read for its range; none, if they could not be read.
+    /// Attaches the batches read from disk to a response. Pass none if the read failed.
     pub fn fill_cold(
         &self,
         range: LogRange,
@@ -106,9 +107,9 @@ impl Log {
     }
 }
 
-/// The batches or bytes of an answer cannot be read, or too much waits for the disk: an error, after which a fetcher of any
-/// make waits before it asks again. One that wants a snapshot is told that it is not there and goes back to Fetch: Kafka 4.0
-/// stops at any other error.
+/// Turns a response into an error because its data is unreadable or too many reads are queued. Both
+/// Kafka and Quorate fetchers back off after it. A FetchSnapshot gets SNAPSHOT_NOT_FOUND and
+/// returns to Fetch, because any other error stops Kafka 4.0.
 pub fn unreadable(response: Response<LogRange>) -> Response<LogRange> {
     match response {
         Response::Fetch(mut fetch) => {

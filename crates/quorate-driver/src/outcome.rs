@@ -2,48 +2,48 @@
 
 use quorate_core::{Epoch, NodeId, Offset};
 
-/// What became of records that were to be appended.
+/// The outcome of an append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// They are committed: no failure that leaves a majority of disks intact takes them back.
+    /// The records are committed. They survive any failure that leaves a majority of disks intact.
     Committed {
         /// The first record's offset; the others follow.
         offset: Offset,
         /// The epoch.
         epoch: Epoch,
     },
-    /// None of them is in the log, nor will be.
+    /// None of the records was or will be appended.
     NotAppended(NotAppended),
-    /// They were appended, and this node lost its leadership before it knew more: they may still be committed,
-    /// all of them, at most once, at this offset and epoch.
+    /// The records were appended, but this node lost its leadership before it saw them committed.
+    /// They may still be committed, atomically and at most once, at this offset and epoch.
     OutcomeUnknown {
-        /// The first record's offset; -1 if the node died before it could tell.
+        /// The first record's offset, or -1 if the node failed before reporting it.
         offset: Offset,
         /// The epoch.
         epoch: Epoch,
     },
 }
 
-/// Why records were not appended.
+/// The reason why records were not appended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAppended {
     /// This node does not lead the token's epoch.
     #[error("not the leader: epoch {epoch} has {}", match leader { Some(id) => format!("leader {id}"), None => "no known leader".to_owned() })]
     NotLeader {
-        /// The present epoch.
+        /// The current epoch.
         epoch: Epoch,
         /// Its leader, once known.
         leader: Option<NodeId>,
     },
-    /// As much as is allowed waits already.
+    /// The limit on pending appends has been reached.
     #[error("queue full: wait for earlier appends, then try again")]
     QueueFull,
     /// The records do not fit one batch.
     #[error("too large: {bytes} bytes exceed the batch limit of {limit}")]
     TooLarge {
-        /// What they would take in bytes.
+        /// The encoded size of the records in bytes.
         bytes: usize,
-        /// What a batch may take.
+        /// The batch size limit in bytes.
         limit: usize,
     },
     /// There were no records, or one of them was empty.

@@ -7,8 +7,8 @@ use quorate_core::{Epoch, Offset};
 
 use crate::outcome::{NotAppended, Outcome};
 
-/// Proposals that the core has taken: those in its open batch by id, those in the log by offset. `S` is who is to
-/// be told of the outcome; each comes back with it exactly once.
+/// Pending proposals, tracked by id while in the open batch and by offset once in the log. `S` is a
+/// reply token, which is returned exactly once with the outcome.
 #[derive(Debug)]
 pub struct Proposals<S> {
     last_id: u64,
@@ -32,7 +32,7 @@ impl<S> Default for Proposals<S> {
 }
 
 impl<S> Proposals<S> {
-    /// Names a proposal for the core.
+    /// Registers a proposal and returns its id for the core.
     pub fn add(&mut self, who: S) -> ProposalId {
         self.last_id += 1;
         let id = ProposalId(self.last_id);
@@ -40,20 +40,20 @@ impl<S> Proposals<S> {
         id
     }
 
-    /// It is in the log.
+    /// Records that a proposal was appended.
     pub fn on_appended(&mut self, id: ProposalId, base: Offset, end: Offset, epoch: Epoch) {
         if let Some(who) = self.open.remove(&id) {
             self.appended.push_back(Appended { base, end, epoch, who });
         }
     }
 
-    /// It is not in the log, nor will be.
+    /// Completes a proposal that was rejected.
     pub fn on_not_appended(&mut self, id: ProposalId, reason: NotAppended) -> Option<(S, Outcome)> {
         let who = self.open.remove(&id)?;
         Some((who, Outcome::NotAppended(reason)))
     }
 
-    /// All below is committed.
+    /// Completes the proposals below the high watermark as committed.
     pub fn on_committed(&mut self, high_watermark: Offset) -> Vec<(S, Outcome)> {
         let mut committed = Vec::new();
         while let Some(first) = self.appended.pop_front_if(|first| first.end <= high_watermark) {
@@ -63,7 +63,7 @@ impl<S> Proposals<S> {
         committed
     }
 
-    /// This node leads no more: what it appended may commit or not.
+    /// Completes the appended proposals with an unknown outcome, because leadership has ended.
     pub fn on_leadership_lost(&mut self) -> Vec<(S, Outcome)> {
         let appended = self.appended.drain(..);
         appended
@@ -73,7 +73,7 @@ impl<S> Proposals<S> {
             .collect()
     }
 
-    /// The node stops.
+    /// Completes all proposals, because the node is stopping.
     pub fn on_stopped(&mut self) -> Vec<(S, Outcome)> {
         let mut ended = self.on_leadership_lost();
         let open = std::mem::take(&mut self.open);

@@ -11,7 +11,7 @@ use quorate_storage::{LogBatch, LogReader, SnapshotFile, Snapshots, StorageError
 
 use crate::state_machine::StateMachine;
 
-/// The data records of a snapshot, read as they are asked for: a few batches are in memory at a time.
+/// An iterator over a snapshot's data records. It holds only a few batches in memory.
 pub struct SnapshotReader<'a> {
     id: OffsetAndEpoch,
     last_contained_log_timestamp: i64,
@@ -21,7 +21,8 @@ pub struct SnapshotReader<'a> {
 }
 
 impl<'a> SnapshotReader<'a> {
-    /// For the driver, and for tests: the records of the snapshot, batch by batch. Nothing comes after an error.
+    /// Creates a reader from batches of records, for the driver and tests. It ends at the first
+    /// error.
     pub fn new(
         id: OffsetAndEpoch,
         last_contained_log_timestamp: i64,
@@ -31,12 +32,12 @@ impl<'a> SnapshotReader<'a> {
         SnapshotReader { id, last_contained_log_timestamp, batches, records, failed: None }
     }
 
-    /// The offset at which it ends, exclusive, and the epoch of the record before that.
+    /// The snapshot's exclusive end offset, and the epoch of the preceding record.
     pub fn id(&self) -> OffsetAndEpoch {
         self.id
     }
 
-    /// When the last record that it contains was appended, in milliseconds since 1970.
+    /// The append time of the last log record that the snapshot covers, in milliseconds since 1970.
     pub fn last_contained_log_timestamp(&self) -> i64 {
         self.last_contained_log_timestamp
     }
@@ -72,10 +73,10 @@ impl fmt::Debug for SnapshotReader<'_> {
     }
 }
 
-/// Has a state machine load a snapshot; false if there is none of this name.
+/// Loads a snapshot into a state machine. Returns false if the snapshot does not exist.
 ///
 /// # Errors
-/// Those of the disk, and what is wrong with the file. The state machine may have loaded a part of it then.
+/// An I/O error or a corrupt file. The state machine may have loaded part of the snapshot.
 pub fn load_snapshot<F: FileSystem>(
     snapshots: &Snapshots<F>,
     id: OffsetAndEpoch,
@@ -110,13 +111,15 @@ fn values<F: FileSystem>(
     })
 }
 
-/// How much of the past is kept beside the latest snapshot (KIP-630).
+/// The retention limits for the log and for snapshots before the latest (KIP-630).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Retention {
-    /// `metadata.max.retention.bytes`: log and snapshots take no more, or little more than the latest snapshot where that is
-    /// larger; no bound without it. The snapshot before the latest stays for a minute whatever it takes, and the log since.
+    /// `metadata.max.retention.bytes`: the size limit of the log and snapshots together, or `None`
+    /// for no limit. If the latest snapshot alone exceeds it, little else is kept. The previous
+    /// snapshot and the log after it are kept for a minute regardless of size.
     pub bytes: Option<u64>,
-    /// `metadata.max.retention.ms`: how old the last record of a snapshot may be; no bound without it.
+    /// `metadata.max.retention.ms`: the age limit of a snapshot's last record, or `None` for no
+    /// limit.
     pub age: Option<Duration>,
 }
 
@@ -131,13 +134,16 @@ impl Retention {
         log.saturating_add(latest.saturating_mul(2))
     }
 
-    /// At which snapshot the log is to begin, if older ones may go. `known` ascends, and `keep` is the end of the oldest that
-    /// somebody is fetching: it and all after it stay while log and snapshots take no more than twice [`Retention::bytes`], or
-    /// 1 GiB without that, and twice the latest snapshot. The log begins no later than `at_most`, whatever it takes. Reads the
-    /// headers of the oldest ones, so it belongs where the disk may be waited for.
+    /// Returns the snapshot at which the log should start, if older ones can be deleted.
+    ///
+    /// `known` is in ascending order. `keep` is the end of the oldest snapshot being fetched. That
+    /// snapshot and later ones are kept while the total size is within twice [`Retention::bytes`]
+    /// (1 GiB if unset) plus twice the latest snapshot. The log start never exceeds `at_most`.
+    ///
+    /// This method blocks on the disk to read the headers of the oldest snapshots.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// An I/O error.
     pub fn clean<F: FileSystem>(
         &self,
         snapshots: &Snapshots<F>,

@@ -6,47 +6,55 @@ use quorate_wire::batch::Batch;
 
 use crate::snapshots::SnapshotReader;
 
-/// The records of a snapshot, one after another. Each has a byte at the least, and
-/// [`SnapshotContent::MAX_RECORD_BYTES`](quorate_storage::SnapshotContent::MAX_RECORD_BYTES) at the most.
+/// An iterator over the records of a snapshot. Each must have from one byte to
+/// [`SnapshotContent::MAX_RECORD_BYTES`](quorate_storage::SnapshotContent::MAX_RECORD_BYTES).
 pub type SnapshotRecords = Box<dyn Iterator<Item = Bytes> + Send>;
 
-/// What a quorum replicates. Called on one thread, in order, with committed records alone.
+/// The state that a quorum replicates. It is called on one thread, in order, and receives only
+/// committed records.
 ///
-/// Each start begins with an empty state machine. The latest snapshot is loaded into it, then all batches after that are
-/// applied once more; all from offset 0 if there is no snapshot. Where the latest turned out to be damaged and was set aside, it
-/// begins with an older one, or at offset 0. A state machine that keeps its state elsewhere, say on disk, has to empty it before
-/// a start; or to keep with it, atomically, up to which offset it has applied, and skip batches that end at or below that: then it
-/// must also know a directory that was formatted anew.
+/// A node starts with an empty state machine, loads the latest snapshot and applies all later
+/// batches again. If that snapshot is damaged and quarantined, the node uses an older one. Without
+/// a snapshot, it applies the log from offset 0.
 ///
-/// A state machine that gives no [`snapshot`](StateMachine::snapshot) gets a log that only grows, and a quorum
-/// of such nodes has no snapshots to [`load`](StateMachine::load). `quorate_driver::conformance` checks the rest.
+/// A state machine with external state, such as files, must clear that state before a start.
+/// Alternatively, it can store the applied offset atomically with the state and skip batches that
+/// end at or below it. It must then also detect a reformatted directory.
+///
+/// Without a [`snapshot`](StateMachine::snapshot) implementation the log grows forever, and a
+/// quorum of such nodes never calls [`load`](StateMachine::load). `quorate_driver::conformance`
+/// checks the rest of the contract.
 pub trait StateMachine: Send + 'static {
-    /// Applies a batch of data records. Called once for each batch, in the order of the log; batches of control
-    /// records are left out, so offsets have gaps.
+    /// Applies a batch of data records. Called once for each batch, in the order of the log;
+    /// batches of control records are left out, so offsets have gaps.
     fn apply(&mut self, batch: &CommittedBatch);
 
-    /// Replaces everything by the records of a snapshot. Called at a start that has a snapshot, and when a leader's snapshot
-    /// took the place of the log; never while this node leads. Batches go on at the snapshot's end.
+    /// Replaces the whole state with a snapshot's records. Called at startup if there is a
+    /// snapshot, and when a leader's snapshot replaces the log, but never on a leader. Batches
+    /// resume at the snapshot's end.
     ///
-    /// Should the file turn out to be damaged, the records end early, and the node stops.
+    /// If the file is damaged, the records end early and the node stops.
     ///
     /// # Panics
-    /// By default: who makes no snapshots has nothing to load them with, and to go on without would lose data. The node
-    /// stops then.
+    /// The default implementation panics and so stops the node, because ignoring a snapshot would
+    /// lose data.
     fn load(&mut self, snapshot: &mut SnapshotReader<'_>) {
         panic!("this state machine cannot load snapshot {}", snapshot.id());
     }
 
-    /// A view of the state as of the last batch that was applied or loaded: it is written by another thread, while batches are
-    /// applied or another snapshot is loaded here, and neither may change it. A node has one at a time: it asks again when it has
-    /// dropped the one before. `None`: not now. By default there never is one.
+    /// Returns a view of the state as of the last applied batch or loaded snapshot. Another thread
+    /// writes the view, so later calls of `apply` and `load` must not change it. The node drops
+    /// each view before it requests the next.
+    ///
+    /// `None` means that no snapshot is available now. The default always returns `None`.
     fn snapshot(&mut self) -> Option<SnapshotRecords> {
         None
     }
 
-    /// The data records with which this node's directory was formatted. Called once at a start, before anything else, if there
-    /// is no snapshot and there are such records. They are no part of the log, and may differ from node to node: the state
-    /// machine of the first leader appends them, if the log has none of them (KIP-631). Ignored by default.
+    /// Receives the data records with which this node's directory was formatted. Called once at
+    /// startup, before any other method, if there are such records and no snapshot. They are not
+    /// part of the log and can differ between nodes. The first leader's state machine appends them
+    /// unless the log already has them (KIP-631). The default ignores them.
     fn bootstrap(&mut self, records: &[Bytes]) {
         let _ = records;
     }
@@ -56,12 +64,12 @@ pub trait StateMachine: Send + 'static {
     /// must return quickly, and does nothing by default.
     fn caught_up(&mut self) {}
 
-    /// The epoch or its leader changed. When this node leads, every record of older epochs has been applied,
-    /// and the [token](Leadership::token) lets it append.
+    /// The epoch or its leader changed. When this node leads, every record of older epochs has been
+    /// applied, and the [token](Leadership::token) lets it append.
     fn leader_changed(&mut self, leadership: &Leadership);
 }
 
-/// Who leads, as listeners see it.
+/// The current epoch and leader, as reported to listeners.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Leadership {
     /// The epoch.
@@ -77,8 +85,8 @@ pub struct Leadership {
 pub struct CommittedBatch(Batch);
 
 impl CommittedBatch {
-    /// For the driver: a batch of data records, committed and checked before it was appended. Batches of control
-    /// records are not for state machines.
+    /// Wraps a committed batch of data records that was validated before it was appended. For use
+    /// by the driver. State machines never receive control batches.
     pub fn new(batch: Batch) -> Option<CommittedBatch> {
         (!batch.is_control()).then_some(CommittedBatch(batch))
     }
@@ -98,7 +106,7 @@ impl CommittedBatch {
         Epoch(self.0.leader_epoch())
     }
 
-    /// When the leader made it, in milliseconds since 1970.
+    /// The time at which the leader created the batch, in milliseconds since 1970.
     pub fn timestamp(&self) -> i64 {
         self.0.base_timestamp()
     }
@@ -113,19 +121,19 @@ impl CommittedBatch {
     }
 }
 
-/// The right to append in one epoch. It is worth nothing in any other.
+/// Permission to append, valid in one epoch only.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderToken {
     epoch: Epoch,
 }
 
 impl LeaderToken {
-    /// For the driver of a replica that leads this epoch.
+    /// Creates a token. For use by the driver of the epoch's leader.
     pub fn new(epoch: Epoch) -> LeaderToken {
         LeaderToken { epoch }
     }
 
-    /// The epoch that it is for.
+    /// The epoch in which the token is valid.
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }

@@ -1,4 +1,4 @@
-//! What must be true after every event, one promise a file (protocol reference 8.1).
+//! The invariants that are checked after every event, one per file.
 
 mod busy_loop;
 mod changes_done;
@@ -85,12 +85,13 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
     ]
 }
 
-/// The names of all promises, in the order in which they are looked at, and of the quiet phase at the end.
+/// Returns the names of all checkers in the order in which they run, and of the final quiet phase.
 pub fn names() -> Vec<&'static str> {
     all().iter().map(|checker| checker.name()).chain(["liveness"]).collect()
 }
 
-/// What else a failure may be named after: what shipping code says when it should not, and what a scenario expects.
+/// The other sources of a failure: unexpected reports from production code, and a scenario's
+/// expectations.
 pub const OTHER_VOICES: &[&str] = &["assertion", "codec", "cold-read", "nothing-odd", "scenario"];
 
 pub(crate) fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), String> {

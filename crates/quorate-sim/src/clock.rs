@@ -1,4 +1,4 @@
-//! A machine's clocks: they drift, they jump, and its monotonic one never goes back.
+//! A simulated machine's clocks. They drift and jump, but the monotonic clock never decreases.
 
 use quorate_core::Instant;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How often everything occurred that a run is there to provoke.
+//! Counters of the situations that runs are meant to cover.
 
 macro_rules! counters {
     ($vis:vis enum $type:ident; $($name:ident $text:literal;)*) => {
@@ -168,14 +168,14 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
 }
 
 impl Count {
-    /// A move between roles, if it is one of the table in the core's `role.rs`.
+    /// Returns the counter of a role transition, if the table in the core's `role.rs` lists it.
     pub fn of_move(from: &str, to: &str) -> Option<Count> {
         let name = format!("role: {from} -> {to}");
         Count::ALL.iter().copied().find(|count| count.name() == name)
     }
 }
 
-/// How often each occurred in a run.
+/// The coverage counts of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counters(Vec<u64>);
 
@@ -186,7 +186,7 @@ impl Default for Counters {
 }
 
 impl Counters {
-    /// Once more.
+    /// Increments a counter.
     pub fn hit(&mut self, count: Count) {
         if let Some(n) = self.0.get_mut(count as usize) {
             *n += 1;
@@ -201,7 +201,7 @@ impl Counters {
         &self.0
     }
 
-    /// How often.
+    /// Returns a counter's value.
     pub fn get(&self, count: Count) -> u64 {
         self.0.get(count as usize).copied().unwrap_or(0)
     }

@@ -21,7 +21,7 @@ pub(crate) struct SimFile {
     inner: MemFile,
 }
 
-/// What can be made to fail.
+/// A disk operation that can be made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskOperation {
     /// Writing into a file.

@@ -1,62 +1,62 @@
-//! The course of a run, for what a scenario expects of it.
+//! The history of a run, against which a scenario checks its expectations.
 
 use quorate_core::message::{Changed, Request};
 use quorate_core::{Epoch, Offset};
 
 use crate::clock::Micros;
 
-/// What happened when, in short.
+/// A timeline of the run's main events.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     /// Every change of a role.
     pub roles: Vec<RoleChange>,
-    /// Every advance of a high watermark: when, at which node, to what.
+    /// High watermark advances: time, node and new offset.
     pub high_watermarks: Vec<(Micros, usize, Offset)>,
-    /// Every outcome that a client was told as committed: when it was proposed, when it was told, at which node.
+    /// Commits acknowledged to clients: proposal time, acknowledgement time and node.
     pub acknowledged: Vec<(Micros, Micros, usize)>,
-    /// Proposals without an outcome: when each was made.
+    /// The submission time of each pending proposal.
     pub proposed: std::collections::BTreeMap<u64, Micros>,
-    /// Processes that started: when, which node.
+    /// Process starts: time and node.
     pub starts: Vec<(Micros, usize)>,
-    /// Fetches that left: when, from which node, to which.
+    /// Fetch requests sent: time, sender and destination.
     pub fetches: Vec<(Micros, usize, usize)>,
-    /// Logs that were cut: when, whose, to where.
+    /// Truncations: time, node and new log end.
     pub truncations: Vec<(Micros, usize, Offset)>,
-    /// Snapshots that nodes made of their own: when, which node.
+    /// Local snapshots: time and node.
     pub snapshots: Vec<(Micros, usize)>,
-    /// Logs that a leader's snapshot took the place of: when, whose, and from where on.
+    /// Snapshots installed from a leader: time, node and new log start.
     pub installs: Vec<(Micros, usize, Offset)>,
-    /// Logs that begin later than before: when, whose, and where.
+    /// Log start advances: time, node and new offset.
     pub log_starts: Vec<(Micros, usize, Offset)>,
-    /// What tools were answered: when, and to what.
+    /// Responses to administrative requests, with their times.
     pub changes: Vec<(Micros, Request, Changed)>,
-    /// Who voted at the end, by index.
+    /// The indexes of the final voters.
     pub voters: Vec<usize>,
-    /// Nodes that the schedule's targets came out as: when, which.
+    /// The nodes that the schedule's targets resolved to: time and node.
     pub hits: Vec<(Micros, usize)>,
-    /// When the quiet phase was over.
+    /// The time at which the quiet phase ended.
     pub end: Micros,
-    /// The end of what was committed.
+    /// The end offset of the committed log.
     pub committed: Offset,
 }
 
 /// A change of a node's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoleChange {
-    /// When.
+    /// The virtual time.
     pub at: Micros,
-    /// Whose.
+    /// The affected node.
     pub node: usize,
-    /// To what.
+    /// The new role.
     pub role: &'static str,
-    /// In which epoch.
+    /// The epoch.
     pub epoch: Epoch,
-    /// Why.
+    /// The reason.
     pub reason: &'static str,
 }
 
 impl History {
-    /// Who became leader when, and in which epoch.
+    /// Returns the elected leaders, with times and epochs.
     pub fn leaders(&self) -> impl Iterator<Item = &RoleChange> {
         self.roles.iter().filter(|change| change.role == "leader")
     }
@@ -66,7 +66,7 @@ impl History {
         self.roles.iter().map(|change| change.epoch).max().unwrap_or_default()
     }
 
-    /// The epochs in which anybody became leader at or after this time.
+    /// The epochs in which a leader was elected at or after this time.
     pub fn leaders_since(&self, at: Micros) -> usize {
         self.leaders().filter(|change| change.at >= at).count()
     }

@@ -1,27 +1,29 @@
 //! Seeded clusters on a simulated clock, network and disk, checked after every event.
 //!
-//! The core, the codec and the storage code that ship run on virtual time: one event after another, no threads,
-//! no real clock, and one seed that decides everything. A run has a [`Plan`](plan::Plan), drawn beforehand, so
-//! that a failure can be cut down to a short story.
+//! The production core, codec and storage code run on virtual time, one event at a time, without
+//! threads or a real clock. One seed determines the whole run. Its [`Plan`](plan::Plan) is
+//! generated in advance, so that a failure can be shrunk to a short counterexample.
 //!
-//! # How it hangs together
+//! # Structure
 //!
-//! `world.rs` is the event loop. A [`Plan`](plan::Plan) holds the cluster, its rates and its schedule of
-//! [`Action`](plan::Action)s; `world/drive.rs` and `world/apply.rs` schedule the node's own driver
-//! and applier from `quorate-driver`, and `tuning.rs` draws their limits and stalls.
-//! `world/storage.rs` is the commit thread, `world/network.rs` the wire. `facts.rs` keeps what is true beside the
-//! replicas (what each disk holds, what is committed), and every checker compares what it sees with that.
+//! `world.rs` is the event loop. A [`Plan`](plan::Plan) holds the cluster, its fault rates and its
+//! schedule of [`Action`](plan::Action)s. `world/drive.rs` and `world/apply.rs` schedule the driver
+//! and applier from `quorate-driver`, and `tuning.rs` generates their limits and stalls.
+//! `world/storage.rs` simulates the commit thread, and `world/network.rs` the network. `facts.rs`
+//! tracks each disk's contents and the committed log independently of the replicas. The checkers
+//! compare their observations with these facts.
 //!
-//! - A **fault**: a variant of [`Action`](plan::Action), an arm in `world/faults.rs`, a
-//!   [`Count`](counters::Count) so that it shows how often it came, a line in `scenarios/default.rs`.
-//! - A **checker**: a file in `checkers/` that implements `Checker` over `Seen`, and a line in
-//!   `checkers.rs`. It gets the facts of just before the event.
-//! - A **scenario**: a file in `scenarios/` with a plan and what is expected of the run's
-//!   [`History`](history::History), and a line in `scenarios.rs`.
+//! - To add a **fault**, add a variant of [`Action`](plan::Action), an arm in `world/faults.rs`, a
+//!   [`Count`](counters::Count) for coverage and a line in `scenarios/default.rs`.
+//! - To add a **checker**, implement `Checker` over `Seen` in a file in `checkers/`, and list it in
+//!   `checkers.rs`. It receives the facts from just before the event.
+//! - To add a **scenario**, put a plan and the expectations of its [`History`](history::History) in
+//!   a file in `scenarios/`, and list it in `scenarios.rs`.
 //!
 //! # Your own state machine
 //!
-//! Implement [`Workload`](workload::Workload) and run seeds with it. `examples/bank.rs` is a whole program to copy.
+//! Implement [`Workload`](workload::Workload) and run seeds with it. `examples/bank.rs` is a
+//! complete example.
 //!
 //! ```
 //! use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! What a run is: the cluster, its rates of faults, and every disturbance with its time. All of it is drawn
-//! from the seed beforehand, so that a shrinker can take parts away.
+//! The plan of a run: the cluster, its fault rates and its schedule. The whole plan is generated
+//! from the seed in advance, so that the shrinker can remove parts of it.
 
 use std::time::Duration;
 
@@ -7,44 +7,45 @@ use crate::clock::{MS, Micros, SECOND};
 use crate::disk::DiskOperation;
 use crate::random::Random;
 
-/// A run.
+/// The plan of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// How many voters.
+    /// The number of voters.
     pub voters: usize,
-    /// How many observers beside them.
+    /// The number of observers.
     pub observers: usize,
     /// Voters in the 0-0 checkpoint (kraft.version 1) instead of configured ones.
     pub is_dynamic: bool,
-    /// Whether the voters may change in the run: then everybody is a bootstrap server, and whose disk may go for good depends on
-    /// the voters of that time.
+    /// Whether the voters can change. If so, every node is a bootstrap server, and the current
+    /// voter set determines which disks may be lost permanently.
     pub changes_voters: bool,
-    /// Which nodes join the voters by themselves.
+    /// Whether each node joins the voters automatically.
     pub joins: Vec<bool>,
-    /// What each node speaks.
+    /// The RPC versions of each node.
     pub generations: Vec<Generation>,
-    /// Which nodes take hints of a leader's death; the others wait for their fetch timeout, as Java does.
+    /// Whether each node detects a leader failure on the connection. Otherwise it waits for the
+    /// fetch timeout, as Kafka does.
     pub hints: Vec<bool>,
-    /// Microseconds on each node's clock while a million pass.
+    /// The rate of each node's clock, in microseconds per virtual second.
     pub clock_rates: Vec<u64>,
     /// Timeouts, as in `controller.quorum.*`.
     pub timeouts: Timeouts,
-    /// The network when nothing in particular is wrong.
+    /// The network's behaviour apart from scheduled faults.
     pub network: Network,
     /// The disks.
     pub disk: Disk,
-    /// Snapshots.
+    /// The snapshot and retention settings.
     pub snapshots: Snapshots,
-    /// How long a process takes to look at what has come in.
+    /// The delay before a process handles new input.
     pub wake: (Micros, Micros),
-    /// What happens when.
+    /// The actions and their times.
     pub schedule: Vec<(Micros, Action)>,
-    /// When faults end and the quiet phase begins.
+    /// The time at which faults end and the quiet phase begins.
     pub quiet_at: Micros,
-    /// What directories begin with, per node: epochs, each with this many records after its leader's own, or with
-    /// nothing in the log at all. Empty for an empty directory.
+    /// Each node's initial epochs. An epoch has this many records after its LeaderChange record, or
+    /// is absent from the log. An empty list gives an empty directory.
     pub logs: Vec<Vec<(i32, Option<usize>)>>,
-    /// Checkers that keep silent, by name: to learn whether others see the same fault.
+    /// The names of checkers to disable, to see whether others find the same fault.
     pub silent: Vec<String>,
 }
 
@@ -66,71 +67,71 @@ pub struct Timeouts {
 /// The network.
 #[derive(Clone, Copy, Debug)]
 pub struct Network {
-    /// How long a message takes, in microseconds.
+    /// The message latency in microseconds.
     pub latency: (Micros, Micros),
-    /// How many messages in a thousand are lost.
+    /// Lost messages per thousand.
     pub lost: u64,
-    /// How many requests in a thousand come twice.
+    /// Duplicated requests per thousand.
     pub doubled: u64,
-    /// How many messages in a thousand take very long, and are overtaken.
+    /// Messages per thousand that are delayed long enough to be reordered.
     pub late: u64,
-    /// How long these take at most.
+    /// The longest delay of such a message.
     pub late_by: Micros,
-    /// How many requests in a thousand end with a reset connection.
+    /// Connection resets per thousand requests.
     pub reset: u64,
-    /// How many requests in a hundred to a machine without a process are never answered, not even refused.
+    /// The percentage of requests to a stopped process that time out instead of being refused.
     pub silent: u64,
 }
 
 /// The disks.
 #[derive(Clone, Copy, Debug)]
 pub struct Disk {
-    /// How long a group of writes takes until it is durable.
+    /// The time until a group of writes is durable.
     pub sync: (Micros, Micros),
-    /// How many groups in a thousand take long.
+    /// Slow groups of writes per thousand.
     pub slow: u64,
     /// The longest extra delay of such a group. Above zero, the seed also draws low limits for the
     /// event loop, snapshot requests, and stalls of the state machine of up to this length.
     pub slow_by: Micros,
-    /// How long a read takes of what memory does not have.
+    /// The latency of a disk read.
     pub read: (Micros, Micros),
     /// `metadata.log.segment.bytes`.
     pub segment_bytes: u64,
-    /// How many bytes of durable batches stay in memory.
+    /// The bytes of durable batches kept in memory.
     pub tail_bytes: usize,
-    /// How many bytes a Fetch asks for.
+    /// The size limit in Fetch requests.
     pub fetch_max_bytes: u32,
-    /// The largest batch.
+    /// The batch size limit in bytes.
     pub max_batch_bytes: usize,
-    /// How many bytes may be appended and not committed.
+    /// The limit on appended but uncommitted bytes.
     pub max_uncommitted_bytes: usize,
 }
 
-/// Who makes snapshots when, and what becomes of the log below them.
+/// The snapshot and retention settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Snapshots {
-    /// `metadata.log.max.record.bytes.between.snapshots`; 0 for none ever.
+    /// `metadata.log.max.record.bytes.between.snapshots`. Zero disables snapshots.
     pub every: u64,
     /// `metadata.max.retention.bytes`.
     pub retained: u64,
-    /// How often old snapshots and the log below are looked at.
+    /// The interval between retention checks.
     pub clean_every: Micros,
-    /// How many bytes of a snapshot are asked for at once.
+    /// The requested snapshot chunk size in bytes.
     pub slice_bytes: u32,
-    /// How long the lane takes for one batch or slice.
+    /// The time that the snapshot worker takes for one batch or chunk.
     pub write: (Micros, Micros),
 }
 
 /// The RPC versions that a node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Generation {
-    /// Vote 0, Fetch 16: before KIP-853. Fits static quorums alone.
+    /// Vote 0, Fetch 16: before KIP-853. For static quorums only.
     V37,
     /// Vote 1, Fetch 17: no pre-vote.
     V39,
     /// Vote 2, Fetch 17: no high watermark in Fetch.
     V40,
-    /// All that we speak.
+    /// All versions that Quorate supports.
     Newest,
 }
 
@@ -149,202 +150,204 @@ impl Generation {
     }
 }
 
-/// Whom a disturbance hits.
+/// The node that an action affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     /// This node, counted from 0.
     Node(usize),
-    /// Whoever leads the newest epoch at that time.
+    /// The leader of the highest epoch at that time.
     Leader,
-    /// One that does not lead at that time: the n-th of them.
+    /// The n-th node that is not the leader at that time.
     Other(usize),
 }
 
-/// A disturbance, or a client's deed.
+/// A fault, or an action of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// A client proposes records to one of the nodes that believe to lead.
+    /// A client proposes records to one of the nodes that consider themselves the leader.
     Propose {
-        /// Which of them.
+        /// Selects among those nodes.
         pick: u64,
-        /// How many records.
+        /// The number of records.
         records: u64,
-        /// How many bytes each, about.
+        /// The approximate size of each record in bytes.
         size: u64,
     },
     /// A process ends: by `kill -9`, or with its machine in a power cut.
     Crash {
-        /// Which.
+        /// The affected node.
         who: Target,
         /// Whether unsynced writes may be lost.
         power: bool,
-        /// It ends at so many operations into the next writes.
+        /// Delays the crash until this many operations into the next writes.
         mid_write: Option<u32>,
-        /// How long until it is back.
+        /// The time until the restart.
         down: Micros,
     },
-    /// A process stands still while its messages pile up.
+    /// A process is paused while its messages queue up.
     Pause {
-        /// Which.
+        /// The affected node.
         who: Target,
-        /// How long.
+        /// The duration.
         lasts: Micros,
     },
     /// A link is cut in one direction or both.
     Cut {
-        /// From here.
+        /// The sender.
         from: Target,
-        /// To there.
+        /// The receiver.
         to: Target,
-        /// And back.
+        /// Whether the reverse direction is also cut.
         both: bool,
-        /// How long.
+        /// The duration.
         lasts: Micros,
     },
     /// A node is cut off from the voters.
     Isolate {
-        /// Which.
+        /// The affected node.
         who: Target,
-        /// Whether what it sends gets through nevertheless.
+        /// Whether the node can still send.
         sends: bool,
-        /// Whether it hears nevertheless.
+        /// Whether the node can still receive.
         hears: bool,
         /// Whether observers are cut off as well.
         observers: bool,
-        /// How long.
+        /// The duration.
         lasts: Micros,
     },
-    /// Two sides that do not hear each other.
+    /// The network is partitioned into two sides.
     Split {
-        /// One bit a node: its side.
+        /// A bit mask that assigns each node to a side.
         sides: u64,
-        /// Only the first side does not hear the other.
+        /// Whether only messages to the first side are lost.
         one_way: bool,
-        /// How long.
+        /// The duration.
         lasts: Micros,
     },
     /// A link is slow in one direction.
     Slow {
-        /// From here.
+        /// The sender.
         from: Target,
-        /// To there.
+        /// The receiver.
         to: Target,
-        /// By so much.
+        /// The extra delay.
         by: Micros,
-        /// How long.
+        /// The duration.
         lasts: Micros,
     },
     /// All connections of a node are reset.
     Reset {
-        /// Which.
+        /// The affected node.
         who: Target,
     },
     /// The power fails everywhere at once.
     Blackout {
-        /// How long until it is back.
+        /// The time until the restart.
         down: Micros,
     },
-    /// A process runs, but its machine accepts no connection: those that there are end, and new ones are refused.
+    /// A process keeps running, but its connections are closed and new ones are refused.
     Refuse {
-        /// Whose.
+        /// The affected node.
         who: Target,
-        /// How long.
+        /// The duration.
         lasts: Micros,
     },
-    /// The same for connections of one other node.
+    /// Like `Refuse`, but only for connections from one node.
     RefuseOne {
-        /// Who refuses.
+        /// The node that refuses connections.
         who: Target,
-        /// Whose.
+        /// The node whose connections are refused.
         from: Target,
-        /// How long.
+        /// The duration.
         lasts: Micros,
     },
-    /// No write gets done for a while.
+    /// Disk writes stall temporarily.
     StickDisk {
-        /// Whose.
+        /// The affected node.
         who: Target,
-        /// How long.
+        /// The duration.
         lasts: Micros,
     },
     /// An operation of a disk fails once.
     FailDisk {
-        /// Whose.
+        /// The affected node.
         who: Target,
-        /// Which.
+        /// The kind of operation.
         operation: DiskOperation,
-        /// So many of the kind succeed before.
+        /// The number of such operations that succeed first.
         after: u32,
     },
-    /// Nothing fits on a disk for a while.
+    /// A disk is temporarily full.
     FillDisk {
-        /// Whose.
+        /// The affected node.
         who: Target,
-        /// How long.
+        /// The duration.
         lasts: Micros,
     },
     /// Synced data is damaged or deleted. The seed decides how.
     Rot {
-        /// Whose.
+        /// The affected node.
         who: Target,
-        /// Below a process that runs on, and meets it when it reads; or the process ends before, and starts again.
+        /// Whether the process keeps running and finds the damage on a read. Otherwise it stops
+        /// first and restarts afterwards.
         live: bool,
-        /// How long until it is back.
+        /// The time until the restart.
         down: Micros,
     },
     /// A node comes back with an empty disk and a new directory id.
     Wipe {
-        /// Which.
+        /// The affected node.
         who: Target,
-        /// Also where voters are configured, and go by their id. Such a disk starts under repair.
+        /// Whether to wipe in a static quorum too, where voters are identified by node id only.
+        /// Such a disk starts under repair.
         even_static: bool,
-        /// How long until it is back.
+        /// The time until the restart.
         down: Micros,
     },
     /// A monotonic clock jumps forward.
     JumpClock {
-        /// Whose.
+        /// The affected node.
         who: Target,
-        /// By so much.
+        /// The size of the jump.
         by: Micros,
     },
     /// A wall clock is set.
     SetWall {
-        /// Whose.
+        /// The affected node.
         who: Target,
-        /// By so many milliseconds.
+        /// The adjustment in milliseconds.
         by_ms: i64,
     },
     /// The leader's state machine resigns.
     Resign {
-        /// Of which node.
+        /// The affected node.
         who: Target,
     },
-    /// The operator stops a node in good order and starts it again.
+    /// The operator shuts a node down gracefully and restarts it.
     Shutdown {
-        /// Which.
+        /// The affected node.
         who: Target,
-        /// How long until it is back.
+        /// The time until the restart.
         down: Micros,
     },
     /// A copy of the last Fetch that a node sent arrives once more, late.
     RepeatFetch {
-        /// Whose.
+        /// The affected node.
         who: Target,
     },
-    /// The operator wants a node among the voters: a voter of its id with another directory is removed first.
+    /// The operator adds a voter, first removing any voter with its id and another directory.
     AddVoter {
-        /// Which.
+        /// The affected node.
         who: Target,
     },
-    /// The operator wants a voter out.
+    /// The operator removes a voter.
     RemoveVoter {
-        /// Which.
+        /// The affected node.
         who: Target,
     },
-    /// The operator wants other voters in the end.
+    /// The operator sets a target voter set.
     AlterQuorum {
-        /// One bit a node; none to give up what is under way.
+        /// A bit mask of the target voters. Zero cancels the reassignment in progress.
         voters: u64,
     },
     /// The operator raises kraft.version to 1.
@@ -352,7 +355,8 @@ pub enum Action {
 }
 
 impl Timeouts {
-    /// Kafka's own simulation uses about these; shorter ones make more happen in the same time.
+    /// Generates timeouts similar to those in Kafka's simulation. Shorter timeouts produce more
+    /// events in the same time.
     pub fn drawn(random: &mut Random) -> Timeouts {
         let ms = |n: u64| Duration::from_millis(n);
         let election = random.pick(&[200, 300, 500, 1000]);
@@ -426,13 +430,13 @@ impl Disk {
 }
 
 impl Snapshots {
-    /// None ever.
+    /// Disables snapshots.
     pub fn never() -> Snapshots {
         let (clean_every, slice_bytes) = (60 * SECOND, 1 << 20);
         Snapshots { every: 0, retained: 100 << 20, clean_every, slice_bytes, write: (50, MS) }
     }
 
-    /// Small ones all the time, of logs that are cut short behind them.
+    /// Generates settings for small, frequent snapshots and short log retention.
     pub fn drawn(random: &mut Random) -> Snapshots {
         Snapshots {
             every: random.pick(&[300, 1000, 4000, 20_000]),
@@ -450,7 +454,7 @@ impl Plan {
         self.silent.iter().any(|name| name == checker)
     }
 
-    /// A cluster without faults and without anything to do, whose faults would end at this time.
+    /// Creates a plan for an idle cluster without faults, whose quiet phase begins at this time.
     pub fn calm(voters: usize, observers: usize, is_dynamic: bool, quiet_at: Micros) -> Plan {
         let nodes = voters + observers;
         Plan {
@@ -474,17 +478,17 @@ impl Plan {
         }
     }
 
-    /// How many nodes.
+    /// The number of nodes.
     pub fn nodes(&self) -> usize {
         self.voters + self.observers
     }
 
-    /// Puts a disturbance into the schedule.
+    /// Schedules an action.
     pub fn at(&mut self, at: Micros, action: Action) {
         self.schedule.push((at, action));
     }
 
-    /// Clients that propose all the time, about so often.
+    /// Schedules continuous proposals at about this interval.
     pub fn propose_every(&mut self, random: &mut Random, from: Micros, gap: Micros) {
         let mut at = from + random.below(gap);
         while at < self.quiet_at {

@@ -1,19 +1,19 @@
-//! Chance from a seed, and digests. The streams of xoshiro are part of its contract, so seeds last.
+//! Seeded random numbers and digests. The output of xoshiro is stable, so seeds stay reproducible.
 
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 use rand_xoshiro::{SplitMix64, Xoshiro256PlusPlus};
 
-/// The same seed gives the same numbers.
+/// A deterministic random number generator.
 #[derive(Clone, Debug)]
 pub struct Random(Xoshiro256PlusPlus);
 
 impl Random {
-    /// A stream of this seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Random {
         Random(Xoshiro256PlusPlus::seed_from_u64(seed))
     }
 
-    /// Any number.
+    /// Returns a random number.
     pub fn number(&mut self) -> u64 {
         self.0.next_u64()
     }
@@ -33,20 +33,20 @@ impl Random {
         from + self.below(to.saturating_sub(from).saturating_add(1))
     }
 
-    /// True this many times in a hundred.
+    /// Returns true with this probability in percent.
     pub fn percent(&mut self, chance: u64) -> bool {
         self.below(100) < chance
     }
 
-    /// True this many times in a thousand.
+    /// Returns true with this probability in thousandths.
     pub fn per_mille(&mut self, chance: u64) -> bool {
         self.below(1000) < chance
     }
 
-    /// One of these.
+    /// Picks a random element.
     ///
     /// # Panics
-    /// If there are none.
+    /// If the slice is empty.
     pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.index(from.len())]
     }
@@ -63,7 +63,7 @@ pub(crate) fn keyed(seed: u64, key: [u64; 4]) -> Random {
     Random::new(state)
 }
 
-/// A digest of all that happened.
+/// A digest of a run's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Digest(u64);
 
@@ -92,7 +92,7 @@ impl Digest {
         self.add(u64::try_from(bytes.len()).unwrap_or(u64::MAX));
     }
 
-    /// The number.
+    /// The value of the digest.
     pub fn value(self) -> u64 {
         self.0
     }

@@ -1,4 +1,4 @@
-//! One run from its plan, to its end or its first failure.
+//! Runs one plan to its end or its first failure.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,20 +14,20 @@ use crate::trace::Line;
 use crate::workload::Workload;
 use crate::world::{Failure, World};
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The promise that was broken, if one was.
+    /// The violated invariant, if any.
     pub failure: Option<Failure>,
-    /// A digest of all that happened.
+    /// A digest of a run's events.
     pub digest: u64,
-    /// How often what was provoked occurred.
+    /// The coverage counts of a run.
     pub counters: Counters,
-    /// The course of the run.
+    /// A timeline of the run's main events.
     pub history: History,
-    /// How long it was, in virtual time.
+    /// The duration in virtual time.
     pub time: Micros,
-    /// How many events it had.
+    /// The number of events.
     pub events: u64,
     pub(crate) lines: Vec<Line>,
     pub(crate) recordings: BTreeMap<usize, Recording>,
@@ -38,14 +38,14 @@ pub fn run(plan: &Plan, seed: u64, workload: &impl Workload) -> Outcome {
     run_with(plan, seed, workload, false)
 }
 
-/// As [`run`]; also returns what happened, line by line.
+/// Like [`run`], but also returns the lines of a trace.
 pub fn run_traced(plan: &Plan, seed: u64, workload: &impl Workload) -> (Outcome, Vec<String>) {
     let outcome = run_with(plan, seed, workload, true);
     let lines = outcome.lines.iter().map(Line::text).collect();
     (outcome, lines)
 }
 
-/// As [`run`]; also returns what each replica was told since its last start, and what it said.
+/// Like [`run`], but also returns each replica's inputs and outputs since its last start.
 pub fn run_recorded(
     plan: &Plan,
     seed: u64,

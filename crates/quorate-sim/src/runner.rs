@@ -1,4 +1,4 @@
-//! Many seeds, several at a time; the first failure ends it.
+//! Runs seeds in parallel until the first failure.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -15,20 +15,20 @@ use crate::statistics::Statistics;
 use crate::workload::Workload;
 use crate::world::Failure;
 
-/// What runs added up to, and the seed that failed with its failure, if one did.
+/// The statistics of the runs and, if one failed, its seed and failure.
 pub type Ended = (Statistics, Option<(u64, Failure)>);
 
-/// How seeds are run.
+/// The options for running seeds.
 #[derive(Clone, Copy, Debug)]
 pub struct Options<'a> {
-    /// How many at a time.
+    /// The number of seeds to run in parallel.
     pub jobs: usize,
-    /// Checkers that keep silent, by name: to learn whether others see the same fault.
+    /// The names of checkers to disable, to see whether others find the same fault.
     pub silent: &'a [String],
 }
 
 impl Options<'_> {
-    /// All checkers speak.
+    /// Creates options with all checkers enabled.
     pub fn with_jobs(jobs: usize) -> Options<'static> {
         Options { jobs, silent: &[] }
     }
@@ -40,10 +40,10 @@ const PROGRESS: Duration = Duration::from_secs(5);
 /// So many seeds are written into a resume file at once.
 const CHUNK: u64 = 100;
 
-/// Runs the seeds of this range. The seed with its failure, if there was one.
+/// Runs a range of seeds. Returns the statistics and any failure with its seed.
 ///
 /// # Errors
-/// No thread can be started.
+/// A thread cannot be spawned.
 pub fn run_seeds(
     scenario: &'static Scenario,
     seeds: std::ops::Range<u64>,
@@ -98,11 +98,11 @@ pub fn run_seeds(
     Ok((statistics, failed))
 }
 
-/// Runs `count` seeds from 0 on in pieces, tells how far it is, and notes in a file, if one is given, what is
-/// done: with the same file it goes on from there.
+/// Runs `count` seeds from 0 in groups, and reports progress. If a file is given, saves progress to
+/// it and resumes from it.
 ///
 /// # Errors
-/// The file is of another scenario, or cannot be read or written.
+/// The file belongs to another scenario, or cannot be read or written.
 pub fn run_many(
     scenario: &'static Scenario,
     count: u64,

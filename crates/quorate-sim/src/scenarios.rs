@@ -1,4 +1,4 @@
-//! Named runs: how each is drawn from a seed, and what is expected of it beyond what the checkers check.
+//! Named scenarios. Each generates a plan from a seed, and has expectations beyond the checkers.
 
 mod caught_up;
 mod clock_jumps;
@@ -67,26 +67,26 @@ use crate::world::micros;
 /// A named kind of run.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
-    /// As the command line names it.
+    /// The name on the command line.
     pub name: &'static str,
-    /// The row of the table of known faults that it re-tells, if it does.
+    /// The public bug report or fix on which the scenario is based, if any.
     pub row: Option<&'static str>,
-    /// What happens, in a sentence.
+    /// A one-sentence description.
     pub about: &'static str,
-    /// Draws a run.
+    /// Generates a plan.
     pub plan: fn(&mut Random) -> Plan,
-    /// In words, what is not as it should be at the end.
+    /// Checks a finished run, and describes any unmet expectation.
     pub expect: fn(&Plan, &History) -> Result<(), String>,
 }
 
 impl Scenario {
-    /// The run of a seed.
+    /// Generates the plan for a seed.
     pub fn draw(&self, seed: u64) -> Plan {
         (self.plan)(&mut Random::new(seed ^ 0x5175_6f72_6174_6500)).ordered()
     }
 }
 
-/// All scenarios; the first is the one that runs unless another is named.
+/// All scenarios. The first is the default.
 pub const ALL: &[Scenario] = &[
     default::SCENARIO,
     sizes::SCENARIO,
@@ -142,7 +142,7 @@ pub const ALL: &[Scenario] = &[
     without_its_leader::SCENARIO,
 ];
 
-/// The scenario of this name.
+/// Finds a scenario by name.
 pub fn find(name: &str) -> Option<&'static Scenario> {
     ALL.iter().find(|scenario| scenario.name == name)
 }

@@ -1,5 +1,6 @@
-//! One replica's part of a run, in the language of the core's scripts (`quorate-core/tests/scripts/README.md`): its
-//! inputs from its last start on. The core's runner replays them verbatim; `UPDATE=1` fills in what they give.
+//! Exports a replica's inputs since its last start as a core test script (see
+//! `quorate-core/tests/scripts/README.md`). The script runner replays them verbatim, and `UPDATE=1`
+//! fills in the expected output.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -14,29 +15,29 @@ use quorate_core::repair::Loss;
 use quorate_core::voters::VoterSet;
 use quorate_core::{Endpoint, Instant, NodeId, Offset, ReplicaKey};
 
-/// What a replica was told since its last start, and what it said.
+/// A replica's inputs and outputs since its last start.
 #[derive(Clone, Debug, Default)]
 pub struct Recording {
     /// The steps, the start first.
     pub steps: Vec<Step>,
 }
 
-/// One input and what it gave.
+/// One input and its output.
 #[derive(Clone, Debug, Default)]
 pub struct Step {
-    /// The commands of the script: the time, unless it is that of the step before, and the input.
+    /// The script commands: the time, if it has changed, and the input.
     pub commands: Vec<String>,
-    /// The request that came in, and from whom the script says it did.
+    /// The incoming request and its sender in the script.
     pub asker: Option<(RequestId, String)>,
-    /// What was asked for.
+    /// The writes for storage.
     pub writes: Vec<(WriteId, Write)>,
-    /// What was asked of the lane of snapshots.
+    /// The writes for the snapshot worker.
     pub snapshot_writes: Vec<SnapshotWrite>,
-    /// What listeners were told.
+    /// The events for listeners.
     pub events: Vec<Event>,
-    /// What was sent.
+    /// The messages sent.
     pub messages: Vec<Message>,
-    /// Whom the replica takes for the leader after it.
+    /// The leader known to the replica after the step.
     pub leader: Option<NodeId>,
 }
 
@@ -75,7 +76,7 @@ impl Recording {
         self.steps.push(Step { commands, asker, ..Step::default() });
     }
 
-    /// The script, with nothing below `----` yet.
+    /// Returns the script without expected output.
     pub fn text(&self, title: &str) -> String {
         let mut text = format!("# {title}");
         for step in &self.steps {

@@ -1,4 +1,4 @@
-//! What many runs add up to.
+//! Statistics over many runs.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -13,17 +13,17 @@ const CONTROLLER: &str = "controller:";
 /// Sums over runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Statistics {
-    /// How many runs.
+    /// The number of runs.
     pub runs: u64,
     /// Their virtual time.
     pub time: Micros,
     /// Their events.
     pub events: u64,
-    /// How many records they committed.
+    /// The number of committed records.
     pub committed: u64,
-    /// For each counter: how often, and in how many runs.
+    /// For each counter, its total and the number of runs that hit it.
     pub counts: Vec<(u64, u64)>,
-    /// A digest of all their digests, in no order.
+    /// An order-independent digest of the runs' digests.
     pub digest: u64,
 }
 
@@ -48,7 +48,7 @@ impl Statistics {
         }
     }
 
-    /// Adds others.
+    /// Merges other statistics into these.
     pub fn merge(&mut self, other: &Statistics) {
         self.runs += other.runs;
         self.time += other.time;
@@ -61,7 +61,7 @@ impl Statistics {
         }
     }
 
-    /// The table of what occurred, and in which share of the runs.
+    /// Formats a table of the counters and the share of runs that hit each.
     pub fn table(&self) -> String {
         let mut table = String::new();
         let rows = || names().zip(&self.counts);
@@ -74,8 +74,8 @@ impl Statistics {
         table
     }
 
-    /// What occurred in less than a hundredth of the runs, among what this scenario is there to provoke; with fewer than a
-    /// hundred runs, what never did.
+    /// Returns the counters that this scenario should cover but that under 1% of the runs hit. With
+    /// fewer than 100 runs, these are the counters that no run hit.
     pub fn rare(&self, scenario: &str) -> Vec<&'static str> {
         let is_due = |name: &str| match scenario {
             _ if name.starts_with(CONTROLLER) => scenario == "controller",
@@ -88,7 +88,7 @@ impl Statistics {
         counts.filter(|(_, (_, runs))| runs * 100 < self.runs).map(|(name, _)| name).collect()
     }
 
-    /// Speed and size in a line.
+    /// Formats a one-line summary of the runs' speed and size.
     pub fn summary(&self, wall: Duration) -> String {
         let wall_us = u64::try_from(wall.as_micros()).unwrap_or(u64::MAX).max(1);
         let a_second = |n: u64| n.saturating_mul(SECOND) / wall_us;

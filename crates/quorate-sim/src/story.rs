@@ -1,5 +1,6 @@
-//! The story of a failure: of the cluster as text and as a sequence diagram, and of the replica at fault as a script
-//! of the core, which `cargo test -p quorate-core --test scripts` runs once it lies among the others.
+//! Failure reports: a text trace and a sequence diagram of the cluster, and a core test script for
+//! the failing replica. Put the script among the core's scripts to run it with `cargo test -p
+//! quorate-core --test scripts`.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -20,7 +21,7 @@ const MAX_LINES: usize = 3000;
 /// A diagram with more lines than this is read by nobody.
 const MAX_ARROWS: usize = 250;
 
-/// Prints all that happens in a run.
+/// Prints every event of a run.
 pub fn print(plan: &Plan, seed: u64, workload: &impl Workload) {
     let outcome = run_with(plan, seed, workload, true);
     println!("{}", describe(plan));
@@ -29,11 +30,11 @@ pub fn print(plan: &Plan, seed: u64, workload: &impl Workload) {
     }
 }
 
-/// Cuts the run of a seed down to a short one that fails in the same way, and writes its story into a folder.
-/// In words, how short it is.
+/// Shrinks a failing run to a short one with the same failure, and writes its report into a
+/// directory. Returns a description of the shrunk run's size.
 ///
 /// # Errors
-/// The folder cannot be written.
+/// The directory cannot be written.
 pub fn write(
     scenario: &Scenario,
     seed: u64,

@@ -1,4 +1,4 @@
-//! What the cluster replicates: an embedder's own state machine, or a ledger of our own.
+//! The replicated workload: your own state machine, or the built-in ledger.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,18 @@ use crate::service::Simulation;
 
 /// A state machine and the commands that clients give it.
 pub trait Workload: Clone + Send + Sync + 'static {
-    /// The state machine, made anew at every start of a node.
+    /// The state machine, which is recreated whenever a node starts.
     type Machine: StateMachine;
 
-    /// A state machine that has applied nothing.
+    /// Creates an empty state machine.
     fn machine(&self, node: NodeId) -> Self::Machine;
 
-    /// The n-th command, of about this size. No two of a run may be equal, or none could be told from a double,
-    /// and none is empty.
+    /// Returns the n-th command, of about this size. Commands must be non-empty, and unique within
+    /// a run so that duplicates can be detected.
     fn command(&self, n: u64, size: usize) -> Bytes;
 
-    /// A digest of its state: equal where the same was applied. It is compared at the end of a run.
+    /// Returns a digest of the state, for comparison at the end of a run. State machines that
+    /// applied the same records must have equal digests.
     fn digest(&self, machine: &Self::Machine) -> u64;
 
     /// The records with which each directory is formatted, for [`StateMachine::bootstrap`].
@@ -37,7 +38,7 @@ pub trait Workload: Clone + Send + Sync + 'static {
     }
 }
 
-/// The workload of our own scenarios: a ledger of everything that was applied, as a digest and the latest records.
+/// The built-in workload. It keeps a digest of all applied records, and the latest records.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ledger;
 

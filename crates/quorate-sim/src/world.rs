@@ -40,16 +40,16 @@ use crate::workload::Workload;
 use network::Links;
 use quiet::Quiet;
 
-/// A promise that was broken.
+/// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Which checker spoke.
+    /// The name of the checker.
     pub checker: &'static str,
-    /// What it said.
+    /// The checker's message.
     pub what: String,
-    /// When, in virtual time.
+    /// The virtual time.
     pub at: Micros,
-    /// Whose replica was the last to take a step.
+    /// The node whose replica took the last step.
     pub node: usize,
 }
 

@@ -1,7 +1,7 @@
-//! Checkpoint files: what a formatter or a snapshot writes, read whole.
+//! Reads and writes whole checkpoint files: bootstrap checkpoints and snapshots.
 //!
-//! Batches in a row: control records first, data records, a footer last (KIP-630). Offsets count from 0
-//! through the file and have nothing to do with the log's.
+//! A checkpoint is a sequence of batches: control records, data records, then a footer (KIP-630).
+//! Its offsets start at 0 and are unrelated to those of the log.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use crate::small_file;
 /// The content of a checkpoint.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Checkpoint {
-    /// Its control records, header and footer too.
+    /// The control records, including the header and footer.
     pub control: Vec<ControlRecord>,
     /// The values of its data records.
     pub data: Vec<Bytes>,
@@ -29,7 +29,7 @@ pub struct Checkpoint {
 pub const BOOTSTRAP: OffsetAndEpoch =
     OffsetAndEpoch { offset: Offset(0), epoch: quorate_core::Epoch(0) };
 
-/// What the formatters of Kafka 3.3 to 4.3 write into the data directory, beside the log.
+/// The file that the formatters of Kafka 3.3 to 4.3 write next to the log directory.
 pub const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
 const BOOTSTRAP_NEXT: &str = "this file holds the cluster's bootstrap records: copy the file from a controller that was \
@@ -60,7 +60,7 @@ pub fn parse_file_name(name: &str) -> Option<OffsetAndEpoch> {
 ///
 /// # Errors
 ///
-/// Those of the disk.
+/// An I/O error.
 pub fn write_bootstrap<F: FileSystem>(
     fs: &F,
     dir: &Path,
@@ -69,11 +69,11 @@ pub fn write_bootstrap<F: FileSystem>(
     small_file::replace(fs, &dir.join(BOOTSTRAP_FILE), &batches.concat())
 }
 
-/// Reads a checkpoint; `None` if there is none.
+/// Reads a checkpoint, or returns `None` if it does not exist.
 ///
 /// # Errors
 ///
-/// A batch that does not read or has no place there, with its position.
+/// A batch is unreadable or misplaced. The error gives its position.
 pub fn read<F: FileSystem>(fs: &F, path: &Path) -> Result<Option<Checkpoint>, StorageError> {
     let file = match fs.open(path, OpenHow::Read) {
         Ok(file) => file,
@@ -96,8 +96,8 @@ pub fn read<F: FileSystem>(fs: &F, path: &Path) -> Result<Option<Checkpoint>, St
     Ok(Some(checkpoint))
 }
 
-/// Reads the records in the `bootstrap.checkpoint` of a data directory, which formatters of Kafka 3.3 to 4.3 write; `None` if
-/// there is none.
+/// Reads the records in the `bootstrap.checkpoint` of a data directory, which formatters of Kafka
+/// 3.3 to 4.3 write; `None` if there is none.
 ///
 /// # Errors
 ///
@@ -110,7 +110,7 @@ pub fn read_bootstrap<F: FileSystem>(
     Ok(checkpoint.map(|checkpoint| checkpoint.data))
 }
 
-/// The same error with what to do, where a start needs a damaged file of a formatter's.
+/// Adds recovery advice to an error about a damaged bootstrap file that is needed at startup.
 pub fn needed(error: StorageError) -> StorageError {
     let StorageError::Corrupt { path, position, reason } = error else { return error };
     StorageError::Corrupt { path, position, reason: format!("{reason}; {BOOTSTRAP_NEXT}") }
@@ -181,12 +181,13 @@ impl Order {
     }
 }
 
-/// Writes a checkpoint durably into a log directory: beside, synced, made read-only, renamed. The
-/// batches are a control batch that begins with the header, data batches, and one with the footer.
+/// Writes a checkpoint durably: writes a temporary file, syncs it, makes it read-only and renames
+/// it. The batches must be a control batch that starts with the header, the data batches, and a
+/// batch with the footer.
 ///
 /// # Errors
 ///
-/// Those of the disk.
+/// An I/O error.
 pub fn write<F: FileSystem>(
     fs: &F,
     log_dir: &Path,

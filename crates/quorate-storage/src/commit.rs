@@ -18,36 +18,37 @@ use crate::removed;
 use crate::repair::{self, Repair};
 use crate::synced::{Extent, SyncedFile};
 
-/// A write as storage does it: the core's `Write`, with every batch encoded.
+/// The core's `Write`, with its batch encoded for storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreWrite {
     /// Replace the quorum-state file.
     ElectionState(ElectionState),
     /// Append this batch at the log end.
     Append(EncodedBatch),
-    /// Cut the log so that it ends here, which must be between two batches.
+    /// Truncate the log at a batch boundary.
     Truncate {
         /// The new log end.
         to: Offset,
     },
-    /// Remember, or forget, that this directory was removed from the voters.
+    /// Store or clear the marker that this directory was removed from the voters.
     Removed(Option<Offset>),
-    /// Replace the log by an empty one that begins at the end of this snapshot, whose file is in the directory. Older
-    /// snapshots go.
+    /// Replace the log with an empty one that starts at the end of this snapshot, and delete older
+    /// snapshots. The snapshot's file must exist.
     Install {
-        /// Which snapshot.
+        /// The snapshot id.
         id: OffsetAndEpoch,
     },
-    /// Move the log start to the end of this snapshot, whose file is in the directory: segments wholly below go, and older
-    /// snapshots. The segment that holds the new start stays whole, so a restart may find an earlier one.
+    /// Advance the log start to the end of this snapshot, whose file must exist. Deletes older
+    /// snapshots and the segments entirely below it. The segment that holds the new start is kept
+    /// whole, so a restart may find an earlier log start.
     MoveStart {
-        /// Which snapshot; it ends at or below the log end.
+        /// The snapshot, which must end at or below the log end.
         to: OffsetAndEpoch,
     },
 }
 
 impl StoreWrite {
-    /// How many bytes it takes in memory while it waits, about.
+    /// The approximate memory use of the queued write, in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             StoreWrite::Append(batch) => batch.bytes.len(),
@@ -56,14 +57,14 @@ impl StoreWrite {
     }
 }
 
-/// A batch and what the log must know of it.
+/// An encoded batch with the metadata that the log needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedBatch {
     /// The offset of its first record.
     pub base: Offset,
     /// The offset after its last record.
     pub end: Offset,
-    /// The epoch of the leader that made it.
+    /// The epoch of the leader that created the batch.
     pub epoch: Epoch,
     /// Its largest timestamp, in milliseconds since 1970.
     pub max_timestamp: i64,
@@ -71,7 +72,7 @@ pub struct EncodedBatch {
     pub bytes: Bytes,
 }
 
-/// Does writes in order. After an error it is closed for good.
+/// Performs writes in order. An error closes it permanently.
 #[derive(Debug)]
 pub struct Committer<F: FileSystem> {
     fs: F,
@@ -99,14 +100,13 @@ impl<F: FileSystem> Committer<F> {
         &self.log
     }
 
-    /// Takes the first writes that may share a sync, all appends in a row or one other write, and does
-    /// them. Returns the last of them once it and all before it are on stable media. An empty queue
-    /// is a mistake of the caller.
+    /// Performs the first group of writes that can share a sync: consecutive appends, or one other
+    /// write. Returns the id of the last one once all are durable. The queue must not be empty.
     ///
     /// # Errors
     ///
-    /// The first error closes the committer: it comes back from every later call, and nothing more is
-    /// written. A sync is never tried again, since the second one may succeed without the data.
+    /// The first error closes the committer: every later call returns it and writes nothing. A
+    /// failed sync is never retried, because the retry can succeed although the data is lost.
     pub fn run(
         &mut self,
         queue: &mut VecDeque<(WriteId, StoreWrite)>,
@@ -190,11 +190,11 @@ impl<F: FileSystem> Committer<F> {
         self.failed.is_none() && (self.synced.is_dirty() || self.log.is_untidy())
     }
 
-    /// Leaves the directory as Kafka does when it stops: with complete index files.
+    /// Completes the index files, as Kafka does at shutdown.
     ///
     /// # Errors
     ///
-    /// As [`run`](Committer::run).
+    /// See [`run`](Committer::run).
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.unless_failed(|this| this.log.close().and_then(|()| this.synced.sync()))
     }

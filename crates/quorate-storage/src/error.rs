@@ -12,38 +12,38 @@ use rustix::process::{Resource, getrlimit};
 pub(crate) const LEAVE: &str = "take this replica out of the quorum with `quorate quorum remove ID`, then add it again with \
  an empty directory formatted with --no-initial-controllers";
 
-/// Why a directory cannot be opened or written. Names the file, the value and, where there is one, the
-/// next step. Cheap to clone, since a failed store answers everything with its first error.
+/// An error in opening or writing a directory. It names the file, the value and any next step. It
+/// is cheap to clone, because a failed store returns its first error from every call.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StorageError {
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error("cannot {action} {}: {source}{}", path.display(), descriptor_advice(source))]
     Io {
-        /// What was tried, as in *cannot …*.
+        /// The operation, worded to follow "cannot".
         action: &'static str,
-        /// On which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What came back.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
-    /// A binary file does not hold what it must.
+    /// A binary file is corrupt.
     #[error("{}, position {position}: {reason}", path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
         /// The byte at which the unreadable part begins.
         position: u64,
-        /// What is wrong there.
+        /// A description of the problem.
         reason: String,
     },
-    /// A small text file does not hold what it must. It is never replaced by a default.
+    /// A small text file is invalid. It is never replaced by a default.
     #[error("{}, {field}: {reason}", path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
         /// The field or line.
         field: String,
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: String,
     },
     /// The directory is not formatted.
@@ -57,23 +57,23 @@ pub enum StorageError {
     HalfFormatted {
         /// The metadata log directory.
         dir: PathBuf,
-        /// What is there nevertheless.
+        /// The files that were found instead.
         found: String,
-        /// What to do.
+        /// The next step for the operator.
         next: &'static str,
     },
-    /// The directory belongs to somebody else.
+    /// The directory belongs to another node or log.
     #[error("{}: {field} is {found}, but {expected} is expected: {next}", path.display())]
     Foreign {
-        /// The file that says so.
+        /// The file with the mismatch.
         path: PathBuf,
         /// Its field.
         field: &'static str,
-        /// What it says.
+        /// The actual value.
         found: String,
-        /// What it must say.
+        /// The expected value.
         expected: String,
-        /// What to do.
+        /// The next step for the operator.
         next: &'static str,
     },
     /// Another process has the directory open.
@@ -97,7 +97,7 @@ pub enum StorageError {
     InsideBatch {
         /// The segment.
         path: PathBuf,
-        /// Where the log was to end.
+        /// The requested log end.
         to: i64,
         /// The first offset of the batch.
         base: i64,

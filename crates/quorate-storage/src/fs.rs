@@ -1,14 +1,16 @@
-//! The seam to the file system: all that storage may ask of a disk.
+//! The file system interface that storage uses.
 //!
-//! Three disks stand behind it: the real one (`RealFs`), one in memory that
-//! forgets what was not synced (tests and the simulator), and one that keeps unsynced writes back from
-//! the real disk, so that a `kill -9` works as a power cut (a test build, never shipped).
+//! There are three implementations. `RealFs` is the real disk. `MemFs`, for tests and the
+//! simulator, is in memory and can lose unsynced data. `PowerCutFs`, for test builds only, holds
+//! unsynced writes back from the real disk so that `kill -9` acts as a power cut.
 //!
-//! What a disk promises: after a crash, each file has the content of its last [`File::sync_data`], and any
-//! part of the later writes; each directory has the entries of its last [`FileSystem::sync_dir`], and any
-//! of the later changes. Nothing else is promised, no order between files in particular. A [`File::sync_data`]
-//! that fails may drop writes for good, though reads show them until [`File::drop_cache`]. A [`FileSystem::sync_dir`] that
-//! fails is the end of the file system: it changes no more until the machine is started again.
+//! After a crash, each file has its content as of the last [`File::sync_data`], plus any part of
+//! later writes. Each directory has its entries as of the last [`FileSystem::sync_dir`], plus any
+//! later changes. Nothing else is guaranteed; in particular, files are not ordered with each other.
+//!
+//! A failed [`File::sync_data`] may lose writes permanently, although reads return them until
+//! [`File::drop_cache`]. After a failed [`FileSystem::sync_dir`], the file system no longer changes
+//! until the machine restarts.
 
 use std::fmt::Debug;
 use std::io;
@@ -23,18 +25,18 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
 
     /// Opens a file.
     fn open(&self, path: &Path, how: OpenHow) -> io::Result<Self::File>;
-    /// Replaces `to`, if it is there, by `from`. Durable once the directory is synced.
+    /// Renames `from` to `to`, replacing any existing file. Durable once the directory is synced.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file. Durable once the directory is synced.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Creates a directory unless it is there. Durable once its parent is synced.
+    /// Creates a directory unless it exists. Durable once its parent is synced.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
     /// Makes the entries of a directory durable: files created, renamed and removed.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// The names in a directory, in no order. What vanishes meanwhile may or may not be listed.
+    /// Lists a directory in arbitrary order. Entries removed concurrently may or may not appear.
     fn list(&self, path: &Path) -> io::Result<Vec<String>>;
-    /// Takes the lock that a JVM takes on this file, creating it: an fcntl write lock over the whole file.
-    /// `None` if another process holds it.
+    /// Takes the lock that a JVM takes on this file, creating it: an fcntl write lock over the
+    /// whole file. `None` if another process holds it.
     fn lock(&self, path: &Path) -> io::Result<Option<Self::Lock>>;
     /// Whether `path` still names this open file. The default only checks that the path exists.
     fn is_same_file(&self, path: &Path, _file: &Self::File) -> io::Result<bool> {
@@ -42,37 +44,38 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
     }
 }
 
-/// How a file is opened.
+/// The mode in which a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenHow {
-    /// It must exist; for reading alone.
+    /// Open an existing file for reading.
     Read,
-    /// It must exist; for reading and writing.
+    /// Open an existing file for reading and writing.
     Write,
-    /// It is made if it does not exist; for reading and writing.
+    /// Open a file for reading and writing, creating it if necessary.
     Create,
-    /// As `Create`, and empty.
+    /// Like `Create`, but also truncate the file to zero length.
     Truncate,
 }
 
 /// An open file. All reads and writes name their position.
 pub trait File: Debug + Send + Sync + 'static {
-    /// Reads at a position, as much as there is up to the length of `buffer`; 0 at the end.
+    /// Reads up to the length of `buffer` at a position. Returns 0 at the end of the file.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
     /// Writes all of these slices, one after another, at a position.
     fn write_all_at(&self, slices: &[io::IoSlice<'_>], position: u64) -> io::Result<()>;
-    /// Cuts or extends the file.
+    /// Truncates or extends the file.
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Extends the file from its end to this length with zeros, and takes room on the medium for them. May do a part
-    /// of it and fail.
+    /// Extends the file to this length with zeros, and allocates disk space for them. A failure can
+    /// leave the file partly extended.
     fn allocate(&self, from: u64, to: u64) -> io::Result<()>;
-    /// How long the file is, in bytes.
+    /// Returns the file size in bytes.
     fn size(&self) -> io::Result<u64>;
     /// Makes content and length durable (fdatasync).
     fn sync_data(&self) -> io::Result<()>;
-    /// A hint that this part will be synced before long: the system may begin to write it. Never waits for that.
+    /// Hints that this range will be synced soon, so that writeback can start. Does not wait for
+    /// it.
     fn expect_sync(&self, _from: u64, _to: u64) {}
-    /// Forgets what memory holds of the file and is not waiting to be written: the next reads come from the medium.
+    /// Evicts the file's clean pages from the cache, so that the next reads come from the disk.
     fn drop_cache(&self) -> io::Result<()>;
     /// Makes the file read-only for everybody (mode 0400, as Kafka's checkpoints).
     fn set_read_only(&self) -> io::Result<()>;

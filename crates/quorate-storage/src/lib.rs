@@ -1,55 +1,62 @@
-//! Kafka's metadata log directory: segments, quorum-state, group commit.
+//! Kafka's metadata log directory: segments, quorum-state and group commit.
 //!
 //! # Write barriers
 //!
-//! Writes are numbered by the core, done in order and reported by number: `Durable { through }` says
-//! that all writes up to that one are on stable media. One thread does them; it is the only place that
-//! decides what is synced when. After a crash any part of unsynced writes may survive, so order between
-//! writes exists only where a sync stands between them:
+//! The core numbers its writes. One thread performs them in order and decides when to sync.
+//! `Durable { through }` reports that all writes up to that number are on stable media. Any part of
+//! the unsynced writes can survive a crash, so two writes are ordered only if a sync separates
+//! them. A **barrier** first syncs all earlier appends, and is durable before any later write
+//! begins.
 //!
-//! | Write | What it does, in order | Before `Durable` passes it | Before a later write touches a file |
+//! | Write | Steps, in order | Synced before `Durable` | Synced before a later write |
 //! |---|---|---|---|
-//! | `Append` | write at the end of the active segment | the segment's data is synced; one sync serves all appends queued in a row (group commit) | nothing: appends are merged |
-//! | `Append` while they are many | as `Append`, but make the file longer first, by zeros, when they do not fit into it | as `Append` | nothing |
-//! | `Append` that rolls | cut zeros off the old segment, sync it; create the new one with its index files; sync the directory; then as `Append` | the old segment, the new one, and the new one's directory entry are synced | the old segment and the directory are synced |
-//! | `ElectionState` | write `quorum-state.tmp`, sync it, rename it over `quorum-state`, sync the directory | all of it | **barrier**: all of it, and every append before it is synced first |
-//! | `Removed` | as `ElectionState`, with `removed-voter`; or unlink that, sync the directory | all of it | **barrier**: all of it, and every append before it is synced first |
-//! | `Truncate` | rewrite `leader-epoch-checkpoint` if it names an epoch that goes; unlink later segments, newest first, each with a sync of the directory; cut the segment, sync it | all of it | **barrier**: all of it, and every append before it is synced first |
-//! | `Install`, whose snapshot is frozen | empty `leader-epoch-checkpoint`, sync the directory; unlink the segments, newest first, each with a sync of the directory; create the new one with its index files, sync the directory; unlink older snapshots | all but the older snapshots | **barrier**: as before `Durable`, and every append before it is synced first |
-//! | `MoveStart`, whose snapshot is frozen | unlink the segments wholly below, oldest first, each with a sync of the directory; unlink older snapshots | all but the older snapshots | **barrier**: as `Install` |
+//! | `Append` | write at the end of the active segment | the segment's data; consecutive appends share one sync (group commit) | nothing: appends are merged |
+//! | `Append` under load | preallocate zeros if the batches do not fit in the file; then as `Append` | as `Append` | nothing |
+//! | `Append` that rolls | truncate the old segment's zeros and sync it; create the new segment and its indexes; sync the directory; then as `Append` | both segments and the new directory entry | the old segment and the directory |
+//! | `ElectionState` | write `quorum-state.tmp`, sync it, rename it over `quorum-state`, sync the directory | everything | **barrier** |
+//! | `Removed` | as `ElectionState`, for `removed-voter`; or unlink that file and sync the directory | everything | **barrier** |
+//! | `Truncate` | rewrite `leader-epoch-checkpoint` if it names a removed epoch; unlink later segments, newest first, syncing the directory after each; truncate the segment and sync it | everything | **barrier** |
+//! | `Install` of a frozen snapshot | empty `leader-epoch-checkpoint` and sync the directory; unlink the segments, newest first, syncing the directory after each; create the new segment and its indexes, and sync the directory; unlink older snapshots | everything except the removal of older snapshots | **barrier**, with the same exception |
+//! | `MoveStart` to a frozen snapshot | unlink the segments entirely below it, oldest first, syncing the directory after each; unlink older snapshots | as `Install` | as `Install` |
+//!
+//! Without barriers, an append of epoch 5 could survive without its election state, and the node
+//! could win epoch 5 twice. An overwrite could survive without its truncation, and leave a log that
+//! no leader ever had.
 //!
 //! The file `quorate-synced` records what is durable, so that recovery can tell a torn write from
 //! lost data (see [`repair`]). It is overwritten without a sync after an `Append` or `MoveStart`,
 //! and with a sync after an `ElectionState` and before a `Truncate` or `Install`.
 //!
-//! Why barriers: an append of epoch 5 that survives without its election state lets a node win epoch 5 twice;
-//! an overwrite that survives without its truncation leaves a log that no leader ever had.
+//! # Snapshots
 //!
-//! Snapshots are written beside all that, in no order with it, by [`Snapshots`]:
+//! [`Snapshots`] writes snapshots independently of the writes above:
 //!
-//! | What | In order | Why |
+//! | Operation | Steps, in order | Reason |
 //! |---|---|---|
-//! | write or receive | write to `….checkpoint.part`, sync after every 4 MiB | a sync of much holds up those of the log; a start removes the file |
-//! | freeze | sync the file, make it read-only, rename it, sync the directory; one that was received is read back first, with every check | a file with the name of a snapshot is whole |
-//! | `Install` or `MoveStart` | asked for when the freeze is done; they look whether the file is there | the log never loses what no snapshot has |
+//! | write or receive | write to `….checkpoint.part`, syncing every 4 MiB | a large sync would delay the log's syncs; startup removes partial files |
+//! | freeze | read back and verify a received snapshot; sync the file, make it read-only, rename it, sync the directory | a file with a snapshot's name is always complete |
+//! | `Install` or `MoveStart` | requested after the freeze; checks that the file exists | the log never drops records that no snapshot covers |
 //!
-//! A crash inside an `Install` leaves a beginning of the old log, or nothing, beside a snapshot that the log does not reach: a start
-//! does the install again. A crash inside a `MoveStart` leaves a log that begins earlier, at the first segment that is left, as every start
-//! finds it. What is unlinked stays readable for whoever has it open.
+//! # Recovery
 //!
-//! `leader-epoch-checkpoint` is never on the path of a commit or an election: it may lag behind the log
-//! (recovery adds what is missing), and never runs ahead of it.
+//! A crash during `Install` leaves a possibly empty prefix of the old log, and a snapshot beyond
+//! its end. Startup then repeats the install. A crash during `MoveStart` leaves an earlier log
+//! start, because the log always starts at the first remaining segment. Unlinked files stay
+//! readable through open handles.
 //!
-//! Zeros behind the last batch of the newest segment are room for more, in a log that was not closed. They are no batch: a
-//! crash may keep them or not. They are cut off, durably, before there is a newer segment: Kafka cuts a log at zeros and drops
-//! the segments behind them.
+//! Commits and elections never wait for `leader-epoch-checkpoint`. It can lag behind the log, in
+//! which case recovery completes it, but is never ahead of the log.
 //!
-//! What a directory holds when it is opened may be in the page cache alone, left there by a process that
-//! was killed, or one whose sync failed: it is synced, dropped from the cache and read anew before anything is made
-//! of it. What recovery cuts is cut durably.
+//! In a log that was not closed, zeros after the last batch of the newest segment are preallocated
+//! space. They may or may not survive a crash. They are truncated durably before a new segment is
+//! created, because Kafka truncates a log at zeros and drops all later segments.
 //!
-//! An error from a write or a sync closes the store for good. It is never tried again: a second sync may
-//! succeed although the data of the first are gone.
+//! After a kill or a failed sync, some data may exist only in the page cache. Opening a directory
+//! therefore syncs its files, evicts them from the cache and reads them again. Truncations during
+//! recovery are durable.
+//!
+//! A failed write or sync closes the store permanently. It is never retried, because a second sync
+//! can succeed although the data of the first is lost.
 
 #![forbid(unsafe_code)]
 

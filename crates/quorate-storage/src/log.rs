@@ -22,14 +22,15 @@ mod start;
 
 pub(crate) use start::replace_segments;
 
-/// When a segment is full.
+/// The limits at which a segment is rolled, and its preallocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RollLimits {
     /// `metadata.log.segment.bytes`.
     pub segment_bytes: u64,
     /// `metadata.log.segment.ms`.
     pub segment_ms: u64,
-    /// `quorate.log.preallocate.bytes`: while appends come often, the file is made longer ahead of them, by so much.
+    /// `quorate.log.preallocate.bytes`: the step by which the active segment is preallocated while
+    /// appends are frequent.
     pub preallocate_bytes: u64,
 }
 

@@ -23,9 +23,9 @@ pub struct FoundBatch {
     pub batch: LogBatch,
 }
 
-/// The batches of all segments in a log directory (`__cluster_metadata-0`), in order. The iterator ends
-/// after its first error: a torn end of a log that is written to, or was, is one too. Zeros at the end are room that
-/// a node has made for batches to come.
+/// Iterates in order over the batches of all segments in a log directory (`__cluster_metadata-0`).
+/// The iterator ends after its first error. A torn write at the log end is an error, even if the
+/// write is still in progress. Trailing zeros are preallocated space.
 ///
 /// # Errors
 ///
@@ -54,7 +54,7 @@ pub struct LogFiles<F: FileSystem> {
     current: Option<BatchFile<F>>,
 }
 
-/// The batches of one file, a segment or a checkpoint, one after another.
+/// A sequential reader of the batches in a segment or checkpoint file.
 #[derive(Debug)]
 pub struct BatchFile<F: FileSystem> {
     path: Arc<PathBuf>,
@@ -68,14 +68,14 @@ pub struct BatchFile<F: FileSystem> {
     ahead: Vec<LogBatch>,
 }
 
-/// What stands where no sound batch does.
+/// The data found in place of a valid batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unsound {
     /// A whole batch with a wrong CRC.
     Batch(LogBatch),
-    /// The beginning of a batch, and the end of the file.
+    /// The file ends inside a batch.
     CutShort,
-    /// Nothing that could be a batch.
+    /// The bytes do not form a batch.
     NoBatch,
 }
 
@@ -118,11 +118,11 @@ impl<F: FileSystem> LogFiles<F> {
 }
 
 impl<F: FileSystem> BatchFile<F> {
-    /// Opens a file to be read from `position` on, where a batch begins.
+    /// Opens a file for reading from `position`, which must be the start of a batch.
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub fn open(fs: &F, path: &Path, position: u64) -> Result<BatchFile<F>, StorageError> {
         let file = fs.open(path, OpenHow::Read).map_err(StorageError::io("open", path))?;
         let written = match path.extension().is_some_and(|suffix| suffix == segment::LOG) {
@@ -146,11 +146,11 @@ impl<F: FileSystem> BatchFile<F> {
         BatchFile { path, file, written: None, position, ahead: Vec::new() }
     }
 
-    /// How long the file is by now, in bytes.
+    /// Returns the current file size in bytes.
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub fn size(&self) -> Result<u64, StorageError> {
         self.file.size().map_err(StorageError::io("read", &self.path))
     }
@@ -160,17 +160,18 @@ impl<F: FileSystem> BatchFile<F> {
         written_to(&*self.file, &self.path, self.position(), self.size()?)
     }
 
-    /// Where the next batch begins; after an error, where the unreadable part does.
+    /// The position of the next batch or, after an error, of the unreadable data.
     pub fn position(&self) -> u64 {
         self.ahead.last().map_or(self.position, LogBatch::position)
     }
 
-    /// The next batch; `None` at the end, or where a segment has zeros alone. After an error the reader stays where it
-    /// is.
+    /// Reads the next batch. Returns `None` at the end of the file, or if the rest of a segment is
+    /// zeros. An error leaves the position unchanged.
     ///
     /// # Errors
     ///
-    /// [`StorageError::Corrupt`] if there is no whole batch with the right CRC; those of the disk.
+    /// [`StorageError::Corrupt`] if the batch is incomplete or fails its CRC check, or an I/O
+    /// error.
     pub fn next_batch(&mut self) -> Result<Option<LogBatch>, StorageError> {
         if self.ahead.is_empty() {
             self.read_ahead()?;
@@ -178,11 +179,11 @@ impl<F: FileSystem> BatchFile<F> {
         Ok(self.ahead.pop())
     }
 
-    /// After an error: what is there. The reader then stands behind it, if it is a whole batch.
+    /// Classifies the data that caused an error, and skips it if it is a complete batch.
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub fn step_over(&mut self) -> Result<Unsound, StorageError> {
         let end = self.size()?;
         let mut header = vec![0; HEADER_LEN];

@@ -1,8 +1,8 @@
-//! A disk in memory that forgets what was not synced, and fails when told to.
+//! An in-memory file system with simulated crashes and fault injection.
 //!
-//! Each file and each directory has a durable state and a list of changes since its last sync. A
-//! [crash](MemFs::crash) keeps the durable states and any part of the changes: none, some, all,
-//! in no order between files, and a write torn at any byte. All chance comes from the seed.
+//! Each file and directory has a durable state and a list of changes since its last sync. A
+//! [crash](MemFs::crash) keeps the durable state and any subset of the changes, with no ordering
+//! between files. A write can be torn at any byte. The seed determines all random choices.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind, IoSlice};
@@ -33,19 +33,18 @@ pub struct MemLock {
     path: PathBuf,
 }
 
-/// What the disk does when it is told to fail at an operation.
+/// An injected failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// This operation fails; those after it work again. A write may have been done in part; a sync that
-    /// fails drops the writes that it was to make durable, as Linux does, and the next one
-    /// succeeds without them.
+    /// Only this operation fails. A failed write may be partly applied. A failed sync drops the
+    /// pending writes, as on Linux, and the next sync succeeds without them.
     Once(ErrorKind),
-    /// This operation and all later ones fail: the process is dead, or the disk is. A change that fails
-    /// may still survive a crash.
+    /// This operation and all later ones fail: the process is dead, or the disk is. A change that
+    /// fails may still survive a crash.
     Forever(ErrorKind),
 }
 
-/// A kind of operation, for the record of what was done.
+/// The kind of a recorded operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(missing_docs)] // Named as the functions of the seam.
 pub enum OperationKind {
@@ -66,16 +65,16 @@ pub enum OperationKind {
     Lock,
 }
 
-/// An operation that was asked for.
+/// A recorded operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// What.
+    /// The kind of operation.
     pub kind: OperationKind,
-    /// On which file or directory; for a rename, the new name.
+    /// The file or directory. For a rename, the new name.
     pub path: PathBuf,
 }
 
-/// What a [crash](MemFs::crash) made of the changes that were not synced.
+/// The effect of a [crash](MemFs::crash) on unsynced changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct CrashReport {
     /// A part of a write to a segment survived, and the rest did not.
@@ -156,7 +155,7 @@ impl MemFs {
         fs
     }
 
-    /// The disk as it may be found after a power cut at this moment. This disk stays as it is.
+    /// Returns a possible state of the disk after a power cut now. Does not change this disk.
     pub fn crash(&self, seed: u64) -> MemFs {
         let mut random = Random::new(seed);
         // Some disks keep nearly everything, some nearly nothing.
@@ -186,20 +185,20 @@ impl MemFs {
         MemFs { disk: Arc::new(Mutex::new(left)) }
     }
 
-    /// The disk as the next process finds it when this one is killed but the machine runs on: with
-    /// everything that was written, synced or not. What was not synced still is not.
+    /// Returns the disk as it is after the process is killed while the machine keeps running. All
+    /// writes are visible, and unsynced ones remain unsynced.
     pub fn kill(&self) -> MemFs {
         let disk = self.lock_disk();
         let (inodes, dirs, changes) = (disk.inodes.clone(), disk.dirs.clone(), disk.changes);
         MemFs { disk: Arc::new(Mutex::new(Disk { inodes, dirs, changes, ..Disk::default() })) }
     }
 
-    /// What became of unsynced changes in the crash that left this disk.
+    /// Reports the effect on unsynced changes of the crash that produced this disk.
     pub fn crash_report(&self) -> CrashReport {
         self.lock_disk().report
     }
 
-    /// A bit of a file goes wrong, on the medium and for whoever reads; whether it has that byte.
+    /// Flips a bit of a file, both on disk and in the cache. Returns whether the byte exists.
     pub fn damage(&self, path: &Path, position: usize, bit: u8) -> bool {
         let mut disk = self.lock_disk();
         let Ok(inode) = disk.find(path) else { return false };
@@ -221,22 +220,22 @@ impl MemFs {
         disk.faults.insert(at, fault);
     }
 
-    /// How many operations were asked for so far, failed ones too.
+    /// The number of operations so far, including failed ones.
     pub fn operations(&self) -> usize {
         self.lock_disk().operations
     }
 
-    /// From now on notes every operation.
+    /// Starts recording operations.
     pub fn start_record(&self) {
         self.lock_disk().record = Some(Vec::new());
     }
 
-    /// What was noted since [`start_record`](MemFs::start_record).
+    /// The operations since [`start_record`](MemFs::start_record).
     pub fn record(&self) -> Vec<Operation> {
         self.lock_disk().record.clone().unwrap_or_default()
     }
 
-    /// Puts a file there, durably.
+    /// Creates a durable file with this content.
     pub fn install(&self, path: &Path, content: &[u8]) {
         let (dir, name) = split(path);
         let mut disk = self.lock_disk();
@@ -255,8 +254,8 @@ impl MemFs {
         disk.inodes.get(inode).map(|inode| inode.current.clone())
     }
 
-    /// Whether a power cut that loses all that was not synced leaves a file in this directory whose name and
-    /// content are like this.
+    /// Whether a file with a matching name and content would be in this directory after a power cut
+    /// that loses all unsynced changes.
     pub fn any_on_media(&self, dir: &Path, is_it: impl Fn(&str, &[u8]) -> bool) -> bool {
         let disk = self.lock_disk();
         let is_durable = |path: &Path| match (path.parent(), path.file_name()) {

@@ -1,7 +1,7 @@
-//! `meta.properties`: whose directory this is.
+//! `meta.properties`, which identifies a directory's cluster and node.
 //!
-//! Written last when a directory is formatted, so a directory that has it is whole. The cluster id is
-//! any text and compared as written.
+//! Formatting writes this file last, so its presence shows that formatting finished. The cluster id
+//! is an arbitrary string, compared exactly.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,23 +16,23 @@ use crate::{properties, small_file};
 /// The file's name in each log directory.
 pub const FILE_NAME: &str = "meta.properties";
 
-/// What the file says.
+/// The contents of `meta.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
     /// `cluster.id`.
     pub cluster: String,
     /// `node.id`.
     pub node: NodeId,
-    /// `directory.id`; formatters before Kafka 3.7 wrote none. With kraft.version 0 whoever finds it missing makes one
-    /// and writes the file again; with kraft.version 1 there is nothing to replace it.
+    /// `directory.id`, which formatters before Kafka 3.7 omit. At kraft.version 0, a node generates
+    /// a missing id and rewrites the file. At kraft.version 1, the id cannot be regenerated.
     pub directory: Option<DirectoryId>,
 }
 
-/// Reads the file from a metadata log directory; `None` if there is none.
+/// Reads the file from a metadata log directory, or returns `None` if it does not exist.
 ///
 /// # Errors
 ///
-/// Another version than 1, a missing or unreadable field, a reserved directory id.
+/// The version is not 1, a field is missing or invalid, or the directory id is reserved.
 pub fn read<F: FileSystem>(fs: &F, dir: &Path) -> Result<Option<MetaProperties>, StorageError> {
     let path = path(dir);
     match small_file::read(fs, &path)? {
@@ -45,7 +45,7 @@ pub fn read<F: FileSystem>(fs: &F, dir: &Path) -> Result<Option<MetaProperties>,
 ///
 /// # Errors
 ///
-/// Those of the disk.
+/// An I/O error.
 pub fn write<F: FileSystem>(
     fs: &F,
     dir: &Path,
@@ -62,7 +62,7 @@ pub fn parse_uuid(text: &str) -> Option<[u8; 16]> {
     text.parse().ok().filter(|_| whole).map(|Uuid(bytes)| bytes)
 }
 
-/// Whether Kafka keeps this id for itself: high half zero, low half below 100 as a signed number.
+/// Whether Kafka reserves this id: the high half is zero and the signed low half is below 100.
 pub fn is_reserved(directory: &[u8; 16]) -> bool {
     let bits = u128::from_be_bytes(*directory);
     // The low half is signed in Java, so those with the top bit set are reserved too.

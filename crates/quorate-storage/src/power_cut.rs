@@ -1,9 +1,9 @@
-//! The real disk with a power switch: what is not synced stays in this process, so that `kill -9`
-//! loses it as a power cut would. A test build; never part of what is shipped.
+//! A wrapper of the real disk that keeps unsynced changes in this process, so that `kill -9` loses
+//! them as a power cut would. For test builds only.
 //!
-//! Reads see everything. Of the changes that are not synced each one reaches the disk at once with some
-//! probability, whole or torn, because after a power cut any part of them may be there. Syncs
-//! take a little longer, so that kills land inside them.
+//! Reads see all changes. Each unsynced change may also reach the disk at once, whole or torn,
+//! because any part of it can survive a power cut. Syncs are slowed so that kills can interrupt
+//! them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind, IoSlice};
@@ -15,19 +15,19 @@ use crate::fs::{File, FileSystem, OpenHow};
 use crate::random::Random;
 use crate::real_fs::{RealFile, RealFs, RealLock};
 
-/// The seed comes from this environment variable, a number, plus the process id.
+/// The environment variable with a numeric seed, to which the process id is added.
 pub const SEED_VARIABLE: &str = "QUORATE_POWER_CUT_SEED";
 
 /// How many of a hundred unsynced changes reach the disk at once.
 const SURVIVE_PERCENT: usize = 30;
 
-/// The real disk behind a power switch. Clones are the same.
+/// The real disk with simulated power cuts. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct PowerCutFs {
     state: Arc<Mutex<State>>,
 }
 
-/// A file behind the power switch.
+/// A file on a [`PowerCutFs`].
 #[derive(Debug)]
 pub struct PowerCutFile {
     state: Arc<Mutex<State>>,
@@ -75,7 +75,7 @@ enum Change {
 }
 
 impl PowerCutFs {
-    /// With the seed from the environment, and slow syncs.
+    /// Creates a file system with slow syncs and the seed from the environment.
     pub fn from_env() -> PowerCutFs {
         let seed: u64 =
             std::env::var(SEED_VARIABLE).ok().and_then(|seed| seed.parse().ok()).unwrap_or(0);
@@ -83,7 +83,7 @@ impl PowerCutFs {
         PowerCutFs::new(seed, Duration::from_millis(4))
     }
 
-    /// With this seed, and syncs that take up to this much longer.
+    /// Creates a file system with this seed and this maximum extra delay for each sync.
     pub fn new(seed: u64, max_sync_delay: Duration) -> PowerCutFs {
         let state = State {
             random: Random::new(seed),

@@ -1,7 +1,8 @@
 //! The `quorum-state` file: epoch, leader and vote, so that no replica votes twice in an epoch.
 //!
-//! One line of JSON, version 0 while kraft.version is 0, else version 1 (KIP-595, KIP-853). A file that
-//! is damaged is refused, or puts the directory under repair: a default could vote a second time.
+//! One line of JSON, version 0 while kraft.version is 0, else version 1 (KIP-595, KIP-853). A file
+//! that is damaged is refused, or puts the directory under repair: a default could vote a second
+//! time.
 
 use std::path::{Path, PathBuf};
 
@@ -20,11 +21,12 @@ pub(crate) mod sealed;
 /// The file's name in the log directory.
 pub const FILE_NAME: &str = "quorum-state";
 
-/// Reads the file from a log directory; `None` if there is none: epoch 0, no vote.
+/// Reads the file from a log directory. Returns `None` if it does not exist, which means epoch 0
+/// and no vote.
 ///
 /// # Errors
 ///
-/// Whatever Kafka refuses too: a missing field, another version, text that is not one line of JSON. The
+/// As in Kafka: a missing field, an unknown version, or text that is not one line of JSON. The
 /// error names the file and the field.
 pub fn read<F: FileSystem>(fs: &F, log_dir: &Path) -> Result<Option<ElectionState>, StorageError> {
     let path = path(log_dir);
@@ -38,7 +40,7 @@ pub fn read<F: FileSystem>(fs: &F, log_dir: &Path) -> Result<Option<ElectionStat
 ///
 /// # Errors
 ///
-/// Those of the disk.
+/// An I/O error.
 pub fn write<F: FileSystem>(
     fs: &F,
     log_dir: &Path,

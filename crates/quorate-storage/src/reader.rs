@@ -39,14 +39,14 @@ impl<F: FileSystem> LogReader<F> {
         LogReader { fs: log.fs().clone(), shared: log.shared().clone(), dir: log.dir().to_owned() }
     }
 
-    /// Reads whole batches from the one that holds `from` on, below `to`: at least one if it is written,
-    /// and no more than `max_bytes` beyond the first. Batches come from one segment, so there may be
-    /// more after them. Nothing comes back if the log was truncated meanwhile: whoever asked has
-    /// an old generation of the log anyway.
+    /// Reads whole batches below `to`, starting with the one that contains `from`. Returns the
+    /// first batch if it has been written, and at most `max_bytes` beyond it. A read stops at the
+    /// end of a segment. It returns nothing if the log was truncated concurrently, because the
+    /// caller's log generation is then stale.
     ///
     /// # Errors
     ///
-    /// Those of the disk; and [`StorageError::Corrupt`] if a batch is not what it was when it was written.
+    /// [`StorageError::Corrupt`] if a batch has changed since it was written, or an I/O error.
     pub fn read(
         &self,
         from: Offset,
@@ -143,18 +143,18 @@ impl<F: FileSystem> LogReader<F> {
 }
 
 impl<F: FileSystem> LogReader<F> {
-    /// How many bytes the log has in segments that are not wholly below this offset.
+    /// The total size in bytes of the segments that are not entirely below this offset.
     pub fn size_from(&self, offset: Offset) -> u64 {
         let segments = self.shared.read();
         let first = segments.holding(offset);
         segments.list.iter().skip(first).map(|segment| segment.size).sum()
     }
 
-    /// Whether the log can be cut here: a batch begins at this offset, or the log ends there.
+    /// Whether the log can be truncated at this offset: it is the start of a batch, or the log end.
     ///
     /// # Errors
     ///
-    /// As [`read`](LogReader::read).
+    /// See [`read`](LogReader::read).
     pub fn is_boundary(&self, offset: Offset) -> Result<bool, StorageError> {
         let end = self.shared.read().list.last().map(|segment| segment.end);
         if Some(offset) == end {

@@ -49,16 +49,16 @@ pub(crate) use snapshots::Standing;
 use survey::Covered;
 pub(crate) use survey::Survey;
 
-/// Something that was odd about a directory. None of it keeps a store from opening.
+/// An anomaly found during recovery that does not prevent the store from opening.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
     /// The file.
     pub path: PathBuf,
-    /// The byte at which it shows, where that makes sense.
+    /// The byte position, where applicable.
     pub position: u64,
-    /// What was odd, and what was done.
+    /// The anomaly and the action taken.
     pub reason: String,
-    /// How many bytes of the log were cut off, in this file and the later ones.
+    /// The number of bytes truncated from this file and later ones.
     pub bytes_lost: u64,
 }
 

@@ -13,7 +13,7 @@ use crate::checkpoint::MAX_BATCH_BYTES;
 use crate::error::StorageError;
 use crate::fs::File;
 
-/// A whole batch of a log or a checkpoint, whose CRC is right.
+/// A complete batch of a log or checkpoint, with a valid CRC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogBatch {
     position: u64,
@@ -31,12 +31,12 @@ impl LogBatch {
         Offset(self.batch.end_offset())
     }
 
-    /// The epoch of the leader that made it.
+    /// The epoch of the leader that created the batch.
     pub fn epoch(&self) -> Epoch {
         Epoch(self.batch.leader_epoch())
     }
 
-    /// At which byte of its file it begins.
+    /// The byte position of the batch in its file.
     pub fn position(&self) -> u64 {
         self.position
     }

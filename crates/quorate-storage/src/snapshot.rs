@@ -28,35 +28,35 @@ pub use content::{ContentBatches, ContentError, SnapshotContent};
 use part::Part;
 pub use quorate_core::io::Snapshot;
 
-/// The snapshots of one log directory: makes, reads and removes them. Has no state but the disk's, so clones may be used
-/// on any thread. Two of one id must not be written at the same time.
+/// Creates, reads and removes the snapshots of a log directory. All state is on disk, so clones can
+/// be used on any thread. Do not write two snapshots with the same id concurrently.
 #[derive(Clone, Debug)]
 pub struct Snapshots<F> {
     fs: F,
     log_dir: PathBuf,
 }
 
-/// What [`Snapshots::list`] finds.
+/// The result of [`Snapshots::list`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotList {
     /// Ascending by offset, then epoch; without the 0-0 checkpoint.
     pub snapshots: Vec<Snapshot>,
-    /// The 0-0 checkpoint, which is what a formatter wrote and no snapshot of a log.
+    /// The 0-0 checkpoint, which comes from formatting and is not a snapshot of the log.
     pub bootstrap: Option<Snapshot>,
 }
 
-/// What a whole snapshot has, apart from its data.
+/// A summary of a valid snapshot.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SnapshotSummary {
-    /// Which one, and how large.
+    /// The snapshot's id and size.
     pub snapshot: Snapshot,
     /// Its first record; empty for a `bootstrap.checkpoint` that has none.
     pub header: SnapshotHeaderRecord,
-    /// The last KRaftVersion record and the last Voters record in it, as far as there are any, in this order.
+    /// The last KRaftVersion record and then the last Voters record, where present.
     pub control: Vec<ControlRecord>,
-    /// How many batches it has.
+    /// The number of batches.
     pub batches: u64,
-    /// How many records of the state machine they have: control records do not count.
+    /// The number of data records, excluding control records.
     pub records: u64,
 }
 
@@ -66,20 +66,20 @@ impl<F: FileSystem> Snapshots<F> {
         Snapshots { fs, log_dir: log_dir.into() }
     }
 
-    /// Begins a snapshot of our own. Nobody sees it before [`SnapshotWriter::freeze`].
+    /// Starts a local snapshot. It is not visible until [`SnapshotWriter::freeze`].
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub fn create(&self, id: OffsetAndEpoch) -> Result<SnapshotWriter<F>, StorageError> {
         Ok(SnapshotWriter { part: Part::create(&self.fs, &self.log_dir, id)? })
     }
 
-    /// Begins a snapshot that comes from a leader, who says that it has so many bytes.
+    /// Starts receiving a snapshot of the size that the leader reports.
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub fn receive(
         &self,
         id: OffsetAndEpoch,
@@ -88,20 +88,21 @@ impl<F: FileSystem> Snapshots<F> {
         Ok(SnapshotReceiver { part: Part::create(&self.fs, &self.log_dir, id)?, size })
     }
 
-    /// Opens a snapshot for reading; `None` if there is none. It stays readable when its file is removed.
+    /// Opens a snapshot for reading; `None` if there is none. It stays readable when its file is
+    /// removed.
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub fn open(&self, id: OffsetAndEpoch) -> Result<Option<SnapshotFile<F>>, StorageError> {
         SnapshotFile::open(&self.fs, &self.path(id))
     }
 
-    /// Which snapshots there are. What they hold is not looked at.
+    /// Lists the snapshots without reading their contents.
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub fn list(&self) -> Result<SnapshotList, StorageError> {
         let names = self.fs.list(&self.log_dir).map_err(StorageError::io("list", &self.log_dir))?;
         let mut list = SnapshotList::default();
@@ -117,12 +118,12 @@ impl<F: FileSystem> Snapshots<F> {
         Ok(list)
     }
 
-    /// The first record of a snapshot, which has the time of the last batch that it contains; `None` if there is no such
-    /// snapshot.
+    /// Reads a snapshot's header, which has the timestamp of the last batch that it covers. Returns
+    /// `None` if the snapshot does not exist.
     ///
     /// # Errors
     ///
-    /// Those of the disk, and [`StorageError::Corrupt`] if the first batch is none of a snapshot.
+    /// [`StorageError::Corrupt`] if the first batch has no valid header, or an I/O error.
     pub fn header(&self, id: OffsetAndEpoch) -> Result<Option<SnapshotHeaderRecord>, StorageError> {
         let Some(file) = self.open(id)? else { return Ok(None) };
         let mut batches = file.batches();
@@ -132,11 +133,11 @@ impl<F: FileSystem> Snapshots<F> {
         }
     }
 
-    /// Removes a snapshot, if it is there, durably.
+    /// Removes a snapshot durably, if it exists.
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub fn remove(&self, id: OffsetAndEpoch) -> Result<(), StorageError> {
         let path = self.path(id);
         remove_if_there(&self.fs, &path)?;
@@ -181,28 +182,29 @@ pub(crate) fn remove_if_there<F: FileSystem>(fs: &F, path: &Path) -> Result<(), 
     }
 }
 
-/// A snapshot of our own that is being written. Dropped before it is frozen, it is gone.
+/// A local snapshot that is being written. Dropping it before it is frozen deletes the file.
 #[derive(Debug)]
 pub struct SnapshotWriter<F: FileSystem> {
     part: Part<F>,
 }
 
 impl<F: FileSystem> SnapshotWriter<F> {
-    /// Writes the next batch, and syncs every few MiB, so that a sync never has much to do.
+    /// Writes the next batch. Syncs every few MiB to keep each sync short.
     ///
     /// # Errors
     ///
-    /// Those of the disk. The first one stays: nothing can be frozen after it.
+    /// An I/O error. After the first error, the snapshot cannot be frozen.
     pub fn append(&mut self, batch: &[u8]) -> Result<(), StorageError> {
         self.part.append(batch)
     }
 
-    /// How many bytes were written.
+    /// The number of bytes written.
     pub fn size(&self) -> u64 {
         self.part.len()
     }
 
-    /// Makes the snapshot durable under its name, read-only. An older file of that name is replaced.
+    /// Makes the snapshot durable under its name, read-only. An older file of that name is
+    /// replaced.
     ///
     /// # Errors
     ///
@@ -212,7 +214,7 @@ impl<F: FileSystem> SnapshotWriter<F> {
     }
 }
 
-/// A snapshot that is being received. Dropped before it is finished, it is gone.
+/// A snapshot that is being received. Dropping it before it is finished deletes the file.
 #[derive(Debug)]
 pub struct SnapshotReceiver<F: FileSystem> {
     part: Part<F>,
@@ -220,12 +222,13 @@ pub struct SnapshotReceiver<F: FileSystem> {
 }
 
 impl<F: FileSystem> SnapshotReceiver<F> {
-    /// Stores the next slice, cut anywhere. Returns how many bytes are stored, not durably.
+    /// Stores the next chunk, which need not align with batches. Returns the number of bytes stored
+    /// so far, which may not be durable yet.
     ///
     /// # Errors
     ///
-    /// Those of the disk, the first of which stays; [`StorageError::Corrupt`] if the slice does not begin where the last one
-    /// ended, or goes beyond the size.
+    /// [`StorageError::Corrupt`] if the chunk does not start at the end of the previous one, or
+    /// exceeds the snapshot's size. An I/O error, which is permanent.
     pub fn append(&mut self, position: u64, bytes: &[u8]) -> Result<u64, StorageError> {
         let stored = self.part.len();
         if position != stored {
@@ -240,16 +243,16 @@ impl<F: FileSystem> SnapshotReceiver<F> {
         Ok(self.part.len())
     }
 
-    /// How many bytes are stored.
+    /// The number of bytes stored.
     pub fn stored(&self) -> u64 {
         self.part.len()
     }
 
-    /// Reads the whole file back, with every check.
+    /// Reads the whole file back and verifies it.
     ///
     /// # Errors
     ///
-    /// [`StorageError::Corrupt`] if something is missing or wrong; those of the disk.
+    /// [`StorageError::Corrupt`] if the snapshot is incomplete or invalid, or an I/O error.
     pub fn verify(self) -> Result<VerifiedSnapshot<F>, StorageError> {
         let stored = self.part.len();
         if stored != self.size {
@@ -264,7 +267,8 @@ impl<F: FileSystem> SnapshotReceiver<F> {
     }
 }
 
-/// A snapshot that was received and is whole, but has not its name yet. Dropped before it is frozen, it is gone.
+/// A received and verified snapshot that still has its temporary name. Dropping it before it is
+/// frozen deletes the file.
 #[derive(Debug)]
 pub struct VerifiedSnapshot<F: FileSystem> {
     part: Part<F>,
@@ -272,16 +276,17 @@ pub struct VerifiedSnapshot<F: FileSystem> {
 }
 
 impl<F: FileSystem> VerifiedSnapshot<F> {
-    /// What it has.
+    /// A summary of the contents.
     pub fn summary(&self) -> &SnapshotSummary {
         &self.summary
     }
 
-    /// Makes the snapshot durable under its name, read-only. An older file of that name is replaced.
+    /// Makes the snapshot durable under its name, read-only. An older file of that name is
+    /// replaced.
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub fn freeze(self) -> Result<Snapshot, StorageError> {
         self.part.freeze()
     }
@@ -303,14 +308,15 @@ impl<F: FileSystem> Clone for SnapshotFile<F> {
 }
 
 impl<F: FileSystem> SnapshotFile<F> {
-    /// No slice is longer, whatever is asked for.
+    /// The size limit of a chunk, regardless of the requested size.
     pub const MAX_SLICE_BYTES: usize = 8 << 20;
 
-    /// Opens any checkpoint, also one without an id in its name, which is taken for 0-0; `None` if there is none.
+    /// Opens a checkpoint by path, or returns `None` if it does not exist. A name without an id is
+    /// treated as 0-0.
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub fn open(fs: &F, path: &Path) -> Result<Option<SnapshotFile<F>>, StorageError> {
         let file = match fs.open(path, OpenHow::Read) {
             Ok(file) => file,
@@ -324,22 +330,23 @@ impl<F: FileSystem> SnapshotFile<F> {
         Ok(Some(SnapshotFile { path: Arc::new(path.to_owned()), file: Arc::new(file), snapshot }))
     }
 
-    /// Where it is, or was.
+    /// The path at which the file was opened.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Which one it is, and how large.
+    /// The snapshot's id and size.
     pub fn snapshot(&self) -> Snapshot {
         self.snapshot
     }
 
-    /// The bytes from a position on, at most so many and at most [`MAX_SLICE_BYTES`](SnapshotFile::MAX_SLICE_BYTES), cut at
-    /// the end of the file; none from there on.
+    /// Reads a chunk, limited by the requested size,
+    /// [`MAX_SLICE_BYTES`](SnapshotFile::MAX_SLICE_BYTES) and the end of the file. The chunk is
+    /// empty at or beyond the end.
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// An I/O error.
     pub fn read_at(&self, position: u64, max_bytes: usize) -> Result<Bytes, StorageError> {
         let left = self.snapshot.size.saturating_sub(position);
         let left = usize::try_from(left).unwrap_or(usize::MAX);
@@ -355,8 +362,8 @@ impl<F: FileSystem> SnapshotFile<F> {
         Ok(Bytes::from(slice))
     }
 
-    /// The batches, each checked: its CRC, its place, and that the header is first and the footer last. Takes no more
-    /// memory than a few batches.
+    /// Iterates over the batches, checking their CRCs and offsets, and that the header comes first
+    /// and the footer last. Holds only a few batches in memory.
     pub fn batches(&self) -> SnapshotBatches<F> {
         let file = BatchFile::from_file(self.path.clone(), self.file.clone(), 0);
         let (path, size) = (self.path.clone(), self.snapshot.size);
@@ -364,11 +371,11 @@ impl<F: FileSystem> SnapshotFile<F> {
         SnapshotBatches { file, path, size, order, has_ended: false }
     }
 
-    /// Reads all of it, with every check. `seen` gets each batch.
+    /// Reads and verifies the whole snapshot, passing each batch to `seen`.
     ///
     /// # Errors
     ///
-    /// [`StorageError::Corrupt`] with the position of the first thing that is wrong; those of the disk.
+    /// [`StorageError::Corrupt`] with the position of the first problem, or an I/O error.
     pub fn check(&self, seen: &mut dyn FnMut(&LogBatch)) -> Result<SnapshotSummary, StorageError> {
         let mut batches = self.batches();
         let (mut header, mut version, mut voters) = (None, None, None);

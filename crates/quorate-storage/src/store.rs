@@ -22,25 +22,25 @@ use crate::snapshot::{Snapshot, Snapshots};
 /// The directory of the metadata log in a metadata log directory.
 pub const LOG_DIR: &str = "__cluster_metadata-0";
 
-/// What to open.
+/// The options for [`Store::open`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The metadata log directory, which has `meta.properties`.
     pub dir: PathBuf,
     /// The configured `node.id`.
     pub node: NodeId,
-    /// When segments are rolled.
+    /// The limits at which segments are rolled.
     pub limits: RollLimits,
 }
 
-/// What a directory holds, after recovery. All of it is durable.
+/// The state of a directory after recovery. All of it is durable.
 #[derive(Debug)]
 pub struct Opened<F: FileSystem> {
-    /// Whose directory it is.
+    /// The directory's identity.
     pub meta: MetaProperties,
     /// The quorum-state file; absent before the first election.
     pub election: Option<ElectionState>,
-    /// The offset of the voters from which this directory was removed, if it was.
+    /// The offset of the Voters record that removed this directory, if any.
     pub removed_at: Option<Offset>,
     /// The first offset of the log.
     pub log_start: Offset,
@@ -48,23 +48,24 @@ pub struct Opened<F: FileSystem> {
     pub log_end: Offset,
     /// Each epoch in the log with its first offset, ascending.
     pub epochs: Vec<(Epoch, Offset)>,
-    /// The KRaftVersion and Voters records of the log with their offsets, ascending, from the end of the latest snapshot on.
+    /// The KRaftVersion and Voters records of the log with their offsets, ascending, from the end
+    /// of the latest snapshot on.
     pub control: Vec<(Offset, ControlRecord)>,
-    /// The snapshots that may be of use, ascending: they end at or above the log start. The latest was read whole, and ends
-    /// at or below the log end.
+    /// The snapshots that end at or above the log start, in ascending order. The latest has been
+    /// read in full, and ends at or below the log end.
     pub snapshots: Vec<Snapshot>,
-    /// The KRaftVersion and Voters records of the latest snapshot: what counts before its end.
+    /// The KRaftVersion and Voters records of the latest snapshot, which are in effect at its end.
     pub snapshot_control: Vec<ControlRecord>,
-    /// The 0-0 checkpoint; absent in directories formatted by Kafka before 4.4 without initial voters, and not read where
-    /// there is a snapshot.
+    /// The 0-0 checkpoint; absent in directories formatted by Kafka before 4.4 without initial
+    /// voters, and not read where there is a snapshot.
     pub bootstrap: Option<Checkpoint>,
-    /// What was odd, and what was cut: lines for the log.
+    /// The anomalies and truncations found during recovery, for logging.
     pub notes: Vec<Note>,
-    /// Writes to it.
+    /// The open store.
     pub store: Store<F>,
 }
 
-/// An open directory. Nobody else can open it until this is closed or dropped.
+/// An open directory, locked until the store is closed or dropped.
 #[derive(Debug)]
 pub struct Store<F: FileSystem> {
     fs: F,
@@ -74,15 +75,16 @@ pub struct Store<F: FileSystem> {
 }
 
 impl<F: FileSystem> Store<F> {
-    /// Opens a metadata log directory for writing: checks whose it is, locks it, recovers the log.
+    /// Opens a metadata log directory for writing: checks its identity, locks it and recovers the
+    /// log.
     ///
-    /// If synced data is damaged or missing, the directory opens under repair with the part that
-    /// is sound. Check [`repair`](Store::repair) before letting the replica vote.
+    /// If synced data is damaged or missing, the directory opens under repair with the part that is
+    /// intact. Check [`repair`](Store::repair) before letting the replica vote.
     ///
     /// # Errors
     ///
-    /// A directory that is not formatted, belongs to another node, is open elsewhere, or holds a file that
-    /// must not be guessed at.
+    /// The directory is unformatted, belongs to another node, is locked, or has an invalid file
+    /// that cannot be recovered safely.
     pub fn open(fs: F, options: Options) -> Result<Opened<F>, StorageError> {
         let Options { dir, node, limits } = options;
         let meta = check_formatted(&fs, &dir, node)?;
@@ -133,17 +135,17 @@ impl<F: FileSystem> Store<F> {
         self.close()
     }
 
-    /// Does the writes.
+    /// Returns the committer, which performs the writes.
     pub fn committer(&mut self) -> &mut Committer<F> {
         &mut self.committer
     }
 
-    /// Reads the log beside the commit thread.
+    /// Returns a log reader that can run concurrently with the commit thread.
     pub fn reader(&self) -> LogReader<F> {
         LogReader::new(self.committer.log())
     }
 
-    /// The snapshots in the directory, to be made, read and removed beside the commit thread.
+    /// Returns access to the snapshots, which can be used concurrently with the commit thread.
     pub fn snapshots(&self) -> Snapshots<F> {
         Snapshots::new(self.fs.clone(), self.dir.join(LOG_DIR))
     }
@@ -153,12 +155,12 @@ impl<F: FileSystem> Store<F> {
         &self.dir
     }
 
-    /// Completes the index files, removes the lock file, as Kafka does when it stops, and lets go of the
-    /// directory.
+    /// Completes the index files and removes the lock file, as Kafka does at shutdown, and releases
+    /// the directory.
     ///
     /// # Errors
     ///
-    /// Those of the disk. The directory is in good order nevertheless.
+    /// An I/O error. The directory remains consistent.
     pub fn close(mut self) -> Result<(), StorageError> {
         self.committer.close()?;
         let path = self.dir.join(LOCK_FILE);

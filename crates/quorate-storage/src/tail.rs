@@ -23,20 +23,20 @@ pub struct Tail {
     durable: WriteId,
 }
 
-/// What [`Tail::read`] finds.
+/// The result of [`Tail::read`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TailRead {
-    /// These whole batches, at least one.
+    /// One or more whole batches from memory.
     Hot(Vec<Bytes>),
-    /// The batches are on disk alone.
+    /// The batches are only on disk.
     Cold,
     /// The log has nothing in this range.
     Nothing,
 }
 
 impl Tail {
-    /// The tail of a log that ends here and is durable. Of what becomes durable later, this many bytes
-    /// stay.
+    /// Starts from a durable log with this end offset. The byte limit applies to batches that are
+    /// kept in memory after they become durable.
     pub fn new(log_end: Offset, keep_bytes: usize) -> Tail {
         Tail {
             batches: VecDeque::new(),
@@ -56,7 +56,7 @@ impl Tail {
         self.shrink();
     }
 
-    /// Forgets what is at or above the new log end, which must be between two batches.
+    /// Drops the batches at or above the new log end, which must be a batch boundary.
     pub fn truncate(&mut self, to: Offset) {
         while let Some((_, last)) = self.batches.back()
             && last.end > to
@@ -67,21 +67,21 @@ impl Tail {
         self.end = self.end.min(to);
     }
 
-    /// The log was replaced by an empty one that begins here.
+    /// Resets the tail to an empty log that starts at this offset.
     pub fn reset(&mut self, start: Offset) {
         self.batches.clear();
         self.bytes = 0;
         self.end = start;
     }
 
-    /// Every write up to this one is durable: old batches may go.
+    /// Marks all writes up to this one as durable, so that old batches can be evicted.
     pub fn durable(&mut self, through: WriteId) {
         self.durable = self.durable.max(through);
         self.shrink();
     }
 
-    /// Reads whole batches from the one that holds `from` on, below `to`: at least one, and no more than
-    /// `max_bytes` beyond the first.
+    /// Reads whole batches below `to`, starting with the one that contains `from`. Returns at least
+    /// one batch, and at most `max_bytes` beyond it.
     pub fn read(&self, from: Offset, to: Offset, max_bytes: usize) -> TailRead {
         let to = to.min(self.end);
         if from >= to {
@@ -108,8 +108,8 @@ impl Tail {
         }
     }
 
-    /// Whether the log can be cut here: a batch begins at this offset, or the log ends there. `None` if it is too
-    /// far back for this memory.
+    /// Whether this offset is the start of a batch or the log end, so that the log can be truncated
+    /// there. Returns `None` if the offset is no longer in memory.
     pub fn is_boundary(&self, offset: Offset) -> Option<bool> {
         if offset == self.end {
             return Some(true);
@@ -119,7 +119,7 @@ impl Tail {
         (batch.base <= offset).then_some(batch.base == offset)
     }
 
-    /// How many bytes of batches it holds.
+    /// The size in bytes of the batches in memory.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

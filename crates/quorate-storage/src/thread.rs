@@ -15,17 +15,17 @@ use crate::fs::FileSystem;
 use crate::reader::LogReader;
 use crate::store::Store;
 
-/// What the commit thread reports.
+/// A report from the commit thread.
 #[derive(Clone, Debug)]
 pub enum StoreEvent {
     /// Every write up to and including this one is on stable media.
     Durable(WriteId),
-    /// A write or a sync failed. That is final: nothing more is written or reported.
+    /// A write or sync failed. Nothing more is written or reported.
     Failed(StorageError),
 }
 
-/// Hands writes to the commit thread. Dropping it stops the thread as [`close`](Submitter::close) does,
-/// without waiting.
+/// Hands writes to the commit thread. Dropping it stops the thread as [`close`](Submitter::close)
+/// does, without waiting.
 #[derive(Debug)]
 pub struct Submitter {
     lane: Arc<Lane>,
@@ -41,11 +41,11 @@ const TIDY_AFTER: Duration = Duration::from_secs(1);
 /// How often the files are checked and the lagging ones written, whether or not the disk is idle.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Starts the commit thread of a store. `on_event` is called on that thread and should return soon.
+/// Starts a store's commit thread. `on_event` runs on that thread and should return quickly.
 ///
 /// # Errors
 ///
-/// The operating system has no thread to give.
+/// The thread cannot be spawned.
 pub fn start<F: FileSystem>(
     store: Store<F>,
     on_event: impl Fn(StoreEvent) + Send + 'static,
@@ -90,17 +90,17 @@ impl Submitter {
         self.lane.changed.notify_one();
     }
 
-    /// How many bytes are submitted and not durable yet, about.
+    /// The approximate number of submitted bytes that are not durable yet.
     pub fn queued_bytes(&self) -> usize {
         self.lane.lock().bytes
     }
 
-    /// Does all writes that were submitted, leaves the directory in order, removes the lock and ends the
-    /// thread. Blocks; the events of the last writes come first.
+    /// Finishes all submitted writes, closes the store, removes the lock and stops the thread.
+    /// Blocks until then; the events of the last writes are delivered first.
     ///
     /// # Errors
     ///
-    /// The error that closed the store, if one did.
+    /// The error that closed the store, if any.
     pub fn close(mut self) -> Result<(), StorageError> {
         self.lane.stop();
         match self.thread.take().map(JoinHandle::join) {

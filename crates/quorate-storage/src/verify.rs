@@ -1,8 +1,8 @@
-//! Looks a metadata log directory over without changing it: what is damaged in it, and what a start would
-//! make of that.
+//! Checks a metadata log directory without changing it, and reports any damage and its effect at
+//! startup.
 //!
-//! The log is read by the code that recovers it, so that what is said of a start is what a start does. No
-//! lock is taken: beside a live node the end of the log may look torn while it is being written.
+//! The check uses the recovery code, so the report matches what startup does. It takes no lock: if
+//! a node is running, a write in progress can look torn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -25,111 +25,113 @@ use crate::segment;
 use crate::snapshot::{Snapshot, SnapshotFile, SnapshotSummary, Snapshots};
 use crate::store::{LOCK_FILE, LOG_DIR, check_epochs, last_epoch, not_formatted};
 
-/// What a directory holds, and what is wrong in it.
+/// The result of verifying a directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
-    /// What is wrong; empty if the directory is sound.
+    /// The damage found. Empty if the directory is intact.
     pub damage: Vec<Damage>,
-    /// What is worth knowing, but is no damage.
+    /// Findings that are not damage.
     pub remarks: Vec<String>,
     /// The first offset of the log.
     pub log_start: Offset,
-    /// Where the log ends, as far as it is sound.
+    /// The end of the intact part of the log.
     pub log_end: Offset,
     /// The snapshots of the log directory, the 0-0 checkpoint among them, in ascending order.
     pub snapshots: Vec<VerifiedSnapshot>,
     /// The `bootstrap.checkpoint` in the data directory.
     pub bootstrap: Option<VerifiedSnapshot>,
-    /// The snapshot that a start begins with, if it does not refuse the directory; without one it has the log alone.
+    /// The snapshot loaded at startup, provided that the directory is accepted. If `None`, only the
+    /// log is used.
     pub latest_snapshot: Option<OffsetAndEpoch>,
-    /// How many checkpoints were read.
+    /// The number of checkpoints read.
     pub checkpoints: usize,
-    /// How many sound batches, in segments and checkpoints.
+    /// The number of valid batches in segments and checkpoints.
     pub batches: u64,
-    /// How many records they have.
+    /// The number of records in those batches.
     pub records: u64,
-    /// How many bytes they are.
+    /// The size of those batches in bytes.
     pub bytes: u64,
 }
 
-/// A snapshot, or what a formatter wrote.
+/// The result of verifying a snapshot or bootstrap checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedSnapshot {
     /// The file.
     pub path: PathBuf,
-    /// Which one, and how large.
+    /// The snapshot's id and size.
     pub snapshot: Snapshot,
-    /// What it holds; or the position at which it does not read, and why.
+    /// A summary of the contents, or the position and cause of the damage.
     pub contents: Result<SnapshotContents, (u64, String)>,
 }
 
-/// What a whole snapshot holds.
+/// A summary of a valid snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotContents {
-    /// How many batches.
+    /// The number of batches.
     pub batches: u64,
-    /// How many records of the state machine: control records do not count.
+    /// The number of data records, excluding control records.
     pub records: u64,
-    /// When the last record of the log that it contains was appended, in milliseconds since 1970.
+    /// The append time of the last log record that the snapshot covers, in milliseconds since 1970.
     pub last_contained_log_timestamp: i64,
 }
 
-/// Something that is not as it must be.
+/// Damage found in a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The file.
     pub path: PathBuf,
-    /// The byte at which it shows, where that makes sense.
+    /// The byte position, where applicable.
     pub position: Option<u64>,
-    /// The offset that stands there, or should, in a log.
+    /// For a segment, the actual or expected offset at that position.
     pub offset: Option<Offset>,
-    /// What is wrong.
+    /// A description of the problem.
     pub reason: String,
-    /// What a start would do about it.
+    /// The action taken on damage at startup.
     pub at_start: AtStart,
 }
 
-/// What a start does about damage.
+/// The action taken on damage at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AtStart {
-    /// It cuts the log there.
+    /// The log is truncated at the damage.
     Cuts(Loss),
-    /// It refuses the directory.
+    /// The node refuses to start.
     Refuses,
-    /// It rebuilds the file from the log or, if the path is the log directory, repairs that from
-    /// a leader. See [`repair::inspect`].
+    /// The file is rebuilt from the log or, if the path is the log directory, the log is repaired
+    /// from a leader. See [`repair::inspect`].
     Repairs,
-    /// It quarantines the file and continues without it.
+    /// The file is quarantined, and the node starts without it.
     SetsAside,
-    /// It goes on all the same.
+    /// The damage is ignored.
     Ignores,
 }
 
-/// What goes if the log is cut.
+/// The data that a truncation would remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// Where the log ends then.
+    /// The log end after the truncation.
     pub end: Offset,
-    /// How many bytes go, in this segment and the later ones.
+    /// The number of bytes removed from this segment and later ones.
     pub bytes: u64,
-    /// The end of the last batch that can still be read behind the damage; `None` if none can.
+    /// The end of the last readable batch after the damage, if any.
     pub readable_to: Option<Offset>,
 }
 
-/// How far a file has been read.
+/// The progress of reading a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress<'a> {
     /// The file.
     pub path: &'a Path,
-    /// How many of its bytes were read.
+    /// The number of bytes read.
     pub bytes: u64,
 }
 
-/// Looks over a metadata log directory, or a `__cluster_metadata-0` alone. `progress` is told of every batch.
+/// Verifies a metadata log directory, or a `__cluster_metadata-0` directory by itself. Calls
+/// `progress` for every batch.
 ///
 /// # Errors
 ///
-/// Those of the disk. What is wrong with the files is no error but what is looked for.
+/// An I/O error. Damage is reported in the result, not as an error.
 pub fn verify<F: FileSystem>(
     fs: &F,
     dir: &Path,
@@ -638,7 +640,7 @@ impl VerifiedSnapshot {
 }
 
 impl Verified {
-    /// Whether a start refuses the directory.
+    /// Whether a node would refuse to start on this directory.
     pub fn is_refused(&self) -> bool {
         self.damage.iter().any(|damage| damage.at_start == AtStart::Refuses)
     }

@@ -37,7 +37,7 @@ impl Replica {
         self.outbox.answer_tool(turn, id, Response::DescribeReplica(Box::new(description)));
     }
 
-    /// What this replica believes at this moment.
+    /// Returns this replica's current local view.
     pub fn describe(&self, now: crate::Instant) -> ReplicaDescription {
         let download = match &self.role {
             Role::Follower(role) => role.download.as_ref(),

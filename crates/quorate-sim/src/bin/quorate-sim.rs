@@ -12,41 +12,43 @@ use quorate_sim::scenarios::{self, Scenario};
 use quorate_sim::workload::{Ledger, Workload};
 use quorate_sim::{Failure, checkers, runner, story};
 
-/// Seeded clusters on a simulated clock, network and disk, checked after every event.
+/// Runs seeded clusters on a simulated clock, network and disk, and checks invariants after every
+/// event.
 #[derive(Parser)]
 #[command(name = "cargo xtask sim")]
 struct Options {
-    /// Which scenario; `--list` names them.
+    /// The scenario to run (see `--list`).
     #[arg(long, default_value = "default")]
     scenario: String,
-    /// How many seeds, from 0 on.
+    /// The number of seeds to run, starting at 0.
     #[arg(long, default_value_t = 300)]
     seeds: u64,
-    /// Runs this seed alone.
+    /// Runs only this seed.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// How many seeds run at a time.
+    /// The number of seeds to run in parallel.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Lets this checker keep silent: does another see the same fault? Repeatable.
+    /// Disables a checker, to see whether another finds the same fault. Can be repeated.
     #[arg(long, value_name = "CHECKER")]
     without: Vec<String>,
     /// Lists the scenarios and the checkers.
     #[arg(long)]
     list: bool,
-    /// Prints all that happens in the run of `--seed`.
+    /// Prints every event in the run of `--seed`.
     #[arg(long, requires = "seed")]
     trace: bool,
-    /// Notes in this file what is done, and goes on from there.
+    /// Saves progress to this file, and resumes from it.
     #[arg(long)]
     resume: Option<PathBuf>,
-    /// Runs each seed by this other build of this command too, and compares what became of it: a debug build, say.
+    /// Also runs each seed with another build of this program, such as a debug build, and compares
+    /// the results.
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["resume", "trace"])]
     against: Option<PathBuf>,
-    /// Does not cut a failure down to a short story.
+    /// Does not shrink a failure to a short counterexample.
     #[arg(long)]
     no_shrink: bool,
-    /// Where stories of failures go.
+    /// The directory for failure traces.
     #[arg(long, default_value = "target/sim")]
     stories: PathBuf,
 }
@@ -127,7 +129,8 @@ fn simulate(
     }
 }
 
-/// From so many seeds on, everything that a scenario is there to provoke has to show in one of a hundred.
+/// From so many seeds on, everything that a scenario is there to provoke has to show in one of a
+/// hundred.
 const ENOUGH: u64 = 1000;
 
 fn one(

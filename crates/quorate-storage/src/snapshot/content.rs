@@ -18,34 +18,34 @@ use quorate_wire::EncodeError;
 use quorate_wire::batch::{HEADER_LEN, encode_control, encode_data, record_len};
 use quorate_wire::control::{ControlRecord, SnapshotFooterRecord, SnapshotHeaderRecord};
 
-/// What a snapshot says of itself.
+/// The metadata of a snapshot.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SnapshotContent {
-    /// Its exclusive end offset, and the epoch of the record before that.
+    /// The snapshot's exclusive end offset, and the epoch of the preceding record.
     pub id: OffsetAndEpoch,
-    /// When the last batch that it contains was appended, in milliseconds since 1970.
+    /// The append time of the last batch that the snapshot covers, in milliseconds since 1970.
     pub last_contained_log_timestamp: i64,
-    /// With kraft.version 1 and above the KRaftVersion record, then the Voters record if a voter set is known at its end; with
-    /// kraft.version 0 nothing.
+    /// The KRaftVersion record, followed by the Voters record if a voter set is known at the
+    /// snapshot's end. Empty at kraft.version 0.
     pub control: Vec<ControlRecord>,
 }
 
-/// Why records make no snapshot.
+/// The reason why records cannot be written as a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ContentError {
-    /// Kafka's reader stops at an empty record.
+    /// A record is empty, which Kafka's reader rejects.
     #[error("record {index} of the state machine's snapshot is empty")]
     Empty {
-        /// Its number, from 0 on.
+        /// The zero-based index of the record.
         index: u64,
     },
-    /// No batch of Kafka's holds such a record.
+    /// A record is too large for a Kafka batch.
     #[error(
         "record {index} of the state machine's snapshot has {len} bytes, more than {}",
         SnapshotContent::MAX_RECORD_BYTES
     )]
     TooLarge {
-        /// Its number, from 0 on.
+        /// The zero-based index of the record.
         index: u64,
         /// Its size, in bytes.
         len: usize,
@@ -56,11 +56,11 @@ pub enum ContentError {
 }
 
 impl SnapshotContent {
-    /// The size of the largest record: alone in a batch it fits into Kafka's 8 MiB.
+    /// The size limit of a record, such that a batch of one record fits into Kafka's 8 MiB.
     pub const MAX_RECORD_BYTES: usize = (8 << 20) - 128;
 
-    /// The batches of the snapshot, one after another; `now_ms` dates each, in milliseconds since 1970. After an error
-    /// nothing more comes.
+    /// Encodes the snapshot batch by batch. `now_ms` supplies the timestamps, in milliseconds since
+    /// 1970. The iterator ends after its first error.
     pub fn batches<R, C>(self, records: R, now_ms: C) -> ContentBatches<R::IntoIter, C>
     where
         R: IntoIterator<Item = Bytes>,

@@ -186,8 +186,9 @@ impl Replica {
         Handled::Done
     }
 
-    /// Where our log would have to end, were it to follow one that ends an epoch there. The edge refuses an answer for
-    /// which that is inside a batch: logs of one history part between batches.
+    /// Returns the offset to truncate to if the leader reports this diverging epoch. The driver
+    /// rejects a response whose target is inside a batch, because logs with a common history
+    /// diverge only at batch boundaries.
     pub fn truncation_target(&self, diverging: OffsetAndEpoch) -> Offset {
         let ours = self.log.end_of_epoch(diverging.epoch);
         if diverging.epoch.0 == 0 {
