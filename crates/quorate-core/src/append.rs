@@ -46,7 +46,7 @@ fn record_len(offset_delta: usize, value_len: usize) -> usize {
     varint_len(body) + body
 }
 
-/// What a control record takes in a batch, by the encodings of storage reference section 6.
+/// The encoded size of a control record in a batch.
 fn control_record_len(offset_delta: usize, record: &ControlRecord) -> usize {
     // Compact lengths are one larger, and not zigzag.
     let compact = |len: usize| varint_len((len + 1).div_ceil(2));
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn lengths_are_those_of_the_worked_encodings() {
-        // Storage reference 17.5: a NoOpRecord of 4 bytes takes 72 bytes as a batch.
+        // A NoOpRecord of 4 bytes takes 72 bytes as a batch.
         assert_eq!(BATCH_HEADER_LEN + record_len(0, 4), 72);
         // 17.3: a LeaderChange of one voter takes 91.
         let change = ControlRecord::LeaderChange {

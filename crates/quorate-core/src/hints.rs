@@ -1,7 +1,7 @@
 //! What the network knows early, and what is made of it: a peer refused, reset, timed out, or cannot be sent a
 //! message.
 //!
-//! A death that shows on the socket is a hint (protocol reference 10), if the leader has answered before or is stored
+//! A death that shows on the socket is a hint, if the leader has answered before or is stored
 //! in `quorum-state`: any other endpoint may be wrong. When the connection to the leader is reset, a new one is
 //! tried at once; when that is refused, nothing listens where the leader was. Then this voter no longer vouches for the leader
 //! (it would grant a PreVote), and campaigns after `δ / 4 + rank × δ` and some jitter, rank counted among the other

@@ -230,7 +230,9 @@ impl Replica {
         // Differs from Kafka: our own id in another's mouth, or an epoch near the end of int32, stops a Java
         // replica or its whole quorum. Nothing of such a request is taken over.
         if sender == self.config.node {
-            return Err(Refusal::Odd(format!("a request in epoch {epoch} uses this node's own id")));
+            return Err(Refusal::Odd(format!(
+                "a request in epoch {epoch} uses this node's own id"
+            )));
         }
         if !self.epoch.may_jump_to(epoch) {
             let ours = self.epoch;
@@ -309,7 +311,7 @@ impl Replica {
         }
     }
 
-    /// What an answer's error, epoch and leader mean to any replica (protocol reference 3.0).
+    /// What an answer's error, epoch and leader mean to any replica.
     ///
     /// Differs from Kafka, which stops at contradictions and at INVALID_REQUEST, and asks again at once when an
     /// answer brings nothing new: here all of these are followed by a backoff.

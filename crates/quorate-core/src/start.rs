@@ -1,4 +1,4 @@
-//! Which role a replica resumes, from what it had written (protocol reference 1.8).
+//! Which role a replica resumes, from what it had written.
 
 use alloc::vec::Vec;
 

@@ -157,8 +157,7 @@ impl Replica {
         self.shutdown = Shutdown::Wanted { deadline: turn.now + self.config.shutdown_timeout };
     }
 
-    /// A shutdown is complete once nobody waits for this node: another leads, or it was never needed
-    /// (protocol reference 2.11).
+    /// A shutdown is complete once nobody waits for this node: another leads, or it was never needed.
     pub(crate) fn check_shutdown(&mut self, turn: &mut Turn<'_>) {
         let Shutdown::Wanted { deadline } = self.shutdown else {
             return;

@@ -122,18 +122,23 @@ where
         fresh.bootstrap(&batches[0]);
         load(&mut fresh, id, &snapshot);
         same("a new state machine that loaded it differs", index, &view(&fresh), expected)?;
-        let retaken = fresh
-            .snapshot()
-            .ok_or(format!("no snapshot was returned after loading the snapshot of batch {index}"))?;
+        let retaken = fresh.snapshot().ok_or(format!(
+            "no snapshot was returned after loading the snapshot of batch {index}"
+        ))?;
         let retaken = written(id, retaken).map_err(|error| {
             format!("the snapshot taken after loading the snapshot of batch {index}: {error}")
         })?;
         all_of(&mut fresh, &log[index + 1..]);
-        same("applying the remaining batches after loading produced a different state", index, &view(&fresh), &views[last])?;
-        let unread = fresh
-            .snapshot()
-            .ok_or(format!("there is no snapshot after the last batch when starting from the snapshot of \
-             batch {index}"))?;
+        same(
+            "applying the remaining batches after loading produced a different state",
+            index,
+            &view(&fresh),
+            &views[last],
+        )?;
+        let unread = fresh.snapshot().ok_or(format!(
+            "there is no snapshot after the last batch when starting from the snapshot of \
+             batch {index}"
+        ))?;
         load(&mut fresh, id, &retaken);
         same("loading did not replace everything", index, &view(&fresh), expected)?;
         let unread = written(id_of(last), unread)?;
@@ -176,7 +181,9 @@ fn committed(batches: &[Vec<Bytes>]) -> Result<Vec<CommittedBatch>, String> {
     let mut log = Vec::new();
     for (index, values) in batches.iter().enumerate() {
         if values.is_empty() || values.iter().any(Bytes::is_empty) {
-            return Err(format!("batch {index} or a record in it is empty, which a log does not allow"));
+            return Err(format!(
+                "batch {index} or a record in it is empty, which a log does not allow"
+            ));
         }
         let base = if index % 3 == 0 { end + 1 } else { end };
         let bytes = encode_data(base, EPOCH.0, 1000, values);

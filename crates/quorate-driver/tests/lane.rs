@@ -313,7 +313,10 @@ fn one_of_our_own_outlives_what_was_received_under_its_name() {
 
     // Before it is begun, while it is under way, and before it is complete: it is served, perhaps.
     let refused = answer(&mut lane, &theirs);
-    assert!(refused.as_ref().is_err_and(|reason| reason.contains("a local snapshot")), "{refused:?}");
+    assert!(
+        refused.as_ref().is_err_and(|reason| reason.contains("a local snapshot")),
+        "{refused:?}"
+    );
     assert_eq!(lane.receive(SnapshotWrite::Abandon { id: id(90) }).unwrap(), None);
     assert_eq!(content_of_90(&lane).unwrap(), file);
     let mut writes = received(&theirs);

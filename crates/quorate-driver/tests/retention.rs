@@ -120,7 +120,7 @@ impl Scene {
     }
 }
 
-// B092
+// KAFKA-14393
 #[test]
 fn a_month_of_snapshots_every_hour_stays_below_the_bound_and_one_snapshot() {
     let mut scene = Scene::new();
@@ -166,7 +166,7 @@ fn who_fetches_the_oldest_snapshot_for_ever_keeps_twice_the_bound_and_no_more() 
     assert!(kept > bytes * 3 / 2, "{kept}: it was kept while it could be");
 }
 
-// B072: a clock that is set ahead by days, and the age of segments, remove nothing that no snapshot has.
+// KAFKA-14238: a clock that is set ahead by days, and the age of segments, remove nothing that no snapshot has.
 #[test]
 fn age_removes_what_a_snapshot_has_and_nothing_else() {
     let retention = Retention { bytes: None, age: Some(Duration::from_secs(7 * 24 * 3600)) };
@@ -186,7 +186,7 @@ fn age_removes_what_a_snapshot_has_and_nothing_else() {
     assert_eq!((scene.start, scene.known.len()), (200, 1));
 }
 
-// B133: wall clocks that jump by years in either direction.
+// etcd-io/etcd#6005: wall clocks that jump by years in either direction.
 #[test]
 fn a_clock_that_is_wrong_by_years_leaves_the_latest_snapshot_and_a_whole_log() {
     const TEN_YEARS_MS: i64 = 87_600 * HOUR_MS;

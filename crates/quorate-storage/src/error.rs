@@ -82,7 +82,7 @@ pub enum StorageError {
         /// The lock file.
         path: PathBuf,
     },
-    /// The log does not begin at offset 0, and nothing has what was before.
+    /// The log starts above offset 0, and no snapshot covers the earlier records.
     #[error("{}: the log begins at offset {start}, and no snapshot covers the earlier records; copy a \
      snapshot of offset {start} or above from another controller of this cluster; or {LEAVE}", path.display())]
     MissingSnapshot {
@@ -91,7 +91,7 @@ pub enum StorageError {
         /// Its first offset.
         start: i64,
     },
-    /// A truncation would cut a batch in two.
+    /// The truncation offset is inside a batch.
     #[error("{}: offset {to} is inside the batch {base} to {end}; the log can only be truncated \
      between batches", path.display())]
     InsideBatch {

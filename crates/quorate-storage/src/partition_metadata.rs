@@ -37,7 +37,9 @@ fn check_text(text: &str, path: &Path) -> Result<(), StorageError> {
     let mut lines = text.lines();
     match lines.next().and_then(|line| line.strip_prefix("version:")).map(str::trim) {
         Some("0") => {}
-        Some(other) => return refuse("version", format!("{other:?} is not supported (expected 0)")),
+        Some(other) => {
+            return refuse("version", format!("{other:?} is not supported (expected 0)"));
+        }
         None => return refuse("version", "line 1 is not `version: 0`".to_owned()),
     }
     match lines.next().and_then(|line| line.strip_prefix("topic_id:")).map(str::trim) {

@@ -193,9 +193,9 @@ impl Places {
         self.next = Some(end);
         let due = self.epochs.iter().rfind(|(_, start)| *start <= base);
         match due {
-            Some((due, _)) if *due != epoch => {
-                Err(format!("the batch has epoch {epoch}, but the log has epoch {due} at that offset"))
-            }
+            Some((due, _)) if *due != epoch => Err(format!(
+                "the batch has epoch {epoch}, but the log has epoch {due} at that offset"
+            )),
             _ => Ok(()),
         }
     }

@@ -270,14 +270,13 @@ pub(crate) fn check_names(
         if let Some(id) = checkpoint::parse_file_name(name) {
             // Whatever a snapshot contains was written in an epoch, and epochs begin at 1.
             if id != checkpoint::BOOTSTRAP && (id.offset < Offset(1) || id.epoch < Epoch(1)) {
-                let reason = "the name is not a valid snapshot id; move the file out of the directory";
+                let reason =
+                    "the name is not a valid snapshot id; move the file out of the directory";
                 return Err(StorageError::unreadable(&path, "name", reason));
             }
         } else if name.contains(".checkpoint") && !is_leftover_checkpoint(name) {
-            notes.push(Note::odd(
-                path,
-                "is not a valid checkpoint name, and Kafka would not start",
-            ));
+            notes
+                .push(Note::odd(path, "is not a valid checkpoint name, and Kafka would not start"));
         } else if name.ends_with(".swap") && name != repair::MARKER_FILE {
             let reason = "this file belongs to log compaction, but the metadata log is never compacted; \
              move it out of the directory";
@@ -596,11 +595,17 @@ impl<F: FileSystem> Found<F> {
         let last = self.epochs.last().map(|(last, _)| *last).or(self.epoch_before);
         let last = last.unwrap_or_default();
         let reason = match epoch.cmp(&last) {
-            _ if epoch < Epoch(1) => format!("the batch has epoch {epoch}, which cannot have a leader"),
-            Ordering::Less => format!("the batch has epoch {epoch}, but follows a batch of epoch {last}"),
+            _ if epoch < Epoch(1) => {
+                format!("the batch has epoch {epoch}, which cannot have a leader")
+            }
+            Ordering::Less => {
+                format!("the batch has epoch {epoch}, but follows a batch of epoch {last}")
+            }
             Ordering::Equal if opens => {
-                format!("a LeaderChange record begins epoch {epoch}, but the previous batch already \
-                 has that epoch")
+                format!(
+                    "a LeaderChange record begins epoch {epoch}, but the previous batch already \
+                 has that epoch"
+                )
             }
             Ordering::Greater if !opens && last > Epoch(0) => {
                 format!("epoch {epoch} follows epoch {last} without a LeaderChange record")

@@ -232,7 +232,8 @@ impl<F: FileSystem> SnapshotReceiver<F> {
     pub fn append(&mut self, position: u64, bytes: &[u8]) -> Result<u64, StorageError> {
         let stored = self.part.len();
         if position != stored {
-            let reason = format!("a chunk begins at byte {position}, but {stored} bytes are stored");
+            let reason =
+                format!("a chunk begins at byte {position}, but {stored} bytes are stored");
             return Err(StorageError::corrupt(self.part.path(), stored, reason));
         }
         if bytes.len() as u64 > self.size.saturating_sub(stored) {
@@ -356,7 +357,8 @@ impl<F: FileSystem> SnapshotFile<F> {
             .read_at(&mut slice, position)
             .map_err(StorageError::io("read", &self.path))?;
         if n < slice.len() {
-            let reason = format!("the file no longer has its original {} bytes", self.snapshot.size);
+            let reason =
+                format!("the file no longer has its original {} bytes", self.snapshot.size);
             return Err(StorageError::corrupt(&self.path, position + n as u64, reason));
         }
         Ok(Bytes::from(slice))

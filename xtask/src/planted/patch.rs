@@ -13,7 +13,7 @@ pub(super) struct Patch {
     pub(super) name: String,
     /// The first line.
     pub(super) fault: String,
-    /// The row of the table of known faults.
+    /// The public bug report or fix on which the fault is based.
     pub(super) row: Option<String>,
     pub(super) scenario: Option<String>,
     /// How many seeds it may take.
@@ -89,10 +89,10 @@ mod tests {
 
     #[test]
     fn a_head_is_read() {
-        let text = "It forgets.\nMore: of it.\n\nRow: B004\nCap: 20\nOnly: one-vote\ndiff --git a/x b/x\nCap: 7\n";
+        let text = "It forgets.\nMore: of it.\n\nRow: KAFKA-15489\nCap: 20\nOnly: one-vote\ndiff --git a/x b/x\nCap: 7\n";
         let patch = Patch::parse(Path::new("a/it-forgets.patch"), text).unwrap();
         assert_eq!((patch.name.as_str(), patch.fault.as_str()), ("it-forgets", "It forgets."));
-        assert_eq!((patch.row.as_deref(), patch.cap), (Some("B004"), Some(20)));
+        assert_eq!((patch.row.as_deref(), patch.cap), (Some("KAFKA-15489"), Some(20)));
         assert_eq!((patch.scenario, patch.explore), (None, None));
         assert_eq!(patch.only.as_deref(), Some("one-vote"));
         assert_eq!(patch.test, None);

@@ -26,8 +26,7 @@ impl Replica {
         }
     }
 
-    /// Asks the new voter what it supports, unless something is against it. The order of the checks is Kafka's (protocol
-    /// reference 3.7 and 6.4).
+    /// Asks the new voter what it supports, unless something is against it. The order of the checks is Kafka's.
     pub(crate) fn begin_add(
         &mut self,
         turn: &mut Turn<'_>,
@@ -50,7 +49,8 @@ impl Replica {
             return Err(Changed::refused(ErrorCode::DUPLICATE_VOTER, message));
         }
         if !self.outbox.is_ready(voter.id) {
-            let message = format!("a request to {voter} is still in flight or backing off: try again");
+            let message =
+                format!("a request to {voter} is still in flight or backing off: try again");
             return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
         }
         let timeout = self.config.request_timeout;
@@ -83,7 +83,9 @@ impl Replica {
                  compatible release on that node",
                 least.0, most.0, version.0
             )),
-            None => Some(format!("{voter} does not report which levels of kraft.version it supports")),
+            None => {
+                Some(format!("{voter} does not report which levels of kraft.version it supports"))
+            }
         };
         if let Some(message) = refused {
             let refused = Changed::refused(ErrorCode::INVALID_REQUEST, message);
@@ -151,8 +153,9 @@ pub(super) fn check_key(voter: &ReplicaKey) -> Result<(), Changed> {
     if voter.id.is_replica() && voter.directory.is_some() {
         return Ok(());
     }
-    let message =
-        format!("{voter} is not a valid voter: a non-negative node id and a directory id are required");
+    let message = format!(
+        "{voter} is not a valid voter: a non-negative node id and a directory id are required"
+    );
     Err(Changed::refused(ErrorCode::INVALID_REQUEST, message))
 }
 
@@ -162,8 +165,10 @@ pub(super) fn default_endpoint<'a>(
     listener: &crate::ListenerName,
 ) -> Result<&'a crate::Endpoint, Changed> {
     endpoints.get(listener).ok_or_else(|| {
-        let message = format!("no endpoint was given for the listener {listener}, which controllers use to reach \
-         each other");
+        let message = format!(
+            "no endpoint was given for the listener {listener}, which controllers use to reach \
+         each other"
+        );
         Changed::refused(ErrorCode::INVALID_REQUEST, message)
     })
 }

@@ -129,7 +129,10 @@ impl Replica {
             [(voter, endpoints)] => (*voter, (*endpoints).clone()),
             several => {
                 let keys: Vec<String> = several.iter().map(|(key, _)| format!("{key}")).collect();
-                return waits(format!("{} are fetching with the same node id: stop all but one", keys.join(" and ")));
+                return waits(format!(
+                    "{} are fetching with the same node id: stop all but one",
+                    keys.join(" and ")
+                ));
             }
         };
         if !leader.is_caught_up(&voter, &late) {
@@ -170,8 +173,10 @@ impl Replica {
         let left = self.voters.voters().without(id);
         let live = leader.live_voters(&left, &late);
         if live < left.majority() {
-            let message =
-                format!("without node {id} only {live} of {} voters are known to be alive", left.len());
+            let message = format!(
+                "without node {id} only {live} of {} voters are known to be alive",
+                left.len()
+            );
             return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
         }
         let voter = self.voters.voters().key(id).unwrap_or(ReplicaKey::new(id, None));

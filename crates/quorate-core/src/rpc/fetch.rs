@@ -95,7 +95,7 @@ impl Replica {
         }
     }
 
-    /// Whether the fetcher's log is a prefix of ours, and what to send it (protocol reference 4.6).
+    /// Whether the fetcher's log is a prefix of ours, and what to send it.
     fn position(&self, request: &FetchRequest) -> FetchOutcome<LogRange> {
         let (from, epoch) = (request.offset, request.last_fetched_epoch);
         if let Some(earliest) = self.log.earliest_snapshot()

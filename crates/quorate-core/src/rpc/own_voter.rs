@@ -1,5 +1,5 @@
 //! What a follower wants the voter set to say of itself: that it listens elsewhere now, or that it is a voter at all
-//! (KIP-853, KIP-1186; protocol reference 6.7 and 6.8).
+//! (KIP-853, KIP-1186).
 //!
 //! It goes to the leader as [`Destination::LEADER`], beside the Fetches. Differs from Kafka, where a follower does not fetch
 //! until it is answered, and a joining one is told nothing before its fetch timeout has passed.
@@ -115,8 +115,10 @@ impl Replica {
         );
         if !is_usual {
             let why = outcome.message.as_deref().unwrap_or_default();
-            let what =
-                format!("the leader rejected this node's request to join the voters with {}: {why}", outcome.error);
+            let what = format!(
+                "the leader rejected this node's request to join the voters with {}: {why}",
+                outcome.error
+            );
             let leader = self.leader();
             self.odd(turn, leader, what);
         }

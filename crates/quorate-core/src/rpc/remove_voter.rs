@@ -26,8 +26,7 @@ impl Replica {
         }
     }
 
-    /// Appends the set without this voter, unless something is against it, in Kafka's order (protocol reference 3.8 and
-    /// 6.5). A leader that removes itself leads on until that is committed.
+    /// Appends the set without this voter, unless something is against it, in Kafka's order. A leader that removes itself leads on until that is committed.
     pub(crate) fn begin_remove(
         &mut self,
         turn: &mut Turn<'_>,

@@ -35,7 +35,7 @@ impl Replica {
     }
 
     /// The first voter set of the log, from what the static voters have said of themselves; none if the cluster is at that
-    /// level (protocol reference 6.9).
+    /// level.
     fn first_voters(
         &self,
         now: Instant,
@@ -47,7 +47,8 @@ impl Replica {
         if wanted == present {
             // Somebody else has asked for it a moment ago: that may still come to nothing.
             let is_committed = self.voters.kraft_version_offset() < self.high_watermark;
-            let message = "kraft.version is already being raised to that level: try again in a moment";
+            let message =
+                "kraft.version is already being raised to that level: try again in a moment";
             return match is_committed || !present.is_reconfigurable() {
                 true => Ok(None),
                 false => Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message)),
@@ -72,7 +73,9 @@ impl Replica {
                     "voter {id} has not reported its directory id and supported versions to \
                      this leader: check that it is running Quorate, or Kafka 4.1 or later"
                 )),
-                (told, _) if leader.fetches_with(id).is_some_and(|directory| told != Some(directory)) => {
+                (told, _)
+                    if leader.fetches_with(id).is_some_and(|directory| told != Some(directory)) =>
+                {
                     Some(format!(
                         "voter {id} is fetching with a different directory id than it reported \
                          to this leader: try again in a moment"
@@ -82,9 +85,9 @@ impl Replica {
                     Some(format!("voter {id} supports kraft.version {} to {}", least.0, most.0))
                 }
                 // It may have lost that directory.
-                _ if !leader.is_live(id, &self.late(now)) => {
-                    Some(format!("voter {id} has not fetched records recently: check that it is running"))
-                }
+                _ if !leader.is_live(id, &self.late(now)) => Some(format!(
+                    "voter {id} has not fetched records recently: check that it is running"
+                )),
                 _ => None,
             })
             .collect();

@@ -25,7 +25,7 @@ impl Replica {
         self.outbox.answer(turn, id, Response::UpdateVoter(response));
     }
 
-    /// In Kafka's order (protocol reference 3.9 and 6.6).
+    /// In Kafka's order.
     fn update_voter(
         &mut self,
         turn: &mut Turn<'_>,

@@ -92,7 +92,7 @@ impl Replica {
         self.check_epoch_and_sender(request.replica.id, request.epoch)
     }
 
-    /// The matrix of protocol reference 2.3, for a request of our own epoch.
+    /// Decides the vote, by role, for a request in the current epoch.
     fn can_grant(&self, request: &VoteRequest) -> bool {
         if !self.takes_part() {
             return false;

@@ -1,4 +1,4 @@
-//! Changes of the voters, as a leader makes them: one at a time, and one voter at a time (KIP-853; protocol reference 6.3).
+//! Changes of the voters, as a leader makes them: one at a time, and one voter at a time (KIP-853).
 //!
 //! A new set counts from the moment on at which its record is in the log, and is committed by a majority of its own. Decision,
 //! append and history are one step. Why no two majorities part: `docs/protocol/membership.md`.
@@ -29,7 +29,9 @@ impl Replica {
     pub(crate) fn check_leads(&self) -> Result<(), Changed> {
         self.check_leader(self.epoch).map_err(|error| {
             let message = match self.other_leader() {
-                Some(leader) => format!("this node is not the leader (current leader: node {leader})"),
+                Some(leader) => {
+                    format!("this node is not the leader (current leader: node {leader})")
+                }
                 None if error == ErrorCode::BROKER_NOT_AVAILABLE => {
                     "the leader is shutting down: retry with the next leader".into()
                 }
@@ -56,7 +58,7 @@ impl Replica {
         })
     }
 
-    /// What comes before every addition and removal, in Kafka's order (protocol reference 6.4 and 6.5).
+    /// What comes before every addition and removal, in Kafka's order.
     pub(crate) fn check_change(&self) -> Result<(), Changed> {
         let high_watermark = self.check_may_change()?;
         if !self.voters.kraft_version().is_reconfigurable() {
@@ -125,8 +127,10 @@ impl Replica {
                 format!("the ApiVersions request to {} timed out", request.voter)
             }
             Stage::Appended(_) => {
-                format!("the change has not reached a majority of the new voters yet: \
-                 {MAY_STILL_COMMIT}")
+                format!(
+                    "the change has not reached a majority of the new voters yet: \
+                 {MAY_STILL_COMMIT}"
+                )
             }
         };
         let outcome = Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message);
@@ -209,8 +213,12 @@ impl Replica {
         let Role::Leader(leader) = &self.role else { return None };
         let under_way = leader.change.as_ref().map(|change| -> String {
             match &change.stage {
-                Stage::Probe(request) => format!("requesting the supported versions of {}", request.voter),
-                Stage::Appended(at) => format!("waiting for the voter set at offset {at} to be committed"),
+                Stage::Probe(request) => {
+                    format!("requesting the supported versions of {}", request.voter)
+                }
+                Stage::Appended(at) => {
+                    format!("waiting for the voter set at offset {at} to be committed")
+                }
             }
         });
         let reassignment = leader.reassignment.as_ref();

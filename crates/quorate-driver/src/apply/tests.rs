@@ -162,7 +162,7 @@ fn batches_from_memory_or_disk_do_not_overtake_a_leader_change() {
     }
 }
 
-// B083
+// databendlabs/openraft@eed681d
 #[test]
 fn an_installed_snapshot_replaces_pending_batches_and_follows_the_last_leader_change() {
     for queued in [0, 99] {
@@ -193,7 +193,7 @@ fn a_missing_snapshot_is_an_error_unless_a_later_one_arrives() {
     assert!(matches!(node.applier.run(later, task), Err(StorageError::MissingSnapshot { .. })));
 }
 
-// B087, B071
+// databendlabs/openraft@d0e245a, KAFKA-14618
 #[test]
 fn a_snapshot_that_falls_due_during_another_is_taken_afterwards() {
     for has_failed in [false, true] {
@@ -211,7 +211,7 @@ fn a_snapshot_that_falls_due_during_another_is_taken_afterwards() {
     }
 }
 
-// B075
+// KAFKA-14300
 #[test]
 fn leader_changes_do_not_postpone_snapshots() {
     let mut node = Fixture::new(99, 10);

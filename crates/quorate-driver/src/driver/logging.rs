@@ -24,7 +24,9 @@ pub(super) fn log_event(local: NodeId, event: &Event) {
         Event::Installed { id, generation } => tracing::info!(
             target: TARGET, snapshot = %id, generation, "a snapshot replaced the log"
         ),
-        Event::LogStart(start) => tracing::info!(target: TARGET, %start, "the log start offset advanced"),
+        Event::LogStart(start) => {
+            tracing::info!(target: TARGET, %start, "the log start offset advanced")
+        }
         Event::Role { role, epoch, reason } => {
             tracing::info!(target: TARGET, role, %epoch, reason, "role");
         }

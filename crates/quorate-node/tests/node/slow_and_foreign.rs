@@ -64,7 +64,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-// B071, B081
+// KAFKA-14618, KAFKA-15078
 #[test]
 fn kafkas_snapshot_is_loaded_first_and_the_log_goes_on_exactly_at_its_end() {
     for (tree, latest) in [("run-snapshot-4.0.0", None), ("run-snapshot-4.4.0", Some(334))] {
@@ -109,7 +109,7 @@ fn kafkas_snapshot_is_loaded_first_and_the_log_goes_on_exactly_at_its_end() {
     }
 }
 
-// B087, B137
+// databendlabs/openraft@d0e245a, camunda/camunda#837
 #[test]
 fn a_snapshot_that_takes_its_time_holds_up_neither_commits_nor_the_next_one() {
     run(async {

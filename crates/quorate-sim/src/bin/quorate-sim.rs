@@ -78,7 +78,8 @@ fn run(options: &Options) -> Result<Result<String, String>> {
         ([&all[..], &[controller::SCENARIO]].concat(), [&names, controller::CHECKERS].concat());
     if options.list {
         for scenario in &all {
-            println!("{:<24} {:<6} {}", scenario.name, scenario.row.unwrap_or(""), scenario.about);
+            let source = scenario.row.map(|row| format!(" ({row})")).unwrap_or_default();
+            println!("{:<24} {}{source}", scenario.name, scenario.about);
         }
         for name in &names {
             println!("checker {name}");

@@ -1,5 +1,5 @@
 //! The voters change one at a time: a leader appends another set when the one before is committed, and with it a record of its
-//! own epoch (protocol reference 8.1, 18).
+//! own epoch.
 
 use quorate_core::Epoch;
 use quorate_core::voters::VoterSet;

@@ -1,5 +1,5 @@
 //! A snapshot ends where a committed batch does, under that batch's epoch; a log begins only where there is one, and
-//! is replaced only by one that is ahead of it (protocol reference 8.1, 12 and 13). What a snapshot says of the voters is what
+//! is replaced only by one that is ahead of it. What a snapshot says of the voters is what
 //! the log below it says (25).
 
 use quorate_core::config::Recovered;

@@ -1,4 +1,4 @@
-//! Replicas move between roles only as the table in the core's `role.rs` says (protocol reference 2.4).
+//! Replicas move between roles only as the table in the core's `role.rs` says.
 
 use quorate_core::io::Event;
 

@@ -1,4 +1,4 @@
-//! The voter set that counts is the latest in the log, committed or not, on every replica (protocol reference 8.1, 19 and 20).
+//! The voter set that counts is the latest in the log, committed or not, on every replica.
 
 use super::{Checker, ensure};
 use crate::facts::{Facts, Seen};

@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "caught-up",
-    row: Some("B124"),
+    row: Some("KAFKA-13959"),
     about: "observers of a quiet cluster learn of each commit within a second",
     plan,
     expect,

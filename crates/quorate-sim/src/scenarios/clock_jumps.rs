@@ -5,8 +5,8 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "clock-jumps",
-    row: Some("B133"),
-    about: "wall clocks jump by years, monotonic ones by minutes, leaders stand still",
+    row: Some("etcd-io/etcd#6005"),
+    about: "wall clocks jump by years, monotonic ones by minutes, and leaders are paused",
     plan,
     expect,
 };

@@ -4,8 +4,8 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "commit-latency",
-    row: Some("B125"),
-    about: "followers that say their high watermark learn of commits at once",
+    row: Some("KAFKA-14145"),
+    about: "followers that report their high watermark learn of commits at once",
     plan,
     expect,
 };

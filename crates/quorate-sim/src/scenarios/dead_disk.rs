@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "dead-disk",
-    row: Some("B110"),
+    row: Some("tarantool/tarantool#9399"),
     about: "the disk of the leader is full, broken or stuck: another leads soon",
     plan,
     expect,

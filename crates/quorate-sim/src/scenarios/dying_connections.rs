@@ -4,8 +4,8 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "dying-connections",
-    row: Some("B129"),
-    about: "connections are reset all the time, requests and answers lost, late and doubled",
+    row: Some("etcd-io/raft@85e68cf"),
+    about: "connections are reset all the time, and messages are lost, delayed and duplicated",
     plan,
     expect,
 };

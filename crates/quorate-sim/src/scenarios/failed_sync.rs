@@ -5,7 +5,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "failed-sync",
-    row: Some("B109"),
+    row: Some("rostamlabs/rostam#94"),
     about: "a sync fails once: the node is out until it is started again",
     plan,
     expect,

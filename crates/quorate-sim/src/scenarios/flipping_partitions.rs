@@ -5,7 +5,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "flipping-partitions",
-    row: Some("B034"),
+    row: Some("canonical/raft#386"),
     about: "partitions flip all the time, and the power fails while votes are written",
     plan,
     expect,

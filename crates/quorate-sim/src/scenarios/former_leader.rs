@@ -5,7 +5,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "former-leader",
-    row: Some("B001"),
+    row: Some("KAFKA-10527"),
     about: "leaders lose their unsynced records, and start again while nobody else runs",
     plan,
     expect,

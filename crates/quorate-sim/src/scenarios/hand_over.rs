@@ -5,7 +5,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "hand-over",
-    row: Some("B012"),
+    row: Some("KAFKA-20895"),
     about: "a leader is shut down, idle or under load, over equal links or not: its successor leads at once, or soon",
     plan,
     expect,

@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "held-by-both",
-    row: Some("B062"),
+    row: Some("databendlabs/openraft@beb0302"),
     about: "the only voter adds a second one, which is then cut off: nothing is committed until it is back",
     plan,
     expect,

@@ -9,7 +9,7 @@ use super::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "hints",
     row: None,
-    about: "a leader that lives refuses fewer than a majority, in time everybody: it leads on in its epoch",
+    about: "a live leader refuses connections from a changing minority, and keeps its epoch",
     plan,
     expect,
 };

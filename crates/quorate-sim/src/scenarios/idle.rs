@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "idle",
-    row: Some("B139"),
+    row: Some("KAFKA-17751"),
     about: "three voters and three observers, idle for five minutes",
     plan,
     expect,

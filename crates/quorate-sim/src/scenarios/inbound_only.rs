@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "inbound-only",
-    row: Some("B029"),
+    row: Some("strimzi/strimzi-kafka-operator#11605"),
     about: "nobody can connect to one of three configured voters: it disturbs nobody for long",
     plan,
     expect,

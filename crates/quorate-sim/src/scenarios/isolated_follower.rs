@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "isolated-follower",
-    row: Some("B013"),
+    row: Some("KAFKA-17642"),
     about: "a follower is cut off for ten minutes: neither epoch nor leader changes",
     plan,
     expect,

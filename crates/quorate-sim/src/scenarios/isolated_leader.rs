@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "isolated-leader",
-    row: Some("B004"),
+    row: Some("KAFKA-15489"),
     about: "a leader cut off from a majority resigns within one and a half fetch timeouts",
     plan,
     expect,

@@ -6,7 +6,7 @@ use super::*;
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "killed-leader",
     row: None,
-    about: "the leader is killed ten times: its death shows, and another leads in milliseconds",
+    about: "the leader is killed ten times: connections fail, and failover takes milliseconds",
     plan,
     expect,
 };

@@ -5,8 +5,8 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "lagging-epoch",
-    row: Some("B017"),
-    about: "refused pre-votes teach a newer epoch, and a leader comes",
+    row: Some("databendlabs/openraft@d6a6d56"),
+    about: "rejected pre-votes spread a newer epoch, and a leader is elected",
     plan,
     expect,
 };

@@ -5,7 +5,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "late-names",
-    row: Some("B122"),
+    row: Some("strimzi/strimzi-kafka-operator#12760"),
     about: "no peer can be reached for a minute from the start; then a leader comes soon",
     plan,
     expect,

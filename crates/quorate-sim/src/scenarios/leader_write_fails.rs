@@ -5,7 +5,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "leader-write-fails",
-    row: Some("B108"),
+    row: Some("canonical/raft#320"),
     about: "the leader cannot write what its followers have already: it resigns for good",
     plan,
     expect,

@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "long-absence",
-    row: Some("B136"),
+    row: Some("hashicorp/raft@585ec5b"),
     about: "a follower is down for ten minutes, and has caught up a second after its start",
     plan,
     expect,

@@ -5,7 +5,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "lost-state",
-    row: Some("B097"),
+    row: Some("KAFKA-12181"),
     about: "a configured voter loses its disk, and is filled again from offset 0",
     plan,
     expect,

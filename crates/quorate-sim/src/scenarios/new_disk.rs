@@ -5,8 +5,8 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "new-disk",
-    row: Some("B117"),
-    about: "a voter of five loses its disk, then leaders fall: it never stands for election",
+    row: Some("bitnami/charts#29167"),
+    about: "a voter of five loses its disk, then leaders fail: it never campaigns",
     plan,
     expect,
 };

@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "observers-return",
-    row: Some("B042"),
+    row: Some("KAFKA-19354"),
     about: "observers are cut off from the leader for some fetch timeouts, and fetch from it again",
     plan,
     expect,

@@ -4,8 +4,8 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "old-voters",
-    row: Some("B024"),
-    about: "two of three voters know no pre-vote; the leader is killed twenty times",
+    row: Some("tikv/raft-rs#42"),
+    about: "two of three voters do not support pre-vote; the leader is killed twenty times",
     plan,
     expect,
 };

@@ -5,8 +5,8 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "overlapping-logs",
-    row: Some("B106"),
-    about: "one log parts from the others, and its power fails while it is cut",
+    row: Some("databendlabs/openraft@9540c90"),
+    about: "one log diverges, and the power fails during its truncation",
     plan,
     expect,
 };

@@ -5,8 +5,8 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "own-epoch",
-    row: Some("B003"),
-    about: "leaders fall in a row; nothing is committed before a record of the own epoch",
+    row: Some("KAFKA-12619"),
+    about: "leaders fail in a row; none commits anything before a record of its own epoch",
     plan,
     expect,
 };

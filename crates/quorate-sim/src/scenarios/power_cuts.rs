@@ -5,7 +5,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "power-cuts",
-    row: Some("B095"),
+    row: Some("KAFKA-10533"),
     about: "power cuts everywhere, often in the middle of a write",
     plan,
     expect,

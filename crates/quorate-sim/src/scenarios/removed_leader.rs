@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "removed-leader",
-    row: Some("B038"),
+    row: Some("KAFKA-17608"),
     about: "leaders remove themselves under load, down to one voter: each time another leads soon",
     plan,
     expect,

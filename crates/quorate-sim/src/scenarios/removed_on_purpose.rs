@@ -4,8 +4,8 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "removed-on-purpose",
-    row: Some("B036"),
-    about: "a voter that joins by itself is removed, starts again and stays out",
+    row: Some("KAFKA-19850"),
+    about: "a voter with auto-join is removed and restarted, and does not rejoin",
     plan,
     expect,
 };

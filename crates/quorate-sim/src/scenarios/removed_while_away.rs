@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "removed-while-away",
-    row: Some("B059"),
+    row: Some("hashicorp/raft#524"),
     about: "a voter that was removed while it was cut off comes back, and the leader stays",
     plan,
     expect,

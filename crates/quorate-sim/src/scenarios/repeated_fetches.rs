@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "repeated-fetches",
-    row: Some("B131"),
+    row: Some("databendlabs/openraft@cecb5de"),
     about: "copies of old Fetches arrive late, after crashes and truncations",
     plan,
     expect,

@@ -5,7 +5,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "replaced-voters",
-    row: Some("B061"),
+    row: Some("databendlabs/openraft#1808"),
     about: "voters that were never committed end with the log that a snapshot replaces",
     plan,
     expect,

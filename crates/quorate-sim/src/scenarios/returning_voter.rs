@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "returning-voter",
-    row: Some("B041"),
+    row: Some("KAFKA-16536"),
     about: "followers start again and again, and each time fetch from the leader within half a fetch timeout",
     plan,
     expect,

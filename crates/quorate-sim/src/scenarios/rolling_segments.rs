@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "rolling-segments",
-    row: Some("B103"),
+    row: Some("KAFKA-3968"),
     about: "the power fails while segments are rolled",
     plan,
     expect,

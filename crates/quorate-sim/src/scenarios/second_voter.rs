@@ -5,7 +5,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "second-voter",
-    row: Some("B035"),
+    row: Some("KAFKA-19400"),
     about: "a node joins the only voter by itself: nobody else leads, and both are needed from then on",
     plan,
     expect,

@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "single-voter",
-    row: Some("B006"),
+    row: Some("KAFKA-16144"),
     about: "one voter, idle for long: one epoch, one leader",
     plan,
     expect,

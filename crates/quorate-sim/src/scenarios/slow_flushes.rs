@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "slow-flushes",
-    row: Some("B112"),
+    row: Some("databendlabs/openraft@2af491f"),
     about: "flushes take from nothing to a second; even a quorum of one commits its first record",
     plan,
     expect,

@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "slow-start",
-    row: Some("B010"),
+    row: Some("KAFKA-18345"),
     about: "five voters start at once, messages take 200 ms: a leader within five election timeouts",
     plan,
     expect,

@@ -5,7 +5,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "snapshots",
-    row: Some("B084"),
+    row: Some("databendlabs/openraft@674e78a"),
     about: "small snapshots, logs that begin later and later, and crashes in the middle of it",
     plan,
     expect,

@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "timers",
-    row: Some("B032"),
+    row: Some("databendlabs/openraft@5e15946"),
     about: "seven voters without a network campaign for a minute, each in its own time",
     plan,
     expect,

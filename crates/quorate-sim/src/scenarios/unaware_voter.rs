@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "unaware-voter",
-    row: Some("B060"),
+    row: Some("etcd-io/raft@abb533c"),
     about: "a fourth voter is cut off from the leader as it is added, and the leader dies: the others elect one with its vote",
     plan,
     expect,

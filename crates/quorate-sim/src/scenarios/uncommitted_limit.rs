@@ -5,8 +5,8 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "uncommitted-limit",
-    row: Some("B155"),
-    about: "the limit of uncommitted bytes is met while leaders fall; afterwards all is accepted",
+    row: Some("etcd-io/raft@a370b6f"),
+    about: "the limit of uncommitted bytes is reached while leaders fail; appends then succeed again",
     plan,
     expect,
 };

@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "unequal-logs",
-    row: Some("B028"),
+    row: Some("bitnami/charts#20403"),
     about: "logs of different length and a slow link: a leader soon, and few epochs",
     plan,
     expect,

@@ -4,7 +4,7 @@ use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "without-its-leader",
-    row: Some("B040"),
+    row: Some("KAFKA-16530"),
     about: "one of three voters is cut off when the leader removes itself: nothing is committed until it is back",
     plan,
     expect,

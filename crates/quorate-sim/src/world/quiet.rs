@@ -1,5 +1,5 @@
 //! The quiet phase: faults end, everybody is back, and within a bounded time the cluster must have a leader,
-//! commit, and hold equal logs; then it must come to rest (protocol reference 8.2).
+//! commit, and hold equal logs; then it must come to rest.
 
 use quorate_core::Offset;
 use quorate_driver::Outcome;

@@ -45,7 +45,7 @@ pub(super) fn segments(fs: &MemFs) -> Vec<String> {
     names
 }
 
-// B098
+// KAFKA-14104
 #[test]
 fn every_flipped_bit_of_a_log_is_found() {
     let fs = small_log();
@@ -209,7 +209,7 @@ fn a_missing_first_segment_is_not_taken_for_an_empty_log() {
     assert_eq!(segments(&fs), names[1..], "nothing is removed");
 }
 
-// B105: index files are never needed; Kafka preallocates them with zeros and leaves those after kill -9.
+// KAFKA-13603: index files are never needed; Kafka preallocates them with zeros and leaves those after kill -9.
 #[test]
 fn index_files_may_be_missing_or_full_of_zeros() {
     let fs = small_log();
@@ -248,7 +248,7 @@ fn an_empty_newest_segment_is_kept() {
     assert_eq!(fs.content(&next).unwrap(), data(end.0, 4, 1, 10).bytes);
 }
 
-// B104
+// KAFKA-16541
 #[test]
 fn the_epoch_checkpoint_is_written_anew_from_the_log() {
     let fs = small_log();

@@ -29,7 +29,7 @@ fn append(batch: crate::EncodedBatch) -> StoreWrite {
     StoreWrite::Append(batch)
 }
 
-// B109: after a failed sync Linux drops the dirty pages, and a second sync succeeds without them.
+// rostamlabs/rostam#94: after a failed sync Linux drops the dirty pages, and a second sync succeeds without them.
 #[test]
 fn a_sync_that_fails_once_closes_the_store_for_good() {
     let fs = formatted();
@@ -132,7 +132,7 @@ fn appends_in_a_row_share_one_write_and_one_sync() {
     assert_eq!(fs.record().len(), 3, "and nothing else happens");
 }
 
-// B103: a new segment is lost after a power cut, data and all, unless its directory was synced.
+// KAFKA-3968: a new segment is lost after a power cut, data and all, unless its directory was synced.
 #[test]
 fn a_roll_syncs_the_old_segment_the_directory_and_the_new_one() {
     use OperationKind::{Create, SyncData, SyncDir, Write};

@@ -126,7 +126,7 @@ fn a_lock_file_that_a_kill_left_is_no_obstacle() {
     assert!(fs.content(&Path::new(DIR).join(".lock")).is_none());
 }
 
-// B120
+// KAFKA-17426
 #[test]
 fn directory_ids_are_checked_and_may_be_missing() {
     let fs = formatted();

@@ -116,7 +116,10 @@ fn a_start_after_a_crash_takes_room_for_no_damage_and_a_torn_batch_for_as_long_a
     let used = lengths(&fs, FIRST).1;
     let looked = looked_over(&fs);
     assert_eq!(looked.damage, []);
-    assert!(looked.remarks.iter().any(|remark| remark.contains("preallocated space")), "{looked:?}");
+    assert!(
+        looked.remarks.iter().any(|remark| remark.contains("preallocated space")),
+        "{looked:?}"
+    );
 
     // Half of it reaches the disk, in front of the room.
     fs.fail_at(0, Fault::Once(ErrorKind::StorageFull));

@@ -45,7 +45,7 @@ fn both_versions_are_read() {
     assert_eq!(read(format!("{V1}\n").as_bytes()).unwrap(), v1);
 }
 
-// B101
+// KAFKA-15412
 #[test]
 fn a_file_that_does_not_read_is_refused_by_field_and_never_replaced() {
     let without = |text: &str, field: &str| {

@@ -99,7 +99,7 @@ fn goes_on(fs: &MemFs, opened: Opened<MemFs>) -> (i64, i64) {
     (log_start.0, end)
 }
 
-// B073, and section 13.3 of the layouts that Kafka opens.
+// KAFKA-14240, and the layouts that Kafka opens.
 #[test]
 fn a_log_that_begins_above_0_needs_a_snapshot() {
     let log = untracked(with_log(&in_tens(&[(1, 0), (2, 30)], 60)));
@@ -164,7 +164,7 @@ fn the_log_counts_from_the_snapshot_on() {
     assert_eq!(offsets(&with_snapshots(fs, &[id(22, 1)])), [22, 23]);
 }
 
-// B084: a log that the snapshot was to replace, or that never had what is committed.
+// databendlabs/openraft@674e78a: a log that the snapshot was to replace, or that never had what is committed.
 #[test]
 fn a_log_without_what_is_in_the_snapshot_is_replaced() {
     let cases = [
@@ -237,7 +237,7 @@ fn damage_below_the_snapshot_leaves_what_it_has() {
     assert_eq!(goes_on(&fs, start(&fs).unwrap()), (0, 50));
 }
 
-// B070: a file of no bytes is one kind of damage.
+// KAFKA-15312: a file of no bytes is one kind of damage.
 #[test]
 fn a_damaged_snapshot_is_set_aside_or_needed() {
     let log = with_log(&in_tens(&[(1, 0)], 60));
@@ -402,7 +402,7 @@ impl FileSystem for Vanishing {
     }
 }
 
-// B077
+// KAFKA-13098
 #[test]
 fn files_may_vanish_while_they_are_listed() {
     let vanished = &[
@@ -444,7 +444,7 @@ fn an_older_snapshot_of_another_log_is_refused() {
     assert_eq!(start(&fs).unwrap().log_end, Offset(60));
 }
 
-// B036, with a crash after the leader's snapshot has its name, and another anywhere in the start after it.
+// KAFKA-19850, with a crash after the leader's snapshot has its name, and another anywhere in the start after it.
 #[test]
 fn a_start_that_installs_a_snapshot_remembers_the_removal_in_it() {
     let voters = |has_me: bool| {

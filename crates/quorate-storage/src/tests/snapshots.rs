@@ -186,7 +186,7 @@ fn a_sync_has_never_much_to_do() {
     assert_eq!(syncs, 6);
 }
 
-// B070, B109: renamed only when it was synced, once and with success.
+// KAFKA-15312, rostamlabs/rostam#94: renamed only when it was synced, once and with success.
 #[test]
 fn nothing_is_frozen_after_an_error() {
     let batches = content(id(9, 1), 3);

@@ -16,7 +16,7 @@ use crate::role::Role;
 
 impl Replica {
     /// Fetches from the leader, records or the snapshot that it has instead; records from a bootstrap server while there is
-    /// no leader, or while it does not answer (protocol reference 2.9).
+    /// no leader, or while it does not answer.
     pub(in crate::rpc) fn send_fetch(&mut self, turn: &mut Turn<'_>) {
         if self.is_shutting_down() || self.outbox.is_fetching() {
             return;
@@ -153,7 +153,7 @@ impl Replica {
         handled
     }
 
-    /// The logs part below our end: cuts ours (protocol reference 4.6).
+    /// The logs part below our end: cuts ours.
     pub(in crate::rpc) fn truncate_to(
         &mut self,
         turn: &mut Turn<'_>,
@@ -290,8 +290,10 @@ impl Replica {
                 self.odd(
                     turn,
                     Some(from),
-                    format!("the leader's high watermark {theirs} is below this node's {ours} and is \
-                     ignored"),
+                    format!(
+                        "the leader's high watermark {theirs} is below this node's {ours} and is \
+                     ignored"
+                    ),
                 );
             }
             ours => {

@@ -32,8 +32,10 @@ impl Replica {
         // Differs from Kafka, which downloads whatever it is told to, and stops if that is not ahead of its log.
         if !is_possible || id.offset <= self.committed {
             let committed = self.committed;
-            let what = format!("snapshot {id} was offered for a log that ends at {log_end} and is committed up to \
-             {committed}");
+            let what = format!(
+                "snapshot {id} was offered for a log that ends at {log_end} and is committed up to \
+             {committed}"
+            );
             self.odd(turn, Some(from), what);
             return Handled::BackOff;
         }
@@ -42,7 +44,11 @@ impl Replica {
             return self.truncate_to(turn, from, id);
         }
         if id <= log_end {
-            self.odd(turn, Some(from), format!("snapshot {id} was offered for a log that ends at {log_end}"));
+            self.odd(
+                turn,
+                Some(from),
+                format!("snapshot {id} was offered for a log that ends at {log_end}"),
+            );
             return Handled::BackOff;
         }
         // Storage has one at a time.
@@ -195,7 +201,7 @@ impl Replica {
 
     /// A leader that cannot send a slice, or not so much in time: over a slow link a smaller one may come, so that no pace is too
     /// slow for a download to end (KIP-1219 has the size configured alone). A Java one has this error for all that is wrong, also
-    /// for a snapshot that it has no more (protocol reference 3.5).
+    /// for a snapshot that it has no more.
     pub(crate) fn on_fetch_snapshot_unreachable(&mut self, turn: &mut Turn<'_>, why: Unreachable) {
         let Role::Follower(role) = &mut self.role else {
             return;
@@ -279,7 +285,7 @@ impl Replica {
         }
     }
 
-    /// Replaces the log by a snapshot that is ahead of it (protocol reference 5.6).
+    /// Replaces the log by a snapshot that is ahead of it.
     fn install(&mut self, turn: &mut Turn<'_>, id: OffsetAndEpoch, received: ReceivedSnapshot) {
         // What the log said beyond the known high watermark may have been committed: rather wait for somebody than join again
         // after a removal that is seen by this snapshot alone.

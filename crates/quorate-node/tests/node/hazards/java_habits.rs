@@ -1,4 +1,4 @@
-//! What is odd and comes from every Java peer ("Expect from Java" of the protocol reference, section 10): it gets an ordinary
+//! What is odd and comes from every Java peer: it gets an ordinary
 //! answer.
 
 use std::time::Duration;

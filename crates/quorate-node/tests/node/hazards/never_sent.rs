@@ -1,4 +1,4 @@
-//! Section 10 from our side: everything that two nodes send to a third voter, through elections, resignations and a log that
+//! Quorate sends nothing that stops Kafka. Checks everything that two nodes send to a third voter, through elections, resignations and a log that
 //! grows, is looked at message by message.
 
 use std::collections::BTreeMap;
