@@ -47,7 +47,7 @@ pub enum StorageError {
         reason: String,
     },
     /// The directory is not formatted.
-    #[error("{} is not formatted: it has no meta.properties; run `quorate format` with this node's configuration", dir.display())]
+    #[error("{} is not formatted: it has no meta.properties", dir.display())]
     Unformatted {
         /// The metadata log directory.
         dir: PathBuf,

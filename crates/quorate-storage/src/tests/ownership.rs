@@ -18,7 +18,7 @@ fn refusal(fs: &MemFs) -> String {
 
 #[test]
 fn a_directory_without_meta_properties_is_not_formatted() {
-    assert!(refusal(&MemFs::new([DIR])).contains("run `quorate format`"));
+    assert!(refusal(&MemFs::new([DIR])).contains("is not formatted"));
     let missing = MemFs::new(["/disk"]);
     assert!(matches!(open_mem(&missing), Err(StorageError::Unformatted { .. })));
     let fs = MemFs::new([DIR]);
