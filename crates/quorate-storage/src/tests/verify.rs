@@ -258,11 +258,11 @@ fn what_stops_kafkas_reader_is_said_though_a_start_takes_it() {
     // The first record, behind the header: length, attributes, timestamp delta, offset delta, key length, value length,
     // three bytes of value, count of headers.
     let changes: [(usize, u8, &str); 3] =
-        [(63, 2, "timestamp delta"), (64, 2, "do not ascend"), (70, 1, "headers")];
+        [(63, 2, "timestamp delta"), (64, 2, "do not ascend"), (70, 1, "header")];
     for (at, to, reason) in changes {
         let mut batch = good.to_vec();
         batch[at] = to;
-        if reason == "headers" {
+        if reason == "header" {
             // One header takes two bytes more: an empty key and no value.
             batch.splice(71..71, [0, 1]);
             batch[61] += 4;
