@@ -212,6 +212,8 @@ fn what_a_lost_leader_left_half_done_is_aborted_and_done_whole() {
         let next = next.bytes();
         let at = bytes.windows(next.len()).position(|window| window == next).expect("it is there");
         fs::write(segment(&home), &bytes[..at]).expect("cut");
+        // With the synced position, the shorter log would count as damage.
+        fs::remove_file(home.data().join("quorate-synced")).unwrap();
         home.start(&[]);
         wait_for_bootstrap(&home);
         home.stop();
