@@ -75,7 +75,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     if options.check {
         return Ok(format!("{} patches apply", patches.len()));
     }
-    let lists = Lists::read()?;
+    patches.sort_by_cached_key(Patch::build_order);
+    let lists = Lists::read(&scratch)?;
     let mut rows = Vec::new();
     for (index, patch) in patches.iter().enumerate() {
         let name = format!("{} of {}: {}", index + 1, patches.len(), patch.name);
@@ -143,12 +144,9 @@ struct Lists {
 }
 
 impl Lists {
-    fn read() -> Result<Lists> {
-        let listed = output(
-            cargo()
-                .args(["run", "--quiet", "--profile", "sim", "--package", "quorate-sim"])
-                .args(["--features", "controller", "--bin", "quorate-sim", "--", "--list"]),
-        )?;
+    fn read(scratch: &Scratch) -> Result<Lists> {
+        let sim = build(scratch, "quorate-sim", "controller")?;
+        let listed = output(Command::new(sim).arg("--list"))?;
         let listed = String::from_utf8_lossy(&listed);
         let first = |line: &str| line.split_whitespace().next().map(str::to_owned);
         let checkers: Vec<String> =
@@ -278,19 +276,20 @@ fn test(scratch: &Scratch, tests: &str) -> Result<Found> {
 /// Builds the binary that is named after its package.
 fn build(scratch: &Scratch, package: &str, features: &str) -> Result<PathBuf> {
     let arguments = ["--quiet", "--package", package, "--bin", package, "--features", features];
-    succeed(in_copy(scratch, "build").args(arguments))?;
+    succeed(in_copy(scratch, "build").args(["--profile", "sim"]).args(arguments))?;
     Ok(scratch.target().join("sim").join(package))
 }
 
 /// What cargo does in the copy.
 fn in_copy(scratch: &Scratch, what: &str) -> Command {
     let mut command = cargo();
-    command.args([what, "--profile", "sim", "--locked"]);
+    command.args([what, "--locked"]);
     command.arg("--target-dir").arg(scratch.target()).current_dir(scratch.source());
     // What the fault leaves unused is no news.
     command.env("RUSTFLAGS", "-Awarnings");
     // A fault is a few lines: what they do not touch is not compiled again.
     command.env("CARGO_INCREMENTAL", "1").env("CARGO_PROFILE_SIM_DEBUG", "none");
+    command.env("CARGO_PROFILE_DEV_DEBUG", "none");
     command
 }
 

@@ -24,6 +24,8 @@ pub(super) struct Patch {
     pub(super) explore: Option<String>,
     /// The tests that see it, as `cargo test` takes them, where no seed can.
     pub(super) test: Option<String>,
+    /// The first file that it changes.
+    file: Option<String>,
 }
 
 impl Patch {
@@ -57,12 +59,18 @@ impl Patch {
             only: value("Only"),
             explore: value("Explore"),
             test: value("Test"),
+            file: text.lines().find_map(|line| line.strip_prefix("+++ ")).map(str::to_owned),
         })
     }
 
     /// Whether the search can reach the controller scenario. Other patches skip building it.
     pub(super) fn needs_controller(&self) -> bool {
         self.scenario.as_deref().map_or(self.cap.is_none(), |scenario| scenario == "controller")
+    }
+
+    /// A sort key under which consecutive patches rebuild as little as possible.
+    pub(super) fn build_order(&self) -> (bool, bool, Option<String>) {
+        (self.test.is_some(), self.needs_controller(), self.file.clone())
     }
 
     /// All in a folder, by name.
