@@ -7,6 +7,7 @@ mod bench;
 mod binary;
 mod ci;
 mod compat;
+mod confine;
 mod demo;
 mod dirs;
 mod dist;
@@ -18,6 +19,7 @@ mod interop;
 mod kafka;
 mod kafka_tests;
 mod kill_loop;
+mod manual;
 mod nightly;
 mod partitions;
 mod planted;
@@ -45,6 +47,8 @@ enum Check {
     Dist(dist::Options),
     /// Checks that programs and data directories of the baseline release still work.
     Compat(compat::Options),
+    /// Runs the commands of the README and docs/start.md, and checks the manual's links.
+    Manual(manual::Options),
     /// Formats the tree and applies clippy's suggestions.
     Fix,
     /// Checks the codec against bytes encoded by Kafka.
@@ -87,6 +91,7 @@ fn main() -> ExitCode {
         Check::Nightly(options) => ("nightly".to_owned(), nightly::run(&options)),
         Check::Dist(options) => ("dist".to_owned(), dist::run(&options)),
         Check::Compat(options) => ("compat".to_owned(), compat::run(&options)),
+        Check::Manual(options) => ("manual".to_owned(), manual::run(&options)),
         Check::Fix => ("fix".to_owned(), fix::run()),
         Check::Vectors(options) => ("vectors".to_owned(), vectors::run(&options)),
         Check::Dirs(options) => ("dirs".to_owned(), dirs::run(&options)),

@@ -10,13 +10,14 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::kafka::SERVER;
-use quorate_testkit::{Process, Release, stdout_of};
+use quorate_testkit::{Process, Release};
 use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
 use super::CHECK;
 use super::lists::{self, Test, source};
 use super::results::{Outcome, Variants};
+use crate::confine;
 use crate::step::{step, succeed};
 
 /// The release whose internal classes the shim is written for.
@@ -37,19 +38,6 @@ const JVM_OPTIONS: [&str; 7] = [
     "-Djava.net.preferIPv4Stack=true",
     "-Dlog4j2.disable.jmx=true",
 ];
-
-/// Prepares the new namespaces. The name service cache is hidden because it resolves names outside.
-const CONFINE: &str = r#"
-    PATH=$PATH:/usr/sbin:/sbin
-    ip link set lo up
-    hostname localhost
-    mount --bind "$RESOURCES/hosts" /etc/hosts
-    mount --bind "$RESOURCES/nsswitch.conf" /etc/nsswitch.conf
-    if [ -d /var/run/nscd ]; then mount -t tmpfs tmpfs /var/run/nscd; fi
-    mount -t tmpfs tmpfs "$TMPDIR"
-    cd "$TMPDIR"
-    exec "$@"
-"#;
 
 /// Installs the jars unless they are present, and returns their directory.
 pub(super) fn download() -> Result<PathBuf> {
@@ -107,7 +95,7 @@ impl Harness {
             class_path: env::join_paths([classes, source("resources"), libs.join("*")])?,
             runtime_class_path: env::join_paths(runtime)?,
         };
-        harness.check_confinement()?;
+        confine::check(&dir.join("tmp"))?;
         Ok(harness)
     }
 
@@ -144,7 +132,7 @@ impl Harness {
     }
 
     pub(super) fn start(&self, controller: &Controller) -> Result<Jvm> {
-        let mut java = self.confined("java");
+        let mut java = confine::command("java", &self.dir.join("tmp"));
         java.args(JVM_OPTIONS).args(["-ea", "-Xms1g", "-Xmx2g", "-Xss4m"]);
         // Verifying the SASL harness would load a Kerberos server that no listed test starts.
         java.args(["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"]);
@@ -159,32 +147,6 @@ impl Harness {
         let dir = TempDir::with_prefix_in("job-", &self.dir)?;
         let mut process = Process::start_piped("the JVM", &mut java, &dir.path().join("log"))?;
         Ok(Jvm { responses: process.stdout_lines()?, process, dir, is_usable: true })
-    }
-
-    /// Returns a command that can reach and resolve only its own loopback interface, because some
-    /// tests name other hosts. Its children and its in-memory temporary files end with it.
-    fn confined(&self, program: &str) -> Command {
-        let mut unshare = Command::new("unshare");
-        unshare.args([
-            "--map-root-user",
-            "--net",
-            "--uts",
-            "--pid",
-            "--mount-proc",
-            "--kill-child",
-        ]);
-        unshare.args(["sh", "-euc", CONFINE, "sh", program]);
-        unshare.env("RESOURCES", source("resources")).env("TMPDIR", self.dir.join("tmp"));
-        unshare
-    }
-
-    fn check_confinement(&self) -> Result<()> {
-        let up = stdout_of(self.confined("ip").args(["-brief", "link", "show", "up"])).context(
-            "cannot confine the tests to loopback: install util-linux and iproute2, and allow \
-             user namespaces",
-        )?;
-        ensure!(up.lines().all(|line| line.starts_with("lo ")), "unexpected interfaces: {up}");
-        Ok(())
     }
 }
 

@@ -1,0 +1,179 @@
+//! Runs the code blocks of a page in one Bash session, with a new home directory and only loopback.
+//!
+//! Every command of an `sh` block must succeed. A `text` block lists lines that the preceding `sh`
+//! block must print. Any other block is an error.
+
+use std::fmt::Write as _;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use quorate_testkit::kafka::{SERVER, STORAGE};
+use quorate_testkit::{Process, Release};
+
+use super::markdown::{Block, Page};
+use crate::step::{cargo, root, target};
+use crate::{binary, confine};
+
+const TIMEOUT: Duration = Duration::from_secs(900);
+
+/// The scripts of a Kafka release, which its Maven artifacts lack, and their main classes.
+const KAFKA_SCRIPTS: [(&str, &str); 5] = [
+    ("kafka-server-start.sh", SERVER),
+    ("kafka-storage.sh", STORAGE),
+    ("kafka-topics.sh", "org.apache.kafka.tools.TopicCommand"),
+    ("kafka-console-producer.sh", "org.apache.kafka.tools.ConsoleProducer"),
+    ("kafka-console-consumer.sh", "org.apache.kafka.tools.consumer.ConsoleConsumer"),
+];
+
+/// Sets up the session. `quorate dev` runs in the background, in place of a second terminal. The
+/// test command is not run a second time: it must be the one that CI runs.
+const PRELUDE: &str = r#"
+set -euo pipefail
+trap 'echo "failed: $BASH_COMMAND" >&2' ERR
+export CARGO_HOME=${CARGO_HOME:-$HOME/.cargo} RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}
+export HOME=$SESSION CARGO_INSTALL_ROOT=$SESSION/.cargo CARGO_NET_OFFLINE=true
+export KAFKA_HOME=$SESSION/kafka PATH=$CARGO_INSTALL_ROOT/bin:$PATH
+cd "$CHECKOUT"
+
+start_dev() {
+    "$@" > "$SESSION/dev.out" &
+    until grep -qs '^leader ' "$SESSION/dev.out"; do kill -0 $!; sleep 0.1; done
+    disown
+}
+
+cargo() {
+    case "${QUORATE_BIN:+substitute}:$*" in
+        *:test*) grep -qxF "step cargo $*" .ci/run || { echo ".ci/run lacks cargo $*" >&2; exit 1; } ;;
+        ':run --release -- dev'*) start_dev command "$CARGO" "$@" ;;
+        :build* | :install*) command "$CARGO" "$@" ;;
+        'substitute:run --release -- dev'*) start_dev "$QUORATE_BIN" "${@:4}" ;;
+        substitute:install*) install -D "$QUORATE_BIN" "$CARGO_INSTALL_ROOT/bin/quorate" ;;
+        *) echo "the manual check cannot run: cargo $*" >&2; exit 1 ;;
+    esac
+}
+"#;
+
+/// Runs a page. `substitute` replaces the binary that cargo would build.
+pub(super) fn run(page: &str, kafka: &Release, substitute: Option<&Path>) -> Result<String> {
+    let blocks = Page::read(&root().join(page))?.blocks;
+    let script = script(&blocks)?;
+    fs::create_dir_all(target())?;
+    let dir = tempfile::TempDir::with_prefix_in("manual-", target())?;
+    let tmp = dir.path().join("tmp");
+    fs::create_dir(&tmp)?;
+    confine::check(&tmp)?;
+    write_kafka_scripts(kafka, &dir.path().join("kafka/bin"))?;
+
+    let mut bash = confine::command("bash", &tmp);
+    bash.arg("-c").arg(script).stdin(Stdio::null());
+    bash.env("SESSION", dir.path()).env("CHECKOUT", root());
+    bash.env("CARGO", cargo().get_program()).env("CARGO_TARGET_DIR", target());
+    bash.envs(substitute.map(|path| (binary::OVERRIDE, path)));
+    let result = Process::spawn(page, &mut bash)?.wait(TIMEOUT).and_then(|status| {
+        ensure!(status.success(), "a command failed with {status}");
+        check_output(&blocks, dir.path())
+    });
+    result.with_context(|| format!("output and logs are in {}", dir.keep().display()))?;
+    Ok(format!("{} blocks", blocks.len()))
+}
+
+/// Returns a script that runs the blocks, and saves the stdout of each in `LINE.out`.
+fn script(blocks: &[Block]) -> Result<String> {
+    ensure!(!blocks.is_empty(), "the page has no commands");
+    let mut script = PRELUDE.to_owned();
+    for Block { line, language, text } in blocks {
+        match language.as_str() {
+            "sh" => {
+                writeln!(script, "echo '  block at line {line}'")?;
+                writeln!(script, "{{\n{text}}} > \"$SESSION/{line}.out\"")?;
+            }
+            "text" => {}
+            _ => bail!("line {line}: cannot run a {language:?} block; use sh, or text for output"),
+        }
+    }
+    Ok(script)
+}
+
+fn check_output(blocks: &[Block], dir: &Path) -> Result<()> {
+    let mut output = String::new();
+    for Block { line, language, text } in blocks {
+        if language == "sh" {
+            output = fs::read_to_string(dir.join(format!("{line}.out")))
+                .with_context(|| format!("line {line}: the block did not run"))?;
+            continue;
+        }
+        let mut printed = output.lines();
+        for expected in text.lines() {
+            let is_printed = printed.any(|actual| actual == expected);
+            ensure!(is_printed, "line {line}: expected {expected:?} in {output:?}");
+        }
+    }
+    Ok(())
+}
+
+fn write_kafka_scripts(kafka: &Release, bin: &Path) -> Result<()> {
+    fs::create_dir_all(bin)?;
+    for (name, class) in KAFKA_SCRIPTS {
+        let level = if class == SERVER { "info" } else { "error" };
+        let mut java = kafka.jvm();
+        java.arg(format!("-Dorg.slf4j.simpleLogger.defaultLogLevel={level}"));
+        // The pages leave the broker's buffers at their defaults.
+        java.args(["-Xmx1g", class]);
+        let mut text = "#!/bin/sh\nexec java".to_owned();
+        for argument in java.get_args() {
+            write!(text, " '{}'", argument.to_string_lossy().replace('\'', r"'\''"))?;
+        }
+        fs::write(bin.join(name), text + " \"$@\"\n")?;
+        fs::set_permissions(bin.join(name), Permissions::from_mode(0o755))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    /// Runs a page that needs no network, in a checkout whose CI runs `cargo test --all`.
+    fn run_page(markdown: &str) -> Result<()> {
+        let blocks = Page::parse(markdown).blocks;
+        let dir = tempfile::tempdir()?;
+        fs::create_dir(dir.path().join(".ci"))?;
+        fs::write(dir.path().join(".ci/run"), "step cargo test --all\n")?;
+        let mut bash = Command::new("bash");
+        bash.arg("-c").arg(script(&blocks)?).env("CARGO", "echo").env_remove(binary::OVERRIDE);
+        bash.envs(["HOME", "SESSION", "CHECKOUT"].map(|name| (name, dir.path())));
+        quorate_testkit::stdout_of(&mut bash)?;
+        check_output(&blocks, dir.path())
+    }
+
+    #[test]
+    fn blocks_share_a_shell_and_call_cargo() {
+        let page = "```sh\nA=x\ncargo test --all\n```\n\
+                    ```sh\ncargo install $A\n```\n```text\ninstall x\n```";
+        run_page(page).expect("a valid page");
+    }
+
+    #[test]
+    fn no_block_or_failure_is_skipped() {
+        for page in [
+            "No commands.",
+            "    true",
+            "```console\ntrue\n```",
+            "```sh\nfalse | cat\ntrue\n```",
+            "```sh\necho $UNSET_PLACEHOLDER\n```",
+            "```sh\nexit\n```\n```sh\ntrue\n```",
+            "```sh\necho a\n```\n```text\nb\n```",
+            "```sh\ncargo test\n```",
+            "```sh\ncargo doc\n```",
+            "```sh\ncargo run --release -- dev\n```",
+        ] {
+            assert!(run_page(page).is_err(), "{page}");
+        }
+    }
+}
