@@ -10,7 +10,7 @@ use crate::error::StorageError;
 use crate::fs::{File, FileSystem, OpenHow};
 use crate::quorum_state::sealed::StoredElection;
 use crate::repair::Repair;
-use crate::scan::find_batch;
+use crate::scan::{Scan, find_batch};
 use crate::snapshot::Snapshots;
 use crate::store::{check_epochs, last_epoch};
 use crate::synced::Extent;
@@ -127,7 +127,7 @@ impl<F: FileSystem> Survey<F> {
         if !self.found.is_cut() || self.found.end() >= snapshot.offset || self.is_torn(evidence) {
             return Ok(());
         }
-        if let Some(rest) = self.read_from_snapshot(fs, dir, snapshot, evidence)? {
+        if let Some(rest) = self.read_from_snapshot(fs, dir, snapshot)? {
             self.standing.move_start(rest.start);
             let split = rest.split;
             let damage = std::mem::replace(&mut self.found, rest).cut;
@@ -143,7 +143,6 @@ impl<F: FileSystem> Survey<F> {
         fs: &F,
         dir: &Path,
         snapshot: OffsetAndEpoch,
-        evidence: &Evidence,
     ) -> Result<Option<Found<F>>, StorageError> {
         const MAX_CANDIDATES: usize = 8;
         let index = self.bases.partition_point(|base| *base <= snapshot.offset).saturating_sub(1);
@@ -169,10 +168,10 @@ impl<F: FileSystem> Survey<F> {
             let rest = Found { split: Some((base, position)), ..rest };
             let rest = rest.read(fs, dir, &bases, OpenHow::Read)?;
             // An earlier batch with an altered offset also matches, but no batch follows it.
-            let is_followed = rest.batches > 1;
-            let is_last = evidence.synced_end().is_some_and(|synced| synced.offset == rest.end())
-                && self.found.cut.as_ref().is_some_and(|cut| cut.position != position);
-            if !rest.is_cut() || is_followed || is_last {
+            if rest.batches > 1
+                || counted_offset(&file, &path, base, position)?
+                    .is_none_or(|offset| offset == snapshot.offset)
+            {
                 return Ok(Some(rest));
             }
             from = position + 1;
@@ -242,4 +241,32 @@ impl<F: FileSystem> Survey<F> {
     fn add_repair(&mut self, new: Repair) {
         self.repair = self.repair.take().into_iter().chain([new]).reduce(Repair::merge);
     }
+}
+
+/// The offset of the batch at `position` in the segment `base`, counted from the batches before it.
+/// The CRC covers a batch's offset count, but not its base offset. Returns `None` if the previous
+/// batch is unreadable.
+fn counted_offset(
+    file: &impl File,
+    path: &Path,
+    base: Offset,
+    position: u64,
+) -> Result<Option<Offset>, StorageError> {
+    let mut scan = Scan::new(file, path, 0, position);
+    let mut next = Some(base);
+    while scan.position() < position {
+        match scan.next() {
+            Ok(Some(batch)) => {
+                let count = batch.end().0 - batch.base().0;
+                next = Some(Offset(next.unwrap_or(batch.base()).0.saturating_add(count)));
+            }
+            Ok(None) | Err(StorageError::Corrupt { .. }) => {
+                let sound = find_batch(file, path, scan.position() + 1..position, None)?;
+                scan = Scan::new(file, path, sound.unwrap_or(position), position);
+                next = None;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(next)
 }

@@ -206,6 +206,45 @@ fn damage_that_a_snapshot_covers_costs_only_the_prefix() {
     }
 }
 
+/// Offsets 0 to 5 in one segment, and a snapshot at the log end.
+fn idle_after_snapshot() -> MemFs {
+    let log: Vec<_> = [opening(0, 1)].into_iter().chain((1..5).map(|n| data(n, 1, 1, 5))).collect();
+    let fs = killed_after([election(1)].into_iter().chain(appends(&log)));
+    freeze(&fs, id(5, 1)).unwrap();
+    fs
+}
+
+#[test]
+fn a_batch_whose_offset_changed_to_the_snapshot_end_does_not_extend_the_log() {
+    let path = log_file(FIRST_SEGMENT);
+    let altered = edited(&idle_after_snapshot(), &path, |content| {
+        let last = content.len() - data(4, 1, 1, 5).bytes.len();
+        content[last + 7] ^= 1;
+    });
+    let with_older_damage = edited(&altered, &path, |content| content[30] ^= 1);
+    for fs in [untracked(altered.kill()), altered, with_older_damage] {
+        let opened = start(&fs);
+        assert_eq!((opened.store.repair(), opened.log_end), (None, Offset(5)));
+    }
+}
+
+#[test]
+fn covered_damage_and_a_power_cut_keep_the_only_batch_after_the_snapshot() {
+    let path = log_file(FIRST_SEGMENT);
+    let sound = idle_after_snapshot();
+    let acknowledged = data(5, 1, 1, 9).bytes;
+    for at in 0..sound.content(&path).unwrap().len() {
+        // The power cut tore the next batch, and lost the last update of the synced position.
+        let fs = edited(&sound, &path, |content| {
+            content[at] ^= 1;
+            content.extend(&acknowledged);
+            content.extend(&data(6, 1, 1, 30).bytes[..70]);
+        });
+        assert_eq!(repair_of(&fs), None, "byte {at}");
+        assert_eq!(batches(&fs, Path::new(DIR)).last(), Some(&acknowledged), "byte {at}");
+    }
+}
+
 #[test]
 fn covered_damage_does_not_hide_damage_behind_the_snapshot() {
     let fs = with_snapshot();
