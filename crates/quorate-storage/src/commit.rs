@@ -142,7 +142,15 @@ impl<F: FileSystem> Committer<F> {
     pub fn check_files(&mut self) -> Result<(), StorageError> {
         self.unless_failed(|this| match presence::check(&this.fs, &this.log, &this.synced) {
             Err(error) if error.is_out_of_descriptors() => Ok(()),
-            result => result,
+            result => result.inspect_err(|_| {
+                if let Err(error) = this.synced.recreate(&this.fs) {
+                    tracing::error!(
+                        %error,
+                        "cannot record the synced position; if this directory is an older copy, \
+                         do not start the node on it"
+                    );
+                }
+            }),
         })
     }
 

@@ -17,7 +17,7 @@ use quorate_wire::crc::crc32c;
 
 use crate::error::StorageError;
 use crate::fs::{File, FileSystem, OpenHow};
-use crate::meta_properties::MetaProperties;
+use crate::meta_properties::{self, MetaProperties};
 use crate::small_file;
 
 /// The file is beside `meta.properties`, so that it outlives a deleted log directory.
@@ -102,10 +102,8 @@ pub(crate) fn read<F: FileSystem>(
     };
     let slots = content.chunks(SLOT_BYTES).take(2);
     let records = slots.flat_map(|slot| slot.chunks(RECORD_BYTES).take(COPIES)).filter_map(decode);
-    // A directory from before KIP-853 gets its id after the store is opened.
-    let owners = [owner(meta, meta.directory), owner(meta, None)];
     Ok(match records.max_by_key(|(_, sequence, _)| *sequence) {
-        Some((owner, _, synced)) if owners.contains(&owner) => Stored::Valid(synced),
+        Some((owner, _, synced)) if is_owner(meta, owner) => Stored::Valid(synced),
         Some(_) => Stored::Missing,
         None => Stored::Damaged,
     })
@@ -139,6 +137,18 @@ impl<F: FileSystem> SyncedFile<F> {
         small_file::replace(fs, &path, &slot.repeat(2))?;
         let file = fs.open(&path, OpenHow::Write).map_err(StorageError::io("open", &path))?;
         Ok(SyncedFile { path, file, owner, sequence: 0, content, slot: 0, is_dirty: false })
+    }
+
+    /// Writes the content into the directory that is now at this path, if that has the same
+    /// identity. An older copy would otherwise look sound at the next start.
+    pub(crate) fn recreate(&mut self, fs: &F) -> Result<(), StorageError> {
+        if let Some(dir) = self.path.parent()
+            && let Some(meta) = meta_properties::read(fs, dir)?
+            && is_owner(&meta, self.owner)
+        {
+            *self = SyncedFile::create(fs, dir, &meta, self.content.clone())?;
+        }
+        Ok(())
     }
 
     pub(crate) fn content(&self) -> &Synced {
@@ -175,6 +185,11 @@ impl<F: FileSystem> SyncedFile<F> {
             .write_all_at(&[IoSlice::new(&record); COPIES], self.slot * SLOT_BYTES as u64)
             .map_err(|error| StorageError::io("write", &self.path)(error))
     }
+}
+
+fn is_owner(meta: &MetaProperties, stored: u32) -> bool {
+    // A directory from before KIP-853 gets its id after the store is opened.
+    [owner(meta, meta.directory), owner(meta, None)].contains(&stored)
 }
 
 fn owner(meta: &MetaProperties, directory: Option<DirectoryId>) -> u32 {

@@ -239,7 +239,7 @@ fn commit_until_stopped<F: FileSystem>(
                 maintenance = Instant::now() + MAINTENANCE_INTERVAL;
                 continue;
             }
-            Next::Stop => return Ok(()),
+            Next::Stop => return committer.check_files(),
         };
         while !writes.is_empty() || !queue.is_empty() {
             sizes.extend(writes.iter().map(|(_, write)| write.bytes()));

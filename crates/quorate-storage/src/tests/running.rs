@@ -107,6 +107,38 @@ fn an_idle_store_notices_a_segment_replaced_by_its_copy() {
 }
 
 #[test]
+fn a_directory_replaced_by_an_older_copy_is_under_repair_at_the_next_start() {
+    let append = StoreWrite::Append(data(1, 1, 1, 20));
+    for (write, is_vote_unknown) in
+        [(None, None), (Some(append), Some(false)), (Some(election(2)), Some(true))]
+    {
+        let (dir, mut store) = real_store();
+        let aside = tempfile::tempdir().unwrap();
+        let copy = aside.path().join("copy");
+        let copied = std::process::Command::new("cp").arg("-a").arg(dir.path()).arg(&copy).status();
+        assert!(copied.unwrap().success());
+        run(&mut store, 3, write).unwrap();
+        fs::rename(dir.path(), aside.path().join("original")).unwrap();
+        fs::rename(copy, dir.path()).unwrap();
+        // The stop comes before the first periodic check.
+        let (submitter, _) = crate::start(store, |_| ()).unwrap();
+        assert!(submitter.close().unwrap_err().to_string().contains("replaced"));
+        let store = open(&RealFs, dir.path()).unwrap().store;
+        assert_eq!(store.repair().map(|repair| repair.is_vote_unknown), is_vote_unknown);
+    }
+}
+
+#[test]
+fn a_replacement_with_another_identity_is_left_alone() {
+    let fs = small_log();
+    let mut store = open_mem(&fs).unwrap().store;
+    fs.remove(&synced_file()).unwrap();
+    fs.install(&Path::new(DIR).join("meta.properties"), META.replace("001", "002").as_bytes());
+    assert!(store.committer().check_files().is_err());
+    assert_eq!(fs.content(&synced_file()), None);
+}
+
+#[test]
 fn a_store_that_is_never_idle_still_writes_the_epoch_checkpoint_and_indexes() {
     let fs = formatted();
     let mut store = open_mem(&fs).unwrap().store;
