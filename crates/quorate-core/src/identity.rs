@@ -80,9 +80,11 @@ impl Replica {
         // Static and initial voters are not replicated, so they can differ within one history.
         let is_replicated = self.voters.voters_offset().is_some_and(|at| at >= Offset::ZERO);
         let ours = self.voters.voters();
-        is_replicated
-            && !voters.is_empty()
-            && (voters.len() != ours.len() || voters.iter().any(|id| ours.find(*id).is_none()))
+        let shared = ours.ids().filter(|id| voters.contains(id)).count();
+        // A Java voter can overlook a Voters record that it fetches after a truncation, and then
+        // lead with the previous set. Sets that differ by one voter have no disjoint majorities.
+        let differences = (ours.len() - shared) + (voters.len() - shared);
+        is_replicated && !voters.is_empty() && differences > 1
     }
 
     /// Rejects the Fetch of a copy of a live voter, so that it acknowledges nothing.
