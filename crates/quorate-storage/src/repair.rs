@@ -70,6 +70,8 @@ pub struct Inspection {
     pub log_start: Offset,
     /// The end offset of the log.
     pub log_end: Offset,
+    /// The epoch of the last record in the log or the latest snapshot; 0 if there is none.
+    pub last_epoch: Epoch,
 }
 
 /// Puts the data directory `dir` under repair with an unknown history, durably. Use it for a disk
@@ -108,7 +110,12 @@ pub fn inspect<F: FileSystem>(fs: &F, dir: &Path) -> Result<Inspection, StorageE
     let evidence = Evidence::read(fs, &log_dir, Some(&meta))?;
     let survey = Survey::new(fs, &log_dir, &names(fs, &log_dir)?, &evidence, OpenHow::Read)?;
     let extent = survey.extent();
-    Ok(Inspection { repair: survey.repair, log_start: extent.start, log_end: extent.end.offset })
+    Ok(Inspection {
+        repair: survey.repair,
+        log_start: extent.start,
+        log_end: extent.end.offset,
+        last_epoch: extent.end.epoch,
+    })
 }
 
 /// Lists the quarantined files of the data directory `dir`.

@@ -119,6 +119,9 @@ fn a_sole_voter_leads_again_only_after_the_loss_is_accepted() {
     let (code, report, _) = log_repair(&home.node, &[]);
     assert_eq!((code, &report["repair"]["syncedOffset"]), (1, &json!(last.end().0)));
     assert_eq!(fs::read(segment(&home.node)).unwrap(), before, "a dry run");
+    assert_eq!(report["lastEpoch"], last.epoch().0);
+    let output = quorate(["log", "repair", home.node.log_dir().to_str().unwrap()]);
+    assert!(text(&output.stdout).contains(&format!("last epoch {}", last.epoch())), "{output:?}");
     home.start(&[]);
     home.wait_for(WAITING);
     home.wait_for(&format!("was synced up to {}", last.end()));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_server::Config;
 use quorate_storage::repair::{self, Inspection, Repair};
-use quorate_storage::{Options, RealFs, RollLimits, StorageError, Store};
+use quorate_storage::{LOG_DIR, Options, RealFs, RollLimits, StorageError, Store};
 use quorate_wire::control::ControlRecord;
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ metadata log directory instead of the configuration.
 records it has left, so acknowledged records may be lost for good. Stop the node, back up its
 directory, and start every voter that still exists. Each voter that does not respond must be named
 with --lost-voter, and must never be started on its old directory again. If several voters are
-under repair, begin with the one whose remaining log is the longest.
+under repair, begin with the one whose usable log has the highest last epoch, then end offset.
 
 Examples:
   quorate log repair -c controller.properties
@@ -55,7 +55,9 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let config = if path.is_dir() { None } else { Some(args.source.load()?) };
     let dir = match &config {
         Some(config) => &config.metadata_dir,
-        None if !args.accept_loss => path,
+        None if !args.accept_loss => {
+            path.parent().filter(|_| path.ends_with(LOG_DIR)).unwrap_or(path)
+        }
         None => {
             return Err(Failure::new("--accept-loss needs the configuration to find the voters")
                 .next("pass --config FILE instead of the directory"));
@@ -133,14 +135,15 @@ impl Report<'_> {
     }
 
     fn lines(&self) -> Vec<String> {
-        let Inspection { repair, log_start, log_end, .. } = &self.found;
+        let Inspection { repair, log_start, log_end, last_epoch, .. } = &self.found;
         let dir = self.dir.display();
         let mut lines = vec![match repair {
             None => format!("{dir} needs no repair."),
             Some(repair) if self.is_accepted => format!("Accepted the loss: {}.", repair.reason),
             Some(repair) => summary(self.dir, repair),
         }];
-        lines.push(format!("Usable log: offsets {log_start} to {log_end}"));
+        lines
+            .push(format!("Usable log: offsets {log_start} to {log_end}, last epoch {last_epoch}"));
         let synced = repair.as_ref().and_then(|repair| repair.synced).map(|synced| synced.offset);
         if let Some(synced) = synced.filter(|synced| synced > log_end) {
             lines.push(format!("Missing here: offsets {log_end} to at least {synced}"));
@@ -169,6 +172,7 @@ impl Report<'_> {
             "repair": self.found.repair.as_ref().map(to_json),
             "logStartOffset": self.found.log_start.0,
             "logEndOffset": self.found.log_end.0,
+            "lastEpoch": self.found.last_epoch.0,
             "quarantined": quarantined.collect::<Value>(),
             "leaderId": self.peers.as_ref().and_then(|peers| peers.leader),
             "otherVoters": voters,
