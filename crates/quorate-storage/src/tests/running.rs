@@ -139,6 +139,28 @@ fn a_replacement_with_another_identity_is_left_alone() {
 }
 
 #[test]
+fn a_shortened_segment_closes_the_store() {
+    let (dir, mut store) = real_store();
+    fs::write(dir.path().join(LOG_DIR).join("00000000000000000000.log"), "").unwrap();
+    assert!(store.committer().check_files().unwrap_err().to_string().contains("shortened"));
+}
+
+#[test]
+fn periodic_maintenance_makes_the_synced_position_survive_a_power_cut() {
+    for maintain in [crate::Committer::flush_lagging, crate::Committer::tidy] {
+        let fs = formatted();
+        let mut store = open_mem(&fs).unwrap().store;
+        run(&mut store, 1, [election(1), StoreWrite::Append(opening(0, 1))]).unwrap();
+        maintain(store.committer()).unwrap();
+        for seed in 0..20 {
+            let fs = fs.crash(seed);
+            assert!(fs.damage(&log_file("00000000000000000000.log"), 30, 0));
+            assert!(open_mem(&fs).unwrap().store.repair().is_some(), "seed {seed}");
+        }
+    }
+}
+
+#[test]
 fn a_store_that_is_never_idle_still_writes_the_epoch_checkpoint_and_indexes() {
     let fs = formatted();
     let mut store = open_mem(&fs).unwrap().store;
