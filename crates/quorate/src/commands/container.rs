@@ -63,6 +63,12 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     write_config(args)?;
     let config = Config::load(&args.final_config)?;
     config.check_can_run()?;
+    if config.metadata_dir == Path::new("/tmp/kafka-logs") {
+        note(
+            "warning: the metadata log is in /tmp/kafka-logs. Unless a volume is mounted there, it \
+             is lost with the container; see KAFKA_LOG_DIRS.",
+        );
+    }
     let found = directories::survey(&config.directories);
     if let Some(cluster) = non_empty(&args.cluster_id) {
         directories::check_identity(&found, cluster, config.node)?;
@@ -98,7 +104,10 @@ fn format_flags(args: &Args, config: &Config) -> Result<Vec<String>, Failure> {
             "use `static` if controller.quorum.voters is set, else `standalone` or a voter list",
         ));
     }
-    let creates = voters.is_some() && !cluster_exists(config)?;
+    let creates = match voters {
+        Some(voters) => !cluster_exists(config, voters)?,
+        None => false,
+    };
     let (mode, outcome) = match (voters, creates) {
         (Some("static"), true) => (vec![], "creating a static quorum"),
         (Some("standalone"), true) => (vec!["--standalone"], "creating a quorum of one"),
@@ -122,8 +131,14 @@ fn format_flags(args: &Args, config: &Config) -> Result<Vec<String>, Failure> {
 
 /// Tells whether a reachable controller leads or has records. A Java controller does not report
 /// its log, so it counts as having records.
-fn cluster_exists(config: &Config) -> Result<bool, Failure> {
-    let admin = Admin::new(config.quorum_endpoints()).with_timeout(Duration::ZERO);
+fn cluster_exists(config: &Config, voters: &str) -> Result<bool, Failure> {
+    let mut endpoints = config.quorum_endpoints();
+    if !matches!(voters, "static" | "standalone") {
+        // The bootstrap servers may name only this node.
+        let voters = format::voters::parse(voters, config.default_listener())?;
+        endpoints.extend(voters.iter().flat_map(|(_, voter)| voter.endpoints.values().cloned()));
+    }
+    let admin = Admin::new(endpoints).with_timeout(Duration::ZERO);
     match block_on(admin.describe()) {
         Ok((survey, leader)) => {
             let mut views = survey.nodes.iter().map(|node| node.view.as_ref());

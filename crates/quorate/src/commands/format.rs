@@ -6,7 +6,7 @@
 mod bootstrap;
 mod checkpoint;
 mod scram;
-mod voters;
+pub(super) mod voters;
 
 use std::io::Write;
 use std::path::Path;

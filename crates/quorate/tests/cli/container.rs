@@ -69,6 +69,16 @@ fn a_replaced_volume_joins_a_dynamic_quorum_as_an_observer() {
     start(&mut cluster, 3, &voters);
     assert_repaired(&mut cluster);
 
+    // Only the voter list leads this node to the others.
+    cluster.end(3, End::Kill).unwrap();
+    let mut command = entry_point(&cluster, 3, &voters);
+    let node = cluster.node_mut(3).unwrap();
+    command.env("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", node.endpoint().to_string());
+    fs::remove_dir_all(node.data()).unwrap();
+    fs::write(node.log(), "").unwrap();
+    node.start_with(|name, _, log| Process::start(name, &mut command, log)).unwrap();
+    assert_repaired(&mut cluster);
+
     let old = cluster.directory(3).unwrap();
     replace_volume(&mut cluster, 3, "");
     wait_for_line(&mut cluster, 3, "joining as an observer");
