@@ -23,7 +23,6 @@ use std::time::Duration;
 use quorate_core::voters::VoterSet;
 use quorate_core::{DirectoryId, Endpoint, ListenerName, NodeId};
 
-use self::keys::Support;
 use self::listeners::Listeners;
 use self::network::NetworkSettings;
 use self::properties::Properties;
@@ -123,13 +122,6 @@ impl Config {
     }
 
     fn new(properties: &Properties) -> Result<Config, Error> {
-        for key in properties.values.keys() {
-            let honoured = keys::TABLE.get(&**key).is_some_and(|k| k.support == Support::Honoured);
-            // An earlier version may have used a variable as the name of a directory.
-            if honoured && !directories::KEYS.contains(&&**key) {
-                properties.check_resolved(key)?;
-            }
-        }
         let (controller, broker) = roles(properties)?;
         let node = node_id(properties)?;
         let static_voters = quorum::static_voters(properties)?;
@@ -253,6 +245,7 @@ fn node_id(properties: &Properties) -> Result<NodeId, Error> {
 /// Reads `quorate.campaign`, which can keep a voter in a mixed quorum from becoming the leader.
 fn campaigns(properties: &Properties) -> Result<bool, Error> {
     const KEY: &str = "quorate.campaign";
+    properties.check_resolved(KEY)?;
     match properties.get(KEY) {
         None | Some("" | "always") => Ok(true),
         Some("never") => Ok(false),

@@ -2,7 +2,8 @@
 
 use quorate_controller::{Controller, Loggers, Statistics};
 use quorate_core::{Epoch, NodeId};
-use quorate_node::{Directory, Node, StartError};
+use quorate_node::{Directory, Node, OpenError, StartError};
+use quorate_storage::StorageError;
 use quorate_storage::fs::FileSystem;
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -39,7 +40,7 @@ impl Server {
         let limits = connections::limits(config)?;
         let max_connections = limits.max_connections();
         let directory = Directory::open(disk, config.storage_options())
-            .map_err(|error| Error::new(ErrorKind::Directory, error))?;
+            .map_err(|error| open_error(config, error))?;
         for note in directory.notes() {
             warn!("{note}");
         }
@@ -116,6 +117,20 @@ fn controller(
         ));
     }
     Ok(controller)
+}
+
+/// An empty directory may be a replaced disk, which must not be formatted like the original.
+fn open_error(config: &Config, error: OpenError) -> Error {
+    let OpenError::Storage(StorageError::Unformatted { dir }) = &error else {
+        return Error::new(ErrorKind::Directory, error);
+    };
+    let flag =
+        if config.static_voters.is_empty() { "--no-initial-controllers" } else { "--repair" };
+    let message = format!("{} is not formatted: it has no meta.properties", dir.display());
+    Error::new(ErrorKind::Directory, message).next(format!(
+        "check log.dirs, and that the disk is mounted. A new disk in an existing cluster needs \
+         `quorate format {flag}`; for a new cluster, see `quorate format --help`"
+    ))
 }
 
 fn start_error(error: StartError) -> Error {

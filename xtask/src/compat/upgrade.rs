@@ -12,6 +12,15 @@ use crate::interop::logs;
 
 const VOTERS: [i32; 3] = [1, 2, 3];
 
+/// Short segments, and leftovers of a Java controller's file that the baseline accepts.
+const PROPERTIES: &str = "metadata.log.segment.ms=1000
+metric.reporters=com.example.Reporter
+kafka.metrics.reporters=com.example.Reporter
+security.providers=com.example.Provider
+config.providers=vault
+config.providers.vault.class=com.example.Vault
+ssl.key.password=${vault:key}";
+
 /// Checks a dynamic and a static quorum.
 pub(super) fn check(old: &Path, new: &Path, dir: &Path) -> Result<String> {
     let mut records = 0;
@@ -21,7 +30,7 @@ pub(super) fn check(old: &Path, new: &Path, dir: &Path) -> Result<String> {
         let mut cluster = ProcessCluster::builder(old, &dir.join(name))
             .controllers(vec![spec; VOTERS.len()])
             .static_voters(is_static)
-            .properties("metadata.log.segment.ms=1000")
+            .properties(PROPERTIES)
             .format()?;
         records += upgrade(&mut cluster, old, new).with_context(|| format!("a {name} quorum"))?;
     }

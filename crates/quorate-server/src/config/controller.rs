@@ -4,6 +4,7 @@
 use quorate_controller::ControllerConfig;
 use quorate_core::Endpoints;
 
+use super::directories;
 use super::keys::{self, Support};
 use crate::text::abbreviate;
 use crate::{Config, Error};
@@ -25,7 +26,14 @@ impl Config {
         for key in properties.values.keys() {
             let value = properties.get(key).unwrap_or("");
             config.report(key, if properties.is_secret(key) { "" } else { value });
-            if keys::support(key, &[]) != Support::Unsupported
+            let honoured = keys::TABLE.get(&**key).is_some_and(|k| k.support == Support::Honoured);
+            // An earlier version may have used a variable as the name of a directory.
+            if honoured
+                && !directories::KEYS.contains(&&**key)
+                && let Err(error) = properties.check_resolved(key)
+            {
+                errors.push(error);
+            } else if keys::support(key, &[]) != Support::Unsupported
                 && let Err(error) = config.set(key, value)
             {
                 let error = match properties.is_secret(key) {

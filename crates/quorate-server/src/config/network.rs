@@ -72,6 +72,7 @@ pub(super) fn settings(
 }
 
 fn overrides(properties: &Properties) -> Result<Vec<(String, u32)>, Error> {
+    properties.check_resolved(OVERRIDES)?;
     let parse = |entry: &str| {
         let (host, limit) = entry.rsplit_once(':')?;
         let host = trim(host).trim_matches(['[', ']']);

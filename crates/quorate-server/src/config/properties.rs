@@ -173,11 +173,12 @@ impl Properties {
         }
     }
 
-    /// Returns whether a value is secret, or has absorbed a line with a secret because of a stray
-    /// backslash.
+    /// Returns whether a value is secret, is a URL with credentials, or has absorbed a line with a
+    /// secret because of a stray backslash.
     pub(super) fn is_secret(&self, key: &str) -> bool {
         let absorbed = self.get(key).and_then(|value| value.rsplit_once('='));
-        keys::is_secret(key) || absorbed.is_some_and(|(keys, _)| keys::is_secret(keys))
+        let has_user = key.ends_with(".url") && self.get(key).is_some_and(|url| url.contains('@'));
+        keys::is_secret(key) || has_user || absorbed.is_some_and(|(keys, _)| keys::is_secret(keys))
     }
 
     /// Creates an error about the file.

@@ -8,7 +8,7 @@ use regex::Regex;
 
 use super::keys;
 use super::properties::{Properties, Value, read_limited, split, trim};
-use crate::Error;
+use crate::text::abbreviate;
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 /// The limit on the bytes that all variables read together.
@@ -42,7 +42,7 @@ pub(super) fn resolve(values: &mut BTreeMap<String, Value>) {
             let (path, variable) = rest.split_once(':').unwrap_or(("", rest));
             let replacement = match providers.get(name) {
                 Some(Ok(provider)) => provider.get(path, variable, &mut total),
-                Some(Err(reason)) => Err(crate::text::abbreviate(reason).into_owned()),
+                Some(Err(reason)) => Err(abbreviate(reason).into_owned()),
                 // This may be a literal password, so the message does not quote it.
                 None if keys::is_secret(key) => {
                     Err("the value names a provider that is not in config.providers".to_owned())
@@ -65,15 +65,10 @@ pub(super) fn resolve(values: &mut BTreeMap<String, Value>) {
     }
 }
 
-/// Lists the providers that cannot be used, even if no value needs them.
-pub(super) fn problems(properties: &Properties) -> impl Iterator<Item = Error> {
+/// Lists the providers that cannot be used. That is an error only if an honoured key needs one.
+pub(super) fn warnings(properties: &Properties) -> impl Iterator<Item = String> {
     let reasons = configured(&properties.values).into_values().filter_map(Result::err);
-    reasons.map(|reason| {
-        properties.failure(reason).next(format!(
-            "use EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider from \
-             {PACKAGE}* with valid parameters, or remove the provider"
-        ))
-    })
+    reasons.map(|reason| format!("a config provider is ignored: {}", abbreviate(&reason)))
 }
 
 fn configured(values: &BTreeMap<String, Value>) -> Providers {

@@ -13,6 +13,7 @@ const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 
 /// The static voters, each as id and endpoint, in the order of the file.
 pub(crate) fn static_voters(properties: &Properties) -> Result<Vec<(NodeId, Endpoint)>, Error> {
+    properties.check_resolved(VOTERS)?;
     let mut voters: Vec<(NodeId, Endpoint)> = Vec::new();
     for entry in properties.list(VOTERS) {
         let (id, endpoint) = parse_voter(entry).ok_or_else(|| {
@@ -54,6 +55,7 @@ pub(crate) fn voter_set(voters: &[(NodeId, Endpoint)], listener: &ListenerName) 
 
 /// Reads the addresses at which to look for the quorum.
 pub(crate) fn bootstrap_servers(properties: &Properties) -> Result<Vec<Endpoint>, Error> {
+    properties.check_resolved(BOOTSTRAP)?;
     properties
         .list(BOOTSTRAP)
         .into_iter()

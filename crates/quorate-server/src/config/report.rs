@@ -158,7 +158,7 @@ fn unsupported(properties: &Properties, listeners: &[ListenerName]) -> Vec<Error
                 .next(format!("keep Apache Kafka's controllers, or remove the key. {effect}"))
         })
     });
-    classes.chain(providers::problems(properties)).collect()
+    classes.collect()
 }
 
 fn origin(value: &Value) -> String {
@@ -197,6 +197,13 @@ pub(super) fn warnings(properties: &Properties, listeners: &[ListenerName]) -> V
     if !names.is_empty() {
         warnings.push(format!("unknown keys are ignored: {}", names.join(", ")));
     }
+    for (name, key) in keys::TABLE.iter().filter(|(_, key)| key.support == Support::Irrelevant) {
+        if !key.description.is_empty() && !properties.list(name).is_empty() {
+            let effect = key.description;
+            warnings.push(format!("{name} is ignored: Quorate loads no Java classes; {effect}"));
+        }
+    }
+    warnings.extend(providers::warnings(properties));
     for key in directories::KEYS {
         let path = properties.get(key).unwrap_or("");
         if path.starts_with(['"', '\'', '~']) || path.contains(" #") || path.contains('$') {

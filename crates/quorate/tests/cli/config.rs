@@ -253,7 +253,19 @@ fn check_shows_origins_and_all_problems() {
         let expected = json!({"key": key, "value": value, "origin": origin, "support": support});
         assert!(report["settings"].as_array().unwrap().contains(&expected), "{key}: {output}");
     }
-    site.append("c", "max.connections=x\nnum.io.threads=\nnum.partitions=0\nmetric.reporters=a.B");
+    site.append(
+        "c",
+        "max.connections=x\nnum.io.threads=\nnum.partitions=0\nprincipal.builder.class=a.B",
+    );
     assert_eq!(site.exits(1, "config check c").matches("error: ").count(), 4);
     assert!(!site.path("data").exists());
+}
+
+#[test]
+fn an_empty_disk_gets_the_format_flag_that_is_safe_for_its_quorum() {
+    let site = Site::new("node1");
+    site.refuses(2, "run c", "`quorate format --no-initial-controllers`");
+    fs::create_dir(site.path("data")).unwrap();
+    site.append("c", &format!("controller.quorum.voters=1@127.0.0.1:{}", site.port));
+    site.refuses(2, "run c", "`quorate format --repair`");
 }

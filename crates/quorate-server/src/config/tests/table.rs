@@ -3,6 +3,7 @@
 use quorate_controller::ControllerConfig;
 
 use super::*;
+use crate::keys::Support;
 
 fn render() -> String {
     let mut page = String::new();
@@ -76,6 +77,38 @@ fn java_plugins_are_refused_by_name() {
         }
         runs(&format!("{name}={}\nlistener.name.external.{name}=a.B", key.default)).unwrap();
     }
-    let message = runs("config.providers=v\nconfig.providers.v.class=a.Vault").unwrap_err();
+}
+
+#[test]
+fn plugins_that_affect_neither_security_nor_data_cause_a_warning() {
+    for key in ["metric.reporters", "kafka.metrics.reporters", "security.providers"] {
+        let config = with(&format!("{key}=a.B")).unwrap();
+        config.check_can_run().unwrap();
+        assert!(config.warnings[0].contains(&format!("{key} is ignored")));
+        assert!(with(&format!("{key}=")).unwrap().warnings.is_empty());
+    }
+}
+
+#[test]
+fn no_honoured_key_runs_with_an_unresolved_variable() {
+    for (name, _) in keys::TABLE.iter().filter(|(_, key)| key.support == Support::Honoured) {
+        // `log.dirs` takes precedence over `log.dir`.
+        if *name != "log.dir" {
+            let message = runs(&format!("{name}=${{v:a}}")).expect_err(name);
+            assert!(message.contains(name) && message.contains("config.providers"), "{message}");
+        }
+    }
+}
+
+#[test]
+fn a_custom_provider_is_refused_only_where_its_value_is_needed() {
+    let uses = |key| {
+        with(&format!("config.providers=v\nconfig.providers.v.class=a.Vault\n{key}=${{v:a}}"))
+    };
+    let config = uses("ssl.key.password").unwrap();
+    config.check_can_run().unwrap();
+    assert!(config.warnings[0].contains("a config provider is ignored"));
+    // `format` and `info` only load the file.
+    let message = uses("delegation.token.secret.key").unwrap().check_can_run().unwrap_err().message;
     assert!(message.contains("config.providers.v.class=a.Vault is not supported"), "{message}");
 }

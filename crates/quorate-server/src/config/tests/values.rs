@@ -123,3 +123,11 @@ fn the_configuration_of_kafkas_test_harness_runs() {
     )
     .unwrap();
 }
+
+#[test]
+fn a_url_with_credentials_is_hidden() {
+    for (url, is_shown) in [("https://localhost", true), ("https://a:b@localhost", false)] {
+        let config = with(&format!("sasl.oauthbearer.token.endpoint.url={url}")).unwrap();
+        assert_eq!(config.settings().iter().any(|setting| setting.value == url), is_shown);
+    }
+}
