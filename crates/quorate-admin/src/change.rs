@@ -125,6 +125,10 @@ impl VoterChange {
         let mut commit = CommitCheck::default();
         loop {
             let quorum = watch.poll().await?;
+            if self.is_addition && quorum.is_observer_in_doubt(self.id) {
+                pause().await;
+                continue;
+            }
             let proposal = match self.check(&quorum)? {
                 Verdict::Ready(proposal) => proposal,
                 Verdict::NotYet(reason) => {

@@ -101,6 +101,13 @@ impl Quorum {
             })
     }
 
+    /// Returns whether a live observer with this id has not fetched since the watch began. It may
+    /// be the old directory of a voter whose disk has just been replaced.
+    pub(crate) fn is_observer_in_doubt(&self, id: i32) -> bool {
+        let watched = i64::try_from(self.watched.as_millis()).unwrap_or(i64::MAX);
+        self.description.live_observers(id).any(|it| self.description.silence_ms(it) >= watched)
+    }
+
     pub(crate) fn view(&self, id: i32) -> Option<&DescribeReplicaResponse> {
         self.survey.views().map(|(_, view)| view).find(|view| view.node_id == id)
     }

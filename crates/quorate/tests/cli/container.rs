@@ -81,6 +81,7 @@ fn a_replaced_volume_joins_a_dynamic_quorum_as_an_observer() {
 
     let old = cluster.directory(3).unwrap();
     replace_volume(&mut cluster, 3, "");
+    // The leader may still list the old directory as live.
     wait_for_line(&mut cluster, 3, "joining as an observer");
     cluster.run_quorum_command(&["remove", "3", "--directory", &old]).unwrap();
     cluster.run_quorum_command(&["add", "3"]).unwrap();
