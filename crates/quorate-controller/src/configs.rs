@@ -21,7 +21,7 @@ use std::borrow::Cow;
 use quorate_metadata::{BROKER_RESOURCE, TOPIC_RESOURCE};
 
 pub(crate) use self::alter::alter;
-pub(crate) use self::describe::describe;
+pub(crate) use self::describe::{MAX_RESPONSE_BYTES, describe};
 pub use self::loggers::Loggers;
 pub(crate) use self::node::is_sensitive;
 use self::schema::{Definition, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};

@@ -19,7 +19,7 @@ use crate::request::Responder;
 use crate::turn::Turn;
 
 /// The memory limit of a response. A few bytes of a request can ask for hundreds of configs.
-const MAX_RESPONSE_BYTES: usize = 32 << 20;
+pub(crate) const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
 /// Handles DescribeConfigs.
 pub(crate) fn describe(turn: &mut Turn<'_, '_>, responder: Responder<DescribeConfigsRequest>) {
@@ -65,8 +65,10 @@ impl Describer<'_> {
             }
             for key in self.keys(target, resource.configuration_keys.as_deref()) {
                 let config = self.config(target, key);
-                bytes +=
-                    size_of::<Described>() + key.len() + config.as_ref().map_or(0, value_bytes);
+                // A long text takes time to parse, even if the result is short.
+                let stored = self.metadata.config(resource_type, name, key).map_or(0, str::len);
+                bytes += size_of::<Described>() + key.len();
+                bytes += config.as_ref().map_or(0, value_bytes).max(stored);
                 if bytes > MAX_RESPONSE_BYTES {
                     return Err(ApiError::too_large(MAX_RESPONSE_BYTES, "bytes of configs"));
                 }

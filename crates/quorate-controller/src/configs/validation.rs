@@ -33,7 +33,7 @@ pub(super) fn check_topic_change(
 ) -> Result<(), ApiError> {
     let new =
         Merged { config: turn.config, node: NodeConfigs::new(turn.config, turn.latest()), own };
-    new.check().map_err(invalid_config)?;
+    new.check(old).map_err(invalid_config)?;
     if old.get("remote.storage.enable").and_then(|text| parse_bool(text)) == Some(true)
         && !new.flag("remote.storage.enable")
         && !new.flag("remote.log.delete.on.disable")
@@ -57,12 +57,14 @@ struct Merged<'a> {
 }
 
 impl Merged<'_> {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self, old: &TopicConfigs<'_>) -> Result<(), String> {
         if let Some(name) = ResourceType::Topic.unknown_name(self.own) {
             return Err(format!("Unknown topic config name: {name}"));
         }
         for name in catalog::entries(ResourceType::Topic).iter().map(|entry| entry.name) {
+            // Differs from Kafka, which also checks the values that an older release accepted.
             if let Some(value) = self.own.get(name)
+                && old.get(name) != Some(value)
                 && let Some(definition) = schema::find(name)
             {
                 definition.kind.check(name, value).map_err(|invalid| invalid.message(name))?;

@@ -83,6 +83,8 @@ fn create_all(
 
     let valid: Vec<_> = outcomes.iter().filter_map(|(_, outcome)| outcome.as_ref().ok()).collect();
     check_size(turn, &valid)?;
+    let defaults = default_configs(turn);
+    check_response_size(&defaults, valid.len())?;
     let mut records = Vec::new();
     for topic in &valid {
         topic.add_records(turn, &mut assigner, &mut records);
@@ -94,7 +96,6 @@ fn create_all(
         info!(topics = valid.len(), first = first.name, "creating topics");
     }
 
-    let defaults = default_configs(turn);
     let results = outcomes.into_iter().chain(refused).map(|(name, outcome)| match outcome {
         Ok(topic) if access.allows_quietly(Operation::DescribeConfigs, Resource::Topic(name)) => {
             topic.result(&defaults)
@@ -147,6 +148,15 @@ fn check_size(turn: &Turn<'_, '_>, topics: &[&NewTopic<'_>]) -> Result<(), ApiEr
         bytes += configs.values().map(|value| value.len()).sum::<usize>();
     }
     check_batch_size(turn, records, replicas, bytes)
+}
+
+/// The response repeats the defaults for every topic, and they can be long.
+fn check_response_size(defaults: &[CreatableTopicConfigs], topics: usize) -> Result<(), ApiError> {
+    let bytes: usize = defaults.iter().flat_map(|config| &config.value).map(String::len).sum();
+    if bytes.saturating_mul(topics) > configs::MAX_RESPONSE_BYTES {
+        return Err(ApiError::too_large(configs::MAX_RESPONSE_BYTES, "bytes of configs"));
+    }
+    Ok(())
 }
 
 /// The effective configs of a topic that sets none, in the order of [`TOPIC_CONFIGS`].

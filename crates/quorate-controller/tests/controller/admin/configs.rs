@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_wire::metadata::MetadataRecord;
+use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
 use super::*;
 
@@ -199,6 +199,40 @@ fn a_small_request_cannot_take_much_memory() {
         assert_eq!(h.call(&query(&[(16, "m"); 9000])).results[0].error_code, 44);
     });
     assert!(memory.bytes_max < 48 << 20, "{memory:?}");
+}
+
+#[test]
+fn a_long_value_counts_against_the_limit_even_if_its_description_is_short() {
+    let mut h = with_topic();
+    assert_eq!(alter(&mut h, 2, "t", &[&format!("flush.ms={:032767}", 5)]), "0");
+    assert_starts(&describe(&mut h, 2, "t", "flush.ms").unwrap(), "5 ");
+    assert_eq!(h.call(&query(&[(2, "t"); 1100])).results[0].error_code, 44);
+}
+
+#[test]
+fn long_defaults_are_not_copied_for_thousands_of_new_topics() {
+    let mut h = with_topic();
+    assert_eq!(alter(&mut h, 4, "", &[&format!("log.retention.ms={:032767}", 5)]), "0");
+    h.take_batches();
+    let request = creation((0..2000).map(|n| topic(&n.to_string(), 1, 1)));
+    let memory = allocation_counter::measure(|| _ = h.call(&request));
+    assert!(memory.bytes_max < 48 << 20, "{memory:?}");
+    assert_eq!((h.call(&request).topics[0].error_code, h.take_records()), (44, vec![]));
+    assert_eq!(create(&mut h, topic("u", 1, 1)).error_code, 0);
+}
+
+#[test]
+fn a_value_that_an_older_release_accepted_does_not_block_other_changes() {
+    let mut h = with_topic();
+    h.inherit(&[MetadataRecord::Config(ConfigRecord {
+        resource_type: 2,
+        resource_name: "t".into(),
+        name: "segment.bytes".into(),
+        value: Some("100000".into()),
+        ..Default::default()
+    })]);
+    assert_eq!(alter(&mut h, 2, "t", &["leader.replication.throttled.replicas=*"]), "0");
+    assert_starts(&alter(&mut h, 2, "t", &["segment.bytes=100001"]), "40 Invalid value");
 }
 
 #[test]
