@@ -42,6 +42,8 @@ pub struct ControllerConfig {
     pub unclean_election_interval: Duration,
     /// `unstable.feature.versions.enable`: whether feature levels in development are supported.
     pub unstable_feature_versions: bool,
+    /// `unstable.api.versions.enable`: whether ApiVersions lists feature levels in development.
+    pub unstable_api_versions: bool,
     /// The ids in `controller.quorum.voters`. In a static quorum, feature levels can change only
     /// when all of them have registered.
     pub static_voters: Vec<NodeId>,
@@ -86,8 +88,9 @@ const SETTERS: &[(&str, Setter)] = &[
     ("unstable.feature.versions.enable", |config, text| {
         boolean(text).map(|value| config.unstable_feature_versions = value)
     }),
-    // No API of the controller's listener has an unstable version in Kafka 4.4.
-    ("unstable.api.versions.enable", |_, text| boolean(text).map(drop)),
+    ("unstable.api.versions.enable", |config, text| {
+        boolean(text).map(|value| config.unstable_api_versions = value)
+    }),
     ("auto.leader.rebalance.enable", |config, text| {
         boolean(text).map(|value| config.auto_leader_rebalance_enable = value)
     }),
@@ -119,6 +122,7 @@ impl ControllerConfig {
             leader_imbalance_check_interval: Duration::from_secs(300),
             unclean_election_interval: Duration::from_secs(300),
             unstable_feature_versions: false,
+            unstable_api_versions: false,
             static_voters: Vec::new(),
             step_partitions: 1000,
             properties: BTreeMap::new(),

@@ -72,6 +72,8 @@ pub(crate) struct ApiError {
 }
 
 impl ApiError {
+    const TOO_LARGE: &str = "Unable to perform excessively large batch operation.";
+
     /// Creates an error. A long message loses its middle, where the quoted value is.
     pub(crate) fn new(code: i16, message: impl Into<String>) -> ApiError {
         let mut message = message.into();
@@ -102,9 +104,14 @@ impl ApiError {
         ApiError::new(code::NOT_CONTROLLER, message)
     }
 
-    /// Kafka's error for an operation that exceeds a batch, followed by the limit.
+    /// Kafka's error for an operation with more records than a batch may have.
+    pub(crate) fn too_many_records() -> ApiError {
+        ApiError::new(code::POLICY_VIOLATION, Self::TOO_LARGE)
+    }
+
+    /// The error for a limit that Kafka does not have. The message names the limit.
     pub(crate) fn too_large(limit: usize, unit: &str) -> ApiError {
-        let text = "Unable to perform excessively large batch operation.";
+        let text = Self::TOO_LARGE;
         ApiError::new(code::POLICY_VIOLATION, format!("{text} The limit is {limit} {unit}."))
     }
 }

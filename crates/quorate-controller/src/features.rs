@@ -41,9 +41,13 @@ pub(crate) type PendingUpdates = BTreeMap<CallId, Responder<UpdateFeaturesReques
 pub(crate) fn supported(
     config: &ControllerConfig,
 ) -> impl Iterator<Item = (&'static str, RangeInclusive<i16>)> {
+    ranges(config.unstable_feature_versions)
+}
+
+fn ranges(with_unstable: bool) -> impl Iterator<Item = (&'static str, RangeInclusive<i16>)> {
     let (lowest, unstable) = MetadataVersion::levels();
     supported_ranges().map(move |(name, range)| match name {
-        METADATA_VERSION if config.unstable_feature_versions => (name, lowest..=unstable),
+        METADATA_VERSION if with_unstable => (name, lowest..=unstable),
         _ => (name, range),
     })
 }
@@ -51,7 +55,9 @@ pub(crate) fn supported(
 /// Returns the supported and the committed feature levels.
 pub(crate) fn published(config: &ControllerConfig, committed: &Summary) -> Features {
     let mut features = Features::default();
-    features.supported.extend(supported(config).map(|(name, range)| (name.to_owned(), range)));
+    // As in Kafka, ApiVersions follows the setting for APIs, not the one for features.
+    let listed = ranges(config.unstable_api_versions);
+    features.supported.extend(listed.map(|(name, range)| (name.to_owned(), range)));
     if committed.metadata_version().is_some() {
         let levels = committed.features().map(|(name, level)| (name.to_owned(), level));
         features.finalized.extend(levels);

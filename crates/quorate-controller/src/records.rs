@@ -28,7 +28,7 @@ impl Records {
         })?;
         self.bytes += value.len();
         if self.records.len() == MAX_BATCH_RECORDS {
-            return Err(ApiError::too_large(MAX_BATCH_RECORDS, "records"));
+            return Err(ApiError::too_many_records());
         }
         if self.bytes > self.max_bytes {
             return Err(ApiError::too_large(self.max_bytes, "bytes"));

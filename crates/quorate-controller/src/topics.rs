@@ -60,8 +60,7 @@ fn check_partition_count(
     if counts.into_iter().fold(0, usize::saturating_add) <= MAX_BATCH_RECORDS {
         return Ok(());
     }
-    let text = format!("Excessively large number of {noun} per request.");
-    let message = format!("{text} The limit is {MAX_BATCH_RECORDS} partitions.");
+    let message = format!("Excessively large number of {noun} per request.");
     Err(ApiError::new(code::POLICY_VIOLATION, message))
 }
 
@@ -76,7 +75,7 @@ pub(crate) fn check_batch_size(
     let has_directories = turn.metadata_version().supports_directories();
     let replica_bytes = size_of::<i32>() + if has_directories { size_of::<Uuid>() } else { 0 };
     if records > MAX_BATCH_RECORDS {
-        return Err(ApiError::too_large(MAX_BATCH_RECORDS, "records"));
+        return Err(ApiError::too_many_records());
     }
     if replicas * replica_bytes + other_bytes > turn.cx.max_append_bytes() {
         return Err(ApiError::too_large(turn.cx.max_append_bytes(), "bytes"));

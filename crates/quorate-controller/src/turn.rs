@@ -113,7 +113,7 @@ impl<'a> Turn<'a, '_> {
 
     fn encode_atomic(&self, records: Vec<MetadataRecord>) -> Result<Option<Batch>, ApiError> {
         if records.len() > MAX_BATCH_RECORDS {
-            return Err(ApiError::too_large(MAX_BATCH_RECORDS, "records"));
+            return Err(ApiError::too_many_records());
         }
         Ok(self.encode(records, 1)?.pop())
     }

@@ -37,7 +37,7 @@ fn create_all(
 ) -> Result<CreatePartitionsResponse, ApiError> {
     let (request, access) = (responder.request(), responder.access(turn));
     if request.topics.len() > MAX_BATCH_RECORDS {
-        return Err(ApiError::too_large(MAX_BATCH_RECORDS, "topics"));
+        return Err(ApiError::too_many_records());
     }
     let (mut allowed, mut results) = (Vec::new(), Vec::new());
     for (topic, is_repeated) in deduplicate(&request.topics, |&topic| &topic.name) {

@@ -41,7 +41,7 @@ fn check(turn: &Turn<'_, '_>, responder: &Responder<DeleteTopicsRequest>) -> Res
         return Err(ApiError::bare(code));
     }
     if request.topics.len() + request.topic_names.len() > MAX_BATCH_RECORDS {
-        return Err(ApiError::too_large(MAX_BATCH_RECORDS, "topics"));
+        return Err(ApiError::too_many_records());
     }
     Ok(())
 }

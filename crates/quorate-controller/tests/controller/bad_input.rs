@@ -13,7 +13,7 @@ use crate::harness::*;
 use crate::{admin, logs};
 
 /// Checks that each topic fails with POLICY_VIOLATION, using memory in proportion to the request.
-fn assert_too_large(h: &mut Harness, request: &CreateTopicsRequest, limit: &str) {
+fn assert_too_large(h: &mut Harness, request: &CreateTopicsRequest, ending: &str) {
     let bytes = request_frame(7, request).len() as u64;
     let sent = h.send(request);
     let memory = allocation_counter::measure(|| h.settle()).bytes_max;
@@ -21,7 +21,7 @@ fn assert_too_large(h: &mut Harness, request: &CreateTopicsRequest, limit: &str)
     let results = h.response(&sent).unwrap().topics;
     let expected = request.topics.iter().map(|topic| (&topic.name, 44));
     assert!(results.iter().map(|result| (&result.name, result.error_code)).eq(expected));
-    assert!(results[0].error_message.as_ref().unwrap().contains(limit), "{:?}", results[0]);
+    assert!(results[0].error_message.as_ref().unwrap().ends_with(ending), "{:?}", results[0]);
     assert_eq!(h.take_records(), []);
 }
 
@@ -30,12 +30,12 @@ fn limits_are_checked_before_records_are_generated() {
     let mut h = Harness::new();
     add_brokers(&mut h, (1..=1000).map(broker));
     let overflow = [topic("a", i32::MAX, 1), topic("b", i32::MAX, 1), topic("c", 3, 1)];
-    assert_too_large(&mut h, &creation(overflow), "10000 partitions");
-    assert_too_large(&mut h, &creation([topic("a", 10_000, 1)]), "10000 records");
-    assert_too_large(&mut h, &creation([topic("a", 9999, 1000)]), "8388547 bytes");
+    assert_too_large(&mut h, &creation(overflow), "number of partitions per request.");
+    assert_too_large(&mut h, &creation([topic("a", 10_000, 1)]), "large batch operation.");
+    assert_too_large(&mut h, &creation([topic("a", 9999, 1000)]), "8388547 bytes.");
     let padded = format!("{:32767}", 1);
     let long_values = (0..300).map(|n| configured(&n.to_string(), &[("flush.ms", &padded)]));
-    assert_too_large(&mut h, &creation(long_values), "8388547 bytes");
+    assert_too_large(&mut h, &creation(long_values), "8388547 bytes.");
 
     assert_eq!(create(&mut h, topic("a", 9999, 1)).error_code, 0);
     assert_eq!(h.take_batches().iter().map(Vec::len).collect::<Vec<_>>(), [10_000]);
@@ -50,7 +50,7 @@ fn the_encoded_size_of_a_batch_is_limited_with_and_without_validate_only() {
     add_brokers(&mut h, [broker(1)]);
     for validate_only in [true, false] {
         let request = CreateTopicsRequest { validate_only, ..creation([topic("t", 20, 1)]) };
-        assert_too_large(&mut h, &request, "1000 bytes");
+        assert_too_large(&mut h, &request, "1000 bytes.");
     }
     assert_eq!(create(&mut h, topic("t", 5, 1)).error_code, 0);
 }
@@ -58,7 +58,7 @@ fn the_encoded_size_of_a_batch_is_limited_with_and_without_validate_only() {
 #[test]
 fn a_request_that_is_too_large_to_decode_gets_an_error_for_each_entry() {
     let request = creation((0..300_000).map(|n| topic(&n.to_string(), 1, 1)));
-    assert_too_large(&mut cluster(), &request, "16777216 bytes");
+    assert_too_large(&mut cluster(), &request, "16777216 bytes of decoded entries.");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn oversized_partition_changes_write_nothing() {
     create(&mut h, topic("long", 1, 1));
     assert_eq!(h.call(&growth("long", 10_001, None)).results[0].error_code, 0);
     h.take_batches();
-    for (count, limit) in [(i32::MAX, "10000 partitions."), (10_001, "8388547 bytes.")] {
+    for (count, limit) in [(i32::MAX, "partitions per request."), (10_001, "8388547 bytes.")] {
         let result = h.call(&growth("wide", count, None)).results.remove(0);
         assert_eq!(result.error_code, 44);
         assert!(result.error_message.unwrap().ends_with(limit));

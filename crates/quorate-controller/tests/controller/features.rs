@@ -128,10 +128,20 @@ fn the_unstable_metadata_version_needs_its_setting() {
     let mut h = Harness::with(&[(METADATA, 34)], |config| {
         assert!(config.set("unstable.feature.versions.enable", "true").unwrap());
     });
-    assert_eq!(h.controller().features().supported[METADATA], 7..=34);
     assert_eq!(h.state().controller(NODE).unwrap().features[0].max_supported_version, 34);
     accepts(&mut h, 2, &[(METADATA, 33)]);
     accepts(&mut h, 1, &[(METADATA, 34)]);
+}
+
+#[test]
+fn api_versions_lists_the_unstable_level_only_with_unstable_apis() {
+    for (key, max) in
+        [("unstable.api.versions.enable", 34), ("unstable.feature.versions.enable", 33)]
+    {
+        let h =
+            Harness::with(&[(METADATA, 33)], |config| assert!(config.set(key, "true").unwrap()));
+        assert_eq!(h.controller().features().supported[METADATA], 7..=max);
+    }
 }
 
 #[test]
