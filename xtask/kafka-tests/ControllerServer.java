@@ -63,6 +63,7 @@ public final class ControllerServer {
     private final CompletableFuture<Integer> port = new CompletableFuture<>();
     private Process process;
     private Path output;
+    private boolean hasStarted;
 
     public ControllerServer(SharedServer shared, KafkaConfigSchema schema, BootstrapMetadata data) {
         this.shared = shared;
@@ -74,20 +75,23 @@ public final class ControllerServer {
     }
 
     public synchronized void startup() throws IOException, InterruptedException {
+        shared.raftManager_$eq(raftManager());
         String listener = config().controllerListenerNames().get(0);
         var address = new InetSocketAddress("localhost", port.getNow(0));
         try (var reserved = shared.socketFactory().openServerSocket(listener, address, 1, -1)) {
             port.complete(reserved.socket().getLocalPort());
         }
+        hasStarted = false;
+        writeDirectoryId();
         var words = new ArrayList<>(command);
         words.add(writeProperties().toString());
         output = Files.createTempFile("controller", ".log");
         process = new ProcessBuilder(words)
             .redirectErrorStream(true).redirectOutput(output.toFile()).start();
-        shared.raftManager_$eq(raftManager());
         for (int waited = 0; process.isAlive() && waited < TIMEOUT_MS; waited += POLL_MS) {
             try {
                 new Socket("localhost", port.join()).close();
+                hasStarted = true;
                 return;
             } catch (ConnectException notYet) {
                 Thread.sleep(POLL_MS);
@@ -106,8 +110,8 @@ public final class ControllerServer {
         int status = process.destroyForcibly().waitFor();
         process = null;
         LOG.warn("Output of controller {}:\n{}", config().nodeId(), Files.readString(output));
-        // A JVM exits with 143 after SIGTERM.
-        if (crashed || hung || (status != 0 && status != 143)) {
+        // A JVM exits with 143 after SIGTERM. The harness interrupts a startup when another fails.
+        if (hasStarted && (crashed || hung || (status != 0 && status != 143))) {
             // The harnesses swallow exceptions here, but fail a test after a fault.
             throw shared.faultHandlerFactory().build("controller", true, () -> {})
                 .handleFault("the controller crashed or hung; exit status " + status);
@@ -157,7 +161,7 @@ public final class ControllerServer {
     public KafkaRaftManager<ApiMessageAndVersion> raftManager() {
         Answer<?> stop = call -> {
             shutdown();
-            return CompletableFuture.completedFuture(null);
+            return null;
         };
         return proxy(KafkaRaftManager.class, Map.of(
             "raftLog", call -> proxy(RaftLog.class, Map.of("endOffset", end -> log().end())),
@@ -174,6 +178,15 @@ public final class ControllerServer {
             }
         }));
         return scala.Option.apply(Plugin.wrapInstance(authorizer, null, key));
+    }
+
+    /** The harness expects the id that it holds in memory, but formats observers with another. */
+    private void writeDirectoryId() throws IOException {
+        String dir = config().metadataLogDir();
+        if (Files.exists(Path.of(dir, "__cluster_metadata-0", "quorum-state"))) return;
+        try (var stream = Files.newOutputStream(Path.of(dir, "meta.properties"))) {
+            shared.metaPropsEnsemble().logDirProps().get(dir).toProperties().store(stream, null);
+        }
     }
 
     private Path writeProperties() throws IOException {

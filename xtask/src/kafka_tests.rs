@@ -14,6 +14,7 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
+use quorate_testkit::matching_lines;
 
 use self::jvm::{Controller, Harness, Jvm};
 use self::lists::{Reasons, Test};
@@ -106,7 +107,12 @@ impl Runner<'_> {
         let mut pending = Vec::new();
         for test in tests {
             let run = self.store.load(controller, test)?;
-            if run.is_none_or(|run| self.unexpected(controller, test, &run).is_some()) {
+            let is_pending = run.is_none_or(|run| match run.crash {
+                // A crash stands until the binary changes.
+                Some(_) => run.build != controller.build,
+                None => self.unexpected(controller, test, &run).is_some(),
+            });
+            if is_pending {
                 pending.push(test);
             }
         }
@@ -141,7 +147,12 @@ impl Runner<'_> {
         for attempt in 1..=2 {
             let mut jvm = idle.take().map_or_else(|| self.harness.start(controller), Ok)?;
             run.variants = jvm.run(test);
-            jvm.move_log(&self.store.path(controller, test, &format!("{attempt}.log")))?;
+            let log = self.store.path(controller, test, &format!("{attempt}.log"));
+            jvm.move_log(&log)?;
+            run.crash = matching_lines(&log, results::is_crash)?.pop();
+            if run.crash.is_some() {
+                break;
+            }
             // An unexpected failure can leave threads behind, so its JVM is not reused.
             let Some(failure) = self.unexpected(controller, test, &run) else {
                 *idle = jvm.is_usable().then_some(jvm);

@@ -63,6 +63,7 @@ pub(super) struct Controller {
 /// Kafka's tests with the compiled shim.
 pub(super) struct Harness {
     dir: PathBuf,
+    mockito: PathBuf,
     class_path: OsString,
     /// The class path without the shim and the tests, as a real controller has it.
     runtime_class_path: OsString,
@@ -84,14 +85,19 @@ impl Harness {
         })?;
         fs::create_dir_all(dir.join("tmp"))?;
         let mut runtime = vec![source("resources")];
+        let mut mockito = None;
         for jar in fs::read_dir(libs)? {
             let jar = jar?;
-            if !jar.file_name().to_string_lossy().contains("-test") {
+            let name = jar.file_name().to_string_lossy().into_owned();
+            if name.starts_with("mockito-core-") {
+                mockito = Some(jar.path());
+            } else if !name.contains("-test") {
                 runtime.push(jar.path());
             }
         }
         let harness = Harness {
             dir: dir.to_owned(),
+            mockito: mockito.context("artifacts.txt lacks mockito-core")?,
             class_path: env::join_paths([classes, source("resources"), libs.join("*")])?,
             runtime_class_path: env::join_paths(runtime)?,
         };
@@ -136,12 +142,10 @@ impl Harness {
         java.args(JVM_OPTIONS).args(["-ea", "-Xms1g", "-Xmx2g", "-Xss4m"]);
         // Verifying the SASL harness would load a Kerberos server that no listed test starts.
         java.args(["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"]);
-        // Mockito attaches an agent. The JVM's warnings must stay out of the responses.
-        java.args([
-            "-Djdk.attach.allowAttachSelf",
-            "-XX:+DisplayVMOutputToStderr",
-            "-Xlog:disable",
-        ]);
+        // Attaching at run time uses a socket named after the process id, which is 1 in every job.
+        java.arg(format!("-javaagent:{}", self.mockito.display()));
+        // The JVM's warnings must stay out of the responses.
+        java.args(["-XX:+DisplayVMOutputToStderr", "-Xlog:disable"]);
         java.arg(format!("-Djava.io.tmpdir={}", self.dir.join("tmp").display()));
         java.arg("-cp").arg(&self.class_path).arg("quorate.Runner").args(&controller.command);
         let dir = TempDir::with_prefix_in("job-", &self.dir)?;

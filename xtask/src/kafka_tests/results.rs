@@ -28,6 +28,8 @@ pub(super) struct Run {
     pub(super) variants: Variants,
     /// The failure that caused a second attempt.
     pub(super) first_failure: Option<String>,
+    /// The log line that shows a crash or hang of the controller, in any attempt.
+    pub(super) crash: Option<String>,
 }
 
 impl Run {
@@ -54,6 +56,11 @@ impl Run {
             None => "passed".into(),
         }
     }
+}
+
+/// Tells whether a log line reports a panic, or an abnormal exit that the shim noticed.
+pub(super) fn is_crash(line: &str) -> bool {
+    line.contains("the controller crashed or hung") || line.contains("panicked at")
 }
 
 /// Shortens a failure to one line.

@@ -34,6 +34,7 @@ impl Verdict {
             counts.run += run.passes() + run.failures().count();
         }
         let errors = self.errors.len();
+        self.errors.extend(quorate.crash.iter().map(|line| format!("{test}: {}", brief(line))));
         for (name, outcome) in &java.variants {
             if *outcome == Outcome::Passed && quorate.variants.get(name) != Some(outcome) {
                 let summary = quorate.summary();
@@ -152,6 +153,16 @@ mod tests {
         assert!(!judge(&[inside()], &[inside()], false).is_pass());
         assert!(!judge(&[inside()], &[], true).is_pass());
         assert!(!judge(&[Failed("expected 3".into())], &[inside()], true).is_pass());
+    }
+
+    #[test]
+    fn a_crash_is_an_error_even_if_the_test_passes() {
+        let test = Test { class: "a.B".into(), method: "c".into() };
+        let variants = [("c".to_owned(), Passed)].into();
+        let run = Run { variants, crash: Some("panicked at".into()), ..Run::default() };
+        let mut verdict = Verdict::default();
+        verdict.add(&test, &run, &Run::default(), &Reasons::parse(&[], &[]).unwrap());
+        assert!(!verdict.is_pass());
     }
 
     #[test]
