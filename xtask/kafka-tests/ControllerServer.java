@@ -254,10 +254,9 @@ public final class ControllerServer {
 
     /** Returns an instance that has only the given methods. */
     private static <T> T proxy(Class<T> type, Map<String, Answer<?>> methods) {
-        // The inline maker rewrites a class, which would slow down the brokers' instances too.
-        boolean isFinal = Modifier.isFinal(type.getModifiers());
-        var settings = Mockito.withSettings().stubOnly()
-            .mockMaker(isFinal ? MockMakers.INLINE : MockMakers.SUBCLASS);
+        // The default maker rewrites a class, which would slow down the brokers' instances too.
+        var settings = Mockito.withSettings().stubOnly();
+        if (!Modifier.isFinal(type.getModifiers())) settings.mockMaker(MockMakers.SUBCLASS);
         return Mockito.mock(type, settings.defaultAnswer(call -> {
             String name = call.getMethod().getName();
             if (methods.containsKey(name)) return methods.get(name).answer(call);
