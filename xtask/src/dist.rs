@@ -18,7 +18,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "bash-completion/completions/quorate"),
     ("fish", "fish/vendor_completions.d/quorate.fish"),
-    ("zsh", "zsh/vendor-completions/_quorate"),
+    ("zsh", "zsh/site-functions/_quorate"),
 ];
 
 /// Flags of `cargo xtask dist`.
@@ -78,7 +78,10 @@ fn stage(binary: &Path, prefix: &Path) -> Result<()> {
     let man = share.join("man/man1");
     succeed(Command::new(binary).env_clear().args(["generate", "man"]).arg(&man))?;
     succeed(Command::new("gzip").arg("-9nr").arg(&man))?;
-    copy(&["README.md", "CHANGELOG.md", "LICENSE", "docs"], &share.join("doc/quorate"))?;
+    let docs =
+        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "docs"];
+    copy(&docs, &share.join("doc/quorate"))?;
+    copy(&["bench/README.md", "bench/RESULTS.md"], &share.join("doc/quorate/bench"))?;
     let examples = ["packaging/controller.properties", "packaging/quorate.service"];
     copy(&examples, &share.join("doc/quorate/examples"))
 }

@@ -16,6 +16,8 @@ pub(super) fn build(prefix: &Path, work: &Path, out: &Path) -> Result<PathBuf> {
     fs::rename(prefix, with_parents(tree.join("usr"))?)?;
     let doc = tree.join("usr/share/doc/quorate");
     fs::rename(doc.join("LICENSE"), doc.join("copyright"))?;
+    let zsh = tree.join("usr/share/zsh");
+    fs::rename(zsh.join("site-functions"), zsh.join("vendor-completions"))?;
     copy(&["packaging/controller.properties"], &tree.join("etc/quorate"))?;
     copy(&["packaging/quorate.service"], &tree.join("usr/lib/systemd/system"))?;
     copy(&["packaging/debian/."], &tree.join("DEBIAN"))?;
