@@ -22,6 +22,8 @@ type Result<T = ()> = std::result::Result<T, ApplyErrorKind>;
 /// The states of an unfinished migration from ZooKeeper (KIP-866).
 const MIGRATION: i8 = 1;
 const PRE_MIGRATION: i8 = 2;
+/// The highest `metadata.version` at which a migration can run.
+const KAFKA_3_9: i16 = 21;
 
 /// Turns records into writes.
 pub(crate) struct Replay<'a> {
@@ -117,7 +119,9 @@ impl<'a> Replay<'a> {
             }
             // Differs from Kafka 4, which drops the state. Kafka 3.9 needs it to finish a migration.
             MetadataRecord::ZkMigrationState(record) => match record.zk_migration_state {
-                MIGRATION | PRE_MIGRATION => {
+                MIGRATION | PRE_MIGRATION
+                    if self.state.metadata_version().is_none_or(|it| it.level() <= KAFKA_3_9) =>
+                {
                     self.put(Key::ZkMigration, MetadataRecord::ZkMigrationState(record))
                 }
                 _ => self.remove(Key::ZkMigration),

@@ -231,6 +231,11 @@ fn migrate_check_lists_all_problems_at_once() {
             feature_level: 1,
             unknown: unknown(),
         }),
+        MetadataRecord::FeatureLevel(FeatureLevelRecord {
+            name: "metadata.version".into(),
+            feature_level: 21,
+            unknown: unknown(),
+        }),
         MetadataRecord::ZkMigrationState(ZkMigrationStateRecord {
             zk_migration_state: 1,
             unknown: unknown(),
