@@ -21,6 +21,7 @@ mod kafka_tests;
 mod kill_loop;
 mod manual;
 mod nightly;
+mod oracle;
 mod partitions;
 mod planted;
 mod properties;
@@ -67,6 +68,8 @@ enum Check {
     KafkaTests(kafka_tests::Options),
     /// Tests interoperability with Apache Kafka.
     Interop(interop::Options),
+    /// Sends the same requests to a Java controller and to Quorate, and compares the results.
+    Oracle(oracle::Options),
     /// Runs a Kafka broker on three Quorate controllers, and kills the active one.
     Demo(demo::Options),
     /// Checks the memory of three controllers that hold a million partitions.
@@ -99,6 +102,7 @@ fn main() -> ExitCode {
         Check::KillLoop(options) => (options.name(), kill_loop::run(&options)),
         Check::Idle(options) => ("idle".to_owned(), idle::run(&options)),
         Check::Interop(options) => (options.name(), interop::run(&options)),
+        Check::Oracle(options) => ("oracle".to_owned(), oracle::run(&options)),
         Check::Demo(options) => ("demo".to_owned(), demo::run(&options)),
         Check::Partitions(options) => ("partitions".to_owned(), partitions::run(&options)),
         Check::Kafka(options) => ("kafka".to_owned(), kafka::run(&options)),

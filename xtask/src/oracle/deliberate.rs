@@ -1,0 +1,407 @@
+//! The deliberate differences from Kafka. Each quotes docs/reference/controller.md, and accepts only
+//! the fields that it explains.
+
+use quorate_wire::message::ApiKey::{self, *};
+use serde_json::Value;
+
+use super::View;
+use super::call::Call;
+use super::compare::{Difference, Outcome};
+use super::state::{State, entity};
+
+pub(super) const RESULT_ORDER: &str = "Results can be in another order";
+
+const ELR: &str = "eligibleLeaderReplicas";
+
+pub(super) struct Rule {
+    /// A quotation from the reference.
+    pub text: &'static str,
+    /// Whether different records leave different metadata, which ends the sequence.
+    pub diverges: bool,
+    applies: fn(&Case<'_>) -> bool,
+}
+
+const fn rule(text: &'static str, applies: fn(&Case<'_>) -> bool) -> Rule {
+    Rule { text, diverges: true, applies }
+}
+
+/// A rule for records that change nothing.
+const fn redundant(text: &'static str, applies: fn(&Case<'_>) -> bool) -> Rule {
+    Rule { text, diverges: false, applies }
+}
+
+pub(super) fn find(case: &Case<'_>) -> Option<&'static Rule> {
+    RULES.iter().find(|rule| (rule.applies)(case))
+}
+
+const RULES: &[Rule] = &[
+    rule("DescribeConfigs returns no documentation", |it| {
+        it.field() == "documentation"
+            && it.at.quorate.is_null()
+            && it.body()["includeDocumentation"] == true
+    }),
+    rule("The loggers are `root` and Quorate's modules", |it| {
+        it.is(DescribeConfigs) && it.field() == "configs" && it.at.parents[0]["resourceType"] == 8
+    }),
+    rule("The message of CLUSTER_AUTHORIZATION_FAILED names the API", |it| {
+        it.is_message_of(31) && it.at.java.text().starts_with("Request ")
+    }),
+    rule("The messages of POLICY_VIOLATION end with the limit", |it| {
+        it.is_message_of(44) && it.at.quorate.text().starts_with(it.at.java.text())
+    }),
+    redundant("A fenced broker gets no second fencing record", |it| {
+        it.before("broker")["fenced"] == true
+            && it.at.java[0]["fenced"] == 1
+            && it.at.java.list()[1..] == *it.at.quorate.list()
+    }),
+    redundant("One that changes nothing writes no record", |it| {
+        let mut fields = it.at.java[0].as_object().into_iter().flatten();
+        it.is(BrokerRegistration)
+            && it.at.java[0]["type"] == "RegisterBroker"
+            && it.sender()["cordonedLogDirs"].is_null()
+            && it.at.quorate.is_null()
+            && fields.all(|(key, value)| {
+                key == "type" || key == "version" || it.before("broker")[key] == *value
+            })
+    }),
+    rule("A negative broker id", |it| {
+        it.is(BrokerRegistration)
+            && it.body()["brokerId"] == -1
+            && it.java.codes == [0]
+            && it.is_rejected(119)
+    }),
+    rule("A broker that reports all its log directories offline is fenced", |it| {
+        let offline = &it.body()["offlineLogDirs"];
+        offline.is_array()
+            && *offline == it.sender()["logDirs"]
+            && it.both_succeed()
+            && it.quorate.response["isFenced"] == true
+    }),
+    rule("Cordoned directories that are not registered are ignored", |it| {
+        let is_online = |id| {
+            it.sender()["logDirs"].list().contains(id)
+                && !it.body()["offlineLogDirs"].list().contains(id)
+        };
+        let mut cordoned =
+            it.body()["cordonedLogDirs"].list().iter().chain(it.sender()["cordonedLogDirs"].list());
+        it.is(BrokerHeartbeat)
+            && it.differs_only_in("broker", &["cordonedLogDirs", "fenced"])
+            && !cordoned.all(is_online)
+    }),
+    rule("a resent registration keeps the cordoned ones", |it| {
+        it.is(BrokerRegistration)
+            && it.body()["incarnationId"] == it.sender()["incarnationId"]
+            && it.sender()["cordonedLogDirs"].is_array()
+            && it.differs_only_in("broker", &["cordonedLogDirs"])
+            && *it.after(1, "cordonedLogDirs") == it.sender()["cordonedLogDirs"]
+    }),
+    rule("Permission to shut down ends the session", |it| {
+        it.sender()["hasStopped"] == true && it.java.codes == [101]
+    }),
+    rule("A delayed heartbeat cannot unfence a broker after that", |it| {
+        (it.sender()["hasStopped"] == true || it.sender()["inControlledShutdown"] == true)
+            && it.sender()["fenced"] == true
+            && it.body()["wantShutDown"] == false
+            && it.both_succeed()
+            && it.quorate.response["shouldShutDown"] == true
+    }),
+    rule("`min.insync.replicas` is capped by the partition's own replica count", |it| {
+        let own = it.before("partition");
+        let first = it.state.get(&format!("partition {} 0", own["topicId"].text()));
+        it.differs_only_in("partition", &[ELR])
+            && it.after(0, ELR) != it.after(1, ELR)
+            && it.after(1, "replicas").list().len() != first["replicas"].list().len()
+    }),
+    rule("A replica that a reassignment removes does not stay an eligible", |it| {
+        let fields = [ELR, "lastKnownElr"];
+        let is_replica = |id: &&Value| it.after(1, "replicas").list().contains(id);
+        it.differs_only_in("partition", &fields)
+            && !fields.iter().flat_map(|field| it.after(0, field).list()).all(|id| is_replica(&id))
+            && fields.iter().all(|field| {
+                it.after(0, field).list().iter().filter(is_replica).eq(it.after(1, field).list())
+            })
+    }),
+    rule("A new target that includes all current replicas removes none", |it| {
+        let before = it.before("partition");
+        let keeps_all =
+            |target: &&Value| before["replicas"].list().iter().all(|id| target.list().contains(id));
+        !before["removingReplicas"].list().is_empty() && it.targets().iter().any(keeps_all)
+    }),
+    rule("Cancelling a reassignment whose ISR has only added replicas", |it| {
+        let before = it.before("partition");
+        it.targets().contains(&&Value::Null)
+            && before["isr"].list().iter().all(|id| before["addingReplicas"].list().contains(id))
+    }),
+    rule("If AlterPartitionReassignments repeats a partition", |it| {
+        it.targets().len() > 1 && it.is_written_once()
+    }),
+    rule("ElectLeaders changes a repeated partition once", |it| {
+        it.is(ElectLeaders) && it.is_written_once()
+    }),
+    rule("In AssignReplicasToDirs the last entry wins", |it| {
+        it.is(AssignReplicasToDirs) && it.is_written_once()
+    }),
+    rule("An AlterPartition entry for a partition that the same request has changed", |it| {
+        let is_repeated = |name| matches!(it.body().all(name)[..], [one, two] if one == two);
+        it.is(AlterPartition)
+            && is_repeated("topicId")
+            && is_repeated("partitionIndex")
+            && it.quorate.codes.contains(&95)
+    }),
+    rule("ListPartitionReassignments lists each partition once", |it| {
+        let [java, quorate] =
+            [it.java, it.quorate].map(|outcome| {
+                let topics = outcome.response["topics"].list().iter();
+                Vec::from_iter(topics.flat_map(|topic| {
+                    topic["partitions"].list().iter().map(|it| (&topic["name"], it))
+                }))
+            });
+        it.is(ListPartitionReassignments)
+            && it.at.path.contains(&"topics")
+            && java.iter().all(|it| quorate.contains(it))
+            && quorate.iter().all(|it| java.contains(it))
+    }),
+    rule("Errors of AddRaftVoter, RemoveRaftVoter and DescribeQuorum have other messages", |it| {
+        let codes: &[i64] = match it.call.api {
+            AddRaftVoter | RemoveRaftVoter => &[35, 42, 104, 126, 127],
+            DescribeQuorum => &[3],
+            _ => &[],
+        };
+        codes.iter().any(|&code| it.is_message_of(code))
+    }),
+    rule("UpdateRaftVoter does not name the leader to a node of another cluster", |it| {
+        it.is(UpdateRaftVoter) && it.field() == "currentLeader" && it.is_rejected(104)
+    }),
+    rule("FetchSnapshot reports the error of its partition", |it| {
+        it.is(FetchSnapshot)
+            && it.java.codes == [-1]
+            && matches!(it.quorate.codes[..], [0, 3 | 74 | 75 | 98])
+    }),
+    redundant("It writes no NoOpRecord", |it| {
+        it.at.path == ["records", "NoOp"]
+            && it.body().all("feature").iter().any(|it| *it == "kraft.version")
+    }),
+    rule("If several brokers or controllers lack support for a level", |it| {
+        let [java, quorate] =
+            [it.at.java, it.at.quorate].map(|it| it.text().split_once(". Broker "));
+        it.is_message_of(95)
+            && java.zip(quorate).is_some_and(|(java, quorate)| {
+                java.0 == quorate.0 && quorate.1.get(..2) < java.1.get(..2)
+            })
+    }),
+    rule("A request that is both denied and malformed", |it| {
+        (it.is(CreateAcls) || it.is(DeleteAcls))
+            && it.java.response["envelope"]["errorCode"] == 35
+            && it.is_rejected(31)
+    }),
+    rule("A failed ElectLeaders v0 request for all partitions", |it| {
+        it.is(ElectLeaders)
+            && it.call.version == 0
+            && it.body()["topicPartitions"].is_null()
+            && it.java.codes.is_empty()
+            && it.java.records.is_empty()
+            && it.is_rejected(35)
+    }),
+    rule("One that both adds and removes a replica completes too", |it| {
+        let adding = it.after(0, "addingReplicas").list();
+        it.after(0, "removingReplicas").list().iter().any(|id| adding.contains(id))
+            && it.after(1, "addingReplicas").list().is_empty()
+    }),
+    rule("If one heartbeat reports a failed directory and changes the broker's state", |it| {
+        let changes_state =
+            |it: &Value| it["fenced"].is_number() || it["inControlledShutdown"] == 1;
+        let failed = &it.body()["offlineLogDirs"][0];
+        it.before("partition")["directories"].list().contains(failed)
+            && it.java.records.iter().any(changes_state)
+    }),
+    redundant("The directory is recorded first", |it| {
+        let [java, quorate] = [it.java, it.quorate].map(|outcome| {
+            Vec::from_iter(outcome.records.iter().filter(|it| it["brokerId"].is_number()))
+        });
+        // Java also fences a fenced broker again.
+        let is_repeated = |record: &Value| record["fenced"] == 1 && it.sender()["fenced"] == true;
+        it.body()["offlineLogDirs"].is_array()
+            && it.before("broker").is_object()
+            && java.iter().all(|it| quorate.contains(it) || is_repeated(it))
+            && quorate.iter().all(|it| java.contains(it))
+    }),
+    rule("Kafka forgets a broker's offset whenever its registration changes", |it| {
+        let is_awaited = |it: &&Value| {
+            it["fenced"] == false
+                && it["inControlledShutdown"] == false
+                && it["hasReported"] != true
+        };
+        it.sender()["inControlledShutdown"] == true
+            && it.both_succeed()
+            && it.java.response["shouldShutDown"] == false
+            && it.quorate.response["shouldShutDown"] == true
+            && it.state.all("broker").iter().any(is_awaited)
+    }),
+    rule("reports success only if its leader changed", |it| {
+        let [java, quorate] = it.at.parents;
+        let keeps_leader = |record: &Value| {
+            record["partitionId"] == java["partitionId"]
+                && record
+                    .get("leader")
+                    .is_none_or(|id| *id == it.state.get(&entity(record))["leader"])
+        };
+        it.is(ElectLeaders)
+            && java["errorCode"] == 0
+            && [80, 83].contains(&quorate["errorCode"].int())
+            && it.java.records.iter().any(keeps_leader)
+    }),
+    rule("CreatePartitions takes the replication factor from partition 0", |it| {
+        let name = match it.at.path[..] {
+            ["records", entity, ..] => entity.split([':', ' ']).nth(2).unwrap_or_default(),
+            _ => it.at.parents[0]["name"].text(),
+        };
+        let partitions = it.state.all(&format!("partition @topic:{name} "));
+        let factor = |it: &Value| it["replicas"].list().len();
+        it.is(CreatePartitions) && partitions.iter().any(|it| factor(it) != factor(partitions[0]))
+    }),
+    rule(
+        "Enabling or disabling that feature keeps the candidates of a leaderless partition",
+        |it| {
+            let before = it.before("partition");
+            let is_enabled = it.state.get("feature eligible.leader.replicas.version").is_object();
+            before["leader"] == -1 && before["isr"].list().is_empty() != is_enabled
+        },
+    ),
+    rule("A reassignment does not complete while all remaining in-sync replicas", |it| {
+        let is_moving = |side| {
+            ["addingReplicas", "removingReplicas"]
+                .iter()
+                .any(|field| !it.after(side, field).list().is_empty())
+        };
+        is_moving(1) && !is_moving(0) && it.after(0, "leader") == -1
+    }),
+    rule(
+        "A replica that is assigned to an offline directory leaves the ISR in the same record",
+        |it| {
+            it.is(AssignReplicasToDirs)
+                && it.at.java.list().len() > 1
+                && it.at.java[0].is_object()
+                && it.at.quorate.list().len() == 1
+                && it.differs_only_in("partition", &[])
+        },
+    ),
+    rule("and its shutdown triggers no election", |it| {
+        it.sender()["fenced"] == true
+            && it.body()["wantShutDown"] == true
+            && it.at.quorate.is_null()
+            && it.before("partition")["leader"] == -1
+            && it.before("partition")["isr"][0] == it.body()["brokerId"]
+    }),
+];
+
+/// One differing field, with its request and the metadata before that request.
+pub(super) struct Case<'a> {
+    pub call: &'a Call,
+    pub state: &'a State,
+    pub java: &'a Outcome,
+    pub quorate: &'a Outcome,
+    pub at: &'a Difference<'a>,
+}
+
+impl Case<'_> {
+    fn is(&self, api: ApiKey) -> bool {
+        self.call.api == api
+    }
+
+    fn body(&self) -> &Value {
+        &self.call.body
+    }
+
+    fn field(&self) -> &str {
+        self.at.path.last().unwrap_or(&"")
+    }
+
+    fn both_succeed(&self) -> bool {
+        self.java.codes == [0] && self.quorate.codes == [0]
+    }
+
+    /// The registration of the broker that sent the request.
+    fn sender(&self) -> &Value {
+        self.state.broker(self.body()["brokerId"].int())
+    }
+
+    /// A field of the differing entity after Java's records (0) or Quorate's (1).
+    fn after(&self, side: usize, field: &str) -> &Value {
+        let before = self.before("");
+        let records = [self.java, self.quorate][side].records.iter().rev();
+        let mut own = records.filter(|it| before.is_object() && entity(it) == entity(before));
+        own.find_map(|it| it.get(field)).unwrap_or(&before[field])
+    }
+
+    /// The reassignment targets of the differing partition. Null cancels.
+    fn targets(&self) -> Vec<&Value> {
+        let partition = self.before("partition");
+        let name = partition["topicId"].text().strip_prefix("@topic:");
+        let topics = self.body()["topics"].list().iter().filter(|it| it["name"].as_str() == name);
+        let entries = topics.flat_map(|it| it["partitions"].list());
+        entries
+            .filter(|it| it["partitionIndex"] == partition["partitionId"])
+            .filter_map(|it| it.get("replicas"))
+            .collect()
+    }
+
+    /// Whether Java wrote several copies of Quorate's only record for a partition.
+    fn is_written_once(&self) -> bool {
+        let copies = self.at.java.list();
+        self.before("partition").is_object()
+            && copies.len() > 1
+            && copies.chunks(1).all(|it| it == self.at.quorate.list())
+    }
+
+    /// Whether both controllers leave the entity with the same values in all but these fields.
+    fn differs_only_in(&self, kind: &str, except: &[&str]) -> bool {
+        let records = self.java.records.iter().chain(&self.quorate.records);
+        let mut fields = records.filter_map(Value::as_object).flat_map(|it| it.keys());
+        self.before(kind).is_object()
+            && self.field() != "version"
+            && fields.all(|it| {
+                it == "type"
+                    || it == "version"
+                    || except.contains(&it.as_str())
+                    || self.after(0, it) == self.after(1, it)
+            })
+    }
+
+    /// Whether both controllers give this error code, with different messages.
+    fn is_message_of(&self, code: i64) -> bool {
+        self.field() == "errorMessage"
+            && self
+                .at
+                .parents
+                .iter()
+                .all(|it| it["errorCode"] == code && it["errorMessage"].is_string())
+    }
+
+    /// Whether Quorate failed the request with this code and wrote nothing.
+    fn is_rejected(&self, code: i64) -> bool {
+        self.quorate.codes == [code] && self.quorate.records.is_empty() && self.quorate.is_active
+    }
+
+    /// The entity whose records differ, or null if it is of another kind.
+    fn before(&self, kind: &str) -> &Value {
+        match self.at.path[..] {
+            ["records", entity, ..] if entity.starts_with(kind) => self.state.get(entity),
+            _ => &Value::Null,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reference_lists_every_deliberate_difference() {
+        let page = crate::step::root().join("docs/reference/controller.md");
+        let page = std::fs::read_to_string(page).unwrap();
+        let page = page.split_whitespace().collect::<Vec<_>>().join(" ");
+        for text in RULES.iter().map(|rule| rule.text).chain([RESULT_ORDER]) {
+            assert!(page.contains(text), "{text}");
+        }
+    }
+}
