@@ -77,7 +77,14 @@ impl StandardAuthorizer {
             Some(Rule::Cluster(operation))
                 if !self.allows(client, operation, Resource::Cluster) =>
             {
-                let message = format!("Request {name} needs {} permission.", operation.name());
+                let message = match client.api {
+                    ApiKey::AlterClientQuotas
+                    | ApiKey::ControllerRegistration
+                    | ApiKey::DescribeQuorum
+                    | ApiKey::AddRaftVoter
+                    | ApiKey::RemoveRaftVoter => "Cluster authorization failed.".to_owned(),
+                    _ => format!("Request {name} needs {} permission.", operation.name()),
+                };
                 Err(ApiError::new(code::CLUSTER_AUTHORIZATION_FAILED, message))
             }
             Some(Rule::Cluster(_) | Rule::InHandler) => Ok(()),

@@ -30,7 +30,7 @@ pub(crate) fn register(
     request: &ControllerRegistrationRequest,
 ) -> Result<ControllerRegistrationResponse, ApiError> {
     if !turn.metadata_version().supports_controller_registration() {
-        let message = "The current MetadataVersion is too old to support controller registrations.";
+        let message = "The version of API is not supported.";
         return Err(ApiError::new(code::UNSUPPORTED_VERSION, message));
     }
     check_registration(request).map_err(|text| ApiError::new(code::INVALID_REGISTRATION, text))?;

@@ -3,6 +3,8 @@
 //! These are built from the encoded request, one entry at a time, so that a request that is too
 //! large to decode still gets an error code for each entry.
 
+use std::collections::BTreeSet;
+
 use bytes::{Bytes, BytesMut};
 use quorate_driver::service::ServiceRequest;
 use quorate_wire::codec::{Ctx, Reader, Wire, Writer};
@@ -13,6 +15,9 @@ use crate::request::{Api, decode};
 
 /// The memory limit for the arrays inside one entry.
 const MAX_ENTRY_BYTES: usize = 64 << 20;
+
+/// The largest ListPartitionReassignments request that an error response repeats.
+const MAX_REPEATED_BYTES: usize = 64 << 10;
 
 /// Implements [`Api`] for responses with a top-level error code and, optionally, a message.
 macro_rules! top_level {
@@ -40,10 +45,6 @@ top_level! {
     RenewDelegationTokenRequest => RenewDelegationTokenResponse;
     ExpireDelegationTokenRequest => ExpireDelegationTokenResponse;
     DescribeDelegationTokenRequest => DescribeDelegationTokenResponse;
-    // `kafka-topics --describe` names every topic of the cluster.
-    ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse with error_message
-        up to 128 << 20;
-    DescribeUserScramCredentialsRequest => DescribeUserScramCredentialsResponse with error_message;
     DescribeQuorumRequest => DescribeQuorumResponse with error_message;
     // A broker sends all its pending changes in one request, and never splits it.
     AlterPartitionRequest => AlterPartitionResponse up to 128 << 20;
@@ -97,9 +98,77 @@ per_entry! {
             resource_type: resource_type, resource_name: resource_name
         };
     AlterClientQuotasRequest: QuotaAlteration => QuotaAlterationResult { entity: entity };
-    AlterUserScramCredentialsRequest:
-        ScramCredentialDeletion => AlterUserScramCredentialsResult { user: name },
-        ScramCredentialUpsertion => AlterUserScramCredentialsResult { user: name };
+}
+
+impl Api for AlterUserScramCredentialsRequest {
+    /// Each user gets one result, unless the request is too large to decode.
+    fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option<Bytes> {
+        let result = |user, error_code, error_message| AlterUserScramCredentialsResult {
+            user,
+            error_code,
+            error_message,
+            ..Default::default()
+        };
+        let Ok(Self { deletions, upsertions, .. }) = decode(request) else {
+            let mut results = Results::new::<Self>(request, error);
+            results.add(|it: ScramCredentialDeletion, code, text| result(it.name, code, text))?;
+            results.add(|it: ScramCredentialUpsertion, code, text| result(it.name, code, text))?;
+            return results.finish::<Self>(request);
+        };
+        let mut users: BTreeSet<_> = deletions.into_iter().map(|it| it.name).collect();
+        users.extend(upsertions.into_iter().map(|it| it.name));
+        let (mut response, mut count) = (AlterUserScramCredentialsResponse::default(), 0);
+        for user in users {
+            response.results.push(result(user, error.code, next_message(error, &mut count)));
+        }
+        request.response_format().encode(&response).ok()
+    }
+}
+
+impl Api for DescribeUserScramCredentialsRequest {
+    /// As in Kafka, the results do not name their users.
+    fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option<Bytes> {
+        let users = decode::<Self>(request).ok().and_then(|request| request.users);
+        let mut count = 0;
+        let results = users.iter().flatten().map(|_| DescribeUserScramCredentialsResult {
+            error_code: error.code,
+            error_message: next_message(error, &mut count),
+            ..Default::default()
+        });
+        let response = DescribeUserScramCredentialsResponse {
+            error_code: error.code,
+            error_message: error.message.clone(),
+            results: results.collect(),
+            ..Default::default()
+        };
+        request.response_format().encode(&response).ok()
+    }
+}
+
+impl Api for ListPartitionReassignmentsRequest {
+    /// `kafka-topics --describe` names every topic of the cluster.
+    const MAX_DECODED_BYTES: usize = 128 << 20;
+
+    /// Kafka repeats the requested partitions. Clients ignore them, so a large request gets none.
+    fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option<Bytes> {
+        let small = Some(request).filter(|it| it.body().len() <= MAX_REPEATED_BYTES);
+        let topics = small.and_then(|it| decode::<Self>(it).ok()?.topics).unwrap_or_default();
+        let topics = topics.into_iter().map(|topic| {
+            let entry = |partition_index| OngoingPartitionReassignment {
+                partition_index,
+                ..Default::default()
+            };
+            let partitions = topic.partition_indexes.into_iter().map(entry).collect();
+            OngoingTopicReassignment { name: topic.name, partitions, ..Default::default() }
+        });
+        let response = ListPartitionReassignmentsResponse {
+            error_code: error.code,
+            error_message: error.message.clone(),
+            topics: topics.collect(),
+            ..Default::default()
+        };
+        request.response_format().encode(&response).ok()
+    }
 }
 
 impl Api for DeleteTopicsRequest {
@@ -123,6 +192,7 @@ impl Api for ElectLeadersRequest {
 
     fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option<Bytes> {
         let topics = decode::<Self>(request).ok().and_then(|request| request.topic_partitions);
+        let has_list = topics.is_some();
         let mut response = ElectLeadersResponse::default();
         let mut count = 0;
         for ElectLeadersTopic { topic, partitions, .. } in topics.into_iter().flatten() {
@@ -136,9 +206,9 @@ impl Api for ElectLeadersRequest {
             let result = ReplicaElectionResult { topic, partition_result, ..Default::default() };
             response.replica_election_results.push(result);
         }
-        // Version 0 has no such field. If no partition carries the error either, the response does
-        // not encode and the connection is closed, which avoids reporting success.
-        if request.version() >= 1 || count == 0 {
+        // Version 0 has no such field. Without a list of partitions to carry the error, the response
+        // does not encode and the connection is closed, which avoids reporting success.
+        if request.version() >= 1 || !has_list {
             response.error_code = error.code;
         }
         request.response_format().encode(&response).ok()

@@ -41,7 +41,7 @@ pub(crate) fn heartbeat(
     if !broker.is_fenced() {
         if !has_storage {
             brokers.removals.fence(id, FenceReason::NoDirectories);
-        } else if request.want_fence {
+        } else if request.want_fence && !broker.in_controlled_shutdown() {
             brokers.removals.fence(id, FenceReason::Requested);
         } else if is_stopping {
             brokers.continue_shutdown(turn, request)?;

@@ -21,6 +21,11 @@ use crate::turn::Turn;
 /// The memory limit of a response. A few bytes of a request can ask for hundreds of configs.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
+/// Kafka's standard message of INVALID_REQUEST.
+const MALFORMED: &str = "This most likely occurs because of a request being malformed by the \
+    client library or the message was sent to an incompatible broker. See the broker logs for \
+    more details.";
+
 /// Handles DescribeConfigs.
 pub(crate) fn describe(turn: &mut Turn<'_, '_>, responder: Responder<DescribeConfigsRequest>) {
     let result = turn.check_readable().and_then(|()| {
@@ -50,9 +55,8 @@ impl Describer<'_> {
         let (mut results, mut denied, mut bytes) = (Vec::new(), Vec::new(), 0);
         for resource in &self.request.resources {
             let (resource_type, name) = (resource.resource_type, resource.resource_name.as_str());
-            let kind = ResourceType::from_code(resource_type).ok_or_else(|| {
-                invalid_request(format!("Unexpected resource type UNKNOWN for resource {name}"))
-            })?;
+            let kind =
+                ResourceType::from_code(resource_type).ok_or_else(|| invalid_request(MALFORMED))?;
             let (target, resource_name) = (Target { kind, name }, name.to_owned());
             let mut result =
                 DescribeConfigsResult { resource_type, resource_name, ..Default::default() };

@@ -4,6 +4,7 @@ mod acls;
 mod authorization;
 mod configs;
 mod credentials;
+mod failures;
 mod quotas;
 
 use std::net::IpAddr;

@@ -115,3 +115,12 @@ fn a_broker_without_leaderships_shuts_down_at_once() {
     cluster.start(2, true);
     assert!(!cluster.is_fenced(2));
 }
+
+#[test]
+fn asking_to_be_fenced_does_not_shorten_a_controlled_shutdown() {
+    let mut cluster = Cluster::new();
+    cluster.create(1, vec![partition(&[1, 2], &[1, 2])]);
+    assert!(!may_shut_down(&mut cluster, 1));
+    let response = cluster.beat(1, |it| (it.want_fence, it.want_shut_down) = (true, true));
+    assert!(!response.is_fenced && !response.should_shut_down);
+}
