@@ -360,7 +360,7 @@ pub(crate) fn error_message(error: ErrorCode) -> &'static str {
     match error {
         ErrorCode::NONE => "",
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "Cluster authorization failed.",
-        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "this node does not host the topic-partition",
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "This server does not host this topic-partition.",
         ErrorCode::NOT_LEADER_OR_FOLLOWER => "this node does not lead the metadata quorum",
         ErrorCode::BROKER_NOT_AVAILABLE => "this node is shutting down",
         ErrorCode::INCONSISTENT_CLUSTER_ID => "this node belongs to another cluster",

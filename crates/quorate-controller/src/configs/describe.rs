@@ -182,7 +182,8 @@ impl Describer<'_> {
         };
         let own = self.metadata.config(target.kind as i8, target.name, name);
         let default = entry.default.filter(|_| !entry.is_internal);
-        let value = entry.normalize(own.or(inherited.as_deref()).or(default)?);
+        let text = own.or(inherited.as_deref()).or(default)?;
+        let value = if entry.is_internal { text.to_owned() } else { entry.normalize(text) };
 
         let mut synonyms = Vec::from_iter(own.map(|_| (name, value.as_str(), source)));
         match (broker_key, target.kind) {

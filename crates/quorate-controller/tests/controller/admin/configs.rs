@@ -59,6 +59,17 @@ fn with_topic() -> Harness {
 }
 
 #[test]
+fn an_internal_config_is_described_as_it_was_written() {
+    let mut h = cluster();
+    for (key, shown) in
+        [("share.assignor.offload.enable", "TRUE"), ("share.renew.acknowledge.enable", "true")]
+    {
+        assert_eq!(alter(&mut h, 32, "g", &[&format!("{key}=TRUE")]), "0");
+        assert_starts(&describe(&mut h, 32, "g", key).unwrap(), shown);
+    }
+}
+
+#[test]
 fn groups_and_subscriptions_are_validated_as_by_kafka() {
     let mut h = cluster();
     let lines = include_str!("../../../../../testdata/configs/4.4.0.tsv").lines();
