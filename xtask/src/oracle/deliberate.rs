@@ -12,6 +12,7 @@ use super::state::{State, entity};
 pub(super) const RESULT_ORDER: &str = "Results can be in another order";
 
 const ELR: &str = "eligibleLeaderReplicas";
+const LEADERSHIP: &[&str] = &["leader", "isr", "leaderRecoveryState", ELR, "lastKnownElr"];
 
 pub(super) struct Rule {
     /// A quotation from the reference.
@@ -45,9 +46,6 @@ const RULES: &[Rule] = &[
     }),
     rule("The message of CLUSTER_AUTHORIZATION_FAILED names the API", |it| {
         it.is_message_of(31) && it.at.java.text().starts_with("Request ")
-    }),
-    rule("The messages of POLICY_VIOLATION end with the limit", |it| {
-        it.is_message_of(44) && it.at.quorate.text().starts_with(it.at.java.text())
     }),
     redundant("A fenced broker gets no second fencing record", |it| {
         it.before("broker")["fenced"] == true
@@ -85,7 +83,7 @@ const RULES: &[Rule] = &[
         let mut cordoned =
             it.body()["cordonedLogDirs"].list().iter().chain(it.sender()["cordonedLogDirs"].list());
         it.is(BrokerHeartbeat)
-            && it.differs_only_in("broker", &["cordonedLogDirs", "fenced"])
+            && it.differs_only_in("broker", &["cordonedLogDirs"])
             && !cordoned.all(is_online)
     }),
     rule("a resent registration keeps the cordoned ones", |it| {
@@ -96,7 +94,9 @@ const RULES: &[Rule] = &[
             && *it.after(1, "cordonedLogDirs") == it.sender()["cordonedLogDirs"]
     }),
     rule("Permission to shut down ends the session", |it| {
-        it.sender()["hasStopped"] == true && it.java.codes == [101]
+        it.sender()["hasStopped"] == true
+            && it.java.codes == [101]
+            && matches!(it.quorate.codes[..], [0 | 35 | 102 | 119])
     }),
     rule("A delayed heartbeat cannot unfence a broker after that", |it| {
         (it.sender()["hasStopped"] == true || it.sender()["inControlledShutdown"] == true)
@@ -125,11 +125,16 @@ const RULES: &[Rule] = &[
         let before = it.before("partition");
         let keeps_all =
             |target: &&Value| before["replicas"].list().iter().all(|id| target.list().contains(id));
-        !before["removingReplicas"].list().is_empty() && it.targets().iter().any(keeps_all)
+        !before["removingReplicas"].list().is_empty()
+            && it.targets().iter().any(keeps_all)
+            && it.targets().contains(&it.after(1, "replicas"))
+            && it.after(1, "removingReplicas").list().is_empty()
     }),
     rule("Cancelling a reassignment whose ISR has only added replicas", |it| {
         let before = it.before("partition");
         it.targets().contains(&&Value::Null)
+            && it.differs_only_in("partition", LEADERSHIP)
+            && it.has_safe_leader()
             && before["isr"].list().iter().all(|id| before["addingReplicas"].list().contains(id))
     }),
     rule("If AlterPartitionReassignments repeats a partition", |it| {
@@ -161,13 +166,9 @@ const RULES: &[Rule] = &[
             && java.iter().all(|it| quorate.contains(it))
             && quorate.iter().all(|it| java.contains(it))
     }),
-    rule("Errors of AddRaftVoter, RemoveRaftVoter and DescribeQuorum have other messages", |it| {
-        let codes: &[i64] = match it.call.api {
-            AddRaftVoter | RemoveRaftVoter => &[35, 42, 104, 126, 127],
-            DescribeQuorum => &[3],
-            _ => &[],
-        };
-        codes.iter().any(|&code| it.is_message_of(code))
+    rule("Errors of AddRaftVoter and RemoveRaftVoter have other messages", |it| {
+        (it.is(AddRaftVoter) || it.is(RemoveRaftVoter))
+            && [35, 42, 104, 126, 127].into_iter().any(|code| it.is_message_of(code))
     }),
     rule("UpdateRaftVoter does not name the leader to a node of another cluster", |it| {
         it.is(UpdateRaftVoter) && it.field() == "currentLeader" && it.is_rejected(104)
@@ -213,6 +214,8 @@ const RULES: &[Rule] = &[
         let failed = &it.body()["offlineLogDirs"][0];
         it.before("partition")["directories"].list().contains(failed)
             && it.java.records.iter().any(changes_state)
+            && it.after(1, "leader") != &it.body()["brokerId"]
+            && it.has_safe_leader()
     }),
     redundant("The directory is recorded first", |it| {
         let [java, quorate] = [it.java, it.quorate].map(|outcome| {
@@ -257,14 +260,24 @@ const RULES: &[Rule] = &[
         };
         let partitions = it.state.all(&format!("partition @topic:{name} "));
         let factor = |it: &Value| it["replicas"].list().len();
-        it.is(CreatePartitions) && partitions.iter().any(|it| factor(it) != factor(partitions[0]))
+        it.is(CreatePartitions)
+            && partitions.iter().any(|it| factor(it) != factor(partitions[0]))
+            && it.quorate.records.iter().all(|new| {
+                new["topicId"] != partitions[0]["topicId"] || factor(new) == factor(partitions[0])
+            })
+            && [it.java, it.quorate]
+                .iter()
+                .any(|it| it.codes.contains(&38) || it.codes.contains(&39))
     }),
     rule(
         "Enabling or disabling that feature keeps the candidates of a leaderless partition",
         |it| {
             let before = it.before("partition");
             let is_enabled = it.state.get("feature eligible.leader.replicas.version").is_object();
-            before["leader"] == -1 && before["isr"].list().is_empty() != is_enabled
+            it.differs_only_in("partition", LEADERSHIP)
+                && it.has_safe_leader()
+                && before["leader"] == -1
+                && before["isr"].list().is_empty() != is_enabled
         },
     ),
     rule("A reassignment does not complete while all remaining in-sync replicas", |it| {
@@ -291,6 +304,13 @@ const RULES: &[Rule] = &[
             && it.at.quorate.is_null()
             && it.before("partition")["leader"] == -1
             && it.before("partition")["isr"][0] == it.body()["brokerId"]
+    }),
+    rule("A newly failed directory delays it by one heartbeat", |it| {
+        it.sender()["inControlledShutdown"] == true
+            && it.both_succeed()
+            && it.sender()["logDirs"].list().contains(&it.body()["offlineLogDirs"][0])
+            && it.java.response["shouldShutDown"] == true
+            && it.quorate.response["shouldShutDown"] == false
     }),
 ];
 
@@ -358,13 +378,24 @@ impl Case<'_> {
         let records = self.java.records.iter().chain(&self.quorate.records);
         let mut fields = records.filter_map(Value::as_object).flat_map(|it| it.keys());
         self.before(kind).is_object()
+            && self.at.path[0] == "records"
             && self.field() != "version"
             && fields.all(|it| {
                 it == "type"
                     || it == "version"
                     || except.contains(&it.as_str())
                     || self.after(0, it) == self.after(1, it)
+                    || (it == "fenced" && self.after(0, it) == 1 && self.after(1, it) == true)
             })
+    }
+
+    /// Whether Quorate's leader, if any, has all committed messages or is marked as recovering.
+    fn has_safe_leader(&self) -> bool {
+        let (before, leader) = (self.before("partition"), self.after(1, "leader"));
+        let is_complete = ["isr", ELR].iter().any(|field| before[field].list().contains(leader));
+        *leader == -1
+            || self.after(1, "isr").list().contains(leader)
+                && (is_complete || self.after(1, "leaderRecoveryState") == 1)
     }
 
     /// Whether both controllers give this error code, with different messages.
@@ -382,10 +413,21 @@ impl Case<'_> {
         self.quorate.codes == [code] && self.quorate.records.is_empty() && self.quorate.is_active
     }
 
-    /// The entity whose records differ, or null if it is of another kind.
+    /// The entity whose records or results differ, or null if it is of another kind.
     fn before(&self, kind: &str) -> &Value {
         match self.at.path[..] {
             ["records", entity, ..] if entity.starts_with(kind) => self.state.get(entity),
+            ["response", "topics", "partitions", _] if self.is(AlterPartition) => {
+                let index = &self.at.parents[1]["partitionIndex"];
+                let mut topics = self.quorate.response["topics"].list().iter();
+                let topic = topics.find(|it| it["partitions"].list().contains(self.at.parents[1]));
+                let topic = topic.map_or("", |it| it["topicId"].text());
+                if "partition".starts_with(kind) {
+                    self.state.get(&format!("partition {topic} {index}"))
+                } else {
+                    &Value::Null
+                }
+            }
             _ => &Value::Null,
         }
     }
