@@ -113,6 +113,16 @@ impl Scene<'_> {
             let epochs = crate::epoch_checkpoint::read(fs, &log_dir()).unwrap().unwrap();
             assert!(epochs.iter().all(|(_, at)| *at >= self.snapshot.offset), "{what}: {epochs:?}");
         }
+        if !self.installs {
+            // Recovery drops a gap below the snapshot, so look at the files first, as Kafka would.
+            let found = crate::read_log(fs, &log_dir()).unwrap().map_while(Result::ok);
+            let ranges = found.map(|found| (found.batch.base().0, found.batch.end().0));
+            let run = ranges.reduce(|run, next| if next.0 == run.1 { next } else { run });
+            assert!(
+                run.unwrap().0 >= self.log.last().unwrap().base.0,
+                "{what}: a gap after {run:?}"
+            );
+        }
         let opened = open_mem(fs).unwrap_or_else(|error| panic!("{what}: {error}"));
         assert_eq!(opened.store.repair(), None, "{what}: a crash is not damage");
         let (start, end) = (opened.log_start, opened.log_end);
