@@ -73,7 +73,7 @@ fn a_replaced_volume_joins_a_dynamic_quorum_as_an_observer() {
     cluster.end(3, End::Kill).unwrap();
     let mut command = entry_point(&cluster, 3, &voters);
     let node = cluster.node_mut(3).unwrap();
-    command.env("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", node.endpoint().to_string());
+    command.env("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", node.endpoint());
     fs::remove_dir_all(node.data()).unwrap();
     fs::write(node.log(), "").unwrap();
     node.start_with(|name, _, log| Process::start(name, &mut command, log)).unwrap();
