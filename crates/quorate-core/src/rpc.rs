@@ -311,7 +311,7 @@ impl Replica {
         }
     }
 
-    /// What an answer's error, epoch and leader mean to any replica.
+    /// Handles the error, epoch and leader of a response, in any role.
     ///
     /// Differs from Kafka, which stops at contradictions and at INVALID_REQUEST, and asks again at once when an
     /// answer brings nothing new: here all of these are followed by a backoff.

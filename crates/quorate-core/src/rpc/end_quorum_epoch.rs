@@ -113,7 +113,7 @@ impl Replica {
 }
 
 /// How long a voter waits before it campaigns: nothing for the first, ever longer for those after it, the
-/// maximum for whoever is not on a list that has names.
+/// maximum for a voter that a non-empty list omits.
 fn succession_delay(preferred: &[ReplicaKey], me: ReplicaKey, max: Duration) -> Duration {
     if preferred.is_empty() {
         return Duration::ZERO;

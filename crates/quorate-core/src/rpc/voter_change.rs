@@ -58,7 +58,7 @@ impl Replica {
         })
     }
 
-    /// What comes before every addition and removal, in Kafka's order.
+    /// Runs the checks that precede every voter addition and removal, in Kafka's order.
     pub(crate) fn check_change(&self) -> Result<(), Changed> {
         let high_watermark = self.check_may_change()?;
         if !self.voters.kraft_version().is_reconfigurable() {

@@ -1,4 +1,4 @@
-//! What stops or misleads a Java controller: Quorate never sends it, and a fake peer that
+//! Input that stops or misleads a Java controller: Quorate never sends it, and a fake peer that
 //! sends it to Quorate gets an error, a closed connection or a line of the log. No state is taken over, nobody loops,
 //! and whoever is not asked goes on.
 

@@ -1,4 +1,4 @@
-//! What is odd and comes from every Java peer: it gets an ordinary
+//! Unusual input that every Java peer sends: it gets an ordinary
 //! answer.
 
 use std::time::Duration;
