@@ -7,12 +7,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::watch::{RETRY_INTERVAL, Watch};
-use crate::{Endpoint, QuorumDescription, Result, Survey, Voters};
+use crate::{Connector, Endpoint, QuorumDescription, Result, Survey, Voters};
 
 /// A client of a quorum. Cheap to clone; it holds no socket between operations.
 #[derive(Clone)]
 pub struct Admin {
     pub(crate) bootstrap: Arc<[Endpoint]>,
+    pub(crate) connector: Connector,
     pub(crate) timeout: Duration,
     pub(crate) progress: Arc<dyn Fn(Progress<'_>) + Send + Sync>,
     last_controller: Arc<Mutex<Option<Endpoint>>>,
@@ -33,6 +34,7 @@ impl Admin {
     pub fn new(bootstrap: impl IntoIterator<Item = Endpoint>) -> Admin {
         Admin {
             bootstrap: bootstrap.into_iter().collect(),
+            connector: Connector::plaintext(),
             timeout: Duration::from_secs(30),
             progress: Arc::new(|_| {}),
             last_controller: Arc::default(),
@@ -44,6 +46,17 @@ impl Admin {
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Admin {
         Admin { timeout, ..self }
+    }
+
+    /// Sets the security protocol and credentials of all connections. The default is PLAINTEXT.
+    #[must_use]
+    pub fn with_connector(self, connector: Connector) -> Admin {
+        Admin { connector, ..self }
+    }
+
+    /// Returns the connector, for opening a [`Connection`](crate::Connection) to one node.
+    pub fn connector(&self) -> &Connector {
+        &self.connector
     }
 
     /// Sets a callback for the progress of operations.
@@ -64,8 +77,8 @@ impl Admin {
     pub async fn describe(&self) -> Result<(Survey, Option<QuorumDescription>)> {
         let started = Instant::now();
         loop {
-            let (survey, description) = Survey::run(&self.bootstrap, None).await;
-            if description.is_none() && started.elapsed() < self.timeout {
+            let (survey, description) = Survey::run(&self.connector, &self.bootstrap, None).await;
+            if description.is_none() && !survey.is_refused() && started.elapsed() < self.timeout {
                 sleep(RETRY_INTERVAL).await;
             } else if survey.nodes.is_empty() {
                 return Err(survey.no_leader());

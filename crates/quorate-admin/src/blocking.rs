@@ -6,7 +6,7 @@ use quorate_rpc::api_versions::Versions;
 use quorate_wire::message::{DescribeReplicaResponse, Request};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::{Connection, Endpoint, ErrorKind, QuorumDescription, Result};
+use crate::{Connection, Connector, Endpoint, ErrorKind, QuorumDescription, Result};
 
 /// Runs an operation to completion on a temporary runtime.
 ///
@@ -28,8 +28,17 @@ pub struct BlockingConnection {
 impl BlockingConnection {
     /// See [`Connection::open`].
     pub fn open(endpoint: &Endpoint, timeout: Duration) -> Result<BlockingConnection> {
+        BlockingConnection::open_with(&Connector::plaintext(), endpoint, timeout)
+    }
+
+    /// See [`Connection::open_with`].
+    pub fn open_with(
+        connector: &Connector,
+        endpoint: &Endpoint,
+        timeout: Duration,
+    ) -> Result<BlockingConnection> {
         let runtime = runtime()?;
-        let connection = runtime.block_on(Connection::open(endpoint, timeout))?;
+        let connection = runtime.block_on(Connection::open_with(connector, endpoint, timeout))?;
         Ok(BlockingConnection { connection, runtime })
     }
 

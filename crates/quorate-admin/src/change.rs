@@ -16,7 +16,7 @@ use crate::controller::NOT_CONTROLLER;
 use crate::error::printable;
 use crate::quorum::Quorum;
 use crate::watch::{CommitCheck, Watch, pause};
-use crate::{Admin, Connection, Endpoint, Error, ErrorKind, Result, Voters};
+use crate::{Admin, Connection, Error, ErrorKind, Result, Voters};
 
 /// How often to look for the listeners of a new voter, which may be about to register.
 const LISTENER_ATTEMPTS: usize = 10;
@@ -195,11 +195,12 @@ impl Proposal {
 
     /// Sends the change once. Returns `None` if it was committed, otherwise the reason to retry.
     async fn attempt(&self, quorum: &Quorum, cluster_id: Option<String>) -> Result<Option<String>> {
-        let (code, message) = match self.request(&quorum.description.endpoint, cluster_id).await {
+        let (code, message) = match self.request(quorum, cluster_id).await {
             Ok((code, message)) => (code, printable(&message.unwrap_or_default())),
             Err(error) if error.kind() == ErrorKind::Unsupported => {
                 return Err(error.next("voter changes need Kafka 3.9: upgrade the controllers"));
             }
+            Err(error) if error.kind() == ErrorKind::Denied => return Err(error),
             Err(error) => return Ok(Some(error.to_string())),
         };
         let step = match ErrorCode(code) {
@@ -222,11 +223,13 @@ impl Proposal {
 
     async fn request(
         &self,
-        leader: &Endpoint,
+        quorum: &Quorum,
         cluster_id: Option<String>,
     ) -> Result<(i16, Option<String>)> {
         let client_id = if self.warnings.is_empty() { CLIENT_ID } else { FORCED_CLIENT_ID };
-        let mut connection = Connection::open_as(leader, client_id, WRITE_TIMEOUT).await?;
+        let (connector, leader) = (&quorum.survey.connector, &quorum.description.endpoint);
+        let mut connection =
+            Connection::open_as(connector, leader, client_id, WRITE_TIMEOUT).await?;
         if self.is_addition {
             let request = AddRaftVoterRequest {
                 cluster_id,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::Endpoint;
-use quorate_network::Client;
+use quorate_network::{Client, Connector};
 use quorate_rpc::api_versions::Versions;
 use quorate_wire::Uuid;
 use quorate_wire::message::{
@@ -33,21 +33,40 @@ pub async fn send<Q: Request>(
     request: &Q,
     timeout: Duration,
 ) -> Result<Q::Response> {
-    Connection::open(endpoint, timeout).await?.send(request).await
+    send_with(&Connector::plaintext(), endpoint, request, timeout).await
+}
+
+pub(crate) async fn send_with<Q: Request>(
+    connector: &Connector,
+    endpoint: &Endpoint,
+    request: &Q,
+    timeout: Duration,
+) -> Result<Q::Response> {
+    Connection::open_with(connector, endpoint, timeout).await?.send(request).await
 }
 
 impl Connection {
     /// Connects and negotiates versions. `timeout` applies to this call and to each request.
     pub async fn open(endpoint: &Endpoint, timeout: Duration) -> Result<Connection> {
-        Connection::open_as(endpoint, CLIENT_ID, timeout).await
+        Connection::open_with(&Connector::plaintext(), endpoint, timeout).await
+    }
+
+    /// Like [`Connection::open`], with the security protocol and credentials of `connector`.
+    pub async fn open_with(
+        connector: &Connector,
+        endpoint: &Endpoint,
+        timeout: Duration,
+    ) -> Result<Connection> {
+        Connection::open_as(connector, endpoint, CLIENT_ID, timeout).await
     }
 
     pub(crate) async fn open_as(
+        connector: &Connector,
         endpoint: &Endpoint,
         client_id: &str,
         timeout: Duration,
     ) -> Result<Connection> {
-        Ok(Connection(Client::connect(endpoint, client_id, timeout).await?))
+        Ok(Connection(Client::connect_with(connector, endpoint, client_id, timeout).await?))
     }
 
     /// Returns the API versions and features that the node supports.

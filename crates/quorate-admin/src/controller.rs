@@ -52,7 +52,8 @@ impl Admin {
                 },
             };
             let attempt = async {
-                let mut connection = Connection::open(&endpoint, WRITE_TIMEOUT).await?;
+                let mut connection =
+                    Connection::open_with(&self.connector, &endpoint, WRITE_TIMEOUT).await?;
                 was_sent = true;
                 lost.retain(|other| *other == endpoint);
                 lost.push(endpoint.clone());

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_network::ClientError;
+use quorate_network::{ClientError, ConnectError};
 use quorate_rpc::create_snapshot::SnapshotAnswer;
 
 /// The result of an operation.
@@ -30,6 +30,9 @@ pub enum ErrorKind {
     OutcomeUnknown,
     /// The tokio runtime for a blocking call could not be started.
     Runtime,
+    /// TLS or SASL failed, the security protocols differ, or the authorizer denied the request.
+    /// It is not retried.
+    Denied,
 }
 
 /// A failed operation. `Display` writes the message, then the next step on an indented line.
@@ -94,6 +97,15 @@ impl From<ClientError> for Error {
                 ErrorKind::Unsupported.error(error.to_string())
             }
             ClientError::Decode { .. } => ErrorKind::Protocol.error(error.to_string()),
+        }
+    }
+}
+
+impl From<ConnectError> for Error {
+    fn from(error: ConnectError) -> Error {
+        match error.is_authentication() {
+            true => ErrorKind::Denied.error(error.to_string()),
+            false => ClientError::from(error).into(),
         }
     }
 }

@@ -10,11 +10,11 @@ use quorate_core::message::{Changed, ErrorCode};
 use quorate_core::reassignment::{Step, plan};
 use quorate_rpc::alter_quorum::{request_out, response_in};
 
-use crate::connection::WRITE_TIMEOUT;
+use crate::connection::{WRITE_TIMEOUT, send_with};
 use crate::error::printable;
 use crate::quorum::Quorum;
 use crate::watch::{CommitCheck, Watch};
-use crate::{Admin, Error, ErrorKind, Result, VoterChange, Voters, join_ids, send};
+use crate::{Admin, Error, ErrorKind, Result, VoterChange, Voters, join_ids};
 
 /// The reason to poll again when the leader's view predates its election.
 const NEW_LEADER: &str = "there is a new leader";
@@ -199,7 +199,14 @@ async fn set_target(
     let target = target.map(|target| target.iter().copied().map(NodeId).collect());
     let mut request = request_out(target.as_ref());
     request.cluster_id = watch.cluster_id();
-    let outcome = match send(&quorum.description.endpoint, &request, WRITE_TIMEOUT).await {
+    let outcome = match send_with(
+        &quorum.survey.connector,
+        &quorum.description.endpoint,
+        &request,
+        WRITE_TIMEOUT,
+    )
+    .await
+    {
         Ok(response) => response_in(response),
         Err(error) if error.kind() == ErrorKind::Unsupported => {
             return Err(error.next("use `quorate quorum add` and `remove` for each step"));

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::connection::WRITE_TIMEOUT;
 use crate::watch::pause;
-use crate::{Connection, Endpoint, Error, ErrorKind, Result};
+use crate::{Connection, Connector, Endpoint, Error, ErrorKind, Result};
 
 /// The time reserved for the last response to arrive before the timeout.
 const ROUND_TRIP: Duration = Duration::from_millis(200);
@@ -42,11 +42,23 @@ pub async fn create_snapshot(
     endpoint: &Endpoint,
     timeout: Duration,
     interval: Duration,
+    progress: impl FnMut(&SnapshotAnswer, Duration),
+) -> Result<CreatedSnapshot> {
+    create_snapshot_with(&Connector::plaintext(), endpoint, timeout, interval, progress).await
+}
+
+/// Like [`create_snapshot`], with the security protocol and credentials of `connector`.
+pub async fn create_snapshot_with(
+    connector: &Connector,
+    endpoint: &Endpoint,
+    timeout: Duration,
+    interval: Duration,
     mut progress: impl FnMut(&SnapshotAnswer, Duration),
 ) -> Result<CreatedSnapshot> {
     let started = Instant::now();
     let request_timeout = interval.saturating_add(WRITE_TIMEOUT).min(timeout);
-    let mut connection = Connection::open(endpoint, request_timeout).await.map_err(advise)?;
+    let mut connection =
+        Connection::open_with(connector, endpoint, request_timeout).await.map_err(advise)?;
     let (mut awaited, mut has_waited) = (None, false);
     loop {
         let max_wait = interval.min(timeout.saturating_sub(started.elapsed() + ROUND_TRIP));
@@ -89,6 +101,7 @@ fn advise(error: Error) -> Error {
         ErrorKind::Unsupported => {
             "Kafka and older Quorate nodes only create snapshots on their own"
         }
+        ErrorKind::Denied => "check the settings in --command-config",
         _ => {
             "check --bootstrap-controller, and that a controller runs there; `quorate quorum \
              describe` shows its latest snapshot"

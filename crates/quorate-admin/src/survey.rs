@@ -4,10 +4,10 @@ use quorate_core::message::ErrorCode;
 use quorate_wire::message::{DescribeReplicaRequest, DescribeReplicaResponse, Listener};
 use tokio::task::JoinSet;
 
-use crate::connection::READ_TIMEOUT;
+use crate::connection::{READ_TIMEOUT, send_with};
 use crate::error::printable;
 use crate::findings::wrong_address;
-use crate::{Connection, Endpoint, Error, ErrorKind, QuorumDescription, send};
+use crate::{Connection, Connector, Endpoint, Error, ErrorKind, QuorumDescription};
 
 /// The most nodes contacted in one round, however many the responses name.
 const MAX_NODES: usize = 64;
@@ -23,6 +23,9 @@ pub struct Survey {
     /// The expected id and a description of each node of another cluster.
     pub(crate) foreign: Vec<(i32, String)>,
     cluster_id: Option<String>,
+    pub(crate) connector: Connector,
+    /// The first failure to authenticate, or to be authorized.
+    denial: Option<Error>,
 }
 
 /// A node that responded.
@@ -51,6 +54,8 @@ pub struct UnreachableNode {
 fn accepted(view: DescribeReplicaResponse) -> Result<DescribeReplicaResponse, Error> {
     match ErrorCode(view.error_code) {
         ErrorCode::NONE => Ok(view),
+        error @ ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(ErrorKind::Denied
+            .error(format!("DescribeReplica failed with {error}; see the node's log"))),
         error => Err(ErrorKind::Rejected
             .error(format!("DescribeReplica failed with {error}; see the node's log"))),
     }
@@ -76,10 +81,11 @@ impl Survey {
     /// Contacts the bootstrap nodes, the nodes that they report, and then the leader.
     /// Without a `cluster_id`, it is the most common one among the first nodes that report one.
     pub(crate) async fn run(
+        connector: &Connector,
         bootstrap: &[Endpoint],
         cluster_id: Option<String>,
     ) -> (Survey, Option<QuorumDescription>) {
-        let mut survey = Survey { cluster_id, ..Survey::default() };
+        let mut survey = Survey { cluster_id, connector: connector.clone(), ..Survey::default() };
         let first = bootstrap.iter().take(MAX_NODES).map(|endpoint| (None, endpoint.clone()));
         survey.contact(first.collect()).await;
         // Only the leader knows the observers, and it may be discovered in the first round.
@@ -108,11 +114,20 @@ impl Survey {
         (survey, description)
     }
 
+    /// Whether a node refused this client and none accepted it, so that a retry is pointless.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.nodes.is_empty() && self.denial.is_some()
+    }
+
     /// Explains why this survey found no leader.
     pub(crate) fn no_leader(&self) -> Error {
         if !self.nodes.is_empty() {
             let step = "`quorate quorum describe` shows each node's own view";
             return ErrorKind::NoLeader.error("there is no leader").next(step);
+        }
+        if let Some(denial) = &self.denial {
+            let step = "check the settings in --command-config, and the principal's ACLs";
+            return denial.clone().next(step);
         }
         let first = self.unreachable.first().map(|n| format!(": {}: {}", n.endpoint, n.reason));
         ErrorKind::Unreachable
@@ -128,8 +143,15 @@ impl Survey {
     async fn contact(&mut self, nodes: Vec<(Option<i32>, Endpoint)>) {
         let mut requests = JoinSet::new();
         for (index, (node, endpoint)) in nodes.into_iter().enumerate() {
+            let connector = self.connector.clone();
             requests.spawn(async move {
-                let view = send(&endpoint, &DescribeReplicaRequest::default(), READ_TIMEOUT).await;
+                let view = send_with(
+                    &connector,
+                    &endpoint,
+                    &DescribeReplicaRequest::default(),
+                    READ_TIMEOUT,
+                )
+                .await;
                 (index, node, endpoint, view.and_then(accepted))
             });
         }
@@ -154,6 +176,9 @@ impl Survey {
                 }
                 Err(error) if error.kind() != ErrorKind::Unsupported => {
                     self.add_unreachable(node, endpoint, error.message());
+                    if error.kind() == ErrorKind::Denied {
+                        self.denial.get_or_insert(error);
+                    }
                 }
                 view => self.add_reachable(endpoint, view.ok()),
             }
@@ -213,7 +238,9 @@ impl Survey {
         let mut tried: Vec<_> = self.unreachable.iter().map(|node| node.endpoint.clone()).collect();
         loop {
             let endpoint = candidates.iter().find(|endpoint| !tried.contains(endpoint))?.clone();
-            if let Ok(mut connection) = Connection::open(&endpoint, READ_TIMEOUT).await {
+            if let Ok(mut connection) =
+                Connection::open_with(&self.connector, &endpoint, READ_TIMEOUT).await
+            {
                 match connection.describe_quorum().await {
                     Ok(Some(description)) => return Some(description),
                     Ok(None) if may_know.contains(&endpoint) => {

@@ -7,7 +7,7 @@ use crate::connection::WRITE_TIMEOUT;
 use crate::controller::NOT_CONTROLLER;
 use crate::error::printable;
 use crate::watch::{CommitCheck, Watch, pause};
-use crate::{Admin, Connection, Endpoint, Error, ErrorKind, QuorumDescription, Result};
+use crate::{Admin, Connection, Connector, Endpoint, Error, ErrorKind, QuorumDescription, Result};
 
 /// The highest metadata.version that Kafka 4.0 supports.
 const NEWEST_OF_4_0: i16 = 25;
@@ -49,7 +49,7 @@ impl Admin {
                 true => {
                     Changed::refused(ErrorCode::REQUEST_TIMED_OUT, "the change is still pending")
                 }
-                false => attempt(dry_run, &description).await?,
+                false => attempt(&self.connector, dry_run, &description).await?,
             };
             changed = !dry_run;
             if outcome != Changed::DONE {
@@ -65,9 +65,13 @@ impl Admin {
 
 /// A Java leader, or one with a long fetch timeout, would record a voter that is down. In that case
 /// the request only validates, to learn of other obstacles.
-async fn attempt(dry_run: bool, description: &QuorumDescription) -> Result<Changed> {
+async fn attempt(
+    connector: &Connector,
+    dry_run: bool,
+    description: &QuorumDescription,
+) -> Result<Changed> {
     let down = description.partition.current_voters.iter().find(|v| !description.is_live(v));
-    match (request(dry_run || down.is_some(), &description.endpoint).await, down) {
+    match (request(connector, dry_run || down.is_some(), &description.endpoint).await, down) {
         (Ok(outcome), Some(voter)) if outcome == Changed::DONE => {
             let message = format!("voter {} has not fetched recently", voter.replica_id);
             Ok(Changed::refused(ErrorCode::INVALID_UPDATE_VERSION, message))
@@ -80,8 +84,8 @@ async fn attempt(dry_run: bool, description: &QuorumDescription) -> Result<Chang
     }
 }
 
-async fn request(validate_only: bool, leader: &Endpoint) -> Result<Changed> {
-    let mut connection = Connection::open(leader, WRITE_TIMEOUT).await?;
+async fn request(connector: &Connector, validate_only: bool, leader: &Endpoint) -> Result<Changed> {
+    let mut connection = Connection::open_with(connector, leader, WRITE_TIMEOUT).await?;
     // Kafka 4.0 treats kraft.version like any feature: it reports success and the voters stay
     // static.
     let levels = connection.versions().feature("metadata.version");

@@ -44,7 +44,8 @@ impl Watch {
     pub(crate) async fn poll(&mut self) -> Result<Quorum> {
         loop {
             let now = Instant::now();
-            let (survey, description) = Survey::run(&self.known, self.cluster_id()).await;
+            let (survey, description) =
+                Survey::run(&self.admin.connector, &self.known, self.cluster_id()).await;
             let Some(description) = description else {
                 self.wait(survey.no_leader()).await?;
                 continue;
@@ -87,9 +88,9 @@ impl Watch {
         self.wait(reason.next("check that a majority of the voters is running")).await
     }
 
-    /// Waits before a retry, or returns `reason` once the timeout has passed.
+    /// Waits before a retry, or returns `reason` if it is a denial or the timeout has passed.
     pub(crate) async fn wait(&mut self, reason: Error) -> Result<()> {
-        if self.started.elapsed() >= self.admin.timeout {
+        if self.started.elapsed() >= self.admin.timeout || reason.kind() == ErrorKind::Denied {
             return Err(reason);
         }
         if reason.first_line() != self.last_reason {

@@ -12,6 +12,7 @@ use quorate_wire::{DecodeError, EncodeError, Message};
 use tokio::time::{Instant, timeout_at};
 
 use crate::connection::{Connection, Failure};
+use crate::connector::{ConnectError, Connector};
 use crate::frame::with_size;
 use crate::resolver::Resolver;
 
@@ -76,12 +77,35 @@ impl Client {
         client_id: &str,
         timeout: Duration,
     ) -> Result<Client, ClientError> {
+        Ok(Client::connect_with(&Connector::plaintext(), endpoint, client_id, timeout).await?)
+    }
+
+    /// Like [`Client::connect`], with the security protocol and credentials of `connector`.
+    ///
+    /// # Errors
+    /// As [`Client::connect`], or [authentication fails](ConnectError::is_authentication).
+    pub async fn connect_with(
+        connector: &Connector,
+        endpoint: &Endpoint,
+        client_id: &str,
+        timeout: Duration,
+    ) -> Result<Client, ConnectError> {
         let resolver = Resolver::default();
         let deadline = Instant::now() + timeout;
-        let connection =
-            Connection::open(&resolver, endpoint, client_id, MAX_RESPONSE_BYTES, deadline)
-                .await
-                .map_err(|failure| unreachable(endpoint, &failure))?;
+        let connection = Connection::open(
+            connector,
+            &resolver,
+            endpoint,
+            client_id,
+            MAX_RESPONSE_BYTES,
+            deadline,
+        )
+        .await
+        .map_err(|failure| ConnectError {
+            endpoint: endpoint.clone(),
+            reason: failure.reason,
+            is_authentication: false,
+        })?;
         Ok(Client {
             endpoint: endpoint.clone(),
             client_id: client_id.to_owned(),

@@ -15,6 +15,7 @@ use quorate_rpc::client::correlation_id;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
+use crate::connector::Connector;
 use crate::frame::{FrameError, FrameReader, write_all};
 use crate::resolver::Resolver;
 use crate::stream::{Stream, plaintext};
@@ -72,6 +73,7 @@ pub(crate) struct Connection {
 impl Connection {
     /// Resolves, connects and agrees on versions, all by `deadline`.
     pub(crate) async fn open(
+        _connector: &Connector,
         resolver: &Resolver,
         endpoint: &Endpoint,
         client_id: &str,

@@ -8,6 +8,7 @@ mod admission;
 mod client;
 mod clock;
 mod connection;
+mod connector;
 mod frame;
 mod limits;
 mod listener;
@@ -20,6 +21,7 @@ mod transfer;
 mod warn;
 
 pub use client::{Client, ClientError};
+pub use connector::{ConnectError, Connector};
 pub use limits::Limits;
 pub use listener::{Incoming, Listener, ListenerConfig, Reply, SnapshotWanted};
 pub use peers::{MAX_BATCH_BYTES, PeerEvent, Peers, PeersConfig, response_max_bytes};

@@ -16,6 +16,7 @@ use tracing::{debug, info, warn};
 
 use crate::clock::now_ms;
 use crate::connection::{Connection, Failure};
+use crate::connector::Connector;
 use crate::peers::{PeerEvent, PeersConfig};
 use crate::resolver::Resolver;
 use crate::transfer::Transfer;
@@ -48,6 +49,7 @@ pub(crate) struct Peer {
     events: mpsc::Sender<PeerEvent>,
     newest: Newest,
     resolver: Resolver,
+    connector: Connector,
     progress: watch::Sender<Option<CorrelationId>>,
     transfer: Transfer,
     /// The number of the last request that was begun.
@@ -104,6 +106,7 @@ impl Peer {
         events: mpsc::Sender<PeerEvent>,
         newest: Newest,
         resolver: Resolver,
+        connector: Connector,
         progress: watch::Sender<Option<CorrelationId>>,
     ) -> Peer {
         // Only to spread reconnects: a number that differs between processes and peers.
@@ -111,6 +114,7 @@ impl Peer {
         Peer {
             to,
             resolver,
+            connector,
             progress,
             transfer: Transfer::new(config.request_timeout),
             config,
@@ -194,6 +198,7 @@ impl Peer {
                 return End::Answered(Err(trouble.last));
             }
             let open = Connection::open(
+                &self.connector,
                 &self.resolver,
                 endpoint,
                 &self.config.client_id,

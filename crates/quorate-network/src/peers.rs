@@ -15,6 +15,7 @@ use quorate_core::message::{Received, Request, Response, Unreachable};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
+use crate::connector::Connector;
 use crate::peer::{Outgoing, Peer};
 use crate::resolver::Resolver;
 
@@ -103,6 +104,7 @@ pub struct Peers {
     events: mpsc::Sender<PeerEvent>,
     slots: HashMap<NodeId, Slot>,
     resolver: Resolver,
+    connector: Connector,
     progress: watch::Sender<Option<CorrelationId>>,
     sends: u64,
 }
@@ -125,12 +127,22 @@ impl Peers {
         config: PeersConfig,
         resolver: Resolver,
     ) -> (Peers, mpsc::Receiver<PeerEvent>) {
+        Peers::with_connector(config, resolver, Connector::plaintext())
+    }
+
+    /// Like [`Peers::with_resolver`], with the security protocol and credentials of `connector`.
+    pub fn with_connector(
+        config: PeersConfig,
+        resolver: Resolver,
+        connector: Connector,
+    ) -> (Peers, mpsc::Receiver<PeerEvent>) {
         let (events, receiver) = mpsc::channel(EVENTS);
         let peers = Peers {
             config: Arc::new(config),
             events,
             slots: HashMap::new(),
             resolver,
+            connector,
             progress: watch::Sender::new(None),
             sends: 0,
         };
@@ -162,6 +174,7 @@ impl Peers {
                     self.events.clone(),
                     receiver,
                     self.resolver.clone(),
+                    self.connector.clone(),
                     self.progress.clone(),
                 );
                 let task = tokio::spawn(peer.run());

@@ -57,6 +57,7 @@ mod handle;
 mod leadership;
 mod monitor;
 mod node;
+mod security;
 mod service_link;
 mod snapshots;
 
@@ -70,4 +71,4 @@ pub use quorate_driver::{
     CommittedBatch, Directory, LeaderToken, Leadership, NotAppended, OpenError, Outcome, Retention,
     SnapshotReader, SnapshotRecords, StateMachine, conformance, random_directory_id, service,
 };
-pub use quorate_network::Resolver;
+pub use quorate_network::{Connector, Resolver};

@@ -24,6 +24,7 @@ use crate::driver::DriverThread;
 use crate::handle::Handle;
 use crate::leadership::Publisher;
 use crate::monitor::Monitor;
+use crate::security::Security;
 use crate::service_link::{Plain, ServiceLink};
 
 /// A running node.
@@ -95,7 +96,13 @@ impl Node {
 
     /// Prepares a node on a directory, for a state machine or a service.
     pub fn builder<F: FileSystem>(directory: Directory<F>, config: NodeConfig) -> NodeBuilder<F> {
-        NodeBuilder { directory, config, resolver: Resolver::default(), limits: Limits::default() }
+        NodeBuilder {
+            directory,
+            config,
+            resolver: Resolver::default(),
+            limits: Limits::default(),
+            security: Security::default(),
+        }
     }
 
     /// Returns the handle for appending to and controlling this node.
@@ -133,6 +140,7 @@ pub struct NodeBuilder<F: FileSystem> {
     config: NodeConfig,
     limits: Limits,
     resolver: Resolver,
+    pub(crate) security: Security,
 }
 
 impl<F: FileSystem> NodeBuilder<F> {
@@ -162,7 +170,7 @@ impl<F: FileSystem> NodeBuilder<F> {
     /// # Errors
     /// See [`StartError`]. The directory is closed.
     pub fn start_service(self, service: impl Service) -> Result<Node, StartError> {
-        let NodeBuilder { directory, mut config, resolver, limits } = self;
+        let NodeBuilder { directory, mut config, resolver, limits, security } = self;
         if directory.node() != config.core.node {
             return Err(StartError::OtherNode {
                 directory: directory.node(),
@@ -190,7 +198,7 @@ impl<F: FileSystem> NodeBuilder<F> {
         thread::Builder::new().name("quorate-driver".to_owned()).spawn(move || {
             // Reports the stop even if this thread panics.
             let stop = StopOnDrop(Some(stop));
-            let builder = NodeBuilder { directory, config, limits, resolver };
+            let builder = NodeBuilder { directory, config, limits, resolver, security };
             let built = runtime.block_on(build(builder, service, inbox, leadership, counted));
             match built {
                 Ok(driver) => {
@@ -243,7 +251,7 @@ async fn build<F: FileSystem>(
     leadership: watch::Sender<Leadership>,
     groups: Arc<AtomicU64>,
 ) -> Result<DriverThread, StartError> {
-    let NodeBuilder { directory, config, limits, resolver } = builder;
+    let NodeBuilder { directory, config, limits, resolver, security } = builder;
     let cluster = directory.cluster_id().to_owned();
     let bootstrap = directory.bootstrap_records().to_vec();
     let (id, loss, (fs, options)) = (directory.id(), directory.loss(), directory.opened_with());
@@ -264,7 +272,7 @@ async fn build<F: FileSystem>(
     });
     let (requests_in, requests) = mpsc::channel(MAX_WAITING_REQUESTS);
     let (wishes_in, snapshot_wishes) = mpsc::channel(MAX_WAITING_WISHES);
-    let (link, route) = ServiceLink::new(&service, &config, clock);
+    let (link, route) = ServiceLink::new(&service, &config, clock, security.connector.clone());
     let mut host_config = HostConfig::with_random_seed()?;
     host_config.max_batch_bytes = config.core.max_batch_bytes;
     host_config.wall_clock = Some(crate::clock::wall_ms);
@@ -293,7 +301,7 @@ async fn build<F: FileSystem>(
         ),
         ..PeersConfig::new(&format!("raft-client-{}", config.core.node), &cluster)
     };
-    let (peers, peer_events) = Peers::with_resolver(peers_config, resolver);
+    let (peers, peer_events) = Peers::with_connector(peers_config, resolver, security.connector);
     let (logs, reopened_logs) = std::sync::mpsc::channel();
     let disk = Disk { fs, options, id, retention: config.retention, clock, groups, logs };
     let reader = store.reader();

@@ -10,7 +10,7 @@ use quorate_driver::service::{
     ServiceInput, ServiceRequest,
 };
 use quorate_driver::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
-use quorate_network::{Client, ClientError, ServiceReply, ServiceRoute};
+use quorate_network::{Client, ClientError, Connector, ServiceReply, ServiceRoute};
 use quorate_rpc::server::ServerContext;
 use tokio::sync::{mpsc, watch};
 
@@ -34,6 +34,7 @@ pub(crate) struct ServiceLink {
     replies: HashMap<ReplyId, ServiceReply>,
     requests: u64,
     clock: Clock,
+    connector: Connector,
     client_id: String,
     request_timeout: Duration,
 }
@@ -44,6 +45,7 @@ impl ServiceLink {
         service: &impl Service,
         config: &NodeConfig,
         clock: Clock,
+        connector: Connector,
     ) -> (ServiceLink, ServiceRoute) {
         let (sender, messages) = mpsc::unbounded_channel();
         let (features, view) = watch::channel(service.features());
@@ -60,6 +62,7 @@ impl ServiceLink {
             replies: HashMap::new(),
             requests: 0,
             clock,
+            connector,
             client_id: config.core.node.to_string(),
             request_timeout: config.core.request_timeout,
         };
@@ -100,7 +103,12 @@ impl ServiceLink {
         }
         for request in actions.leader_calls.drain(..) {
             let (call, sender) = (request.call, self.sender.clone());
-            let response = call_leader(request, self.client_id.clone(), self.request_timeout);
+            let response = call_leader(
+                request,
+                self.connector.clone(),
+                self.client_id.clone(),
+                self.request_timeout,
+            );
             tokio::spawn(async move {
                 let input = ServiceInput::Response { call, response: response.await };
                 drop(sender.send(ServiceMessage::Input(input)));
@@ -111,11 +119,13 @@ impl ServiceLink {
 
 async fn call_leader(
     request: LeaderCall,
+    connector: Connector,
     client_id: String,
     timeout: Duration,
 ) -> Result<Bytes, CallError> {
     let response = async {
-        let mut client = Client::connect(&request.endpoint, &client_id, timeout).await?;
+        let mut client =
+            Client::connect_with(&connector, &request.endpoint, &client_id, timeout).await?;
         client.call_encoded(request.api, request.version, request.body).await
     };
     response.await.map_err(|error| match error {

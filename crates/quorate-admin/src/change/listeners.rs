@@ -4,9 +4,9 @@ use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeClusterRequest, Listener};
 
 use super::VoterChange;
-use crate::connection::READ_TIMEOUT;
+use crate::connection::{READ_TIMEOUT, send_with};
 use crate::quorum::Quorum;
-use crate::{ErrorKind, Result, send};
+use crate::{ErrorKind, Result};
 
 /// Takes the listeners from the caller, the leader, the node or its registration, in that order.
 pub(super) async fn find(
@@ -43,7 +43,8 @@ async fn registered(id: i32, quorum: &Quorum) -> Option<Listener> {
     let mut endpoints = vec![&quorum.description.endpoint];
     endpoints.extend(quorum.survey.without_view());
     for endpoint in endpoints {
-        if let Ok(response) = send(endpoint, &request, READ_TIMEOUT).await
+        if let Ok(response) =
+            send_with(&quorum.survey.connector, endpoint, &request, READ_TIMEOUT).await
             && let Some(node) = response.brokers.into_iter().find(|node| node.broker_id == id)
             && let Ok(port) = u16::try_from(node.port)
         {

@@ -1,0 +1,40 @@
+//! The settings with which peers and tools open connections.
+
+use quorate_core::Endpoint;
+
+use crate::ClientError;
+
+/// Secures outgoing connections. The default is PLAINTEXT. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Connector {}
+
+impl Connector {
+    /// Creates a connector without encryption or authentication.
+    pub fn plaintext() -> Connector {
+        Connector::default()
+    }
+}
+
+/// The reason why a connection could not be opened.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{endpoint}: {reason}")]
+pub struct ConnectError {
+    pub(crate) endpoint: Endpoint,
+    pub(crate) reason: String,
+    pub(crate) is_authentication: bool,
+}
+
+impl ConnectError {
+    /// Whether the node is running, but TLS or SASL failed or the security protocols differ. A
+    /// retry with the same settings will fail again.
+    pub fn is_authentication(&self) -> bool {
+        self.is_authentication
+    }
+}
+
+impl From<ConnectError> for ClientError {
+    fn from(ConnectError { endpoint, reason, .. }: ConnectError) -> ClientError {
+        ClientError::Unreachable { endpoint, reason }
+    }
+}
