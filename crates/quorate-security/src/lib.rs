@@ -1,0 +1,14 @@
+//! TLS and SASL, configured with Kafka's settings.
+//!
+//! [`Settings`] holds the keys of a `server.properties` or client properties file. [`tls`] turns
+//! them into rustls configurations. This crate has no runtime and accepts no connections.
+
+mod error;
+mod secret;
+mod settings;
+pub mod tls;
+
+pub use error::SecurityError;
+pub use rustls;
+pub use secret::Secret;
+pub use settings::Settings;
