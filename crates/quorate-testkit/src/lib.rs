@@ -15,6 +15,7 @@ pub mod kafka;
 #[cfg(feature = "local")]
 pub mod local;
 mod node;
+pub mod pki;
 mod ports;
 mod probe;
 mod process;
