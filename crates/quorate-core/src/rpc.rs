@@ -13,6 +13,7 @@ mod update_kraft_version;
 mod update_voter;
 mod vote;
 mod voter_change;
+mod voter_errors;
 
 use alloc::format;
 use core::time::Duration;

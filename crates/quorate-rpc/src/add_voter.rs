@@ -3,14 +3,16 @@
 use quorate_core::message::{AddVoterRequest, Changed, ErrorCode};
 use quorate_wire::message as wire;
 
-use crate::common::{changed, check_cluster, directory_out, endpoints_in, endpoints_out, key_in};
+use crate::common::{
+    changed, check_cluster_of_change, directory_out, endpoints_in, endpoints_out, key_in,
+};
 use crate::server::error_message;
 
 pub(crate) fn request_in(
     request: wire::AddRaftVoterRequest,
     cluster_id: &str,
-) -> Result<AddVoterRequest, ErrorCode> {
-    check_cluster(request.cluster_id.as_deref(), cluster_id)?;
+) -> Result<AddVoterRequest, Changed> {
+    check_cluster_of_change(request.cluster_id.as_deref(), cluster_id)?;
     Ok(AddVoterRequest {
         voter: key_in(request.voter_id, request.voter_directory_id),
         endpoints: endpoints_in(request.listeners),

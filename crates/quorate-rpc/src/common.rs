@@ -25,6 +25,17 @@ pub(crate) fn check_cluster(theirs: Option<&str>, ours: &str) -> Result<(), Erro
     }
 }
 
+/// Like [`check_cluster`], with Kafka's message for AddRaftVoter and RemoveRaftVoter.
+pub(crate) fn check_cluster_of_change(theirs: Option<&str>, ours: &str) -> Result<(), Changed> {
+    check_cluster(theirs, ours).map_err(|error| {
+        // The limit keeps the message within the size of a string field.
+        let theirs = theirs.unwrap_or_default();
+        let message =
+            format!("The given id \"{theirs:.1024}\" doesn't match the cluster id \"{ours}\"");
+        Changed::refused(error, message)
+    })
+}
+
 /// What came of a change of the voters. Older Kafkas say of a success that there was no error.
 pub(crate) fn changed(error_code: i16, message: Option<String>) -> Changed {
     match ErrorCode(error_code) {

@@ -4,14 +4,14 @@ use quorate_core::ids::ReplicaKey;
 use quorate_core::message::{Changed, ErrorCode};
 use quorate_wire::message as wire;
 
-use crate::common::{changed, check_cluster, directory_out, key_in};
+use crate::common::{changed, check_cluster_of_change, directory_out, key_in};
 use crate::server::error_message;
 
 pub(crate) fn request_in(
     request: &wire::RemoveRaftVoterRequest,
     cluster_id: &str,
-) -> Result<ReplicaKey, ErrorCode> {
-    check_cluster(request.cluster_id.as_deref(), cluster_id)?;
+) -> Result<ReplicaKey, Changed> {
+    check_cluster_of_change(request.cluster_id.as_deref(), cluster_id)?;
     Ok(key_in(request.voter_id, request.voter_directory_id))
 }
 

@@ -169,14 +169,14 @@ pub fn decode_request_with_service(
             let request = wire::AddRaftVoterRequest::decode_exact(version, bytes)?;
             match add_voter::request_in(request, cluster_id) {
                 Ok(request) => Request::AddVoter(request),
-                Err(error) => return format.answer(&add_voter::refusal(error)),
+                Err(error) => return format.answer(&add_voter::response_out(&error)),
             }
         }
         ApiKey::RemoveRaftVoter => {
             let request = wire::RemoveRaftVoterRequest::decode_exact(version, bytes)?;
             match remove_voter::request_in(&request, cluster_id) {
                 Ok(voter) => Request::RemoveVoter(voter),
-                Err(error) => return format.answer(&remove_voter::refusal(error)),
+                Err(error) => return format.answer(&remove_voter::response_out(&error)),
             }
         }
         ApiKey::UpdateRaftVoter => {

@@ -166,10 +166,6 @@ const RULES: &[Rule] = &[
             && java.iter().all(|it| quorate.contains(it))
             && quorate.iter().all(|it| java.contains(it))
     }),
-    rule("Errors of AddRaftVoter and RemoveRaftVoter have other messages", |it| {
-        (it.is(AddRaftVoter) || it.is(RemoveRaftVoter))
-            && [35, 42, 104, 126, 127].into_iter().any(|code| it.is_message_of(code))
-    }),
     rule("UpdateRaftVoter does not name the leader to a node of another cluster", |it| {
         it.is(UpdateRaftVoter) && it.field() == "currentLeader" && it.is_rejected(104)
     }),

@@ -2,8 +2,8 @@
 
 use alloc::format;
 
-use super::Handled;
-use crate::ids::{Endpoints, NodeId, ReplicaKey};
+use super::{Handled, voter_errors};
+use crate::ids::{NodeId, ReplicaKey};
 use crate::io::{Destination, RequestId};
 use crate::message::{AddVoterRequest, Changed, ErrorCode, KRaftVersion, Request, Unreachable};
 use crate::outbox::Turn;
@@ -34,19 +34,16 @@ impl Replica {
         request: AddVoterRequest,
     ) -> Result<(), Changed> {
         let voter = request.voter;
-        check_key(&voter)?;
-        let endpoint = default_endpoint(&request.endpoints, &self.config.default_listener)?.clone();
-        self.check_change()?;
-        if let Some(there) = self.voters.voters().key(voter.id) {
-            let message = match there == voter {
-                true => format!("{voter} is already a voter"),
-                false => format!(
-                    "node {} is already a voter with another directory id: remove {there} \
-                     first",
-                    voter.id
-                ),
-            };
-            return Err(Changed::refused(ErrorCode::DUPLICATE_VOTER, message));
+        if !is_valid_voter(&voter) {
+            return Err(voter_errors::invalid_voter(true));
+        }
+        let listener = &self.config.default_listener;
+        let Some(endpoint) = request.endpoints.get(listener).cloned() else {
+            return Err(voter_errors::missing_endpoint(&request.endpoints, listener));
+        };
+        self.check_change(true)?;
+        if self.voters.voters().key(voter.id).is_some() {
+            return Err(voter_errors::duplicate_voter(voter, self.voters.voters()));
         }
         if !self.outbox.is_ready(voter.id) {
             let message =
@@ -149,26 +146,6 @@ impl Replica {
 }
 
 /// A voter has an id and a directory.
-pub(super) fn check_key(voter: &ReplicaKey) -> Result<(), Changed> {
-    if voter.id.is_replica() && voter.directory.is_some() {
-        return Ok(());
-    }
-    let message = format!(
-        "{voter} is not a valid voter: a non-negative node id and a directory id are required"
-    );
-    Err(Changed::refused(ErrorCode::INVALID_REQUEST, message))
-}
-
-/// Where the leader can reach it.
-pub(super) fn default_endpoint<'a>(
-    endpoints: &'a Endpoints,
-    listener: &crate::ListenerName,
-) -> Result<&'a crate::Endpoint, Changed> {
-    endpoints.get(listener).ok_or_else(|| {
-        let message = format!(
-            "no endpoint was given for the listener {listener}, which controllers use to reach \
-         each other"
-        );
-        Changed::refused(ErrorCode::INVALID_REQUEST, message)
-    })
+pub(super) fn is_valid_voter(voter: &ReplicaKey) -> bool {
+    voter.id.is_replica() && voter.directory.is_some()
 }

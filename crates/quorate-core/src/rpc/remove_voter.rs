@@ -2,7 +2,8 @@
 
 use alloc::format;
 
-use super::add_voter::check_key;
+use super::add_voter::is_valid_voter;
+use super::voter_errors;
 use crate::ids::ReplicaKey;
 use crate::io::RequestId;
 use crate::message::{Changed, ErrorCode};
@@ -33,15 +34,13 @@ impl Replica {
         asker: Option<(RequestId, ChangeKind)>,
         voter: ReplicaKey,
     ) -> Result<(), Changed> {
-        check_key(&voter)?;
-        self.check_change()?;
+        if !is_valid_voter(&voter) {
+            return Err(voter_errors::invalid_voter(false));
+        }
+        self.check_change(false)?;
         let voters = self.voters.voters();
         if !voters.contains(&voter) || voters.is_only(&voter) {
-            let message = match voters.contains(&voter) {
-                true => format!("{voter} is the only voter: add another one first"),
-                false => format!("{voter} is not among the voters {voters}"),
-            };
-            return Err(Changed::refused(ErrorCode::VOTER_NOT_FOUND, message));
+            return Err(voter_errors::voter_not_found(voter, voters));
         }
         let voters = voters.without(voter.id);
         // Differs from Kafka, where a second node with a voter's id and auto-join stops a quorum that needs that voter.

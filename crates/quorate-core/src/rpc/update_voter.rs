@@ -1,6 +1,6 @@
 //! UpdateRaftVoter: a voter tells its leader where it listens and what it supports (KIP-853).
 
-use super::add_voter::{check_key, default_endpoint};
+use super::add_voter::is_valid_voter;
 use crate::io::RequestId;
 use crate::message::{Changed, ErrorCode, Response, UpdateVoterRequest, UpdateVoterResponse, Via};
 use crate::outbox::Turn;
@@ -32,13 +32,17 @@ impl Replica {
         request: UpdateVoterRequest,
     ) -> Result<(), Changed> {
         let UpdateVoterRequest { epoch: _, voter, endpoints, kraft_versions } = request;
-        check_key(&voter)?;
         let (least, most) = kraft_versions;
         let invalid = |message: &str| Err(Changed::refused(ErrorCode::INVALID_REQUEST, message));
+        if !is_valid_voter(&voter) {
+            return invalid("a non-negative node id and a directory id are required");
+        }
         if least.0 < 0 || most < least {
             return invalid("the supported kraft.version range is invalid");
         }
-        default_endpoint(&endpoints, &self.config.default_listener)?;
+        if !endpoints.contains_key(&self.config.default_listener) {
+            return invalid("the endpoint of the controller listener is missing");
+        }
         let high_watermark = self.check_may_change()?;
         let version = self.voters.kraft_version();
         if version.is_reconfigurable() {

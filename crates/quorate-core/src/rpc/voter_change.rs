@@ -7,6 +7,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 
+use super::voter_errors;
 use crate::ids::{Instant, Offset};
 use crate::io::RequestId;
 use crate::message::{Changed, ControlRecord, ErrorCode, Response, VoterChanges};
@@ -59,12 +60,10 @@ impl Replica {
     }
 
     /// Runs the checks that precede every voter addition and removal, in Kafka's order.
-    pub(crate) fn check_change(&self) -> Result<(), Changed> {
+    pub(crate) fn check_change(&self, is_addition: bool) -> Result<(), Changed> {
         let high_watermark = self.check_may_change()?;
         if !self.voters.kraft_version().is_reconfigurable() {
-            let message = "this cluster has a static quorum (kraft.version 0): raise kraft.version to 1 \
-             first";
-            return Err(Changed::refused(ErrorCode::UNSUPPORTED_VERSION, message));
+            return Err(voter_errors::static_quorum(is_addition));
         }
         self.check_voters_committed(high_watermark)
     }
