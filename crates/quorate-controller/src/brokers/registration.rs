@@ -73,22 +73,7 @@ impl Brokers {
         // Features and directory owners can change during a removal.
         self.check_registration(turn, request)?;
         let broker = request.broker_id;
-        let mut record = RegisterBrokerRecord {
-            broker_id: broker,
-            incarnation_id: request.incarnation_id,
-            broker_epoch: turn.next_offset().0,
-            end_points: request.listeners.clone(),
-            features: request.features.clone(),
-            rack: request.rack.clone(),
-            fenced: true,
-            ..Default::default()
-        };
-        // A tag of the request could mean something else in the record.
-        record.end_points.iter_mut().for_each(|it| it.unknown = UnknownTags::default());
-        record.features.iter_mut().for_each(|it| it.unknown = UnknownTags::default());
-        if turn.metadata_version().supports_directories() {
-            record.log_dirs.clone_from(&request.log_dirs);
-        }
+        let mut record = new_record(turn, request);
         let event = match turn.latest().broker(broker).map(|broker| broker.record()) {
             None => "registered a new broker",
             Some(current) if current.incarnation_id == request.incarnation_id => {
@@ -143,8 +128,31 @@ impl Brokers {
             check_directories(turn.latest(), request)?;
         }
         check_features(turn, request)?;
-        check_identity(request)
+        check_identity(request)?;
+        // The record is written last, after the previous incarnation has left its ISRs.
+        turn.check_atomic(vec![MetadataRecord::RegisterBroker(new_record(turn, request))])
     }
+}
+
+/// The record of a new incarnation.
+fn new_record(turn: &Turn<'_, '_>, request: &BrokerRegistrationRequest) -> RegisterBrokerRecord {
+    let mut record = RegisterBrokerRecord {
+        broker_id: request.broker_id,
+        incarnation_id: request.incarnation_id,
+        broker_epoch: turn.next_offset().0,
+        end_points: request.listeners.clone(),
+        features: request.features.clone(),
+        rack: request.rack.clone(),
+        fenced: true,
+        ..Default::default()
+    };
+    // A tag of the request could mean something else in the record.
+    record.end_points.iter_mut().for_each(|it| it.unknown = UnknownTags::default());
+    record.features.iter_mut().for_each(|it| it.unknown = UnknownTags::default());
+    if turn.metadata_version().supports_directories() {
+        record.log_dirs.clone_from(&request.log_dirs);
+    }
+    record
 }
 
 fn check_directories(

@@ -41,6 +41,23 @@ fn invalid_registrations_get_kafkas_codes_and_write_nothing() {
 }
 
 #[test]
+fn a_registration_that_exceeds_a_batch_changes_no_isr() {
+    let mut cluster = Cluster::new();
+    cluster.create(2, vec![partition(&[1, 2], &[1, 2])]);
+    let mut request = cluster.registration(1);
+    cluster.pass(9, &[2]);
+    cluster.take_records();
+
+    let listener = request.listeners[0].clone();
+    request.listeners = vec![listener; 300];
+    for (index, listener) in request.listeners.iter_mut().enumerate() {
+        (listener.name, listener.host) = (format!("L{index}"), "h".repeat(32_000));
+    }
+    assert_eq!(cluster.call(&request).error_code, 44);
+    assert_eq!(cluster.take_records(), []);
+}
+
+#[test]
 fn a_new_incarnation_waits_for_the_session_and_registers_last_and_fenced() {
     let mut cluster = Cluster::new();
     cluster.create(2, vec![partition(&[1, 2], &[1, 2])]);
