@@ -88,6 +88,6 @@ fn static_value<'a>(
 ) -> (Cow<'a, str>, Source) {
     match definition.lookup(|key| config.properties.get(key).map(String::as_str)) {
         Some(value) => (value, Source::StaticBroker),
-        None => (definition.default.into(), Source::Default),
+        None => (definition.default().into(), Source::Default),
     }
 }

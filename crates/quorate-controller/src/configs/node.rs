@@ -93,7 +93,9 @@ impl<'a> NodeConfigs<'a> {
 
     /// The value that this node assumes for a topic that does not set a config.
     pub(super) fn topic_default(&self, definition: &Definition) -> Cow<'_, str> {
-        definition.lookup(|key| self.get_configured(key)).unwrap_or(definition.default.into())
+        definition
+            .lookup(|key| self.get_configured(key))
+            .unwrap_or_else(|| definition.default().into())
     }
 }
 

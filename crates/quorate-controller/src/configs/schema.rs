@@ -1,9 +1,12 @@
-//! The topic configs of Kafka 4.4. `testdata/topic-configs` holds the reference values.
+//! The validators and broker-level synonyms of Kafka 4.4's topic configs, which the generated
+//! catalog cannot express. `testdata/topic-configs` holds the reference values.
 
 use std::borrow::Cow;
 
 use quorate_wire::codec::MAX_STRING_LEN;
 
+use super::catalog;
+use super::resource::ResourceType;
 use super::values::Kind::{self, Bool, GzipLevel, Int, ListOf, Long, OneOf, Ratio, Replicas};
 use super::values::parse_int;
 
@@ -11,76 +14,65 @@ use super::values::parse_int;
 pub(crate) struct Definition {
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
-    pub(crate) default: &'static str,
     /// The broker-level keys that set its default, in order of precedence.
     pub(super) synonyms: &'static [&'static str],
 }
 
-const fn define(
-    name: &'static str,
-    kind: Kind,
-    default: &'static str,
-    synonyms: &'static [&'static str],
-) -> Definition {
-    Definition { name, kind, default, synonyms }
+const fn define(name: &'static str, kind: Kind, synonyms: &'static [&'static str]) -> Definition {
+    Definition { name, kind, synonyms }
 }
 
 const MAX: i32 = i32::MAX;
-const UNLIMITED: &str = "9223372036854775807";
 const CODECS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 
 pub(crate) const MIN_INSYNC_REPLICAS: Definition =
-    define("min.insync.replicas", Int(1, MAX), "1", &["min.insync.replicas"]);
+    define("min.insync.replicas", Int(1, MAX), &["min.insync.replicas"]);
 
 pub(crate) const UNCLEAN_LEADER_ELECTION: Definition =
-    define("unclean.leader.election.enable", Bool, "false", &["unclean.leader.election.enable"]);
+    define("unclean.leader.election.enable", Bool, &["unclean.leader.election.enable"]);
 
 /// All definitions, sorted by name.
 #[rustfmt::skip]
 pub(crate) const TOPIC_CONFIGS: &[Definition] = &[
-    define("cleanup.policy", ListOf(&["compact", "delete"]), "delete", &["log.cleanup.policy"]),
-    define("compression.gzip.level", GzipLevel, "-1", &["compression.gzip.level"]),
-    define("compression.lz4.level", Int(1, 17), "9", &["compression.lz4.level"]),
-    define("compression.type", OneOf(CODECS), "producer", &["compression.type"]),
-    define("compression.zstd.level", Int(-131_072, 22), "3", &["compression.zstd.level"]),
-    define("delete.retention.ms", Long(0), "86400000", &["log.cleaner.delete.retention.ms"]),
-    define("errors.deadletterqueue.group.enable", Bool, "false", &[]),
-    define("file.delete.delay.ms", Long(0), "60000", &["log.segment.delete.delay.ms"]),
-    define("flush.messages", Long(1), UNLIMITED, &["log.flush.interval.messages"]),
-    define("flush.ms", Long(0), UNLIMITED,
-        &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"]),
-    define("follower.replication.throttled.replicas", Replicas, "", &[]),
-    define("index.interval.bytes", Int(0, MAX), "4096", &["log.index.interval.bytes"]),
-    define("internal.segment.bytes", Int(i32::MIN, MAX), "", &[]),
-    define("leader.replication.throttled.replicas", Replicas, "", &[]),
-    define("local.retention.bytes", Long(-2), "-2", &["log.local.retention.bytes"]),
-    define("local.retention.ms", Long(-2), "-2", &["log.local.retention.ms"]),
-    define("max.compaction.lag.ms", Long(1), UNLIMITED, &["log.cleaner.max.compaction.lag.ms"]),
-    define("max.decompressed.message.bytes", Int(1, MAX - 8), "2147483639",
-        &["max.decompressed.message.bytes"]),
-    define("max.message.bytes", Int(0, MAX), "1048588", &["message.max.bytes"]),
-    define("message.timestamp.after.max.ms", Long(0), "3600000",
-        &["log.message.timestamp.after.max.ms"]),
-    define("message.timestamp.before.max.ms", Long(0), UNLIMITED,
-        &["log.message.timestamp.before.max.ms"]),
-    define("message.timestamp.type", OneOf(&["CreateTime", "LogAppendTime"]), "CreateTime",
+    define("cleanup.policy", ListOf(&["compact", "delete"]), &["log.cleanup.policy"]),
+    define("compression.gzip.level", GzipLevel, &["compression.gzip.level"]),
+    define("compression.lz4.level", Int(1, 17), &["compression.lz4.level"]),
+    define("compression.type", OneOf(CODECS), &["compression.type"]),
+    define("compression.zstd.level", Int(-131_072, 22), &["compression.zstd.level"]),
+    define("delete.retention.ms", Long(0), &["log.cleaner.delete.retention.ms"]),
+    define("errors.deadletterqueue.group.enable", Bool, &[]),
+    define("file.delete.delay.ms", Long(0), &["log.segment.delete.delay.ms"]),
+    define("flush.messages", Long(1), &["log.flush.interval.messages"]),
+    define("flush.ms", Long(0), &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"]),
+    define("follower.replication.throttled.replicas", Replicas, &[]),
+    define("index.interval.bytes", Int(0, MAX), &["log.index.interval.bytes"]),
+    define("internal.segment.bytes", Int(i32::MIN, MAX), &[]),
+    define("leader.replication.throttled.replicas", Replicas, &[]),
+    define("local.retention.bytes", Long(-2), &["log.local.retention.bytes"]),
+    define("local.retention.ms", Long(-2), &["log.local.retention.ms"]),
+    define("max.compaction.lag.ms", Long(1), &["log.cleaner.max.compaction.lag.ms"]),
+    define("max.decompressed.message.bytes", Int(1, MAX - 8), &["max.decompressed.message.bytes"]),
+    define("max.message.bytes", Int(0, MAX), &["message.max.bytes"]),
+    define("message.timestamp.after.max.ms", Long(0), &["log.message.timestamp.after.max.ms"]),
+    define("message.timestamp.before.max.ms", Long(0), &["log.message.timestamp.before.max.ms"]),
+    define("message.timestamp.type", OneOf(&["CreateTime", "LogAppendTime"]),
         &["log.message.timestamp.type"]),
-    define("min.cleanable.dirty.ratio", Ratio, "0.5", &["log.cleaner.min.cleanable.ratio"]),
-    define("min.compaction.lag.ms", Long(0), "0", &["log.cleaner.min.compaction.lag.ms"]),
+    define("min.cleanable.dirty.ratio", Ratio, &["log.cleaner.min.cleanable.ratio"]),
+    define("min.compaction.lag.ms", Long(0), &["log.cleaner.min.compaction.lag.ms"]),
     MIN_INSYNC_REPLICAS,
-    define("preallocate", Bool, "false", &["log.preallocate"]),
-    define("remote.copy.lag.bytes", Long(-1), "-1", &["log.remote.copy.lag.bytes"]),
-    define("remote.copy.lag.ms", Long(-1), "0", &["log.remote.copy.lag.ms"]),
-    define("remote.log.copy.disable", Bool, "false", &[]),
-    define("remote.log.delete.on.disable", Bool, "false", &[]),
-    define("remote.storage.enable", Bool, "false", &[]),
-    define("retention.bytes", Long(i64::MIN), "-1", &["log.retention.bytes"]),
-    define("retention.ms", Long(-1), "604800000",
+    define("preallocate", Bool, &["log.preallocate"]),
+    define("remote.copy.lag.bytes", Long(-1), &["log.remote.copy.lag.bytes"]),
+    define("remote.copy.lag.ms", Long(-1), &["log.remote.copy.lag.ms"]),
+    define("remote.log.copy.disable", Bool, &[]),
+    define("remote.log.delete.on.disable", Bool, &[]),
+    define("remote.storage.enable", Bool, &[]),
+    define("retention.bytes", Long(i64::MIN), &["log.retention.bytes"]),
+    define("retention.ms", Long(-1),
         &["log.retention.ms", "log.retention.minutes", "log.retention.hours"]),
-    define("segment.bytes", Int(1 << 20, MAX), "1073741824", &["log.segment.bytes"]),
-    define("segment.index.bytes", Int(4, MAX), "10485760", &["log.index.size.max.bytes"]),
-    define("segment.jitter.ms", Long(0), "0", &["log.roll.jitter.ms", "log.roll.jitter.hours"]),
-    define("segment.ms", Long(1), "604800000", &["log.roll.ms", "log.roll.hours"]),
+    define("segment.bytes", Int(1 << 20, MAX), &["log.segment.bytes"]),
+    define("segment.index.bytes", Int(4, MAX), &["log.index.size.max.bytes"]),
+    define("segment.jitter.ms", Long(0), &["log.roll.jitter.ms", "log.roll.jitter.hours"]),
+    define("segment.ms", Long(1), &["log.roll.ms", "log.roll.hours"]),
     UNCLEAN_LEADER_ELECTION,
 ];
 
@@ -96,6 +88,11 @@ pub(crate) fn synonyms() -> impl Iterator<Item = (&'static str, &'static Definit
 }
 
 impl Definition {
+    /// Kafka's default, or an empty string if there is none.
+    pub(super) fn default(&self) -> &'static str {
+        catalog::find(ResourceType::Topic, self.name).and_then(|it| it.default).unwrap_or_default()
+    }
+
     /// Whether the config is reported only for topics that set it.
     pub(crate) fn is_internal(&self) -> bool {
         self.name.starts_with("internal.")
@@ -124,5 +121,18 @@ impl Definition {
             kind => kind,
         };
         kind.check(self.name, value).map_err(|invalid| invalid.reason)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_definitions_are_sorted_and_match_the_catalog() {
+        let mut names =
+            Vec::from_iter(catalog::entries(ResourceType::Topic).iter().map(|it| it.name));
+        names.sort_unstable();
+        assert_eq!(Vec::from_iter(TOPIC_CONFIGS.iter().map(|it| it.name)), names);
     }
 }
