@@ -1,7 +1,8 @@
 //! Moving a quorum to a target voter set, one change at a time.
 //!
 //! A Quorate leader takes the steps itself. It keeps the target only in memory, so the client sends
-//! it to each new leader. With a Java leader the client takes each step.
+//! it to each new leader. With a Java leader the client takes each step. It also adds Java
+//! observers, which do not tell the leader their address.
 
 use std::collections::BTreeSet;
 
@@ -151,6 +152,21 @@ impl ReassignmentPlan {
             };
             if accepted == epoch {
                 check_same_target(&quorum, &target)?;
+                let lacks_address = |id: NodeId| {
+                    is_observing(&quorum, id)
+                        && changes.observers.iter().all(|it| it.observer_id != id.0)
+                };
+                if let Some(Step::Add(id)) =
+                    steps.iter().find(|step| matches!(step, Step::Add(id) if lacks_address(*id)))
+                {
+                    let change = VoterChange::add(id.0);
+                    let proposal = change.propose(&mut watch).await?;
+                    // The reassignment may have been cancelled while the node caught up.
+                    if watch.poll().await?.target().is_some_and(|it| it.contains(&id.0)) {
+                        change.commit(&proposal, &mut watch).await?;
+                    }
+                    continue;
+                }
                 let reason = changes.waits_for.as_deref().or(changes.under_way.as_deref());
                 watch.wait(not_yet(reason.unwrap_or("the next step is about to start"))).await?;
             } else if set_target(Some(&target), &quorum, &mut watch).await? {

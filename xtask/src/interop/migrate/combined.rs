@@ -68,11 +68,7 @@ pub(super) fn run(check: &str, release: &Release, binary: &Path, dir: &Path) -> 
     step(check, "metadata", || before.compare(&run.view()?))?;
 
     step(check, "restore the controller role", || run.restart(&combined))?;
-    step(check, "move the quorum back", || {
-        // A Java observer does not tell the leader its address, so a reassignment cannot add it.
-        run.cluster.run_quorum_command(&["add", &OLD.to_string()])?;
-        run.reassign(&[OLD])
-    })?;
+    step(check, "move the quorum back", || run.reassign(&[OLD]))?;
     NEW.into_iter().try_for_each(|id| run.cluster.end(id, End::Terminate))?;
     step(check, "metadata", || before.compare(&run.view()?))?;
     run.clients.execute(&format!("populate last {OLD} {OLD}"))?;
