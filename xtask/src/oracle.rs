@@ -126,6 +126,7 @@ fn run_sequence(
     while calls.len() < SEQUENCE_LENGTH {
         let call = opening.next().unwrap_or_else(|| generator.next(&pair.java.state)).trimmed()?;
         if corrupts_java(&call, &pair.java.state) {
+            report.lock().unwrap_or_else(PoisonError::into_inner).count_withheld(&call);
             continue;
         }
         let verdict = pair.compare(&call)?;

@@ -8,7 +8,7 @@ use quorate_testkit::{NO_IDLE_WRITES, NO_SNAPSHOTS, NodeSpec, Release, SMALL_JVM
 use quorate_wire::message::ApiKey;
 
 use super::call::Call;
-use super::compare::{Outcome, Verdict, judge};
+use super::compare::{Failure, Outcome, Verdict, judge};
 use super::controller::Controller;
 use super::generate::{corrupts_java, feature_update};
 use super::reset::reset;
@@ -122,12 +122,21 @@ impl Pair {
         self.quorate.send(call)?;
         let quorate = observe(&mut self.quorate, call).with_context(|| call.to_string())?;
         let java = observe(&mut self.java, call).with_context(|| call.to_string())?;
-        let verdict = judge(call, &self.java.state, &java, &quorate);
+        let mut verdict = judge(call, &self.java.state, &java, &quorate);
         if call.api == ApiKey::BrokerHeartbeat && java.codes == [0] {
             self.java.state.on_heartbeat(call.body["brokerId"].int(), &java.response);
         }
         java.records.iter().for_each(|record| self.java.state.apply(record));
         quorate.records.iter().for_each(|record| self.quorate.state.apply(record));
+        // Equal records leave equal metadata. Different ones must too, unless a rule says otherwise.
+        if java.records != quorate.records
+            && !verdict.has_diverged
+            && let Some(details) = self.java.state.difference(&self.quorate.state)
+        {
+            verdict.has_diverged = true;
+            verdict.failure =
+                Some(Failure { kind: format!("{} metadata", call.api.name()), details });
+        }
 
         let wrote = |kind| java.records.iter().any(|it| it["type"].text().contains(kind));
         self.is_stale |= !java.records.is_empty();

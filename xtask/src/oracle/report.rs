@@ -27,6 +27,7 @@ pub(super) struct Report {
     levels: BTreeSet<i64>,
     records: BTreeMap<String, usize>,
     deliberate: BTreeMap<String, usize>,
+    withheld: BTreeMap<String, usize>,
 }
 
 impl Report {
@@ -49,6 +50,11 @@ impl Report {
         self.failures.len() > known
     }
 
+    /// Counts a request that was generated but not sent.
+    pub(super) fn count_withheld(&mut self, call: &Call) {
+        *self.withheld.entry(call.api.name().to_owned()).or_default() += 1;
+    }
+
     pub(super) fn print(&self) {
         println!("{:<29} requests forwarded  error code:responses", "API");
         for (api, Counts { requests, forwarded, codes, .. }) in &self.apis {
@@ -57,6 +63,7 @@ impl Report {
         }
         for (title, counts) in [
             ("Records compared", &self.records),
+            ("Not sent, because they corrupt an index of Kafka 4.4.0", &self.withheld),
             ("Deliberate differences (docs/reference/controller.md)", &self.deliberate),
             ("Other differences", &self.failures),
         ] {

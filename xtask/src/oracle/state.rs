@@ -51,6 +51,28 @@ impl State {
         from.take_while(|(name, _)| name.starts_with(prefix)).map(|(_, it)| it).collect()
     }
 
+    /// Describes the first entity that differs between Java's metadata and Quorate's.
+    pub(super) fn difference(&self, quorate: &State) -> Option<String> {
+        const NOT_METADATA: [&str; 4] = ["type", "version", "hasReported", "hasStopped"];
+        let fields = |state: &State, name: &str| {
+            let mut fields = state.get(name).as_object().cloned()?;
+            fields.retain(|key, value| !NOT_METADATA.contains(&key.as_str()) && !value.is_null());
+            if name == "controller 1" {
+                // Each side registers itself, with a random id and its features in its own order.
+                fields.remove("incarnationId");
+                fields.get_mut("features")?.as_array_mut()?.sort_by_key(Value::to_string);
+            }
+            Some(fields)
+        };
+        let mut names = self.0.keys().chain(quorate.0.keys()).filter(|name| *name != "NoOp");
+        let name = names.find(|name| fields(self, name) != fields(quorate, name))?;
+        Some(format!(
+            "  {name}\n    Java:    {}\n    Quorate: {}",
+            self.get(name),
+            quorate.get(name)
+        ))
+    }
+
     /// Notes the effects of a heartbeat for which there is no record. Call it before applying those
     /// that have one.
     pub(super) fn on_heartbeat(&mut self, id: i64, response: &Value) {
