@@ -132,6 +132,10 @@ impl Replica {
             && !leader.open.is_empty()
             && leader.open.len_with(&records) > self.config.max_batch_bytes
         {
+            if leader.is_paused() {
+                let reason = NotAppended::QueueFull;
+                return turn.output.events.push(Event::NotAppended { id, reason });
+            }
             self.cut_open_batch(turn);
         }
         if let Role::Leader(leader) = &mut self.role {
@@ -148,7 +152,7 @@ impl Replica {
         let Role::Leader(leader) = &self.role else {
             return None;
         };
-        let opened = leader.open.opened?;
+        let opened = leader.open.opened.filter(|_| !leader.is_paused())?;
         let cut_now =
             !self.log.has_unflushed_appends() || leader.has_parked_voter(self.voters.voters());
         Some(if cut_now { now } else { opened + self.config.linger })

@@ -421,7 +421,7 @@ pub enum Timeout {
     BeginQuorumEpoch,
     /// A parked Fetch is due for its response.
     ParkedFetch,
-    /// A voter change times out, or the next step of a reassignment can be tried.
+    /// A voter change or a leadership transfer times out, or the next step of a reassignment can be tried.
     VoterChange,
     /// A follower asks the leader to update its voter entry, or to add it as a voter.
     OwnVoter,

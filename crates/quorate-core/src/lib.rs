@@ -25,6 +25,7 @@ mod log;
 pub mod message;
 mod outbox;
 mod quorum;
+pub mod read;
 pub mod reassignment;
 pub mod repair;
 mod replica;
@@ -32,6 +33,7 @@ mod role;
 mod rpc;
 mod start;
 mod timeout;
+pub mod transfer;
 mod turns;
 pub mod voters;
 

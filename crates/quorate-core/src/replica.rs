@@ -475,7 +475,7 @@ impl Replica {
             Input::SnapshotReceived { id, result } => self.on_snapshot_received(turn, id, result),
             Input::Storage(StorageTrouble::Failed) => self.on_storage_failed(turn),
             Input::Shutdown => self.on_shutdown(turn),
-            Input::Tick => {}
+            Input::Tick => self.commit_read_index(turn),
         }
         self.finish(turn, is_tick);
     }

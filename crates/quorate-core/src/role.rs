@@ -7,7 +7,7 @@
 //! | Unattached, Follower, Candidate | Prospective | the election or fetch timeout, for voters (KIP-996); a hand-over, or a hint of the leader's death |
 //! | Prospective | Candidate | a majority would grant, or a peer cannot say (epoch + 1) |
 //! | Candidate | Leader | a majority granted |
-//! | Leader | Resigned | check-quorum, a wish, a stuck or broken disk, shutdown |
+//! | Leader | Resigned | check-quorum, a wish, a stuck or broken disk, shutdown, a transfer |
 //!
 //! Each move forgets the requests in flight, and what was received of a snapshot. The election state is written if epoch, leader or vote changed;
 //! moves to Prospective and Resigned change none of them.
@@ -221,6 +221,7 @@ impl Replica {
         let me = self.config.node;
         Resigned {
             preferred,
+            target: None,
             unacknowledged: self.voters.voters().ids().filter(|id| *id != me).collect(),
             election_deadline: self.fresh_election_deadline(now),
         }

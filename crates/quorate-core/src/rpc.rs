@@ -51,6 +51,12 @@ impl Replica {
             Role::Leader(_) => {
                 self.go_on_reassigning(turn);
                 self.send_begin_quorum_epochs(turn);
+                if let Role::Leader(leader) = &self.role
+                    && (leader.rounds.is_pending() || leader.transfer.is_some())
+                {
+                    self.run_rounds(turn);
+                    self.run_transfer(turn);
+                }
             }
             Role::Resigned(_) => self.send_end_quorum_epochs(turn),
             Role::Follower(_) | Role::Unattached(_)

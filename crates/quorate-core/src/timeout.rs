@@ -224,7 +224,12 @@ impl Replica {
         let change = match &self.role {
             Role::Leader(role) => {
                 let under_way = role.change.as_ref().map(|change| change.deadline);
-                under_way.or(self.reassignment_deadline()).map(|at| (at, Timeout::VoterChange))
+                let change = under_way.or(self.reassignment_deadline());
+                let at = match &role.transfer {
+                    Some(it) => Some(change.map_or(it.deadline, |at| at.min(it.deadline))),
+                    None => change,
+                };
+                at.map(|at| (at, Timeout::VoterChange))
             }
             _ => self.own_voter_deadline().map(|at| (at, Timeout::OwnVoter)),
         };

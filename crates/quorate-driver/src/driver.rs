@@ -16,14 +16,17 @@ mod alarms;
 #[cfg(test)]
 mod divergence_tests;
 mod download;
+mod extension;
 mod healing;
 mod logging;
 mod observers;
+mod reads;
 mod responses;
 mod served;
 mod service;
 mod snapshot_requests;
 mod snapshots;
+mod transfers;
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -43,14 +46,18 @@ use quorate_storage::{LogReader, StorageError};
 
 pub use self::actions::{Actions, Replies, Step};
 use self::alarms::Alarms;
+use self::extension::Calls;
 use self::healing::HealthState;
 use self::logging::TARGET;
 use self::observers::{AppendPattern, Observers};
+use self::reads::Reads;
+pub use self::reads::{ReadError, ReadKind};
 use self::responses::PendingRequest;
 pub use self::service::LeaderCall;
 use self::service::ServiceState;
 pub use self::snapshot_requests::NotTaken;
 use self::snapshots::SnapshotState;
+use self::transfers::Transfers;
 use crate::apply::{ApplyQueue, Notice};
 use crate::cold::ColdRead;
 use crate::{LeaderToken, Leadership, Limits, Log, NotAppended, Outcome, Proposals};
@@ -117,6 +124,9 @@ pub struct Driver<R: Replies> {
     snapshots: SnapshotState<R>,
     health: HealthState,
     service: ServiceState,
+    calls: Calls,
+    reads: Reads,
+    transfers: Transfers,
     /// Notices for the next [`Driver::feed`].
     notices: Vec<Notice>,
     /// Whether the high watermark or the durable end has moved since the last [`Driver::feed`].
@@ -144,6 +154,7 @@ impl<R: Replies> Driver<R> {
         let alarms = Alarms::new(election.and_then(|state| Some((state.epoch, state.leader?))));
         let log = Log::new(recovered.log_end, limits.tail_bytes);
         let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
+        let calls = Calls::new(&core);
         let mut output = Output::default();
         let mut driver = Driver {
             replica: Replica::start_with_loss(core, recovered, loss, now, &mut output)?,
@@ -166,6 +177,9 @@ impl<R: Replies> Driver<R> {
             snapshots: SnapshotState::new(limits, now),
             health: HealthState::new(limits, loss, now),
             service: ServiceState::default(),
+            calls,
+            reads: Reads::default(),
+            transfers: Transfers::default(),
             notices: Vec::new(),
             has_advanced: false,
             stopping: None,
@@ -202,7 +216,8 @@ impl<R: Replies> Driver<R> {
         let core = self.output.deadline.map(|(at, _)| at);
         let stop = self.stopping.as_ref().map(|(at, _)| *at);
         let others = [core, stop, self.health.deadline(), self.observer_deadline(now)];
-        others.into_iter().flatten().fold(self.snapshots.deadline(), Instant::min)
+        let clients = [self.reads.deadline(), self.transfers.deadline()];
+        others.into_iter().chain(clients).flatten().fold(self.snapshots.deadline(), Instant::min)
     }
 
     /// The replica's own deadline and its purpose.
@@ -308,6 +323,8 @@ impl<R: Replies> Driver<R> {
     pub fn flush(&mut self, now: Instant) {
         self.tick(now);
         self.run_health_timers(now);
+        self.run_transfers(now);
+        self.run_reads(now);
         let mut messages = mem::take(&mut self.output.messages);
         for message in messages.drain(..) {
             match message {
@@ -357,10 +374,12 @@ impl<R: Replies> Driver<R> {
         self.stopping.as_ref().filter(|(at, _)| *at <= now).map(|(_, reason)| reason.clone())
     }
 
-    /// Ends all pending appends and snapshot requests. Their results are the last actions.
+    /// Ends all pending requests of the program. Their results are the last actions.
     pub fn close(&mut self) {
         self.actions.outcomes.extend(self.proposals.on_stopped());
         self.snapshots.requests.stop(&mut self.actions);
+        self.stop_reads();
+        self.stop_transfers();
     }
 
     fn step(&mut self, now: Instant, input: Input) {

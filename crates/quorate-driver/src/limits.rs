@@ -41,6 +41,10 @@ pub struct Limits {
     pub scrub_bytes_per_second: u64,
     /// The pause before each pass of the scrub.
     pub scrub_interval: Duration,
+    /// Linearizable reads that can wait, including the requests of followers.
+    pub waiting_reads: usize,
+    /// The time after which a linearizable read fails.
+    pub read_timeout: Duration,
 }
 
 impl Default for Limits {
@@ -61,6 +65,8 @@ impl Default for Limits {
             requested_snapshots: 8,
             scrub_bytes_per_second: 1 << 20,
             scrub_interval: Duration::from_secs(60),
+            waiting_reads: 65_536,
+            read_timeout: Duration::from_secs(5),
         }
     }
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_core::ids::Endpoint;
 use quorate_rpc::api_versions::Versions;
 use quorate_rpc::client::decode_answer;
+use quorate_rpc::extension::{self, ExtensionRequest, ExtensionResponse};
 use quorate_wire::frame::encode_request;
 use quorate_wire::message::{ApiKey, Request, RequestHeader, request_header_version};
 use quorate_wire::{DecodeError, EncodeError, Message};
@@ -176,6 +177,30 @@ impl Client {
         let frame =
             with_size(parts).map_err(|reason| ClientError::Unreachable { endpoint, reason })?;
         self.exchange(api.name(), header.correlation_id, &frame).await
+    }
+
+    /// Sends a request of an extension API. After an error the connection cannot be used again.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn call_extension(
+        &mut self,
+        request: &ExtensionRequest,
+    ) -> Result<ExtensionResponse, ClientError> {
+        let (api, endpoint) = (request.api(), self.endpoint.clone());
+        if !extension::is_supported(&self.connection.versions, api) {
+            return Err(ClientError::Unsupported {
+                endpoint,
+                request: api.name(),
+                key: api.code(),
+            });
+        }
+        let id = self.connection.correlation();
+        let slices = request
+            .encode(id, &self.client_id, None)
+            .map_err(|source| ClientError::Encode { endpoint: endpoint.clone(), source })?;
+        let frame = self.exchange(api.name(), id, &slices).await?;
+        request.decode_response(frame).map_err(|source| ClientError::Decode { endpoint, source })
     }
 
     async fn exchange(

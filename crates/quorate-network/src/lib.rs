@@ -9,6 +9,7 @@ mod client;
 mod clock;
 mod connection;
 mod connector;
+mod extension;
 mod frame;
 mod limits;
 mod listener;
@@ -22,6 +23,7 @@ mod warn;
 
 pub use client::{Client, ClientError};
 pub use connector::{ConnectError, Connector};
+pub use extension::{ExtensionCalls, ExtensionResult};
 pub use limits::Limits;
 pub use listener::{Incoming, Listener, ListenerConfig, Reply, SnapshotWanted};
 pub use peers::{MAX_BATCH_BYTES, PeerEvent, Peers, PeersConfig, response_max_bytes};

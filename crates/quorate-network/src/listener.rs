@@ -351,6 +351,13 @@ impl Server {
         frame: Frame,
         peer: SocketAddr,
     ) -> Result<Option<Vec<Bytes>>, String> {
+        if let Some(route) = &self.service
+            && let Some(api) = quorate_rpc::extension::api_of(&frame.bytes)
+        {
+            let client = route.context(&self.config.name, peer);
+            let call = route.call_extension(api, frame, &client, &self.context);
+            return while_connected(reader, stream, call).await.unwrap_or(Ok(None));
+        }
         let encoded = match self.decode(frame, peer)? {
             Decoded::Answer(slices) => Ok(slices),
             Decoded::Request(request, format) => {

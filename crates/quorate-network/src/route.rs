@@ -33,7 +33,8 @@ pub struct ServiceRoute {
     open_priority: Budget,
     clock: Instant,
     deliver: Arc<Deliver>,
-    authorizer: Option<Arc<dyn Authorizer>>,
+    pub(crate) authorizer: Option<Arc<dyn Authorizer>>,
+    pub(crate) extensions: Option<Arc<crate::extension::Deliver>>,
 }
 
 impl ServiceRoute {
@@ -56,6 +57,7 @@ impl ServiceRoute {
             clock,
             deliver: Arc::new(deliver),
             authorizer: None,
+            extensions: None,
         }
     }
 
@@ -81,7 +83,7 @@ impl ServiceRoute {
         error.map(|error| encode_rejection(request.response_format(), error)).transpose()
     }
 
-    fn context(&self, listener: &ListenerName, peer: SocketAddr) -> RequestContext {
+    pub(crate) fn context(&self, listener: &ListenerName, peer: SocketAddr) -> RequestContext {
         let arrival = quorate_core::Instant::from_start(self.clock.elapsed());
         RequestContext::anonymous(listener.clone(), peer.ip().to_canonical(), arrival)
     }

@@ -4,13 +4,13 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
-use quorate_core::Instant;
+use quorate_core::{Instant, Offset};
 use quorate_driver::apply::{Applier, ApplyQueue, Report, Task};
 use quorate_driver::driver::StopReason;
 use quorate_driver::service::{Service, ServiceHost};
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{LogReader, StorageError};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::clock::Clock;
 use crate::leadership::Publisher;
@@ -41,14 +41,23 @@ impl ApplyThread {
         clock: Clock,
         leadership: Publisher,
         actions: mpsc::UnboundedSender<ServiceMessage>,
+        applied: watch::Sender<Offset>,
     ) -> std::io::Result<(ApplyThread, mpsc::UnboundedReceiver<Report>)> {
         // It holds at most one snapshot, one result per request from the driver, and reports of
         // damage, after each of which the applier pauses.
         let (reports, receiver) = mpsc::unbounded_channel();
         let state = Mutex::new(State { queue, is_stopping: false, failure: None });
         let shared = Arc::new(Shared { state, changed: Condvar::new() });
-        let worker =
-            Worker { shared: shared.clone(), applier, logs, clock, leadership, reports, actions };
+        let worker = Worker {
+            shared: shared.clone(),
+            applier,
+            logs,
+            clock,
+            leadership,
+            reports,
+            actions,
+            applied,
+        };
         let thread =
             thread::Builder::new().name("quorate-apply".to_owned()).spawn(|| worker.run())?;
         Ok((ApplyThread { shared, thread }, receiver))
@@ -97,6 +106,7 @@ struct Worker<S, F: FileSystem> {
     leadership: Publisher,
     reports: mpsc::UnboundedSender<Report>,
     actions: mpsc::UnboundedSender<ServiceMessage>,
+    applied: watch::Sender<Offset>,
 }
 
 impl<S: Service, F: FileSystem> Worker<S, F> {
@@ -120,6 +130,8 @@ impl<S: Service, F: FileSystem> Worker<S, F> {
                     return;
                 }
             }
+            let position = self.applier.position();
+            self.applied.send_if_modified(|at| std::mem::replace(at, position) != position);
             // Responses that the task released do not wait for the next request to be handled.
             self.send_actions();
             self.applier.state_machine_mut().poll(now);

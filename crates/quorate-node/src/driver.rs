@@ -16,6 +16,7 @@ use crate::apply::ApplyThread;
 use crate::clock::{Clock, wall_ms};
 use crate::cold::FinishedRead;
 use crate::disk::{DiskThreads, Reopen, StoreState};
+use crate::extension_link::{ExtensionLink, LinkInput};
 use crate::handle::Command;
 use crate::monitor::Monitor;
 use crate::service_link::{ServiceLink, ServiceMessage};
@@ -60,6 +61,7 @@ pub(crate) struct DriverThread {
     pub(crate) apply_thread: ApplyThread,
     pub(crate) reports: mpsc::UnboundedReceiver<Report>,
     pub(crate) service: ServiceLink,
+    pub(crate) extensions: ExtensionLink,
     pub(crate) context: watch::Sender<ServerContext>,
     pub(crate) listeners: Vec<Listener>,
 }
@@ -104,6 +106,9 @@ impl DriverThread {
             Some(command) = self.commands.recv() => self.refresh().on_command(command),
             Some(event) = self.disk.snapshot_events.recv() => self.refresh().on_snapshot_event(event),
             Some(message) = self.service.messages.recv() => self.refresh().on_service(message),
+            input = self.extensions.next(self.driver.waits_for_applier()) => {
+                self.refresh().on_extension(input);
+            }
             Some(read) = self.disk.finished_reads.recv() => self.on_read(read),
             // The channel closes when the apply thread fails, which must end the wait too.
             report = self.reports.recv(), if !self.driver.is_stopping() => {
@@ -121,6 +126,7 @@ impl DriverThread {
         self.take(|this| this.requests.try_recv().ok(), Self::on_request);
         self.take(|this| this.service.messages.try_recv().ok(), Self::on_service);
         self.take(|this| this.commands.try_recv().ok(), Self::on_command);
+        self.take(|this| this.extensions.try_next(), Self::on_extension);
         self.take(|this| this.disk.finished_reads.try_recv().ok(), Self::on_read);
         self.take(|this| this.disk.snapshot_events.try_recv().ok(), Self::on_snapshot_event);
         self.take(|this| this.reports.try_recv().ok(), Self::on_report);
@@ -189,6 +195,10 @@ impl DriverThread {
         self.service.on_message(message, &mut self.driver, &self.context.borrow());
     }
 
+    fn on_extension(&mut self, input: LinkInput) {
+        self.extensions.pass_in(self.clock.now(), input, &mut self.driver);
+    }
+
     fn on_read(&mut self, finished: FinishedRead) {
         match finished {
             FinishedRead::Read(read, took) => self.driver.on_read(self.clock.now(), *read, took),
@@ -218,6 +228,7 @@ impl DriverThread {
         // The disk is the slowest part of a commit, so it starts first.
         self.driver.tick(self.clock.now());
         self.submit_writes();
+        self.driver.on_applied(self.extensions.applied());
         self.driver.flush(self.clock.now());
         self.monitor.observe(self.driver.replica(), self.driver.is_stopping());
         self.dispatch();
@@ -252,6 +263,7 @@ impl DriverThread {
             reply.send(response, records);
         }
         self.service.dispatch(actions);
+        self.extensions.dispatch(actions);
         send_all(&mut actions.outcomes);
         send_all(&mut actions.snapshot_results);
         send_all(&mut actions.snapshot_responses);

@@ -5,15 +5,22 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::io::Snapshot;
 use quorate_core::message::ReplicaDescription;
-use quorate_core::{Epoch, Offset};
+use quorate_core::transfer::{TransferError, Transferred};
+use quorate_core::{Epoch, NodeId, Offset};
 use quorate_driver::damage::StorageHealth;
-use quorate_driver::driver::NotTaken;
+use quorate_driver::driver::{NotTaken, ReadError, ReadKind};
 use quorate_driver::{LeaderToken, Leadership, NotAppended, Outcome};
 use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::extension_link::Call;
+
+/// The time that the target of a transfer has to catch up.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What is asked of the driver.
 pub(crate) enum Command {
@@ -31,6 +38,8 @@ pub struct Handle {
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) groups: Arc<AtomicU64>,
+    pub(crate) calls: mpsc::Sender<Call>,
+    pub(crate) applied: watch::Receiver<Offset>,
 }
 
 /// The future outcome of an append. Dropping it does not cancel the append.
@@ -76,6 +85,58 @@ impl Handle {
             }
         }
         Pending { outcome: pending, epoch }
+    }
+
+    /// Subscribes to the end of the last batch or snapshot that the state machine has applied.
+    /// Control batches count, although the state machine never sees them. The channel closes when
+    /// the node stops.
+    pub fn applied(&self) -> watch::Receiver<Offset> {
+        self.applied.clone()
+    }
+
+    /// Waits until the state machine has applied every record that was committed before this call.
+    /// A read of its state after that is linearizable. Returns the read index.
+    ///
+    /// Works on the leader, followers and observers, and across leader changes. It writes nothing
+    /// and does not depend on clocks: a majority of the voters confirms the leader, once for all
+    /// reads that are waiting.
+    ///
+    /// # Errors
+    /// See [`ReadError`]. The timeout is 5 s. A read can always be retried.
+    pub async fn read_barrier(&self) -> Result<Offset, ReadError> {
+        self.read(ReadKind::Barrier).await
+    }
+
+    /// Like [`read_barrier`](Handle::read_barrier), but does not wait for the state machine. Read
+    /// only after [`applied`](Handle::applied) has reached the returned offset.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn read_index(&self) -> Result<Offset, ReadError> {
+        self.read(ReadKind::Index).await
+    }
+
+    async fn read(&self, kind: ReadKind) -> Result<Offset, ReadError> {
+        let (reply, index) = oneshot::channel();
+        self.calls.send(Call::Read(kind, reply)).await.map_err(|_| ReadError::Stopped)?;
+        index.await.unwrap_or(Err(ReadError::Stopped))
+    }
+
+    /// Makes the voter `to` the leader, and waits until it is elected. Works on any node. The
+    /// target can be a Java controller, but the current leader cannot.
+    ///
+    /// The target has 10 s to catch up. For the last records the leader pauses appends, for at
+    /// most the fetch timeout. Up to one batch of them waits, and further ones end with
+    /// [`NotAppended::QueueFull`]. If the leader then resigns, the waiting appends end with
+    /// [`NotAppended::NotLeader`]; none has an unknown outcome.
+    ///
+    /// # Errors
+    /// See [`TransferError`], which says whether the leader stayed.
+    pub async fn transfer(&self, to: NodeId) -> Result<Transferred, TransferError> {
+        let (reply, result) = oneshot::channel();
+        let call = Call::Transfer { to, timeout: TRANSFER_TIMEOUT, reply };
+        self.calls.send(call).await.map_err(|_| TransferError::Stopped)?;
+        result.await.unwrap_or(Err(TransferError::Stopped))
     }
 
     /// Returns the number of group commits since the start. The appends of a group share one fsync.

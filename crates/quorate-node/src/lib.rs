@@ -53,6 +53,7 @@ mod cold;
 mod config;
 mod disk;
 mod driver;
+mod extension_link;
 mod handle;
 mod leadership;
 mod monitor;
@@ -64,9 +65,10 @@ mod snapshots;
 pub use config::NodeConfig;
 pub use handle::{Handle, Pending};
 pub use node::{Node, NodeBuilder, StartError};
+pub use quorate_core::transfer::{TransferError, Transferred};
 pub use quorate_driver::apply::SnapshotTriggers;
 pub use quorate_driver::damage::StorageHealth;
-pub use quorate_driver::driver::{NotTaken, StopReason};
+pub use quorate_driver::driver::{NotTaken, ReadError, StopReason};
 pub use quorate_driver::{
     CommittedBatch, Directory, LeaderToken, Leadership, NotAppended, OpenError, Outcome, Retention,
     SnapshotReader, SnapshotRecords, StateMachine, conformance, random_directory_id, service,

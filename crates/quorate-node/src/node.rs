@@ -10,7 +10,7 @@ use quorate_driver::apply::Applier;
 use quorate_driver::driver::{Driver, DriverConfig, StopReason};
 use quorate_driver::service::{HostConfig, Service, ServiceHost};
 use quorate_driver::{Directory, Leadership, Limits, StateMachine};
-use quorate_network::{Listener, Peers, PeersConfig, Resolver, response_max_bytes};
+use quorate_network::{ExtensionCalls, Listener, Peers, PeersConfig, Resolver, response_max_bytes};
 use quorate_rpc::server::ServerContext;
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{StorageError, meta_properties};
@@ -21,6 +21,7 @@ use crate::clock::{Clock, wall_ms};
 use crate::config::NodeConfig;
 use crate::disk::Disk;
 use crate::driver::DriverThread;
+use crate::extension_link::{self, ExtensionLink, LinkChannels};
 use crate::handle::Handle;
 use crate::leadership::Publisher;
 use crate::monitor::Monitor;
@@ -190,6 +191,7 @@ impl<F: FileSystem> NodeBuilder<F> {
         config.prepare()?;
         let (commands, inbox) = mpsc::channel(config.max_waiting_proposals);
         let (leadership, leadership_view) = watch::channel(Leadership::default());
+        let (channels, calls, applied) = LinkChannels::new();
         let (stop, stopped) = watch::channel(None);
         let groups = Arc::new(AtomicU64::new(0));
         let (started, ready) = std::sync::mpsc::channel();
@@ -199,7 +201,8 @@ impl<F: FileSystem> NodeBuilder<F> {
             // Reports the stop even if this thread panics.
             let stop = StopOnDrop(Some(stop));
             let builder = NodeBuilder { directory, config, limits, resolver, security };
-            let built = runtime.block_on(build(builder, service, inbox, leadership, counted));
+            let built =
+                runtime.block_on(build(builder, service, inbox, channels, leadership, counted));
             match built {
                 Ok(driver) => {
                     if started.send(Ok(driver.monitor.shutdown_timed_out.clone())).is_ok() {
@@ -217,7 +220,8 @@ impl<F: FileSystem> NodeBuilder<F> {
         // Blocks until the listeners are bound.
         match ready.recv() {
             Ok(Ok(shutdown_timed_out)) => {
-                let handle = Handle { commands, leadership: leadership_view, groups };
+                let handle =
+                    Handle { commands, leadership: leadership_view, groups, calls, applied };
                 Ok(Node { handle, stopped, shutdown_timed_out })
             }
             Ok(Err(error)) => Err(error),
@@ -248,6 +252,7 @@ async fn build<F: FileSystem>(
     builder: NodeBuilder<F>,
     service: impl Service,
     commands: mpsc::Receiver<crate::handle::Command>,
+    LinkChannels { calls, applied }: LinkChannels,
     leadership: watch::Sender<Leadership>,
     groups: Arc<AtomicU64>,
 ) -> Result<DriverThread, StartError> {
@@ -273,6 +278,7 @@ async fn build<F: FileSystem>(
     let (requests_in, requests) = mpsc::channel(MAX_WAITING_REQUESTS);
     let (wishes_in, snapshot_wishes) = mpsc::channel(MAX_WAITING_WISHES);
     let (link, route) = ServiceLink::new(&service, &config, clock, security.connector.clone());
+    let (route, extension_requests) = extension_link::serve(route);
     let mut host_config = HostConfig::with_random_seed()?;
     host_config.max_batch_bytes = config.core.max_batch_bytes;
     host_config.wall_clock = Some(crate::clock::wall_ms);
@@ -301,14 +307,24 @@ async fn build<F: FileSystem>(
         ),
         ..PeersConfig::new(&format!("raft-client-{}", config.core.node), &cluster)
     };
+    let leader =
+        ExtensionCalls::new(peers_config.clone(), resolver.clone(), security.connector.clone());
+    let extensions = ExtensionLink::new(calls, extension_requests, leader, applied.subscribe());
     let (peers, peer_events) = Peers::with_connector(peers_config, resolver, security.connector);
     let (logs, reopened_logs) = std::sync::mpsc::channel();
     let disk = Disk { fs, options, id, retention: config.retention, clock, groups, logs };
     let reader = store.reader();
     let threads = disk.start(store)?;
     let applier = Applier::new(host, reader, snapshots, bootstrap, config.snapshots);
-    let (apply_thread, reports) =
-        ApplyThread::start(applier, reopened_logs, queue, clock, leadership, link.sender.clone())?;
+    let (apply_thread, reports) = ApplyThread::start(
+        applier,
+        reopened_logs,
+        queue,
+        clock,
+        leadership,
+        link.sender.clone(),
+        applied,
+    )?;
     Ok(DriverThread {
         driver,
         clock,
@@ -324,6 +340,7 @@ async fn build<F: FileSystem>(
         apply_thread,
         reports,
         service: link,
+        extensions,
         context,
         listeners,
     })

@@ -8,7 +8,7 @@ use quorate_core::message::{ErrorCode, KRaftVersion, Unreachable};
 use quorate_wire::EncodeError;
 use quorate_wire::frame::encode_request as frame;
 use quorate_wire::message::{
-    ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey,
+    ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, ExtensionApi, FinalizedFeatureKey,
     SupportedFeatureKey,
 };
 
@@ -91,6 +91,12 @@ pub(crate) fn answer(
             .values()
             .filter(|spec| ours || !spec.api.is_private())
             .map(listed)
+            .chain(
+                ExtensionApi::ALL
+                    .iter()
+                    .filter(|_| ours)
+                    .map(|api| ApiVersion { api_key: api.code(), ..Default::default() }),
+            )
             .collect(),
         supported_features: always
             .into_iter()

@@ -11,6 +11,7 @@ pub mod api_versions;
 pub mod client;
 pub mod create_snapshot;
 pub mod diagnostics;
+pub mod extension;
 pub mod records;
 pub mod server;
 pub mod service;

@@ -38,6 +38,9 @@ fn the_reference_lists_every_api_and_key() {
         let forwarded = if is_forwardable(spec.api, max) { "yes" } else { "no" };
         format!("| {} | {} | {versions} | {forwarded} ", spec.api.code(), spec.api.name())
     });
+    let extensions = ExtensionApi::ALL.iter();
+    let expected = expected
+        .chain(extensions.map(|api| format!("| {} | {} | 0 | no ", api.code(), api.name())));
     let rows = REFERENCE.lines().skip_while(|line| !line.starts_with('|')).skip(2);
     let rows = rows.take_while(|line| line.starts_with('|'));
     let rows = rows.map(|row| row.split('|').take(5).collect::<Vec<_>>().join("|"));

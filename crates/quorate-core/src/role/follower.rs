@@ -1,7 +1,7 @@
 //! Follower: fetches from the leader of its epoch.
 
 use super::{Download, Early};
-use crate::ids::{Endpoint, Endpoints, Instant, NodeId};
+use crate::ids::{Endpoint, Endpoints, Instant, NodeId, Offset};
 use crate::io::SnapshotWrite;
 
 /// So many new connections are tried at once.
@@ -38,6 +38,8 @@ pub(crate) struct Follower {
     pub(crate) download: Option<Download>,
     /// The leader has committed records that are not in this log yet.
     pub(crate) is_behind: bool,
+    /// The latest read index from this leader. It can overtake the high watermark of a Fetch.
+    pub(crate) read_index: Option<Offset>,
     /// When the leader may be told what the voter set is to say of this replica.
     pub(crate) tell_at: Instant,
     /// Below kraft.version 1: this leader knows this replica's directory and what it supports; and when it may be told, since
@@ -64,6 +66,7 @@ impl Follower {
             was_idle: false,
             download: None,
             is_behind: true,
+            read_index: None,
             tell_at: Instant::default(),
             has_introduced_itself: false,
             introduce_at: fetch_deadline,

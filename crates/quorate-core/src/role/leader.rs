@@ -11,6 +11,8 @@ use crate::ids::{DirectoryId, Endpoints, Instant, NodeId, Offset, ReplicaKey};
 use crate::io::RequestId;
 use crate::message::{AddVoterRequest, FetchRequest, ReplicaProgress, Via};
 use crate::quorum;
+use crate::read::Rounds;
+use crate::transfer::{Transfer, TransferError};
 use crate::voters::VoterSet;
 
 /// Observers that have not fetched for so long are forgotten.
@@ -46,6 +48,9 @@ pub(crate) struct Leader {
     pub(crate) identities: Identities,
     /// When the high watermark last advanced, or the epoch began.
     pub(crate) committed_at: Instant,
+    pub(crate) rounds: Rounds,
+    pub(crate) transfer: Option<Transfer>,
+    pub(crate) transfer_failure: Option<TransferError>,
 }
 
 /// A change of the voters (KIP-853).
@@ -148,6 +153,9 @@ impl Leader {
             introduced: None,
             identities: Identities::default(),
             committed_at: now,
+            rounds: Rounds::default(),
+            transfer: None,
+            transfer_failure: None,
         }
     }
 
@@ -290,6 +298,16 @@ impl Leader {
 
     pub(crate) fn last_fetch(&self, voter: NodeId) -> Option<Instant> {
         self.voters.get(&voter)?.last_fetch
+    }
+
+    /// The offset of a voter's latest Fetch.
+    pub(crate) fn acknowledged(&self, voter: NodeId) -> Option<Offset> {
+        self.voters.get(&voter)?.end
+    }
+
+    /// Whether a transfer holds back the open batch.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.transfer.as_ref().is_some_and(|transfer| transfer.is_paused)
     }
 
     /// The live voters that have repeated one Fetch for `limit`, with its offset and first repeat.

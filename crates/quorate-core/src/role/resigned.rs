@@ -10,6 +10,8 @@ use crate::ids::{Instant, NodeId, ReplicaKey};
 pub(crate) struct Resigned {
     /// Who should succeed, best first; empty after a restart.
     pub(crate) preferred: Vec<ReplicaKey>,
+    /// The target of a leadership transfer.
+    pub(crate) target: Option<NodeId>,
     pub(crate) unacknowledged: BTreeSet<NodeId>,
     pub(crate) election_deadline: Instant,
 }

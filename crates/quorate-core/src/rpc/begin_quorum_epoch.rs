@@ -1,4 +1,5 @@
-//! BeginQuorumEpoch: a leader's heartbeat to voters that do not fetch (KIP-595, KIP-853).
+//! BeginQuorumEpoch: a leader's heartbeat to voters that do not fetch (KIP-595, KIP-853). It also
+//! confirms reads: see `read.rs`.
 
 use alloc::vec::Vec;
 
@@ -6,7 +7,7 @@ use super::{Handled, Refusal};
 use crate::ids::NodeId;
 use crate::io::RequestId;
 use crate::message::{
-    BeginQuorumEpochRequest, ErrorCode, QuorumEpochResponse, Request, Response, Via,
+    BeginQuorumEpochRequest, CurrentLeader, ErrorCode, QuorumEpochResponse, Request, Response, Via,
 };
 use crate::outbox::Turn;
 use crate::replica::Replica;
@@ -25,25 +26,25 @@ impl Replica {
         leader.begin_quorum_deadline = turn.now + period;
         let silent: Vec<NodeId> = leader.silent_voters(turn.now, period).collect();
         for id in silent {
-            if !self.outbox.is_ready(id) {
-                continue;
+            if self.outbox.is_ready(id) {
+                self.send_begin_quorum_epoch(turn, id);
             }
-            let Some(to) = self.voter_destination(id) else {
-                continue;
-            };
-            let request = BeginQuorumEpochRequest {
-                voter: self.voters.voters().key(id),
-                leader: self.config.node,
-                epoch: self.epoch,
-                endpoints: self.config.endpoints.clone(),
-            };
-            self.outbox.request(
-                turn,
-                to,
-                Request::BeginQuorumEpoch(request),
-                self.config.request_timeout,
-            );
         }
+    }
+
+    /// Returns false if the voter has no endpoint.
+    pub(crate) fn send_begin_quorum_epoch(&mut self, turn: &mut Turn<'_>, id: NodeId) -> bool {
+        let Some(to) = self.voter_destination(id) else {
+            return false;
+        };
+        let request = Request::BeginQuorumEpoch(BeginQuorumEpochRequest {
+            voter: self.voters.voters().key(id),
+            leader: self.config.node,
+            epoch: self.epoch,
+            endpoints: self.config.endpoints.clone(),
+        });
+        self.outbox.request(turn, to, request, self.config.request_timeout);
+        true
     }
 
     /// Answers a leader that announces itself.
@@ -67,6 +68,9 @@ impl Replica {
         let error = match learnt {
             // The leader is known by now, whomever it meant.
             Ok(()) if !self.is_addressed(request.voter) => ErrorCode::INVALID_VOTER_KEY,
+            // A replica that forgot its epoch may have helped to depose this leader, and must not
+            // confirm its reads.
+            Ok(()) if self.is_election_state_lost() => ErrorCode::BROKER_NOT_AVAILABLE,
             Ok(()) => ErrorCode::NONE,
             Err(Refusal::Partition(error)) => error,
             Err(Refusal::Odd(what)) => {
@@ -89,9 +93,24 @@ impl Replica {
         response: &QuorumEpochResponse,
     ) -> Handled {
         match self.check_response(turn, from, response.error, &response.current) {
-            Handled::GoOn if response.error == ErrorCode::NONE => Handled::Done,
+            Handled::GoOn if response.error == ErrorCode::NONE => {
+                self.on_accepted(from, &response.current)
+            }
             Handled::GoOn => Handled::BackOff,
             handled => handled,
         }
+    }
+
+    /// Counts a response without an error towards the rounds that confirm reads.
+    fn on_accepted(&mut self, from: NodeId, current: &CurrentLeader) -> Handled {
+        if (current.epoch, current.leader) != (self.epoch, Some(self.config.node)) {
+            return Handled::BackOff;
+        }
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(key) = self.voters.voters().key(from)
+        {
+            leader.rounds.on_accepted(key);
+        }
+        Handled::Done
     }
 }

@@ -15,7 +15,7 @@ use crate::role::Role;
 
 impl Replica {
     /// To every voter, until each has answered.
-    pub(super) fn send_end_quorum_epochs(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn send_end_quorum_epochs(&mut self, turn: &mut Turn<'_>) {
         let Role::Resigned(role) = &self.role else {
             return;
         };
@@ -23,6 +23,9 @@ impl Replica {
             role.unacknowledged.iter().copied().filter(|id| self.outbox.is_ready(*id)).collect();
         let preferred_candidates = role.preferred.clone();
         for id in ready {
+            if self.holds_end_quorum_epoch(id) {
+                continue;
+            }
             let Some(to) = self.voter_destination(id) else {
                 continue;
             };

@@ -290,7 +290,7 @@ impl Replica {
         }
     }
 
-    fn set_high_watermark(&mut self, turn: &mut Turn<'_>, high_watermark: Offset) {
+    pub(crate) fn set_high_watermark(&mut self, turn: &mut Turn<'_>, high_watermark: Offset) {
         self.high_watermark = Some(high_watermark);
         if high_watermark > self.committed {
             let before = core::mem::replace(&mut self.committed, high_watermark);

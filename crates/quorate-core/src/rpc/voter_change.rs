@@ -52,6 +52,10 @@ impl Replica {
             let message = "another voter change is in progress: wait for it to finish";
             return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
         }
+        if leader.is_paused() {
+            let message = "a leadership transfer is in progress: retry after it";
+            return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
+        }
         self.high_watermark.ok_or_else(|| {
             let message =
                 "this leader has not committed a record of its epoch yet: try again in a moment";

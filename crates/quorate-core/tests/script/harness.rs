@@ -8,7 +8,8 @@ use quorate_core::io::{
     ReceivedSnapshot, RequestId, StorageTrouble, Timeout, Write, WriteId,
 };
 use quorate_core::message::{Request, Via};
-use quorate_core::{Epoch, Instant, NodeId, Replica};
+use quorate_core::read::{ReadState, ReadTicket};
+use quorate_core::{Epoch, Instant, NodeId, Offset, Replica};
 
 use super::language::{Words, parse, time};
 use super::replica::{Description, description, listener, snapshot, snapshot_control};
@@ -33,6 +34,10 @@ pub(crate) struct Harness {
     asked: Vec<(NodeId, CorrelationId, Request)>,
     /// The last server that was asked who leads.
     somebody: Option<NodeId>,
+    /// Reads and a transfer whose results have not been printed yet.
+    reads: Vec<(u64, ReadTicket)>,
+    last_read: u64,
+    is_transferring: bool,
     out: String,
 }
 
@@ -51,6 +56,14 @@ impl Harness {
                 let epoch = words.value("epoch")?.map_or(self.epoch(), Epoch);
                 self.step(Input::Resign { epoch })?;
             }
+            "read" => self.read()?,
+            "read-index" => {
+                let epoch = words.value("epoch")?.map_or(self.epoch(), Epoch);
+                if self.replica_mut()?.on_read_index(epoch, Offset(words.parse()?)) {
+                    self.step(Input::Tick)?;
+                }
+            }
+            "transfer" => self.transfer(&mut words)?,
             "durable" => self.durable(&words.next()?)?,
             "frozen" => {
                 let snapshot = snapshot(&words.next()?)?;
@@ -124,6 +137,47 @@ impl Harness {
         self.replica.as_ref().ok_or_else(|| "there is no replica".into())
     }
 
+    fn replica_mut(&mut self) -> Result<&mut Replica, String> {
+        self.replica.as_mut().ok_or_else(|| "there is no replica".into())
+    }
+
+    fn read(&mut self) -> Result<(), String> {
+        self.last_read += 1;
+        match self.replica_mut()?.begin_read() {
+            Some(ticket) => self.reads.push((self.last_read, ticket)),
+            None => self.line(format!("read   #{} not the leader", self.last_read)),
+        }
+        self.step(Input::Tick)
+    }
+
+    fn transfer(&mut self, words: &mut Words) -> Result<(), String> {
+        let timeout = time(&words.text("timeout").unwrap_or("10000ms".into()))?;
+        let (now, to) = (self.now, NodeId(words.parse()?));
+        match self.replica_mut()?.begin_transfer(now, to, timeout) {
+            Ok(()) => self.is_transferring = true,
+            Err(error) => self.line(format!("transfer refused: {error:?}")),
+        }
+        self.step(Input::Tick)
+    }
+
+    /// Prints the reads that have ended, and a transfer that has failed.
+    fn print_results(&mut self) -> Result<(), String> {
+        for (number, ticket) in std::mem::take(&mut self.reads) {
+            match self.replica()?.read_state(&ticket) {
+                ReadState::Confirmed(index) => self.line(format!("read   #{number} at {index}")),
+                ReadState::Lost => self.line(format!("read   #{number} lost")),
+                _ => self.reads.push((number, ticket)),
+            }
+        }
+        if self.is_transferring
+            && let Some(error) = self.replica()?.transfer_failure()
+        {
+            self.line(format!("transfer failed: {error:?}"));
+            self.is_transferring = false;
+        }
+        Ok(())
+    }
+
     pub(crate) fn epoch(&self) -> Epoch {
         self.replica.as_ref().map_or(Epoch(0), |replica| replica.describe(self.now).epoch)
     }
@@ -177,7 +231,8 @@ impl Harness {
         let replica = self.replica.as_mut().ok_or("there is no replica")?;
         let mut output = Output::default();
         replica.step(now, input, &mut output);
-        self.take(output)
+        self.take(output)?;
+        self.print_results()
     }
 
     /// A quick disk has done its writes, and a batch that is due is cut.

@@ -1,13 +1,17 @@
 //! The output of a [`Driver`](super::Driver).
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use quorate_core::Instant;
 use quorate_core::io::{CorrelationId, Destination, Input, Output, Snapshot, WriteId};
 use quorate_core::message::{LogRange, Request, Response};
+use quorate_core::transfer::{TransferError, Transferred};
+use quorate_core::{Endpoint, Instant, Offset};
 use quorate_rpc::create_snapshot::SnapshotAnswer;
+use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 use quorate_storage::StoreWrite;
 
-use super::{LeaderCall, NotTaken};
+use super::{LeaderCall, NotTaken, ReadError};
 use crate::Outcome;
 use crate::cold::ColdRead;
 use crate::damage::ScrubJob;
@@ -63,6 +67,14 @@ pub struct Actions<R: Replies> {
     pub leader_calls: Vec<LeaderCall>,
     /// New features for ApiVersions responses.
     pub features: Option<Features>,
+    /// Results of the embedding program's linearizable reads.
+    pub read_results: Vec<(ReplyId, Result<Offset, ReadError>)>,
+    /// Results of the embedding program's leadership transfers.
+    pub transfer_results: Vec<(ReplyId, Result<Transferred, TransferError>)>,
+    /// Requests to the leader, with their timeouts. Each replaces the previous one of its API.
+    pub extension_requests: Vec<(Endpoint, CorrelationId, ExtensionRequest, Duration)>,
+    /// Responses to the requests of extension APIs.
+    pub extension_responses: Vec<(ReplyId, ExtensionResponse)>,
     /// The replica's steps, if [recorded](super::DriverConfig::records_steps).
     pub steps: Vec<Step>,
 }
@@ -83,6 +95,10 @@ impl<R: Replies> Default for Actions<R> {
             service_responses: Vec::new(),
             leader_calls: Vec::new(),
             features: None,
+            read_results: Vec::new(),
+            transfer_results: Vec::new(),
+            extension_requests: Vec::new(),
+            extension_responses: Vec::new(),
             steps: Vec::new(),
         }
     }

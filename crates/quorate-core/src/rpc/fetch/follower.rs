@@ -274,12 +274,13 @@ impl Replica {
 
     /// A follower's high watermark is its leader's, as far as its own log goes.
     fn learn_high_watermark(&mut self, turn: &mut Turn<'_>, from: NodeId, theirs: Option<Offset>) {
-        let Some(theirs) = theirs.filter(|offset| offset.0 >= 0) else {
+        let Some(mut theirs) = theirs.filter(|offset| offset.0 >= 0) else {
             return;
         };
         // By then the leader has the Fetch that says so, which waits for our disk.
         let told_at = turn.now + self.config.retry_backoff + self.outbox.write_time() * 2;
         if let Role::Follower(role) = &mut self.role {
+            theirs = role.read_index.map_or(theirs, |index| index.max(theirs));
             let was_behind = core::mem::replace(&mut role.is_behind, theirs > self.log.end());
             if was_behind && !role.is_behind {
                 role.tell_at = role.tell_at.max(told_at);

@@ -1,0 +1,186 @@
+//! The confirmed read index (Raft §6.4). `docs/protocol/reads.md` has the safety argument.
+//!
+//! A leader confirms a read with a *round*: BeginQuorumEpoch requests that are created after the
+//! read began, and that a majority accepts. A Fetch never counts, because it may have been created
+//! before the read. These responses do not count for check-quorum, because a voter whose disk is
+//! stuck still sends them.
+//!
+//! Differs from Kafka, which has no linearizable reads.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use crate::ids::{Epoch, NodeId, Offset, ReplicaKey};
+use crate::outbox::Turn;
+use crate::replica::Replica;
+use crate::role::Role;
+use crate::voters::VoterSet;
+
+/// Stands for all reads that began before it was issued. See [`Replica::begin_read`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadTicket {
+    epoch: Epoch,
+    round: u64,
+    /// The high watermark at the time of issue, if a record of the epoch was committed by then.
+    index: Option<Offset>,
+}
+
+/// The progress of a [`ReadTicket`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReadState {
+    /// The leader waits for a majority, or for the first commit of its epoch.
+    Pending,
+    /// Every record that was committed before the ticket was issued is below this offset.
+    Confirmed(Offset),
+    /// The replica no longer leads the ticket's epoch.
+    Lost,
+}
+
+/// A leader's rounds. They count from 1.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
+pub(crate) struct Rounds {
+    /// The latest round that something waits for.
+    wanted: u64,
+    /// The latest round for which a request was created.
+    sent: u64,
+    /// The latest round that a majority has accepted.
+    confirmed: u64,
+    voters: BTreeMap<NodeId, VoterRounds>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct VoterRounds {
+    key: ReplicaKey,
+    /// A voter has one request in flight, which was created no earlier than this round.
+    sent: u64,
+    accepted: u64,
+}
+
+impl Rounds {
+    /// Returns a round for which no request exists yet.
+    pub(crate) fn join_next(&mut self) -> u64 {
+        self.wanted = self.sent + 1;
+        self.wanted
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        self.confirmed < self.wanted
+    }
+
+    pub(crate) fn is_confirmed(&self, round: u64) -> bool {
+        self.confirmed >= round
+    }
+
+    /// The latest round that this voter has accepted.
+    pub(crate) fn accepted_by(&self, key: ReplicaKey) -> u64 {
+        self.voters.get(&key.id).filter(|voter| voter.key == key).map_or(0, |voter| voter.accepted)
+    }
+
+    /// Counts the response to the request that was in flight to this voter.
+    pub(crate) fn on_accepted(&mut self, key: ReplicaKey) {
+        if let Some(voter) = self.voters.get_mut(&key.id).filter(|voter| voter.key == key) {
+            voter.accepted = voter.sent;
+        }
+    }
+
+    fn on_sent(&mut self, key: ReplicaKey) {
+        self.sent = self.wanted;
+        let accepted = self.accepted_by(key);
+        self.voters.insert(key.id, VoterRounds { key, sent: self.sent, accepted });
+    }
+
+    /// Counts as for a commit: over the latest voter set, which may exclude the leader.
+    fn count(&mut self, me: ReplicaKey, voters: &VoterSet) {
+        self.voters.retain(|id, _| voters.find(*id).is_some());
+        let others = voters.ids().filter(|id| *id != me.id).filter_map(|id| voters.key(id));
+        let mut rounds: Vec<u64> = others.map(|key| self.accepted_by(key)).collect();
+        if voters.contains(&me) {
+            rounds.push(self.wanted);
+        }
+        rounds.sort_unstable_by(|a, b| b.cmp(a));
+        let round = rounds.get(voters.majority() - 1).copied().unwrap_or(0);
+        self.confirmed = self.confirmed.max(round);
+    }
+}
+
+impl Replica {
+    /// Starts to confirm the reads that have begun so far. Returns `None` unless this replica
+    /// leads. The next step sends the requests, so follow this with a
+    /// [`Tick`](crate::io::Input::Tick).
+    pub fn begin_read(&mut self) -> Option<ReadTicket> {
+        let Role::Leader(leader) = &mut self.role else { return None };
+        let round = leader.rounds.join_next();
+        Some(ReadTicket { epoch: self.epoch, round, index: self.high_watermark })
+    }
+
+    /// The progress of a ticket. Tickets are confirmed in the order of their issue.
+    pub fn read_state(&self, ticket: &ReadTicket) -> ReadState {
+        match &self.role {
+            Role::Leader(leader) if ticket.epoch == self.epoch => {
+                match ticket.index.or(self.high_watermark) {
+                    Some(index) if leader.rounds.is_confirmed(ticket.round) => {
+                        ReadState::Confirmed(index)
+                    }
+                    _ => ReadState::Pending,
+                }
+            }
+            _ => ReadState::Lost,
+        }
+    }
+
+    /// Reports a read index from the leader of `epoch`. A follower takes it as a high watermark,
+    /// so that its read does not wait for the next Fetch response. Returns whether to follow this
+    /// with a [`Tick`](crate::io::Input::Tick).
+    pub fn on_read_index(&mut self, epoch: Epoch, index: Offset) -> bool {
+        match &mut self.role {
+            Role::Follower(role) if epoch == self.epoch && index > self.committed => {
+                role.read_index = role.read_index.max(Some(index));
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// The current epoch, and its leader if that is known and has not resigned here.
+    pub fn epoch_and_leader(&self) -> (Epoch, Option<NodeId>) {
+        (self.epoch, self.leader().filter(|_| !matches!(self.role, Role::Resigned(_))))
+    }
+
+    /// Sends the pending round to each voter that has no request in flight, so that a silent voter
+    /// delays nothing.
+    pub(crate) fn run_rounds(&mut self, turn: &mut Turn<'_>) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let (me, voters) = (self.config.key(), self.voters.voters());
+        leader.rounds.count(me, voters);
+        let rounds = &leader.rounds;
+        let is_needed = |key: &ReplicaKey| {
+            let is_awaited = leader.transfer.as_ref().is_some_and(|it| it.awaits(*key, rounds));
+            is_awaited || (rounds.is_pending() && rounds.accepted_by(*key) < rounds.wanted)
+        };
+        let ready = voters.ids().filter(|id| *id != me.id && self.outbox.is_ready(*id));
+        let keys: Vec<_> = ready.filter_map(|id| voters.key(id)).filter(is_needed).collect();
+        for key in keys {
+            if self.send_begin_quorum_epoch(turn, key.id)
+                && let Role::Leader(leader) = &mut self.role
+            {
+                leader.rounds.on_sent(key);
+            }
+        }
+    }
+
+    /// Commits up to the latest read index, if a record of the leader's epoch proves that the log
+    /// is a prefix of the leader's.
+    pub(crate) fn commit_read_index(&mut self, turn: &mut Turn<'_>) {
+        if let Role::Follower(role) = &self.role
+            && let Some(index) = role.read_index
+            && self.log.last_epoch() == self.epoch
+            && self.takes_part()
+        {
+            let known = index.min(self.log.end());
+            if known > self.committed {
+                self.set_high_watermark(turn, known);
+            }
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Leadership transfers through the handle.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{Epoch, NodeId};
+use quorate_node::{NotAppended, Outcome, TransferError, Transferred};
+use quorate_testkit::local::{LocalCluster, run};
+
+use crate::reads::Count;
+
+#[test]
+fn any_node_transfers_in_one_epoch_and_no_outcome_is_unknown() {
+    run(async {
+        let cluster = LocalCluster::<Count>::new(6).voters(5).started();
+        for caller in 1..=6 {
+            let (leader, token) = cluster.leader().await;
+            let (to, epoch) = (leader % 5 + 1, Epoch(token.epoch().0 + 1));
+            let handle = cluster.node(leader).handle().clone();
+            let writer = tokio::spawn(async move {
+                loop {
+                    let append = || handle.append(&token, vec![Bytes::from("x")]);
+                    for pending in [append(), append(), append()] {
+                        match pending.await {
+                            Outcome::Committed { .. } => {}
+                            other => return other,
+                        }
+                    }
+                }
+            });
+            let handle = cluster.node(caller).handle();
+            let expected = Ok(Transferred::new(NodeId(to), epoch));
+            assert_eq!(handle.transfer(NodeId(to)).await, expected);
+            assert_eq!(handle.transfer(NodeId(to)).await, expected, "a repeat changes nothing");
+            let last = writer.await.unwrap();
+            assert!(
+                matches!(last, Outcome::NotAppended(NotAppended::NotLeader { .. })),
+                "{last:?}"
+            );
+        }
+    });
+}
+
+#[test]
+fn the_leader_stays_if_the_target_cannot_take_over() {
+    run(async {
+        let mut cluster = LocalCluster::<Count>::new(4)
+            .voters(3)
+            .configure(|config| config.core.request_timeout = Duration::from_millis(700))
+            .started();
+        let (leader, token) = cluster.leader().await;
+        let stopped = leader % 3 + 1;
+        cluster.stop(stopped).await;
+        let observer = cluster.node(4).handle();
+        assert_eq!(observer.transfer(NodeId(4)).await, Err(TransferError::NotAVoter));
+        assert_eq!(observer.transfer(NodeId(stopped)).await, Err(TransferError::NotResponding));
+        let outcome = cluster.node(leader).handle().append(&token, vec![Bytes::from("x")]).await;
+        assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
+    });
+}
+
+#[test]
+fn the_winner_is_reported_if_the_target_does_not_campaign() {
+    run(async {
+        let cluster = LocalCluster::<Count>::new(3)
+            .configure(|config| {
+                config.core.campaigns = config.core.node != NodeId(3);
+                config.core.election_backoff_max = Duration::from_millis(100);
+            })
+            .started();
+        let (old, _) = cluster.leader().await;
+        let result = cluster.node(old).handle().transfer(NodeId(3)).await;
+        let (winner, token) = cluster.leader().await;
+        let expected = TransferError::OtherLeader { leader: NodeId(winner), epoch: token.epoch() };
+        assert_eq!(result, Err(expected));
+    });
+}

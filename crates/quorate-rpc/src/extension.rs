@@ -1,0 +1,311 @@
+//! ReadIndex and TransferLeader, the private APIs that the driver serves beside the replica.
+
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::message::ErrorCode;
+use quorate_core::transfer::{TransferError, Transferred};
+use quorate_core::{Epoch, NodeId, Offset};
+pub use quorate_wire::message::ExtensionApi;
+use quorate_wire::message::{
+    ApiKey, ReadIndexRequest, ReadIndexResponse, RequestHeader, ResponseHeader,
+    TransferLeaderRequest, TransferLeaderResponse,
+};
+use quorate_wire::{DecodeError, EncodeError, Message};
+
+use crate::api_versions::Versions;
+use crate::common::check_cluster;
+
+const VERSION: i16 = 0;
+const REQUEST_HEADER_VERSION: i16 = 2;
+const RESPONSE_HEADER_VERSION: i16 = 1;
+
+/// The longest time that a leader gives the target of a transfer to catch up.
+pub const MAX_TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The longest time that a leader waits for the election after a transfer, before it responds.
+pub const ELECTION_WAIT: Duration = Duration::from_secs(10);
+
+// Kafka's error codes that TransferLeader uses, beside those of the core.
+const LEADER_NOT_AVAILABLE: ErrorCode = ErrorCode(5);
+const REPLICA_NOT_AVAILABLE: ErrorCode = ErrorCode(9);
+const REASSIGNMENT_IN_PROGRESS: ErrorCode = ErrorCode(60);
+const PREFERRED_LEADER_NOT_AVAILABLE: ErrorCode = ErrorCode(80);
+
+/// A request of an extension API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExtensionRequest {
+    /// Requests a confirmed read index.
+    ReadIndex,
+    /// Requests a leadership transfer.
+    TransferLeader {
+        /// The target.
+        to: NodeId,
+        /// The time that the target has to catch up.
+        timeout: Duration,
+    },
+}
+
+/// The response to an [`ExtensionRequest`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExtensionResponse {
+    /// The leader's epoch and the read index.
+    ReadIndex(Result<(Epoch, Offset), ErrorCode>),
+    /// The result of the transfer.
+    TransferLeader(Result<Transferred, TransferError>),
+}
+
+/// The API of a request frame without its size prefix, if it is a supported extension API.
+pub fn api_of(frame: &[u8]) -> Option<ExtensionApi> {
+    let &[k1, k2, v1, v2] = frame.first_chunk()?;
+    ExtensionApi::from_code(i16::from_be_bytes([k1, k2]))
+        .filter(|_| i16::from_be_bytes([v1, v2]) == VERSION)
+}
+
+/// Whether a peer serves this API.
+pub fn is_supported(peer: &Versions, api: ExtensionApi) -> bool {
+    peer.common(api.code(), &(VERSION..=VERSION)).is_some()
+}
+
+/// The API under whose name an [`Authorizer`](crate::service::Authorizer) checks a request.
+pub fn authorized_as(api: ExtensionApi) -> ApiKey {
+    match api {
+        ExtensionApi::ReadIndex => ApiKey::Fetch,
+        _ => ApiKey::AlterQuorum,
+    }
+}
+
+impl ExtensionRequest {
+    /// The API that carries this request.
+    pub fn api(&self) -> ExtensionApi {
+        match self {
+            ExtensionRequest::ReadIndex => ExtensionApi::ReadIndex,
+            ExtensionRequest::TransferLeader { .. } => ExtensionApi::TransferLeader,
+        }
+    }
+
+    /// Encodes a request frame, including its size prefix.
+    ///
+    /// # Errors
+    /// The client id or the cluster id is too long.
+    pub fn encode(
+        &self,
+        correlation_id: i32,
+        client_id: &str,
+        cluster_id: Option<&str>,
+    ) -> Result<Vec<Bytes>, EncodeError> {
+        let header = RequestHeader {
+            request_api_key: self.api().code(),
+            request_api_version: VERSION,
+            correlation_id,
+            client_id: Some(client_id.to_owned()),
+            ..RequestHeader::default()
+        };
+        let cluster_id = cluster_id.map(str::to_owned);
+        match *self {
+            ExtensionRequest::ReadIndex => {
+                let mut body = ReadIndexRequest::default();
+                body.cluster_id = cluster_id;
+                frame(REQUEST_HEADER_VERSION, &header, &body)
+            }
+            ExtensionRequest::TransferLeader { to, timeout } => {
+                let mut body = TransferLeaderRequest::default();
+                (body.cluster_id, body.target_id) = (cluster_id, to.0);
+                body.timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+                frame(REQUEST_HEADER_VERSION, &header, &body)
+            }
+        }
+    }
+
+    /// Decodes a request frame of `api`, without its size prefix. Returns the correlation id, and
+    /// the request or the error with which to [reject](ExtensionResponse::rejection) it.
+    ///
+    /// # Errors
+    /// The frame is malformed.
+    pub fn decode(
+        api: ExtensionApi,
+        mut frame: Bytes,
+        cluster_id: &str,
+    ) -> Result<(i32, Result<ExtensionRequest, ErrorCode>), DecodeError> {
+        let header = RequestHeader::decode(REQUEST_HEADER_VERSION, &mut frame)?;
+        let (theirs, request) = match api {
+            ExtensionApi::ReadIndex => {
+                let body = ReadIndexRequest::decode_exact(VERSION, frame)?;
+                (body.cluster_id, Ok(ExtensionRequest::ReadIndex))
+            }
+            ExtensionApi::TransferLeader => {
+                let body = TransferLeaderRequest::decode_exact(VERSION, frame)?;
+                let request = u64::try_from(body.timeout_ms).map(|ms| {
+                    let timeout = Duration::from_millis(ms).min(MAX_TRANSFER_TIMEOUT);
+                    ExtensionRequest::TransferLeader { to: NodeId(body.target_id), timeout }
+                });
+                (body.cluster_id, request.map_err(|_| ErrorCode::INVALID_REQUEST))
+            }
+            _ => (None, Err(ErrorCode::UNSUPPORTED_VERSION)),
+        };
+        Ok((header.correlation_id, check_cluster(theirs.as_deref(), cluster_id).and(request)))
+    }
+
+    /// Decodes the response to this request, given without its size prefix.
+    ///
+    /// # Errors
+    /// The frame is malformed.
+    pub fn decode_response(&self, mut frame: Bytes) -> Result<ExtensionResponse, DecodeError> {
+        ResponseHeader::decode(RESPONSE_HEADER_VERSION, &mut frame)?;
+        Ok(match self {
+            ExtensionRequest::ReadIndex => {
+                let body = ReadIndexResponse::decode_exact(VERSION, frame)?;
+                ExtensionResponse::ReadIndex(match ErrorCode(body.error_code) {
+                    ErrorCode::NONE if body.read_index <= 0 => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
+                    ErrorCode::NONE => Ok((Epoch(body.leader_epoch), Offset(body.read_index))),
+                    error => Err(error),
+                })
+            }
+            ExtensionRequest::TransferLeader { .. } => {
+                let body = TransferLeaderResponse::decode_exact(VERSION, frame)?;
+                ExtensionResponse::TransferLeader(transfer_in(&body))
+            }
+        })
+    }
+}
+
+impl ExtensionResponse {
+    /// Creates a response that has only an error.
+    pub fn rejection(api: ExtensionApi, error: ErrorCode) -> ExtensionResponse {
+        match api {
+            ExtensionApi::TransferLeader => {
+                ExtensionResponse::TransferLeader(Err(TransferError::Rejected(error)))
+            }
+            _ => ExtensionResponse::ReadIndex(Err(error)),
+        }
+    }
+
+    /// Encodes a response frame, including its size prefix.
+    ///
+    /// # Errors
+    /// None with the fields of this release.
+    pub fn encode(&self, correlation_id: i32) -> Result<Vec<Bytes>, EncodeError> {
+        let header = ResponseHeader { correlation_id, ..ResponseHeader::default() };
+        match self {
+            ExtensionResponse::ReadIndex(result) => {
+                let mut body = ReadIndexResponse::default();
+                match result {
+                    Ok((epoch, index)) => (body.leader_epoch, body.read_index) = (epoch.0, index.0),
+                    Err(error) => body.error_code = error.0,
+                }
+                frame(RESPONSE_HEADER_VERSION, &header, &body)
+            }
+            ExtensionResponse::TransferLeader(result) => {
+                frame(RESPONSE_HEADER_VERSION, &header, &transfer_out(result))
+            }
+        }
+    }
+}
+
+fn transfer_out(result: &Result<Transferred, TransferError>) -> TransferLeaderResponse {
+    let mut body = TransferLeaderResponse::default();
+    let error = match *result {
+        Ok(Transferred { leader, epoch, .. }) => {
+            (body.leader_id, body.leader_epoch) = (leader.0, epoch.0);
+            ErrorCode::NONE
+        }
+        Err(TransferError::OtherLeader { leader, epoch }) => {
+            (body.leader_id, body.leader_epoch) = (leader.0, epoch.0);
+            PREFERRED_LEADER_NOT_AVAILABLE
+        }
+        Err(TransferError::NotCaughtUp { lag }) => {
+            body.lag = i64::try_from(lag).unwrap_or(i64::MAX);
+            ErrorCode::REQUEST_TIMED_OUT
+        }
+        Err(TransferError::NoLeader) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        Err(TransferError::NotAVoter) => ErrorCode::VOTER_NOT_FOUND,
+        Err(TransferError::Busy) => REASSIGNMENT_IN_PROGRESS,
+        Err(TransferError::NotResponding) => REPLICA_NOT_AVAILABLE,
+        Err(TransferError::Rejected(error)) => error,
+        Err(_) => LEADER_NOT_AVAILABLE,
+    };
+    body.error_code = error.0;
+    body
+}
+
+fn transfer_in(body: &TransferLeaderResponse) -> Result<Transferred, TransferError> {
+    let (leader, epoch) = (NodeId(body.leader_id), Epoch(body.leader_epoch));
+    Err(match ErrorCode(body.error_code) {
+        ErrorCode::NONE => return Ok(Transferred::new(leader, epoch)),
+        PREFERRED_LEADER_NOT_AVAILABLE => TransferError::OtherLeader { leader, epoch },
+        ErrorCode::REQUEST_TIMED_OUT => {
+            TransferError::NotCaughtUp { lag: u64::try_from(body.lag).unwrap_or(0) }
+        }
+        ErrorCode::NOT_LEADER_OR_FOLLOWER => TransferError::NoLeader,
+        ErrorCode::VOTER_NOT_FOUND => TransferError::NotAVoter,
+        REASSIGNMENT_IN_PROGRESS => TransferError::Busy,
+        REPLICA_NOT_AVAILABLE => TransferError::NotResponding,
+        LEADER_NOT_AVAILABLE => TransferError::Unknown,
+        error => TransferError::Rejected(error),
+    })
+}
+
+fn frame<H: Message, M: Message>(
+    header_version: i16,
+    header: &H,
+    body: &M,
+) -> Result<Vec<Bytes>, EncodeError> {
+    let len = header.encoded_len(header_version)? + body.encoded_len(VERSION)?;
+    let mut frame = BytesMut::with_capacity(quorate_wire::frame::SIZE_LEN + len);
+    frame.put_i32(i32::try_from(len).expect("two strings and a few numbers fit a frame"));
+    header.encode(header_version, &mut frame)?;
+    body.encode(VERSION, &mut frame)?;
+    Ok(vec![frame.freeze()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TRANSFER: ExtensionRequest =
+        ExtensionRequest::TransferLeader { to: NodeId(2), timeout: Duration::from_secs(1) };
+
+    fn unframed(frame: Result<Vec<Bytes>, EncodeError>) -> Bytes {
+        Bytes::from(frame.unwrap().concat()).slice(4..)
+    }
+
+    #[test]
+    fn requests_round_trip_and_are_checked() {
+        for request in [ExtensionRequest::ReadIndex, TRANSFER] {
+            let frame = unframed(request.encode(7, "client", Some("ours")));
+            let api = api_of(&frame).unwrap();
+            let decode = |frame: Bytes, cluster| ExtensionRequest::decode(api, frame, cluster);
+            assert_eq!(decode(frame.clone(), "ours"), Ok((7, Ok(request))));
+            let foreign = Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
+            assert_eq!(decode(frame.clone(), "other"), Ok((7, foreign)));
+            assert!((0..frame.len()).all(|len| decode(frame.slice(..len), "ours").is_err()));
+        }
+        assert_eq!(api_of(&[0x79, 0x1b, 0, 1]), None, "ReadIndex has no version 1");
+    }
+
+    #[test]
+    fn responses_round_trip() {
+        let (leader, epoch) = (NodeId(3), Epoch(9));
+        let errors = [
+            TransferError::NoLeader,
+            TransferError::NotAVoter,
+            TransferError::Busy,
+            TransferError::NotResponding,
+            TransferError::NotCaughtUp { lag: 5 },
+            TransferError::OtherLeader { leader, epoch },
+            TransferError::Unknown,
+            TransferError::Rejected(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
+        ];
+        for result in errors.map(Err).into_iter().chain([Ok(Transferred::new(leader, epoch))]) {
+            let response = ExtensionResponse::TransferLeader(result);
+            assert_eq!(TRANSFER.decode_response(unframed(response.encode(1))), Ok(response));
+        }
+        for result in [Ok((epoch, Offset(40))), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)] {
+            let response = ExtensionResponse::ReadIndex(result);
+            let frame = unframed(response.encode(1));
+            assert_eq!(ExtensionRequest::ReadIndex.decode_response(frame), Ok(response));
+        }
+    }
+}
