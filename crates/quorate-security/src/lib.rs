@@ -4,6 +4,7 @@
 //! them into rustls configurations. This crate has no runtime and accepts no connections.
 
 mod error;
+pub mod sasl;
 mod secret;
 mod settings;
 pub mod tls;

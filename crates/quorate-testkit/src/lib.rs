@@ -11,6 +11,7 @@
 mod cluster;
 mod fake_broker;
 pub mod frames;
+mod identity_provider;
 pub mod kafka;
 #[cfg(feature = "local")]
 pub mod local;
@@ -28,6 +29,7 @@ use std::path::Path;
 
 pub use cluster::{ClusterBuilder, ProcessCluster};
 pub use fake_broker::FakeBroker;
+pub use identity_provider::IdentityProvider;
 pub use kafka::Release;
 pub use node::{Implementation, NO_IDLE_WRITES, NO_SNAPSHOTS, Node, NodeSpec, SMALL_JVM};
 pub use ports::{closed_port, free_port, free_ports};

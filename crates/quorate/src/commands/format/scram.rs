@@ -3,23 +3,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hmac::{Hmac, KeyInit as _, Mac as _};
-use pbkdf2::pbkdf2_hmac;
+use quorate_security::sasl::{ScramCredential, ScramMechanism};
 use quorate_server::uuid;
 use quorate_wire::metadata::UserScramCredentialRecord;
-use sha2::{Digest as _, Sha256, Sha512};
 
 use crate::failure::Failure;
 
 /// How many iterations Kafka allows, and how many it takes if none are given.
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16384;
-
-/// The hash behind a mechanism.
-#[derive(Clone, Copy)]
-enum Mechanism {
-    Sha256,
-    Sha512,
-}
 
 /// Reads `MECHANISM=[name=..,password=..]`, or with `salt` and `saltedpassword`, and makes the record.
 pub(super) fn credential(argument: &str) -> Result<UserScramCredentialRecord, Failure> {
@@ -34,8 +25,8 @@ pub(super) fn credential(argument: &str) -> Result<UserScramCredentialRecord, Fa
 fn make(argument: &str) -> Result<UserScramCredentialRecord, String> {
     let (mechanism, config) = argument.trim().split_once('=').ok_or("the mechanism is missing")?;
     let mechanism = match mechanism {
-        "SCRAM-SHA-256" => Mechanism::Sha256,
-        "SCRAM-SHA-512" => Mechanism::Sha512,
+        "SCRAM-SHA-256" => ScramMechanism::Sha256,
+        "SCRAM-SHA-512" => ScramMechanism::Sha512,
         _ => return Err("the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512".to_owned()),
     };
     let config = config.strip_prefix('[').and_then(|config| config.strip_suffix(']'));
@@ -59,15 +50,16 @@ fn make(argument: &str) -> Result<UserScramCredentialRecord, String> {
         (None, Some(salted), Some(salt)) => (salt, salted),
         (Some(password), None, salt) => {
             let salt = salt.map_or_else(random_salt, Ok)?;
-            let salted = mechanism.salted(password.as_bytes(), &salt, rounds);
+            let salted = mechanism.salted_password(password.as_bytes(), &salt, rounds);
             (salt, salted)
         }
     };
+    let keys = ScramCredential::derive(mechanism, &salted, salt.clone(), rounds);
     Ok(UserScramCredentialRecord {
         name,
         mechanism: mechanism.code(),
-        stored_key: mechanism.hash(&mechanism.mac(&salted, b"Client Key")).into(),
-        server_key: mechanism.mac(&salted, b"Server Key").into(),
+        stored_key: keys.stored_key().to_vec().into(),
+        server_key: keys.server_key().to_vec().into(),
         salt: salt.into(),
         iterations,
         ..Default::default()
@@ -125,53 +117,6 @@ fn split(config: &str) -> Result<Vec<String>, String> {
     match quoted {
         true => Err("a quote is not closed".to_owned()),
         false => Ok(parts.into_iter().map(|part| part.trim().to_owned()).collect()),
-    }
-}
-
-impl Mechanism {
-    /// Its number in records.
-    fn code(self) -> i8 {
-        match self {
-            Mechanism::Sha256 => 1,
-            Mechanism::Sha512 => 2,
-        }
-    }
-
-    fn salted(self, password: &[u8], salt: &[u8], rounds: u32) -> Vec<u8> {
-        match self {
-            Mechanism::Sha256 => {
-                let mut key = vec![0; 32];
-                pbkdf2_hmac::<Sha256>(password, salt, rounds, &mut key);
-                key
-            }
-            Mechanism::Sha512 => {
-                let mut key = vec![0; 64];
-                pbkdf2_hmac::<Sha512>(password, salt, rounds, &mut key);
-                key
-            }
-        }
-    }
-
-    fn mac(self, key: &[u8], text: &[u8]) -> Vec<u8> {
-        match self {
-            Mechanism::Sha256 => {
-                let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("any length is a key");
-                mac.update(text);
-                mac.finalize().into_bytes().to_vec()
-            }
-            Mechanism::Sha512 => {
-                let mut mac = Hmac::<Sha512>::new_from_slice(key).expect("any length is a key");
-                mac.update(text);
-                mac.finalize().into_bytes().to_vec()
-            }
-        }
-    }
-
-    fn hash(self, bytes: &[u8]) -> Vec<u8> {
-        match self {
-            Mechanism::Sha256 => Sha256::digest(bytes).to_vec(),
-            Mechanism::Sha512 => Sha512::digest(bytes).to_vec(),
-        }
     }
 }
 
