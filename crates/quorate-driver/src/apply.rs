@@ -108,11 +108,16 @@ pub struct Applier<M, F: FileSystem> {
     epoch: Epoch,
     /// The timestamp of the last applied batch.
     timestamp: i64,
+    /// Whether the state is on disk, where it must not overtake the durable log.
+    is_persistent: bool,
+    /// The bytes of log that a resumed state skipped. They count towards the next snapshot.
+    skipped_bytes: usize,
 }
 
 impl<M: StateMachine, F: FileSystem> Applier<M, F> {
-    /// Creates an applier at time zero for an empty state machine. `bootstrap` holds the
-    /// directory's [bootstrap records](crate::Directory::bootstrap_records).
+    /// Creates an applier at time zero for a state machine that is empty or that
+    /// [resumes](StateMachine::resumes_at). `bootstrap` holds the directory's
+    /// [bootstrap records](crate::Directory::bootstrap_records).
     pub fn new(
         state_machine: M,
         log: LogReader<F>,
@@ -120,6 +125,8 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
         bootstrap: Vec<Bytes>,
         triggers: SnapshotTriggers,
     ) -> Applier<M, F> {
+        let resumed = state_machine.resumes_at();
+        let skipped_bytes = resumed.map_or(0, |_| size_from(&log, Offset::ZERO));
         Applier {
             state_machine,
             log,
@@ -129,9 +136,11 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
             ready: VecDeque::new(),
             loading: None,
             retry_at: None,
-            position: Offset::ZERO,
-            epoch: Epoch(0),
+            position: resumed.map_or(Offset::ZERO, |at| at.offset),
+            epoch: resumed.map_or(Epoch(0), |at| at.epoch),
             timestamp: -1,
+            is_persistent: resumed.is_some(),
+            skipped_bytes,
         }
     }
 
@@ -166,13 +175,17 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
             self.trigger.on_ended(!has_failed, now);
         }
         self.retry_at.take_if(|at| *at <= now);
+        if let Some(id) = queue.load.filter(|_| self.skipped_bytes > 0) {
+            self.skipped_bytes = size_from(&self.log, id.offset);
+        }
         // A repair can install a snapshot that the state machine has already passed.
         if let Some(id) = queue.load.take().filter(|id| id.offset > self.position) {
             self.ready.clear();
             (self.loading, self.retry_at) = (Some((id, now)), None);
         }
         if self.ready.is_empty() && self.loading.is_none() {
-            self.ready.extend(queue.pop(self.position));
+            let is_held = self.is_persistent && !queue.is_next_durable(self.position);
+            self.ready.extend(if is_held { None } else { queue.pop(self.position) });
         }
         self.select(now, queue).map(Task)
     }
@@ -251,7 +264,11 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
         self.position = Offset(batch.end_offset());
         (self.epoch, self.timestamp) = (Epoch(batch.leader_epoch()), batch.max_timestamp());
         self.trigger.on_applied(batch.bytes().len());
-        let batch = CommittedBatch::new(batch)?;
+        self.trigger.on_applied(std::mem::take(&mut self.skipped_bytes));
+        let Some(batch) = CommittedBatch::new(batch) else {
+            self.state_machine.skip_control_batch(OffsetAndEpoch::new(self.position, self.epoch));
+            return None;
+        };
         self.state_machine.apply(&batch);
         Some(batch)
     }
@@ -312,4 +329,8 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
         let is_remote = by == Some(Requester::Remote);
         Some(Capture::Snapshot { id, timestamp: self.timestamp, records, is_remote })
     }
+}
+
+fn size_from<F: FileSystem>(log: &LogReader<F>, offset: Offset) -> usize {
+    usize::try_from(log.size_from(offset)).unwrap_or(usize::MAX)
 }

@@ -7,7 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use quorate_core::config::Recovered;
 use quorate_core::repair::Loss;
-use quorate_core::{DirectoryId, NodeId, Offset};
+use quorate_core::voters::VoterSet;
+use quorate_core::{DirectoryId, NodeId, Offset, OffsetAndEpoch};
 use quorate_rpc::records;
 use quorate_storage::checkpoint::{self, Checkpoint};
 use quorate_storage::fs::FileSystem;
@@ -175,6 +176,26 @@ impl<F: FileSystem> Directory<F> {
     /// append the [`Directory::bootstrap_records`].
     pub fn has_data_records(&self) -> bool {
         self.has_data_records
+    }
+
+    /// Whether the log or a snapshot reaches `position`, the end and the epoch of a batch.
+    pub fn has_position(&self, position: OffsetAndEpoch) -> bool {
+        let Recovered { log_start, log_end, epochs, .. } = &self.recovered;
+        let epoch = epochs.iter().rfind(|(_, start)| *start < position.offset);
+        position.offset <= *log_start
+            || position.offset <= *log_end && epoch.is_some_and(|(e, _)| *e == position.epoch)
+    }
+
+    /// The latest voter set in the directory, which may not be committed. It is `None` before a
+    /// joining node has fetched one, and in a static quorum.
+    pub fn voters(&self) -> Option<&VoterSet> {
+        let Recovered { bootstrap, snapshot_control, control, .. } = &self.recovered;
+        let in_log = control.iter().map(|(_, record)| record);
+        bootstrap.iter().chain(snapshot_control).chain(in_log).rev().find_map(|record| match record
+        {
+            quorate_core::message::ControlRecord::Voters(voters) => Some(voters),
+            _ => None,
+        })
     }
 
     /// The synced data that the directory has lost, if it is under repair.

@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod app;
 pub mod apply;
 pub mod cold;
 pub mod conformance;

@@ -1,7 +1,7 @@
 //! What a quorum replicates, and what it is told.
 
 use bytes::Bytes;
-use quorate_core::{Epoch, NodeId, Offset};
+use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
 use quorate_wire::batch::Batch;
 
 use crate::snapshots::SnapshotReader;
@@ -18,8 +18,8 @@ pub type SnapshotRecords = Box<dyn Iterator<Item = Bytes> + Send>;
 /// a snapshot, it applies the log from offset 0.
 ///
 /// A state machine with external state, such as files, must clear that state before a start.
-/// Alternatively, it can store the applied offset atomically with the state and skip batches that
-/// end at or below it. It must then also detect a reformatted directory.
+/// Alternatively, it can store its position atomically with the state, and
+/// [resume](StateMachine::resumes_at) there.
 ///
 /// Without a [`snapshot`](StateMachine::snapshot) implementation the log grows forever, and a
 /// quorum of such nodes never calls [`load`](StateMachine::load). `quorate_driver::conformance`
@@ -28,6 +28,22 @@ pub trait StateMachine: Send + 'static {
     /// Applies a batch of data records. Called once for each batch, in the order of the log;
     /// batches of control records are left out, so offsets have gaps.
     fn apply(&mut self, batch: &CommittedBatch);
+
+    /// Reports the end of a batch of control records, in the order of the log. The default does
+    /// nothing.
+    fn skip_control_batch(&mut self, end: OffsetAndEpoch) {
+        let _ = end;
+    }
+
+    /// For a state on disk: the end of the last batch or snapshot that it includes, or offset 0 if it
+    /// is new. Called once at startup. The node does not load or apply anything before that position,
+    /// and applies a batch only once it is durable locally, so that the state never overtakes the
+    /// log. Check the cluster id and [`Directory::has_position`](crate::Directory::has_position) first.
+    ///
+    /// The default, `None`, stands for a state in memory.
+    fn resumes_at(&self) -> Option<OffsetAndEpoch> {
+        None
+    }
 
     /// Replaces the whole state with a snapshot's records. Called at startup if there is a
     /// snapshot, and when a leader's snapshot replaces the log, but never on a leader. Batches

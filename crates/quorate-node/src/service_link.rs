@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::OffsetAndEpoch;
 use quorate_driver::driver::{Actions, Driver, LeaderCall};
 use quorate_driver::service::{
     ApiSpec, CallError, Context, Features, ReplyId, Service, ServiceAction, ServiceEvent,
@@ -160,6 +161,14 @@ impl<M: StateMachine> StateMachine for Plain<M> {
 
     fn bootstrap(&mut self, records: &[Bytes]) {
         self.0.bootstrap(records);
+    }
+
+    fn skip_control_batch(&mut self, end: OffsetAndEpoch) {
+        self.0.skip_control_batch(end);
+    }
+
+    fn resumes_at(&self) -> Option<OffsetAndEpoch> {
+        self.0.resumes_at()
     }
 
     fn caught_up(&mut self) {

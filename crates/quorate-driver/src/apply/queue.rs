@@ -158,6 +158,14 @@ impl ApplyQueue {
         }
     }
 
+    /// Drops the batches before `position`, and returns whether the next one is durable locally.
+    pub(super) fn is_next_durable(&mut self, position: Offset) -> bool {
+        while let Some(batch) = self.batches.pop_front_if(|batch| batch.end <= position) {
+            self.bytes -= batch.bytes.len();
+        }
+        self.batches.front().is_some_and(|batch| batch.end <= self.readable)
+    }
+
     /// Removes the first batch, unless there is a gap between `position` and it.
     pub(super) fn pop(&mut self, position: Offset) -> Option<QueuedBatch> {
         while let Some(batch) = self.batches.pop_front_if(|batch| batch.base <= position) {

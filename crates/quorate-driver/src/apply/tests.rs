@@ -222,3 +222,30 @@ fn leader_changes_do_not_postpone_snapshots() {
         node.queue.push(Notice::SnapshotEnded { has_failed: false });
     }
 }
+
+#[test]
+fn a_state_on_disk_resumes_and_never_overtakes_the_durable_log() {
+    struct OnDisk;
+
+    impl StateMachine for OnDisk {
+        fn apply(&mut self, _: &CommittedBatch) {}
+        fn leader_changed(&mut self, _: &Leadership) {}
+        fn resumes_at(&self) -> Option<OffsetAndEpoch> {
+            Some(id(2))
+        }
+    }
+
+    let Fixture { store, mut queue, mut tail, now, .. } = Fixture::new(10, 100);
+    let triggers = SnapshotTriggers::default();
+    let mut applier = Applier::new(OnDisk, store.reader(), store.snapshots(), vec![], triggers);
+    (0..5).for_each(|offset| tail.append(WriteId(1), batch(offset)));
+    for (durable, expected) in [(2, vec![]), (3, vec![2]), (5, vec![3, 4])] {
+        queue.advance(&tail, Offset(5), Offset(durable));
+        let mut applied = Vec::new();
+        while let Some(task) = applier.next_task(now, &mut queue) {
+            let Ok(Some(Report::Applied(batch))) = applier.run(now, task) else { panic!() };
+            applied.push(batch.base_offset().0);
+        }
+        assert_eq!(applied, expected);
+    }
+}

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_core::message::KRaftVersion;
-use quorate_core::{Epoch, Instant, Offset};
+use quorate_core::{Epoch, Instant, Offset, OffsetAndEpoch};
 use quorate_rpc::ApiKey;
 
 use super::context::State;
@@ -274,6 +274,14 @@ impl<S: Service> StateMachine for ServiceHost<S> {
 
     fn bootstrap(&mut self, records: &[Bytes]) {
         self.service.bootstrap(records);
+    }
+
+    fn skip_control_batch(&mut self, end: OffsetAndEpoch) {
+        self.service.skip_control_batch(end);
+    }
+
+    fn resumes_at(&self) -> Option<OffsetAndEpoch> {
+        self.service.resumes_at()
     }
 
     fn caught_up(&mut self) {

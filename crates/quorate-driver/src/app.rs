@@ -1,0 +1,115 @@
+//! The typed API without its I/O. Programs use it through `quorate_node::app`.
+//!
+//! A [`Machine`] runs an [`App`] as a [service](crate::service): it applies commands, keeps the
+//! sessions, and appends the writes that other nodes forward. A [`Writer`] tracks the writes of one
+//! node until they are applied there. The node and the simulator run both.
+//!
+#![doc = include_str!("app/format.md")]
+
+mod codec;
+mod error;
+mod forward;
+mod machine;
+mod record;
+mod sessions;
+mod snapshot;
+mod state;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use quorate_core::{Epoch, Offset};
+
+pub use self::codec::Codec;
+#[cfg(feature = "serde")]
+pub use self::codec::Json;
+pub use self::error::{StateError, WriteError};
+pub use self::machine::{Machine, Update};
+pub use self::record::Proposal;
+pub use self::sessions::SessionId;
+pub use self::snapshot::{Snapshot, SnapshotReader};
+pub use self::state::{Applied, Output, SharedState};
+pub use self::writer::{Batch, Writer};
+
+/// Any error of an [`App`] or a [`Codec`].
+pub type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// The result of a method of an [`App`] or a [`Codec`].
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// A replicated state machine with typed commands and replies.
+///
+/// One thread calls these methods, and reads never run during a change. An error or a panic stops
+/// the node, which then reports the message.
+pub trait App: Send + Sync + 'static {
+    /// A change of the state. Its encoding is stored in the log.
+    type Command: Codec;
+
+    /// The result of a command. It is encoded only for commands in a session.
+    type Reply: Codec + Send + 'static;
+
+    /// Applies a committed command. Every replica applies the same commands in the same order, so
+    /// the result must depend only on the state, `at` and `command`.
+    ///
+    /// # Errors
+    /// Return an error only if this replica cannot continue, for example after an I/O error. To
+    /// refuse a command, say so in the reply.
+    fn apply(&mut self, at: &Context, command: Self::Command) -> Result<Self::Reply>;
+
+    /// Returns a view of the current state. Another thread iterates over it, so later commands must
+    /// not change it. Writes wait while this method runs.
+    ///
+    /// # Errors
+    /// An error here or in the view does not stop the node. It is logged, and the node tries again.
+    fn snapshot(&self) -> Result<Snapshot>;
+
+    /// Replaces the whole state with the records of a snapshot. It must read all of them.
+    ///
+    /// # Errors
+    /// The state cannot be restored.
+    fn load(&mut self, from: &mut SnapshotReader<'_>) -> Result<()>;
+
+    /// For a state on disk: returns all entries that [`commit`](App::commit) has stored, or no
+    /// entries for a new state. Called once, before any other method. The node then resumes after
+    /// the last commit, without [`load`](App::load) or replay.
+    ///
+    /// The default, `None`, stands for a state in memory that is empty at each start.
+    ///
+    /// # Errors
+    /// The entries cannot be read. The node does not start.
+    fn open(&mut self) -> Result<Option<Vec<(u64, Vec<u8>)>>> {
+        Ok(None)
+    }
+
+    /// For a state on disk: stores the changes since the last commit together with `progress`,
+    /// **atomically**. Called after each batch of commands and after each load.
+    ///
+    /// `progress` lists changes to a small table that belongs to the node: `Some` replaces an entry,
+    /// and `None` deletes it. The commit needs no fsync, because the log restores what a crash loses.
+    ///
+    /// # Errors
+    /// The changes cannot be stored.
+    fn commit(&mut self, progress: &[(u64, Option<Vec<u8>>)]) -> Result<()> {
+        let _ = progress;
+        Err("the App implements `open`, so it must implement `commit` too".into())
+    }
+}
+
+/// The place of a command in the log. It is the same on every replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Context {
+    /// The offset of the command. Offsets increase, with gaps.
+    pub offset: Offset,
+    /// The epoch of the leader that appended it.
+    pub epoch: Epoch,
+    /// That leader's time in milliseconds since 1970. It can move backwards.
+    pub timestamp_ms: i64,
+}
+
+impl Context {
+    /// Creates a context, for unit tests of [`App::apply`].
+    pub fn new(offset: Offset, epoch: Epoch, timestamp_ms: i64) -> Context {
+        Context { offset, epoch, timestamp_ms }
+    }
+}
