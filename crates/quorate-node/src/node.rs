@@ -34,6 +34,9 @@ pub struct Node {
     handle: Handle,
     stopped: watch::Receiver<Option<StopReason>>,
     shutdown_timed_out: Arc<AtomicBool>,
+    /// The runtime of the driver's thread.
+    pub(crate) runtime: tokio::runtime::Handle,
+    pub(crate) addresses: Vec<std::net::SocketAddr>,
 }
 
 /// The reason why a node cannot start.
@@ -205,7 +208,9 @@ impl<F: FileSystem> NodeBuilder<F> {
                 runtime.block_on(build(builder, service, inbox, channels, leadership, counted));
             match built {
                 Ok(driver) => {
-                    if started.send(Ok(driver.monitor.shutdown_timed_out.clone())).is_ok() {
+                    let addresses = driver.listeners.iter().map(Listener::address).collect();
+                    let timed_out = driver.monitor.shutdown_timed_out.clone();
+                    if started.send(Ok((timed_out, runtime.handle().clone(), addresses))).is_ok() {
                         let reason = runtime.block_on(driver.run());
                         // Close the sockets first, so that the address is free after the stop.
                         drop(runtime);
@@ -219,10 +224,10 @@ impl<F: FileSystem> NodeBuilder<F> {
         })?;
         // Blocks until the listeners are bound.
         match ready.recv() {
-            Ok(Ok(shutdown_timed_out)) => {
+            Ok(Ok((shutdown_timed_out, runtime, addresses))) => {
                 let handle =
                     Handle { commands, leadership: leadership_view, groups, calls, applied };
-                Ok(Node { handle, stopped, shutdown_timed_out })
+                Ok(Node { handle, stopped, shutdown_timed_out, runtime, addresses })
             }
             Ok(Err(error)) => Err(error),
             Err(_) => Err(StartError::Thread(std::io::Error::other("the driver thread panicked"))),

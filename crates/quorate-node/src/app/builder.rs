@@ -1,0 +1,216 @@
+//! The settings of a node, and its start.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::{Endpoint, Endpoints, ListenerName};
+use quorate_driver::app::{Machine, Proposal, Writer};
+use quorate_driver::service::Authorizer;
+use quorate_driver::{Directory, OpenError, random_directory_id};
+use quorate_network::Connector;
+use quorate_storage::{Options, RealFs, RollLimits, meta_properties};
+
+use super::error::parse_address;
+use super::link::Link;
+use super::replicated::Inner;
+use super::sender::Sender;
+use super::{App, LISTENER, Replicated, StartError};
+use crate::{Node, NodeConfig};
+
+const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+const MIN_SEGMENT_BYTES: u64 = 16 << 10;
+
+type Configure = Box<dyn FnOnce(&mut NodeConfig) + Send>;
+
+/// The settings of a node that has not started yet. See [`Replicated::builder`].
+#[must_use = "a builder does nothing until it is started"]
+pub struct Builder<A> {
+    dir: PathBuf,
+    listen: Option<String>,
+    advertise: Option<String>,
+    peers: Vec<String>,
+    timeout: Duration,
+    snapshot_bytes: u64,
+    max_sessions: u32,
+    connector: Connector,
+    authorizer: Option<Arc<dyn Authorizer>>,
+    configure: Vec<Configure>,
+    app: std::marker::PhantomData<fn(A)>,
+}
+
+impl<A: App> Builder<A> {
+    pub(super) fn new(dir: PathBuf) -> Builder<A> {
+        Builder {
+            dir,
+            listen: None,
+            advertise: None,
+            peers: Vec::new(),
+            timeout: Duration::from_secs(10),
+            snapshot_bytes: 32 << 20,
+            max_sessions: 10_000,
+            connector: Connector::default(),
+            authorizer: None,
+            configure: Vec::new(),
+            app: std::marker::PhantomData,
+        }
+    }
+
+    /// Sets the `host:port` to bind. The default is the advertised address.
+    pub fn listen(self, address: impl AsRef<str>) -> Self {
+        Builder { listen: Some(address.as_ref().to_owned()), ..self }
+    }
+
+    /// Sets the `host:port` at which other nodes reach this one. The default is the listening
+    /// address, unless that is absent or `0.0.0.0`; then it is this node's address in the voter set.
+    pub fn advertise(self, address: impl AsRef<str>) -> Self {
+        Builder { advertise: Some(address.as_ref().to_owned()), ..self }
+    }
+
+    /// Adds addresses at which to look for the leader, besides those of the known voters. A joining
+    /// node needs at least one.
+    pub fn peers(mut self, addresses: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        self.peers.extend(addresses.into_iter().map(|address| address.as_ref().to_owned()));
+        self
+    }
+
+    /// Sets how long writes and reads wait, across elections. The default is 10 seconds.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Builder { timeout: timeout.min(MAX_TIMEOUT), ..self }
+    }
+
+    /// Sets the amount of log between two snapshots. The default is 32 MiB. The log stays below about
+    /// 2.5 times this size. Raise it for a large state, because each snapshot writes all of it.
+    pub fn snapshot_bytes(self, snapshot_bytes: u64) -> Self {
+        Builder { snapshot_bytes, ..self }
+    }
+
+    /// Sets the number of sessions that the cluster keeps. The default is 10,000. The setting of the
+    /// node that opens a session decides how many others that evicts.
+    pub fn max_sessions(self, max_sessions: u32) -> Self {
+        Builder { max_sessions, ..self }
+    }
+
+    /// Sets how this node connects to the others. The default is plaintext.
+    pub fn connector(self, connector: Connector) -> Self {
+        Builder { connector, ..self }
+    }
+
+    /// Sets the authorizer of all requests to this node. Forwarded writes are
+    /// [`ApiKey::Envelope`](crate::ApiKey::Envelope). Without one, every client may do everything.
+    pub fn authorizer(self, authorizer: impl Authorizer + 'static) -> Self {
+        Builder { authorizer: Some(Arc::new(authorizer)), ..self }
+    }
+
+    /// Changes any other setting, such as the Raft timeouts. It runs after the settings above.
+    pub fn configure(mut self, change: impl FnOnce(&mut NodeConfig) + Send + 'static) -> Self {
+        self.configure.push(Box::new(change));
+        self
+    }
+
+    /// Opens the directory and starts the node. `app` must be empty, unless it is
+    /// [on disk](App::open). The call does not wait for a leader; writes and reads do.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub async fn start(self, app: A) -> Result<Replicated<A>, StartError> {
+        let started = tokio::task::spawn_blocking(|| self.start_blocking(app)).await;
+        let replicated = started.map_err(|error| crate::StartError::Thread(error.into()))??;
+        tokio::spawn(replicated.report_stop());
+        Ok(replicated)
+    }
+
+    fn start_blocking(mut self, app: A) -> Result<Replicated<A>, StartError> {
+        let open_session = Proposal::open_session(self.max_sessions).map_err(|_| {
+            let limit = self.max_sessions;
+            StartError::Setting(format!("max_sessions is {limit}, but must be from 1 to 1048576"))
+        })?;
+        let directory = self.open()?;
+        let config = self.config(&directory)?;
+        let random = random_directory_id().map_err(crate::StartError::Thread)?;
+        let writer = random.as_bytes()[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte));
+        let cluster = directory.cluster_id();
+        let writes = Writer::new(writer, cluster, config.core.max_batch_bytes);
+        let link = Arc::new(Link::new(directory.node(), writes, self.timeout));
+        directory.voters().into_iter().for_each(|voters| link.set_voters(voters));
+        let updates = link.clone();
+        let report = move |update| updates.on_update(update);
+        let machine = Machine::open(app, cluster, writer, |at| directory.has_position(at), report)?
+            .with_authorizer(self.authorizer);
+        link.set_resumed(crate::StateMachine::resumes_at(&machine));
+        let (state, core) = (machine.state(), config.core.clone());
+        let builder = Node::builder(directory, config).connector(self.connector.clone());
+        let node = Arc::new(builder.start_service(machine)?);
+        let sender = Sender::new(&link, node.handle(), &core, &self.connector);
+        node.runtime.spawn(sender.run());
+        let admin =
+            quorate_admin::Admin::new(core.endpoints.into_values().chain(core.bootstrap_servers))
+                .with_connector(self.connector);
+        Ok(Replicated(Arc::new(Inner { node, link, state, admin, open_session })))
+    }
+
+    fn open(&self) -> Result<Directory<RealFs>, StartError> {
+        let meta = meta_properties::read(&RealFs, &self.dir).map_err(OpenError::Storage)?;
+        let node = meta.ok_or_else(|| StartError::NotFormatted(self.dir.clone()))?.node;
+        // Only whole segments are deleted, so they must be small beside a snapshot interval.
+        let mut limits = RollLimits::default();
+        limits.segment_bytes =
+            (self.snapshot_bytes / 4).clamp(MIN_SEGMENT_BYTES, limits.segment_bytes);
+        limits.preallocate_bytes = limits.preallocate_bytes.min(limits.segment_bytes);
+        let directory = Directory::open(RealFs, Options { dir: self.dir.clone(), node, limits })?;
+        for note in directory.notes() {
+            tracing::warn!(%note, "the log was recovered");
+        }
+        Ok(directory)
+    }
+
+    fn config(&mut self, directory: &Directory<RealFs>) -> Result<NodeConfig, StartError> {
+        let (node, name) = (directory.node(), ListenerName::new(LISTENER));
+        let voters = directory.voters().cloned().unwrap_or_default();
+        let listen = self.listen.as_deref().map(parse_address).transpose()?;
+        let advertise = self.advertise.as_deref().map(parse_address).transpose()?;
+        let advertise = advertise
+            .or_else(|| listen.clone().filter(is_reachable))
+            .or_else(|| voters.endpoint(node, &name).cloned())
+            .filter(is_reachable)
+            .ok_or_else(|| {
+                StartError::Setting(format!(
+                    "node {node} has no address that others can reach; pass a host and a port \
+                     to `listen` or `advertise`"
+                ))
+            })?;
+        let listen = listen.unwrap_or_else(|| advertise.clone());
+        let mut config =
+            NodeConfig::new(directory.id(), node.0, LISTENER, &listen.host, listen.port);
+        config.core.endpoints = Endpoints::from([(name.clone(), advertise)]);
+        let servers = &mut config.core.bootstrap_servers;
+        for peer in &self.peers {
+            servers.push(parse_address(peer)?);
+        }
+        for endpoint in voters.ids().filter_map(|id| voters.endpoint(id, &name)) {
+            if !servers.contains(endpoint) {
+                servers.push(endpoint.clone());
+            }
+        }
+        if servers.is_empty() {
+            let next = "pass the address of a running node to `peers`";
+            return Err(StartError::Setting(format!("node {node} knows no other node; {next}")));
+        }
+        config.snapshots.bytes_between = self.snapshot_bytes;
+        config.retention.bytes = Some(self.snapshot_bytes);
+        self.configure.drain(..).for_each(|change| change(&mut config));
+        Ok(config)
+    }
+}
+
+fn is_reachable(endpoint: &Endpoint) -> bool {
+    endpoint.port != 0 && !endpoint.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
+}
+
+impl<A> fmt::Debug for Builder<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Builder").field("dir", &self.dir).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,110 @@
+//! The errors of formatting, starting and running a node.
+
+use std::path::PathBuf;
+
+use quorate_core::Endpoint;
+use quorate_driver::OpenError;
+use quorate_driver::app::StateError;
+use quorate_storage::StorageError;
+
+/// The reason why a directory was not formatted.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FormatError {
+    /// The directory has an identity already. Nothing was changed.
+    #[error("{} is already formatted, for node {node} of cluster {cluster:?}", dir.display())]
+    AlreadyFormatted {
+        /// The directory.
+        dir: PathBuf,
+        /// Its cluster id.
+        cluster: String,
+        /// Its node id.
+        node: i32,
+    },
+    /// The directory has lost its identity, but holds a log or a vote. Nothing was changed.
+    #[error(
+        "{} has no meta.properties, but a node has used it before; restore that file, or format \
+         an empty directory",
+        .0.display()
+    )]
+    NotEmpty(PathBuf),
+    /// The cluster id, a node id or the list of voters is invalid.
+    #[error("cannot format: {0}")]
+    Invalid(String),
+    /// An address is invalid.
+    #[error(transparent)]
+    Address(#[from] InvalidAddress),
+    /// A file cannot be read or written.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The directory cannot be created or listed.
+    #[error("cannot format {}: {source}", dir.display())]
+    Io {
+        /// The directory.
+        dir: PathBuf,
+        /// The cause.
+        source: std::io::Error,
+    },
+}
+
+/// The reason why a node did not start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The directory is not formatted.
+    #[error(
+        "{} is not formatted; check the path and the mount, or call `app::format` if this is a \
+         new node",
+        .0.display()
+    )]
+    NotFormatted(PathBuf),
+    /// A setting of the builder is missing or out of range.
+    #[error("cannot start: {0}")]
+    Setting(String),
+    /// An address is invalid.
+    #[error(transparent)]
+    Address(#[from] InvalidAddress),
+    /// The directory cannot be opened, for example because another node has locked it.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// The application's state on disk cannot be used.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// The listener or the threads cannot start.
+    #[error(transparent)]
+    Node(#[from] crate::StartError),
+}
+
+/// The reason why a node has stopped.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Stopped {
+    /// A shutdown was requested.
+    #[error("the node was shut down")]
+    ShutDown,
+    /// The application returned an error or panicked. The text has its message.
+    #[error("the application failed: {0}")]
+    App(String),
+    /// The log or a snapshot cannot be read or written.
+    #[error("storage failed: {0}")]
+    Storage(StorageError),
+    /// A thread of the node panicked.
+    #[error("a thread of the node panicked; its message is on stderr")]
+    Died,
+}
+
+/// An address that is not `host:port`.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("invalid address {0:?}: expected HOST:PORT, with an IPv6 address in brackets")]
+pub struct InvalidAddress(String);
+
+pub(super) fn parse_address(address: &str) -> Result<Endpoint, InvalidAddress> {
+    let parsed = address.rsplit_once(':').and_then(|(host, port)| {
+        let in_brackets = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+        let host = in_brackets.or((!host.contains(':')).then_some(host))?;
+        let is_name = |c: char| c.is_ascii_alphanumeric() || "-._:%".contains(c);
+        let is_valid = (1..=255).contains(&host.len()) && host.chars().all(is_name);
+        Some(Endpoint::new(host, port.parse().ok().filter(|_| is_valid)?))
+    });
+    parsed.ok_or_else(|| InvalidAddress(address.to_owned()))
+}

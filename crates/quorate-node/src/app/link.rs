@@ -1,0 +1,172 @@
+//! The state that callers, the apply thread and the sender share.
+
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use quorate_core::voters::VoterSet;
+use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
+use quorate_driver::app::{Output, Proposal, Update, WriteError, Writer};
+use quorate_driver::driver::StopReason;
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
+
+use super::Stopped;
+use crate::clock::Clock;
+
+/// The memory of unfinished writes at which further ones wait.
+const MAX_PENDING_BYTES: u32 = 32 << 20;
+/// The memory of a write besides its record.
+const WRITE_OVERHEAD: u32 = 512;
+
+/// A node's own view of its cluster. It can be behind that of other nodes.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Status {
+    /// This node's id.
+    pub id: i32,
+    /// The current epoch.
+    pub epoch: Epoch,
+    /// The id of its leader, once known.
+    pub leader: Option<i32>,
+    /// The ids of the voters, in ascending order.
+    pub voters: Vec<i32>,
+    /// The offset below which this node has applied the log.
+    pub applied: Offset,
+    /// The reason why this node has stopped, if it has.
+    pub stopped: Option<Stopped>,
+}
+
+impl Status {
+    /// Whether this node leads, as far as it knows.
+    pub fn is_leader(&self) -> bool {
+        self.leader == Some(self.id)
+    }
+}
+
+type Outcome<R> = Result<(Offset, Output<R>), WriteError>;
+
+/// The caller of a write, and the memory that the write has reserved.
+pub(super) struct Waiter<R>(oneshot::Sender<Outcome<R>>, u32);
+
+pub(super) struct Link<R> {
+    writer: Mutex<Writer<Waiter<R>, R>>,
+    capacity: Semaphore,
+    failure: OnceLock<String>,
+    pub(super) clock: Clock,
+    pub(super) timeout: Duration,
+    pub(super) status: watch::Sender<Status>,
+    /// Wakes the sender when there are unsent writes.
+    pub(super) unsent: Notify,
+    /// Wakes the sender when the voters may have changed.
+    pub(super) control: Notify,
+    /// Asks the sender to shut the node down.
+    pub(super) stop: Notify,
+}
+
+impl<R> Link<R> {
+    pub(super) fn new(id: NodeId, writer: Writer<Waiter<R>, R>, timeout: Duration) -> Link<R> {
+        let status = Status {
+            id: id.0,
+            epoch: Epoch(0),
+            leader: None,
+            voters: Vec::new(),
+            applied: Offset::ZERO,
+            stopped: None,
+        };
+        Link {
+            writer: Mutex::new(writer),
+            capacity: Semaphore::new(MAX_PENDING_BYTES as usize),
+            failure: OnceLock::new(),
+            clock: Clock::start(),
+            timeout,
+            status: watch::Sender::new(status),
+            unsent: Notify::new(),
+            control: Notify::new(),
+            stop: Notify::new(),
+        }
+    }
+
+    /// Waits for memory, queues a write and waits for its end.
+    pub(super) async fn write(&self, proposal: Proposal) -> Outcome<R> {
+        let bytes = u32::try_from(proposal.size()).unwrap_or(u32::MAX);
+        let bytes = bytes.saturating_add(WRITE_OVERHEAD).min(MAX_PENDING_BYTES);
+        // The memory is in use until the write ends, even if its caller stops waiting.
+        self.capacity.acquire_many(bytes).await.map_err(|_| WriteError::Stopped)?.forget();
+        let (reply, outcome) = oneshot::channel();
+        self.update(|writer| {
+            writer.submit(proposal, self.clock.now() + self.timeout, Waiter(reply, bytes));
+        });
+        outcome.await.unwrap_or(Err(WriteError::Unknown))
+    }
+
+    /// Locks the writer, for a call that neither ends nor queues a write.
+    pub(super) fn writer(&self) -> MutexGuard<'_, Writer<Waiter<R>, R>> {
+        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the writer, then wakes the sender and the callers of finished writes.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Writer<Waiter<R>, R>) -> T) -> T {
+        let mut writer = self.writer();
+        let result = change(&mut writer);
+        let (finished, has_unsent) = (writer.take_finished(), writer.has_work(Epoch(i32::MAX)));
+        drop(writer);
+        if has_unsent {
+            self.unsent.notify_one();
+        }
+        let mut freed = 0;
+        for (Waiter(reply, bytes), outcome) in finished {
+            freed += bytes as usize;
+            drop(reply.send(outcome));
+        }
+        self.capacity.add_permits(freed);
+        result
+    }
+
+    /// Runs on the apply thread.
+    pub(super) fn on_update(&self, update: Update<R>) {
+        match &update {
+            Update::Applied(end, _) => self.set_applied(end.offset),
+            Update::Control(end) | Update::Loaded(end) => {
+                self.set_applied(end.offset);
+                self.control.notify_one();
+            }
+            Update::Failed(error) => {
+                tracing::error!(?error, "the application failed, and the node stops");
+                self.failure.get_or_init(|| error.clone());
+                self.stop.notify_one();
+            }
+            _ => {}
+        }
+        self.update(|writer| writer.on_update(update));
+    }
+
+    pub(super) fn set_resumed(&self, position: Option<OffsetAndEpoch>) {
+        self.set_applied(position.map_or(Offset::ZERO, |position| position.offset));
+    }
+
+    fn set_applied(&self, applied: Offset) {
+        self.status.send_modify(|status| status.applied = applied);
+    }
+
+    pub(super) fn set_voters(&self, voters: &VoterSet) {
+        let voters: Vec<_> = voters.ids().map(|id| id.0).collect();
+        self.status.send_if_modified(|status| {
+            std::mem::replace(&mut status.voters, voters) != status.voters
+        });
+    }
+
+    /// Publishes the end of the node.
+    pub(super) fn on_stopped(&self, reason: StopReason) -> Stopped {
+        let stopped = match (reason, self.failure.get()) {
+            // A damaged snapshot also fails the load, but the storage error says why.
+            (StopReason::StorageFailed(error), _) => Stopped::Storage(error),
+            (_, Some(error)) => Stopped::App(error.clone()),
+            (StopReason::ShutDown, None) => Stopped::ShutDown,
+            (StopReason::Died, None) => Stopped::Died,
+        };
+        self.update(Writer::stop);
+        self.status.send_modify(|status| {
+            (status.leader, status.stopped) = (None, Some(stopped.clone()));
+        });
+        stopped
+    }
+}

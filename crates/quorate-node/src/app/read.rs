@@ -1,0 +1,63 @@
+//! Reads, and the transfer of leadership.
+
+use quorate_core::{NodeId, Offset};
+use tokio::time::timeout;
+
+use super::{App, ReadError, Replicated, TransferError, Transferred};
+
+impl<A: App> Replicated<A> {
+    /// Reads the state linearizably: it includes every write that finished before this call, on any
+    /// node. The leader confirms its leadership with one round trip, which concurrent reads share.
+    /// Nothing is written to disk.
+    ///
+    /// `read` runs on the calling task and delays writes, so keep it short.
+    ///
+    /// # Errors
+    /// See [`ReadError`]. It is always safe to try again.
+    pub async fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
+        let barrier = async {
+            loop {
+                match self.0.node.handle().read_barrier().await {
+                    Err(ReadError::TimedOut) => {}
+                    result => return result,
+                }
+            }
+        };
+        timeout(self.0.link.timeout, barrier).await.map_err(|_| ReadError::TimedOut)??;
+        self.read_local(read)
+    }
+
+    /// Reads this node's state once it includes the write at `offset`, without asking the leader.
+    /// Use it to read your own writes on another node.
+    ///
+    /// # Errors
+    /// The node has stopped, or did not reach the offset before the timeout.
+    pub async fn read_at_least<T>(
+        &self,
+        offset: Offset,
+        read: impl FnOnce(&A) -> T,
+    ) -> Result<T, ReadError> {
+        let mut applied = self.0.node.handle().applied();
+        let reached = async { applied.wait_for(|end| *end > offset).await.map(drop) };
+        let reached = timeout(self.0.link.timeout, reached).await;
+        reached.map_err(|_| ReadError::TimedOut)?.map_err(|_| ReadError::Stopped)?;
+        self.read_local(read)
+    }
+
+    /// Reads this node's state as it is. It can be stale, and after a start it can be older than
+    /// before. The call blocks while a batch is applied or a snapshot is loaded.
+    ///
+    /// # Errors
+    /// The node has stopped.
+    pub fn read_local<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
+        self.0.state.read(read).ok_or(ReadError::Stopped)
+    }
+
+    /// Makes the voter `to` the leader. Writes wait meanwhile, and none is lost.
+    ///
+    /// # Errors
+    /// See [`TransferError`].
+    pub async fn transfer_leadership(&self, to: i32) -> Result<Transferred, TransferError> {
+        self.0.node.handle().transfer(NodeId(to)).await
+    }
+}

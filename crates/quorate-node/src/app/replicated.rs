@@ -1,0 +1,164 @@
+//! A running node with a typed state machine.
+
+use std::borrow::Borrow;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use quorate_admin::{Admin, VoterChange};
+use quorate_core::Offset;
+use quorate_driver::app::{Output, Proposal, SharedState};
+use quorate_wire::message::Listener;
+use tokio::sync::watch;
+
+use super::error::parse_address;
+use super::link::Link;
+use super::{App, Builder, Result, Status, Stopped, WriteError};
+use crate::{Node, NotTaken};
+
+/// A running replica of an [`App`]. Cheap to clone. Dropping the last clone shuts the node down in
+/// the background.
+///
+/// Every method works on every node: the leader, a follower or an observer.
+pub struct Replicated<A: App>(pub(super) Arc<Inner<A>>);
+
+pub(super) struct Inner<A: App> {
+    pub(super) node: Arc<Node>,
+    pub(super) link: Arc<Link<A::Reply>>,
+    pub(super) state: SharedState<A>,
+    pub(super) admin: Admin,
+    pub(super) open_session: Proposal,
+}
+
+/// The result of a command that is committed, and applied on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Written<R> {
+    /// The result of [`App::apply`].
+    pub reply: R,
+    /// The offset of the command, or of its retry. See [`Replicated::read_at_least`].
+    pub offset: Offset,
+}
+
+impl<A: App> Replicated<A> {
+    /// Prepares a node on a [formatted](super::format()) directory, which holds its id.
+    pub fn builder(dir: impl Into<PathBuf>) -> Builder<A> {
+        Builder::new(dir.into())
+    }
+
+    /// Replicates a command, and returns its reply once this node has applied it.
+    ///
+    /// The write goes to the leader, follows it through elections, and is applied at most once.
+    /// Concurrent writes share batches and have no defined order. The call waits while 32 MiB of
+    /// writes are unfinished, and then for up to the [timeout](Builder::timeout). Dropping the future
+    /// does not cancel the write.
+    ///
+    /// # Errors
+    /// See [`WriteError`].
+    pub async fn write(
+        &self,
+        command: impl Borrow<A::Command>,
+    ) -> Result<Written<A::Reply>, WriteError> {
+        self.submit(Proposal::command(command.borrow(), None)?).await
+    }
+
+    pub(super) async fn submit(&self, command: Proposal) -> Result<Written<A::Reply>, WriteError> {
+        match self.0.link.write(command).await? {
+            (offset, Output::Reply(reply)) => Ok(Written { reply, offset }),
+            _ => Err(WriteError::Unknown),
+        }
+    }
+
+    /// Makes a running observer a voter. It waits until the node has caught up and the change is
+    /// committed. `address` is the node's advertised `host:port`.
+    ///
+    /// # Errors
+    /// The address is invalid, or the change fails with an [`admin::Error`](crate::admin::Error).
+    pub async fn add_voter(&self, id: i32, address: impl AsRef<str>) -> Result<()> {
+        let endpoint = parse_address(address.as_ref())?;
+        let listener =
+            Listener { host: endpoint.host.to_string(), port: endpoint.port, ..Default::default() };
+        Ok(self.0.admin.change_voter(VoterChange::add(id).listener(Some(listener))).await?)
+    }
+
+    /// Removes a voter, which may be down or may be the leader. It refuses a change after which the
+    /// running voters would not be a majority.
+    ///
+    /// # Errors
+    /// The change fails with an [`admin::Error`](crate::admin::Error).
+    pub async fn remove_voter(&self, id: i32) -> Result<()> {
+        Ok(self.0.admin.change_voter(VoterChange::remove(id)).await?)
+    }
+
+    /// Returns a client of this cluster, for descriptions, reassignments and forced changes.
+    pub fn admin(&self) -> Admin {
+        self.0.admin.clone()
+    }
+
+    /// Returns this node's current status. It does not wait.
+    pub fn status(&self) -> Status {
+        self.0.link.status.borrow().clone()
+    }
+
+    /// Subscribes to the status, which changes with every applied batch. Keep borrows of the value
+    /// short, because they block the node.
+    pub fn watch(&self) -> watch::Receiver<Status> {
+        self.0.link.status.subscribe()
+    }
+
+    /// The addresses that the node has bound.
+    pub fn local_addresses(&self) -> &[SocketAddr] {
+        &self.0.node.addresses
+    }
+
+    /// Takes a snapshot now, and returns its end offset once it is durable.
+    ///
+    /// # Errors
+    /// See [`NotTaken`].
+    pub async fn snapshot(&self) -> Result<Offset, NotTaken> {
+        Ok(self.0.node.handle().snapshot().await?.id.offset)
+    }
+
+    /// Stops the node, for all clones, and waits until its directory is closed and the application
+    /// is dropped. A leader first hands over to another voter.
+    ///
+    /// # Errors
+    /// The node failed, before or during the shutdown.
+    pub async fn shutdown(&self) -> Result<(), Stopped> {
+        self.0.link.stop.notify_one();
+        match self.stopped().await {
+            Stopped::ShutDown => Ok(()),
+            failure => Err(failure),
+        }
+    }
+
+    /// Waits until the node has stopped, after a shutdown or a failure.
+    pub async fn stopped(&self) -> Stopped {
+        self.report_stop().await
+    }
+
+    /// Returns a future that publishes the node's end. It does not keep the node running.
+    pub(super) fn report_stop(&self) -> impl Future<Output = Stopped> + use<A> {
+        let (node, link) = (self.0.node.clone(), self.0.link.clone());
+        async move { link.on_stopped(node.stopped().await) }
+    }
+}
+
+impl<A: App> Drop for Inner<A> {
+    fn drop(&mut self) {
+        self.link.stop.notify_one();
+    }
+}
+
+impl<A: App> Clone for Replicated<A> {
+    fn clone(&self) -> Replicated<A> {
+        Replicated(self.0.clone())
+    }
+}
+
+impl<A: App> fmt::Debug for Replicated<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Replicated").field(&self.status()).finish()
+    }
+}

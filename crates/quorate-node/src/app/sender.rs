@@ -1,0 +1,175 @@
+//! The task that sends a node's writes to the leader. It runs on the driver's thread, which has to
+//! wake up for a write anyway, and it ends with the node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::config::Config;
+use quorate_core::{Epoch, ListenerName, NodeId};
+use quorate_driver::app::Writer;
+use quorate_driver::{LeaderToken, Leadership, Outcome};
+use quorate_network::{Client, Connector};
+use tokio::time::sleep;
+
+use super::link::Link;
+use crate::Handle;
+
+const BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
+
+pub(super) struct Sender<R> {
+    link: Arc<Link<R>>,
+    handle: Handle,
+    id: NodeId,
+    listener: ListenerName,
+    request_timeout: Duration,
+    connector: Connector,
+}
+
+impl<R: Send + 'static> Sender<R> {
+    pub(super) fn new(
+        link: &Arc<Link<R>>,
+        handle: &Handle,
+        config: &Config,
+        connector: &Connector,
+    ) -> Sender<R> {
+        Sender {
+            link: link.clone(),
+            handle: handle.clone(),
+            id: config.node,
+            listener: config.default_listener.clone(),
+            request_timeout: config.request_timeout,
+            connector: connector.clone(),
+        }
+    }
+
+    pub(super) async fn run(self) {
+        // One task each, so that a write polls nothing but `follow_leaders`.
+        let this = Arc::new(self);
+        tokio::spawn(this.clone().expire());
+        tokio::spawn(this.clone().follow_voters());
+        tokio::spawn(this.clone().follow_leaders());
+        this.link.stop.notified().await;
+        this.handle.shut_down().await;
+    }
+
+    async fn expire(self: Arc<Self>) {
+        let Link { clock, timeout, .. } = *self.link;
+        loop {
+            let now = clock.now();
+            let deadline = self.link.update(|writer| {
+                writer.expire(now);
+                writer.deadline()
+            });
+            // No write that is submitted meanwhile can expire sooner.
+            clock.sleep_until(deadline.unwrap_or(now + timeout).max(now + BACKOFF)).await;
+        }
+    }
+
+    async fn follow_voters(self: Arc<Self>) {
+        while let Some(description) = self.handle.describe().await {
+            self.link.set_voters(&description.voters);
+            self.link.control.notified().await;
+        }
+    }
+
+    async fn follow_leaders(self: Arc<Self>) {
+        let mut changes = self.handle.leadership();
+        loop {
+            let Leadership { epoch, leader, token } = changes.borrow_and_update().clone();
+            self.link.status.send_modify(|status| {
+                (status.epoch, status.leader) = (epoch, leader.map(|id| id.0));
+            });
+            let send = async {
+                match (token, leader) {
+                    (Some(token), _) => self.append(token).await,
+                    (None, Some(leader)) if leader != self.id => self.forward(epoch, leader).await,
+                    _ => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                changed = changes.changed() => if changed.is_err() { return },
+                () = send => {}
+            }
+        }
+    }
+
+    async fn wait_for_work(&self, epoch: Epoch) {
+        while !self.link.writer().has_work(epoch) {
+            self.link.unsent.notified().await;
+        }
+    }
+
+    async fn append(&self, token: LeaderToken) {
+        loop {
+            self.wait_for_work(token.epoch()).await;
+            let Some((batch, records)) = self.link.writer().next_batch(token.epoch()) else {
+                // Only a forwarded request can be left, and a leader has none in its own epoch.
+                return std::future::pending().await;
+            };
+            let (outcome, link) = (self.handle.append(&token, records), self.link.clone());
+            // The writer learns of every other outcome from the log.
+            tokio::spawn(async move {
+                if let Outcome::NotAppended(_) = outcome.await {
+                    sleep(BACKOFF).await;
+                    link.update(|writer| writer.on_not_appended(&batch));
+                }
+            });
+        }
+    }
+
+    /// Keeps one request in flight. The writes that arrive meanwhile share the next one.
+    async fn forward(&self, epoch: Epoch, leader: NodeId) {
+        let (mut client, mut backoff) = (None, BACKOFF);
+        loop {
+            self.wait_for_work(epoch).await;
+            match self.send(epoch, leader, &mut client).await {
+                Ok(true) => backoff = BACKOFF,
+                Ok(false) => sleep(BACKOFF).await,
+                Err(error) => {
+                    if backoff < MAX_BACKOFF && backoff * 2 >= MAX_BACKOFF {
+                        tracing::warn!(%leader, ?error, "cannot forward writes to the leader");
+                    }
+                    client = None;
+                    sleep(backoff).await;
+                    backoff = MAX_BACKOFF.min(backoff * 2);
+                }
+            }
+        }
+    }
+
+    /// Connects before it takes writes, so that they do not become doubtful if the leader is down.
+    async fn send(
+        &self,
+        epoch: Epoch,
+        leader: NodeId,
+        client: &mut Option<Client>,
+    ) -> Result<bool, String> {
+        let client = match client {
+            Some(client) => client,
+            None => client.insert(self.connect(leader).await?),
+        };
+        let Some(request) = self.link.writer().next_request(epoch) else { return Ok(true) };
+        let (response, _) = client.call(&request).await.map_err(|error| error.to_string())?;
+        Ok(self.link.update(|writer| writer.on_response(&response)))
+    }
+
+    async fn connect(&self, leader: NodeId) -> Result<Client, String> {
+        let description = self.handle.describe().await.ok_or("the node has stopped")?;
+        // A leader that is removing itself is only in the committed set.
+        let mut sets = std::iter::once(&description.voters).chain(&description.committed_voters);
+        let endpoint = sets.find_map(|voters| voters.endpoint(leader, &self.listener));
+        let endpoint = endpoint.ok_or("its address is not known yet")?;
+        let client_id = format!("forward-client-{}", self.id);
+        let client =
+            Client::connect_with(&self.connector, endpoint, &client_id, self.request_timeout);
+        client.await.map_err(|error| error.to_string())
+    }
+}
+
+impl<R> Drop for Sender<R> {
+    fn drop(&mut self) {
+        self.link.update(Writer::stop);
+    }
+}

@@ -1,0 +1,212 @@
+//! A cluster in one process, for the tests of an [`App`].
+//!
+//! The nodes use real threads, files and loopback sockets. For reproducible runs with disk and
+//! network faults, see `quorate_sim::app`.
+
+mod network;
+
+use std::path::PathBuf;
+use std::time::Duration;
+use std::{fmt, fs};
+
+use tokio::time::{sleep, timeout};
+
+use self::network::Network;
+use crate::app::{self, App, Builder, Replicated, Result};
+
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+
+type Settings<A> = Box<dyn Fn(Builder<A>) -> Builder<A> + Send + Sync>;
+
+/// Nodes with the ids 1, 2, 3 and so on, in a temporary directory. Dropping it stops the nodes and
+/// deletes the directory.
+///
+/// The methods panic if an id is unknown.
+pub struct Cluster<A: App> {
+    dir: PathBuf,
+    nodes: Vec<Option<Replicated<A>>>,
+    network: Network,
+    app: Box<dyn Fn(i32) -> A + Send + Sync>,
+    settings: Settings<A>,
+}
+
+impl<A: App> Cluster<A> {
+    /// Starts this many voters and waits for a leader. `app` is called with the id of each node that
+    /// starts or restarts.
+    ///
+    /// # Errors
+    /// A node cannot start, or no leader is elected.
+    pub async fn start(
+        voters: i32,
+        app: impl Fn(i32) -> A + Send + Sync + 'static,
+    ) -> Result<Cluster<A>> {
+        Cluster::start_with(voters, app, |builder| builder).await
+    }
+
+    /// Like [`start`](Cluster::start), with a function that changes the settings of each node.
+    ///
+    /// # Errors
+    /// A node cannot start, or no leader is elected.
+    pub async fn start_with(
+        voters: i32,
+        app: impl Fn(i32) -> A + Send + Sync + 'static,
+        settings: impl Fn(Builder<A>) -> Builder<A> + Send + Sync + 'static,
+    ) -> Result<Cluster<A>> {
+        let mut cluster = Cluster {
+            dir: std::env::temp_dir().join(format!("quorate-{}", crate::random_directory_id()?)),
+            nodes: Vec::new(),
+            network: Network::default(),
+            app: Box::new(app),
+            settings: Box::new(settings),
+        };
+        fs::create_dir(&cluster.dir)?;
+        for _ in 0..voters {
+            cluster.add_slot().await?;
+        }
+        for id in cluster.ids() {
+            let voters = cluster.ids().map(|id| (id, cluster.address(id)));
+            app::format(cluster.dir(id), "test", id).voters(voters)?;
+            cluster.restart(id).await?;
+        }
+        cluster.leader().await?;
+        Ok(cluster)
+    }
+
+    /// The ids of all nodes, running or not.
+    pub fn ids(&self) -> impl Iterator<Item = i32> + use<A> {
+        (1..).take(self.nodes.len())
+    }
+
+    /// Returns a node. It panics if the node was killed.
+    pub fn node(&self, id: i32) -> Replicated<A> {
+        self.nodes[index(id)].clone().unwrap_or_else(|| panic!("node {id} is not running"))
+    }
+
+    /// The advertised `host:port` of a node.
+    pub fn address(&self, id: i32) -> String {
+        self.network.address(id).to_string()
+    }
+
+    /// The directory of a node's log.
+    pub fn dir(&self, id: i32) -> PathBuf {
+        self.dir.join(id.to_string())
+    }
+
+    /// Waits for a leader that a majority of its voters follows and can reach, and returns its id.
+    ///
+    /// # Errors
+    /// There is none within a minute.
+    pub async fn leader(&self) -> Result<i32> {
+        let elected = async {
+            loop {
+                match self.find_leader() {
+                    Some(id) => return id,
+                    None => sleep(Duration::from_millis(5)).await,
+                }
+            }
+        };
+        Ok(timeout(LEADER_TIMEOUT, elected).await.map_err(|_| "the cluster has no leader")?)
+    }
+
+    /// Starts a new node as an observer, and returns its id.
+    ///
+    /// # Errors
+    /// The node cannot start.
+    pub async fn join(&mut self) -> Result<i32> {
+        let id = self.add_slot().await?;
+        app::format(self.dir(id), "test", id).joining()?;
+        self.restart(id).await?;
+        Ok(id)
+    }
+
+    /// Stops a node as if it crashed: its connections close, and it does not hand over. Its files
+    /// are still closed cleanly.
+    pub async fn kill(&mut self, id: i32) {
+        self.network.set_listener(id, None);
+        if let Some(node) = self.nodes[index(id)].take() {
+            drop(node.shutdown().await);
+        }
+    }
+
+    /// Starts a node again with a new application. A running node is killed first.
+    ///
+    /// # Errors
+    /// The node cannot start.
+    pub async fn restart(&mut self, id: i32) -> Result<()> {
+        self.kill(id).await;
+        let builder = Replicated::builder(self.dir(id))
+            .listen("127.0.0.1:0")
+            .advertise(self.address(id))
+            .peers(self.ids().map(|id| self.address(id)))
+            .configure(|config| {
+                config.core.election_timeout = Duration::from_millis(200);
+                config.core.election_backoff_max = Duration::from_millis(200);
+                config.core.fetch_timeout = Duration::from_secs(1);
+                config.core.fetch_max_wait = Duration::from_millis(200);
+                config.core.shutdown_timeout = Duration::from_millis(100);
+            });
+        let node = (self.settings)(builder).start((self.app)(id)).await?;
+        self.network.set_listener(id, node.local_addresses().first().copied());
+        self.nodes[index(id)] = Some(node);
+        Ok(())
+    }
+
+    /// Separates these nodes from all others, in both directions, and ends any earlier partition.
+    /// Administrative clients, including voter changes, still reach every node.
+    pub fn partition(&self, side: &[i32]) {
+        self.network.partition(side);
+    }
+
+    /// Ends the partition.
+    pub fn heal(&self) {
+        self.partition(&[]);
+    }
+
+    async fn add_slot(&mut self) -> Result<i32> {
+        let id = self.ids().last().unwrap_or(0) + 1;
+        self.network.add(id).await?;
+        self.nodes.push(None);
+        Ok(id)
+    }
+
+    fn find_leader(&self) -> Option<i32> {
+        let all: Vec<_> = self.nodes.iter().flatten().map(Replicated::status).collect();
+        let leader = all.iter().filter(|status| status.is_leader()).find(|leader| {
+            let followers = all.iter().filter(|status| {
+                (status.epoch, status.leader) == (leader.epoch, leader.leader)
+                    && leader.voters.contains(&status.id)
+                    && self.network.connects(status.id, leader.id)
+            });
+            followers.count() * 2 > leader.voters.len()
+        });
+        leader.map(|status| status.id)
+    }
+}
+
+fn index(id: i32) -> usize {
+    usize::try_from(id).ok().and_then(|id| id.checked_sub(1)).expect("node ids start at 1")
+}
+
+impl<A: App> Drop for Cluster<A> {
+    fn drop(&mut self) {
+        let nodes: Vec<_> = self.nodes.drain(..).flatten().collect();
+        // The nodes stop on their own threads, so a small runtime of its own can wait for them.
+        let stop = std::thread::spawn(move || {
+            quorate_admin::block_on(async {
+                for node in nodes {
+                    drop(node.shutdown().await);
+                }
+                Ok(())
+            })
+        });
+        drop(stop.join());
+        drop(fs::remove_dir_all(&self.dir));
+    }
+}
+
+impl<A: App> fmt::Debug for Cluster<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Cluster { dir, nodes, .. } = self;
+        f.debug_struct("Cluster").field("dir", dir).field("nodes", nodes).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,71 @@
+//! The typed API, on real sockets and files.
+
+mod disk;
+mod lifecycle;
+mod writes;
+
+use std::time::Duration;
+
+use quorate_node::app::{App, Builder, Context, Replicated, Result, Snapshot, SnapshotReader};
+use quorate_node::testing::Cluster;
+
+/// Lists the commands that it has applied, and replies with their number.
+#[derive(Default)]
+struct List(Vec<String>);
+
+impl App for List {
+    type Command = String;
+    type Reply = u64;
+
+    fn apply(&mut self, _: &Context, command: String) -> Result<u64> {
+        match command.as_str() {
+            "fail" => return Err("the disk is full".into()),
+            "panic" => panic!("a bug in {command}"),
+            _ => self.0.push(command.chars().take(20).collect()),
+        }
+        Ok(self.0.len() as u64)
+    }
+
+    fn snapshot(&self) -> Result<Snapshot> {
+        let item = |item: String| if item == "no snapshot" { Err(item.into()) } else { Ok(item) };
+        Ok(Snapshot::try_new(self.0.clone().into_iter().map(item)))
+    }
+
+    fn load(&mut self, from: &mut SnapshotReader<'_>) -> Result<()> {
+        self.0 = from.records().collect::<Result<_>>()?;
+        if self.0.iter().any(|item| item == "no load") {
+            Err("cannot restore".into())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// A timeout that only a hang reaches.
+const LONG: Duration = Duration::from_secs(60);
+
+async fn cluster(voters: i32) -> Cluster<List> {
+    cluster_with(voters, |builder| builder).await
+}
+
+async fn cluster_with(voters: i32, settings: fn(Builder<List>) -> Builder<List>) -> Cluster<List> {
+    let settings = move |builder: Builder<List>| settings(builder.timeout(LONG));
+    Cluster::start_with(voters, |_| List::default(), settings).await.unwrap()
+}
+
+async fn write(node: &Replicated<List>, command: &str) -> u64 {
+    node.write(command.to_owned()).await.unwrap().reply
+}
+
+async fn list(node: &Replicated<List>) -> Vec<String> {
+    node.read(|list| list.0.clone()).await.unwrap()
+}
+
+async fn eventually(mut condition: impl FnMut() -> bool) {
+    let wait = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(LONG, wait).await.expect("the condition never held");
+}
