@@ -160,6 +160,9 @@ counters! {
     MessagesAcknowledged "controller: messages acknowledged";
     MessagesTruncated "controller: divergent messages truncated";
     MessagesLost "controller: unflushed messages lost";
+    WriteRefused "app: write in no log";
+    SessionRetried "app: retry of an applied command";
+    SessionExpired "app: session expired";
 }
 
 /// The names of all counters, in the order of [`Counters::values`].

@@ -22,7 +22,8 @@
 //!
 //! # Your own state machine
 //!
-//! Implement [`Workload`](workload::Workload) and run seeds with it. `examples/bank.rs` is a
+//! For an `App` of the typed API, call [`app::check`]. For any other state machine,
+//! implement [`Workload`](workload::Workload) and run seeds with it. `examples/bank.rs` is a
 //! complete example.
 //!
 //! ```
@@ -67,6 +68,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod app;
 pub mod checkers;
 pub mod clock;
 #[cfg(feature = "controller")]

@@ -1,6 +1,6 @@
 //! The interface between a run and the simulated clients of a service.
 
-// The controller is the only service that is simulated.
+// Only the controller uses all of it.
 #![cfg_attr(not(feature = "controller"), allow(dead_code))]
 
 use bytes::Bytes;

@@ -9,6 +9,8 @@ use crate::run::Outcome;
 
 /// The prefix of the counters that only the controller scenario can hit.
 const CONTROLLER: &str = "controller:";
+/// The same for the scenario of the typed API.
+const APP: &str = "app:";
 
 /// Sums over runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +69,7 @@ impl Statistics {
         let rows = || names().zip(&self.counts);
         let has_controller = rows().any(|(name, sums)| name.starts_with(CONTROLLER) && sums.0 > 0);
         let shown = rows().filter(|(name, _)| has_controller || !name.starts_with(CONTROLLER));
+        let shown = shown.filter(|(name, sums)| sums.0 > 0 || !name.starts_with(APP));
         for (name, (times, runs)) in shown {
             let percent = percent(*runs, self.runs);
             let _ = writeln!(table, "  {:<40} {times:>10} times, in {percent:>6} % of seeds", name);
@@ -79,6 +82,7 @@ impl Statistics {
     pub fn rare(&self, scenario: &str) -> Vec<&'static str> {
         let is_due = |name: &str| match scenario {
             _ if name.starts_with(CONTROLLER) => scenario == "controller",
+            _ if name.starts_with(APP) => scenario == "app",
             "default" => !name.starts_with("voters:") && !name.starts_with("lag:"),
             "slow-apply" => name.starts_with("lag:"),
             "membership" => name.starts_with("voters:"),

@@ -1,0 +1,65 @@
+//! The wrapper that reports what an application applies.
+
+use std::sync::mpsc::Sender;
+
+use quorate_core::Offset;
+use quorate_driver::app::{App, Codec, Context, Result, Snapshot, SnapshotReader};
+
+use crate::random::Digest;
+
+/// One application of a command on some node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Application {
+    pub(super) command: u64,
+    pub(super) offset: Offset,
+    pub(super) reply: u64,
+}
+
+/// An application whose commands carry an id, so that a checker can follow them.
+#[derive(Debug)]
+pub struct Checked<A> {
+    app: A,
+    report: Option<Sender<Application>>,
+}
+
+impl<A> Checked<A> {
+    pub(super) fn new(app: A, report: Option<Sender<Application>>) -> Checked<A> {
+        Checked { app, report }
+    }
+}
+
+pub(super) fn digest(reply: &impl Codec) -> u64 {
+    let (mut bytes, mut digest) = (Vec::new(), Digest::default());
+    reply.encode(&mut bytes).expect("a reply can be encoded");
+    digest.add_bytes(&bytes);
+    digest.value()
+}
+
+impl<A: App> App for Checked<A> {
+    type Command = (u64, A::Command);
+    type Reply = A::Reply;
+
+    fn apply(&mut self, at: &Context, (id, command): Self::Command) -> Result<A::Reply> {
+        let reply = self.app.apply(at, command)?;
+        if let Some(report) = &self.report {
+            report.send(Application { command: id, offset: at.offset, reply: digest(&reply) })?;
+        }
+        Ok(reply)
+    }
+
+    fn snapshot(&self) -> Result<Snapshot> {
+        self.app.snapshot()
+    }
+
+    fn load(&mut self, from: &mut SnapshotReader<'_>) -> Result<()> {
+        self.app.load(from)
+    }
+
+    fn open(&mut self) -> Result<Option<Vec<(u64, Vec<u8>)>>> {
+        self.app.open()
+    }
+
+    fn commit(&mut self, progress: &[(u64, Option<Vec<u8>>)]) -> Result<()> {
+        self.app.commit(progress)
+    }
+}

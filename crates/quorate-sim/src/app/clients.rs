@@ -1,0 +1,344 @@
+//! The clients of an application, and each node's writer.
+//!
+//! A leader's own writes take the path of forwarded ones. Requests are lost, delayed and repeated,
+//! but partitions do not apply to them, so a node can write without learning the outcome.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{Epoch, Instant};
+use quorate_driver::app::{App, Machine, Output, Proposal, SessionId, Update, WriteError, Writer};
+use quorate_driver::service::{HostConfig, ReplyId, ServiceHost};
+use quorate_rpc::ApiKey;
+use quorate_rpc::client::decode_answer;
+use quorate_wire::frame::{SIZE_LEN, encode_request};
+
+use super::Apps;
+use super::checked::{Application, Checked, digest};
+use super::history::{self, History};
+use crate::clock::{MS, Micros, SECOND};
+use crate::counters::Extra;
+use crate::facts::{Facts, Seen};
+use crate::machine::CLUSTER;
+use crate::plan::{Network, Plan};
+use crate::random::Random;
+use crate::service::{ClientEvent, Clients, Effect};
+
+const SESSIONS: usize = 4;
+const REQUEST_TIMEOUT: Micros = 300 * MS;
+
+pub(super) struct AppClients<A: App> {
+    apps: Apps<A>,
+    random: Random,
+    network: Network,
+    max_batch_bytes: usize,
+    max_sessions: u32,
+    write_timeout: Micros,
+    quiet_at: Micros,
+    now: Micros,
+    last_id: u64,
+    timers: BTreeMap<(Micros, u64), Timer>,
+    effects: Vec<Effect>,
+    nodes: BTreeMap<usize, Node<A::Reply>>,
+    sessions: [Session; SESSIONS],
+    applications: (Sender<Application>, Receiver<Application>),
+    history: History,
+}
+
+struct Node<R> {
+    writer: Writer<Caller, R>,
+    updates: Receiver<Update<R>>,
+    leader: Option<(Epoch, usize)>,
+    /// The request in flight, and the time at which it times out.
+    call: Option<(ReplyId, Micros)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Caller {
+    Plain(u64),
+    Session(usize),
+}
+
+#[derive(Clone, Copy, Default)]
+struct Session {
+    id: Option<SessionId>,
+    sequence: u64,
+    /// The id of the unfinished command, and the number that it is derived from.
+    command: Option<(u64, u64)>,
+    is_waiting: bool,
+}
+
+enum Timer {
+    Tick,
+    Request { to: usize, id: ReplyId, frame: Bytes },
+    Response { id: ReplyId, frame: Bytes },
+}
+
+impl<A: App> AppClients<A> {
+    pub(super) fn new(apps: Apps<A>, plan: &Plan, seed: u64) -> AppClients<A> {
+        let mut random = Random::new(seed);
+        AppClients {
+            apps,
+            network: plan.network,
+            max_batch_bytes: plan.disk.max_batch_bytes,
+            max_sessions: random.pick(&[3, 100]),
+            write_timeout: random.pick(&[100 * MS, SECOND, 5 * SECOND]),
+            quiet_at: plan.quiet_at,
+            random,
+            now: 0,
+            last_id: 0,
+            timers: BTreeMap::new(),
+            effects: Vec::new(),
+            nodes: BTreeMap::new(),
+            sessions: Default::default(),
+            applications: channel(),
+            history: History::default(),
+        }
+    }
+
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.now >= self.quiet_at
+    }
+
+    fn after(&mut self, delay: Micros, timer: Timer) {
+        let key = (self.now + delay, self.next_id());
+        self.timers.insert(key, timer);
+        self.effects.push(Effect::Timer(key.0));
+    }
+
+    fn transmit(&mut self, packet: Timer) {
+        let Network { latency, lost, late, late_by, .. } = self.network;
+        let mut delay = self.random.within(latency.0, latency.1);
+        if !self.is_quiet() {
+            if self.random.per_mille(lost + 20) {
+                return;
+            } else if self.random.per_mille(late + 20) {
+                delay += self.random.below(late_by + SECOND);
+            }
+        }
+        self.after(delay, packet);
+    }
+
+    fn verify(&mut self, result: Result<(), String>) {
+        let checker = history::NAME;
+        self.effects.extend(result.err().map(|what| Effect::Violation { checker, what }));
+    }
+
+    fn operate(&mut self, pick: u64) {
+        let (command, mut random) = (self.next_id(), Random::new(pick));
+        match self.sessions.get_mut(random.index(2 * SESSIONS)) {
+            Some(session) => drop(session.command.get_or_insert((command, random.number()))),
+            None => {
+                let proposal = Proposal::command(&(command, (self.apps.command)(pick)), None);
+                self.submit(proposal, Caller::Plain(command), None);
+            }
+        }
+    }
+
+    /// Submits a write on the given node or a random one. Returns whether a node is up.
+    fn submit(
+        &mut self,
+        proposal: Result<Proposal, WriteError>,
+        caller: Caller,
+        node: Option<usize>,
+    ) -> bool {
+        let timeout = if self.is_quiet() { 10 * SECOND } else { self.write_timeout };
+        let node = match node {
+            Some(node) => self.nodes.get_mut(&node),
+            None => {
+                let index = self.random.index(self.nodes.len().max(1));
+                self.nodes.values_mut().nth(index)
+            }
+        };
+        let (proposal, deadline) = (proposal.expect("the command is valid"), self.now + timeout);
+        node.map(|node| node.writer.submit(proposal, instant(deadline), caller)).is_some()
+    }
+
+    fn tick(&mut self, facts: &Facts) {
+        for index in 0..SESSIONS {
+            let Session { id, sequence, command, is_waiting } = self.sessions[index];
+            let Some((command, number)) = command.filter(|_| !is_waiting) else { continue };
+            let command = (command, (self.apps.command)(number));
+            let proposal = match id {
+                Some(id) => Proposal::command(&command, Some((id, sequence))),
+                None => Proposal::open_session(self.max_sessions),
+            };
+            let node = facts.leader().filter(|_| self.is_quiet());
+            self.sessions[index].is_waiting = self.submit(proposal, Caller::Session(index), node);
+        }
+        for index in self.nodes.keys().copied().collect::<Vec<_>>() {
+            self.forward(index);
+        }
+        let delay = self.random.within(5 * MS, 40 * MS);
+        self.after(delay, Timer::Tick);
+    }
+
+    fn forward(&mut self, index: usize) {
+        let (id, now) = (ReplyId::new(self.next_id()), self.now);
+        let Some(node) = self.nodes.get_mut(&index) else { return };
+        node.writer.expire(instant(now));
+        node.call.take_if(|(_, timeout)| *timeout <= now);
+        if let (None, Some((epoch, to))) = (node.call, node.leader)
+            && let Some(request) = node.writer.next_request(epoch)
+        {
+            node.call = Some((id, now + REQUEST_TIMEOUT));
+            let frame = encode_request(0, 0, "", &request).expect("a small request").concat();
+            self.transmit(Timer::Request { to, id, frame: Bytes::from(frame).slice(SIZE_LEN..) });
+        }
+    }
+
+    fn on_timer(&mut self, facts: &Facts) {
+        match self.timers.pop_first().expect("every timer fires once").1 {
+            Timer::Tick => self.tick(facts),
+            Timer::Request { to, id, frame } if self.nodes.contains_key(&to) => {
+                self.effects.push(Effect::Request { node: to, id, frame });
+            }
+            Timer::Request { .. } => {}
+            Timer::Response { id, frame } => {
+                for node in self.nodes.values_mut() {
+                    if node.call.take_if(|(call, _)| *call == id).is_some() {
+                        let response = decode_answer(ApiKey::Envelope, 0, frame.clone());
+                        node.writer.on_response(&response.expect("a valid response"));
+                    }
+                }
+            }
+        }
+    }
+
+    fn on_seen(&mut self, seen: &Seen<'_>) {
+        match seen {
+            Seen::LeaderChanged { node, leadership, .. } => {
+                if let Some(node) = self.nodes.get_mut(node) {
+                    let leader = leadership.leader.and_then(|id| usize::try_from(id.0 - 1).ok());
+                    (node.leader, node.call) = (leader.map(|it| (leadership.epoch, it)), None);
+                }
+            }
+            Seen::Crashed { node } => {
+                self.nodes.entry(*node).and_modify(|node| node.writer.stop());
+                self.collect();
+                self.nodes.remove(node);
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes in what the nodes have applied, and ends the writes that have finished.
+    fn collect(&mut self) {
+        while let Ok(application) = self.applications.1.try_recv() {
+            let result = self.history.on_applied(application);
+            self.verify(result);
+        }
+        let mut finished = Vec::new();
+        for node in self.nodes.values_mut() {
+            for update in node.updates.try_iter() {
+                if let Update::Failed(what) = &update {
+                    let (checker, what) = ("state-machine", what.clone());
+                    self.effects.push(Effect::Violation { checker, what });
+                }
+                node.writer.on_update(update);
+            }
+            finished.extend(node.writer.take_finished());
+        }
+        for (caller, result) in finished {
+            let result = self.on_finished(caller, result.map(|(_, output)| output));
+            self.verify(result);
+        }
+    }
+
+    fn on_finished(
+        &mut self,
+        caller: Caller,
+        result: Result<Output<A::Reply>, WriteError>,
+    ) -> Result<(), String> {
+        use WriteError::{SessionExpired, Stopped, Unavailable, Unknown};
+        let index = match (caller, &result) {
+            (Caller::Session(index), _) => index,
+            (Caller::Plain(command), Ok(Output::Reply(reply))) => {
+                return self.history.on_reply(command, digest(reply));
+            }
+            (Caller::Plain(command), Err(Stopped | Unavailable)) => {
+                self.effects.push(Effect::Count(Extra::WriteRefused));
+                return self.history.on_refused(command);
+            }
+            (Caller::Plain(_), Err(Unknown)) => return Ok(()),
+            (Caller::Plain(_), other) => return Err(unexpected(other)),
+        };
+        let is_reply_lost = !self.is_quiet() && self.random.percent(20);
+        let session = &mut self.sessions[index];
+        let (command, _) = session.command.expect("a session waits only for its command");
+        session.is_waiting = false;
+        match &result {
+            Ok(Output::Session(id)) => (session.id, session.sequence) = (Some(*id), 1),
+            Ok(Output::Reply(reply)) => {
+                if !is_reply_lost {
+                    (session.command, session.sequence) = (None, session.sequence + 1);
+                }
+                self.history.on_reply(command, digest(reply))?;
+            }
+            Err(SessionExpired(_)) => {
+                *session = Session::default();
+                self.effects.push(Effect::Count(Extra::SessionExpired));
+            }
+            Err(Unknown) if self.history.is_applied(command) => {
+                self.effects.push(Effect::Count(Extra::SessionRetried));
+            }
+            Err(Unknown | Unavailable | Stopped) => {}
+            other => return Err(unexpected(other)),
+        }
+        Ok(())
+    }
+}
+
+impl<A: App> Clients<ServiceHost<Machine<Checked<A>>>> for AppClients<A> {
+    fn start(&mut self, node: usize) -> ServiceHost<Machine<Checked<A>>> {
+        let (id, (sender, updates)) = (self.next_id(), channel());
+        let writer = Writer::new(id, CLUSTER, self.max_batch_bytes);
+        self.nodes.insert(node, Node { writer, updates, leader: None, call: None });
+        let app = Checked::new((self.apps.app)(), Some(self.applications.0.clone()));
+        let report = move |update| drop(sender.send(update));
+        let machine = Machine::open(app, CLUSTER, id, |_| true, report).expect("the state is new");
+        let mut config = HostConfig::new([0; 32]);
+        config.max_batch_bytes = self.max_batch_bytes;
+        ServiceHost::new(machine, config)
+    }
+
+    fn handle(&mut self, facts: &Facts, event: ClientEvent<'_>) -> Vec<Effect> {
+        self.now = facts.now;
+        self.collect();
+        match event {
+            ClientEvent::Begin { .. } => self.after(0, Timer::Tick),
+            ClientEvent::Timer => self.on_timer(facts),
+            ClientEvent::Operation(pick) => self.operate(pick),
+            ClientEvent::Seen(seen) => self.on_seen(seen),
+            ClientEvent::Response { id, frame: Some(frame), .. } => {
+                self.transmit(Timer::Response { id, frame });
+            }
+            ClientEvent::Response { .. } | ClientEvent::LeaderCall { .. } => {}
+        }
+        std::mem::take(&mut self.effects)
+    }
+
+    fn unsettled(&self, _: &[usize]) -> Option<String> {
+        let is_writing = self.nodes.values().any(|node| node.writer.deadline().is_some());
+        let is_busy = is_writing || self.sessions.iter().any(|session| session.command.is_some());
+        is_busy.then(|| "a client still waits for a reply".to_owned())
+    }
+}
+
+fn instant(at: Micros) -> Instant {
+    Instant::from_start(Duration::from_micros(at))
+}
+
+fn unexpected<R>(result: &Result<Output<R>, WriteError>) -> String {
+    let error = result.as_ref().err();
+    error.map_or("a write gets another's reply".to_owned(), |error| {
+        format!("a write fails: {error}")
+    })
+}
