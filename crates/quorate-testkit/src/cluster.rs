@@ -10,12 +10,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorate_admin::{Admin, Endpoint, block_on};
+use quorate_admin::{Admin, Connector, Endpoint, block_on};
 
 pub use self::setup::ClusterBuilder;
 use crate::kafka::Release;
 use crate::node::Node;
-use crate::probe::Description;
+use crate::probe::{Description, Probe};
 use crate::process::{End, Process, matching_lines, stdout_of};
 use crate::usage::{self, Usage};
 use crate::wait::{TIMEOUT, wait_for};
@@ -36,6 +36,7 @@ pub struct ProcessCluster {
     /// The directory ids of the initial voters.
     initial_voters: BTreeMap<i32, String>,
     nodes: Vec<Node>,
+    connector: Connector,
 }
 
 impl ProcessCluster {
@@ -145,6 +146,18 @@ impl ProcessCluster {
     pub fn admin(&self) -> Admin {
         let running = self.controllers().filter(|node| node.is_running());
         Admin::new(running.map(|node| Endpoint::new("127.0.0.1", node.port())))
+            .with_connector(self.connector.clone())
+    }
+
+    /// Sets how [`ProcessCluster::admin`] and [`ProcessCluster::probe`] connect to secured
+    /// controllers. Every method that observes the quorum uses one of them.
+    pub fn set_connector(&mut self, connector: Connector) {
+        self.connector = connector;
+    }
+
+    /// Returns a probe for one controller.
+    pub fn probe(&self, id: i32) -> Result<Probe> {
+        Ok(Probe::new(self.port(id)?).with_connector(self.connector.clone()))
     }
 
     /// Returns the command `quorate quorum ARGS` for the running controllers.

@@ -139,6 +139,11 @@ impl Node {
         self.port
     }
 
+    /// Switches to another listener's port, which the node's own properties must configure.
+    pub fn set_port(&mut self, port: u16) {
+        self.port = port;
+    }
+
     /// Returns the listener's `host:port`.
     pub fn endpoint(&self) -> String {
         format!("127.0.0.1:{}", self.port)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use quorate_admin::{BlockingConnection, Endpoint, QuorumDescription};
+use quorate_admin::{BlockingConnection, Connector, Endpoint, QuorumDescription};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -40,20 +40,32 @@ impl From<QuorumDescription> for Description {
 #[derive(Debug)]
 pub struct Probe {
     endpoint: Endpoint,
+    connector: Connector,
     connection: Option<BlockingConnection>,
 }
 
 impl Probe {
     /// Creates a probe for a port of 127.0.0.1, without connecting.
     pub fn new(port: u16) -> Probe {
-        Probe { endpoint: Endpoint::new("127.0.0.1", port), connection: None }
+        Probe {
+            endpoint: Endpoint::new("127.0.0.1", port),
+            connector: Connector::plaintext(),
+            connection: None,
+        }
+    }
+
+    /// Connects with TLS or SASL.
+    pub fn with_connector(self, connector: Connector) -> Probe {
+        Probe { connector, ..self }
     }
 
     /// Sends one DescribeQuorum request. Returns `None` if the node is not the leader.
     pub fn describe(&mut self) -> Result<Option<Description>> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => BlockingConnection::open(&self.endpoint, REQUEST_TIMEOUT)?,
+            None => {
+                BlockingConnection::open_with(&self.connector, &self.endpoint, REQUEST_TIMEOUT)?
+            }
         };
         let description = connection.describe_quorum()?;
         self.connection = Some(connection);

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail, ensure};
 
 use super::ProcessCluster;
-use crate::{Description, End, Probe, Signal, TIMEOUT, wait_for};
+use crate::{Description, End, Signal, TIMEOUT, wait_for};
 
 impl ProcessCluster {
     /// Waits until every voter has all the records that are committed now.
@@ -57,7 +57,7 @@ impl ProcessCluster {
     /// Waits for two more appends to commit, or until the node stops leading. The first append
     /// can still reach a paused voter, in the response to its pending Fetch request.
     fn wait_for_commits(&mut self, leader: i32) -> Result<()> {
-        let mut probe = Probe::new(self.port(leader)?);
+        let mut probe = self.probe(leader)?;
         for _ in 0..2 {
             let mut log_end = None;
             wait_for("the leader to commit another append", TIMEOUT, || {

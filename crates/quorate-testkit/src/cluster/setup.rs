@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use quorate_admin::Connector;
 use quorate_storage::{RealFs, meta_properties};
 use quorate_wire::Uuid;
 use rustix::rand::{GetRandomFlags, getrandom};
@@ -111,6 +112,7 @@ impl ProcessCluster {
             properties: String::new(),
             initial_voters: BTreeMap::new(),
             nodes: Vec::new(),
+            connector: Connector::plaintext(),
         };
         ClusterBuilder { cluster, controllers: Vec::new(), voters: usize::MAX }
     }
