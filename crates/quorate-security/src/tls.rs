@@ -1,189 +1,162 @@
 //! TLS from Kafka's `ssl.*` settings.
+//!
+//! [`ServerTls`] and [`ClientTls`] hold the rustls configuration for the next connection, and
+//! replace it when a store's file changes. Sessions are never resumed, so every connection is
+//! checked against the current trust store and the current time.
+
+mod certificate;
+mod explain;
+mod host;
+mod identity;
+mod name;
+mod notice;
+mod options;
+mod reload;
+mod rules;
+mod store;
+mod trust;
+mod verifier;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::client::Resumption;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::NoServerSessionStorage;
+use rustls::{ClientConfig, ServerConfig};
 
+use self::certificate::{Certificate, Purpose};
+pub use self::explain::explain;
+pub use self::name::distinguished_name;
+pub use self::notice::{Expiry, Notice, Severity};
+use self::options::{ClientAuth, Options};
+use self::reload::{Reloading, Stores};
+pub use self::rules::PrincipalRules;
+use self::verifier::{ClientVerifier, ServerVerifier};
 use crate::{SecurityError, Settings};
 
-/// The TLS side of a listener.
-#[derive(Debug, Clone)]
-pub struct ServerTls(Arc<ServerConfig>);
+/// The TLS side of a listener. Clones share one configuration.
+#[derive(Clone)]
+pub struct ServerTls {
+    shared: Arc<Reloading<ServerConfig>>,
+    rules: Arc<PrincipalRules>,
+}
 
 impl ServerTls {
     /// For an SSL listener. Reads the stores, so it blocks.
     pub fn new(settings: &Settings) -> Result<Self, SecurityError> {
-        Self::build(settings, settings.get("ssl.client.auth"))
+        let auth = ClientAuth::read(settings, false)?;
+        Self::build(settings, auth)
     }
 
     /// For a SASL_SSL listener, where `ssl.client.auth` needs the listener's prefix (KIP-684).
     pub fn for_sasl(settings: &Settings) -> Result<Self, SecurityError> {
-        Self::build(settings, settings.get_with_listener_prefix("ssl.client.auth"))
+        let auth = ClientAuth::read(settings, true)?;
+        Self::build(settings, auth)
     }
 
-    fn build(settings: &Settings, auth: Option<&str>) -> Result<Self, SecurityError> {
-        let provider = provider();
-        let verifier = match auth {
-            None | Some("none") => WebPkiClientVerifier::no_client_auth(),
-            Some(_) => {
-                WebPkiClientVerifier::builder_with_provider(roots(settings)?, provider.clone())
-                    .build()
-                    .map_err(invalid)?
-            }
-        };
-        let (chain, key) = identity(settings)?;
-        let builder = ServerConfig::builder_with_provider(provider);
-        let builder = builder.with_safe_default_protocol_versions().map_err(invalid)?;
-        let config = builder.with_client_cert_verifier(verifier).with_single_cert(chain, key);
-        Ok(Self(Arc::new(config.map_err(invalid)?)))
+    fn build(settings: &Settings, auth: ClientAuth) -> Result<Self, SecurityError> {
+        let rules = Arc::new(PrincipalRules::new(settings)?);
+        let options = Options::read(settings, Purpose::Server)?;
+        let builder = options.builder(ServerConfig::builder_with_provider)?;
+        let stores = Stores::open(settings, options, auth)?;
+        let shared = Reloading::new(stores, move |identities, trust| {
+            let verifier = ClientVerifier { trust, auth };
+            let builder = builder.clone().with_client_cert_verifier(Arc::new(verifier));
+            let mut config = builder.with_cert_resolver(identities);
+            config.ignore_client_order = true;
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+            config
+        });
+        Ok(Self { shared, rules })
     }
 
     /// The configuration for the next connection. Does not block.
     pub fn config(&self) -> Arc<ServerConfig> {
-        self.0.clone()
+        self.shared.config()
     }
 
-    /// The principal's name, without `User:`, for the peer's chain; `ANONYMOUS` without a chain.
+    /// The principal's name, without `User:`, for the chain of a completed handshake; `ANONYMOUS`
+    /// without a chain. If no mapping rule applies, the connection must be closed.
     pub fn principal(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<String, SecurityError> {
-        match chain {
-            None | Some([]) => Ok("ANONYMOUS".to_owned()),
-            Some(_) => Err(invalid("principals of certificates are not supported")),
-        }
+        let Some([leaf, ..]) = chain else { return Ok("ANONYMOUS".to_owned()) };
+        let leaf =
+            Certificate::parse(leaf).map_err(|problem| problem.about("the peer's certificate"))?;
+        self.rules.apply(&leaf.subject())
     }
 
-    /// Reads the stores again. Blocks on the file system.
+    /// Fails if a client that verifies host names would reject this listener as `host`.
+    pub fn check_host(&self, host: &str) -> Result<(), SecurityError> {
+        self.shared.check_host(&host::server_name(host)?)
+    }
+
+    /// Reads the stores' files, and uses them for new connections if they changed and are valid.
+    /// Blocks on the file system. Call it once at startup, and then about every second. Repeated
+    /// notices are rate-limited.
     pub fn reload(&self) -> Vec<Notice> {
-        Vec::new()
+        self.shared.reload()
     }
 
     /// When the certificates in use expire.
     pub fn expiries(&self) -> Vec<Expiry> {
-        Vec::new()
+        self.shared.expiries()
     }
 }
 
-/// The TLS side of outgoing connections.
-#[derive(Debug, Clone)]
-pub struct ClientTls(Arc<ClientConfig>);
+impl fmt::Debug for ServerTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServerTls").finish_non_exhaustive()
+    }
+}
+
+/// The TLS side of outgoing connections. Clones share one configuration.
+#[derive(Clone)]
+pub struct ClientTls {
+    shared: Arc<Reloading<ClientConfig>>,
+}
 
 impl ClientTls {
-    /// Reads the stores, so it blocks.
+    /// Reads the stores, so it blocks. Without a trust store, the system's CAs are trusted. With a
+    /// listener's settings, the peers are assumed to have the same `ssl.client.auth`.
     pub fn new(settings: &Settings) -> Result<Self, SecurityError> {
-        let provider = provider();
-        let builder = ClientConfig::builder_with_provider(provider);
-        let builder = builder.with_safe_default_protocol_versions().map_err(invalid)?;
-        let builder = builder.with_root_certificates(roots(settings)?);
-        if settings.get("ssl.keystore.location").is_none() {
-            return Ok(Self(Arc::new(builder.with_no_client_auth())));
-        }
-        let (chain, key) = identity(settings)?;
-        Ok(Self(Arc::new(builder.with_client_auth_cert(chain, key).map_err(invalid)?)))
+        let options = Options::read(settings, Purpose::Client)?;
+        let verify_host = options.verify_host;
+        let builder = options.builder(ClientConfig::builder_with_provider)?;
+        let stores = Stores::open(settings, options, ClientAuth::of_peers(settings)?)?;
+        let shared = Reloading::new(stores, move |identities, trust| {
+            let verifier = Arc::new(ServerVerifier { trust, verify_host });
+            let builder = builder.clone().dangerous().with_custom_certificate_verifier(verifier);
+            let mut config = builder.with_client_cert_resolver(identities);
+            config.resumption = Resumption::disabled();
+            config
+        });
+        Ok(Self { shared })
     }
 
     /// The configuration for the next connection. Does not block.
     pub fn config(&self) -> Arc<ClientConfig> {
-        self.0.clone()
+        self.shared.config()
     }
 
     /// The name to connect with, for a host name or an IP address.
     pub fn server_name(&self, host: &str) -> Result<ServerName<'static>, SecurityError> {
-        ServerName::try_from(host.to_owned()).map_err(invalid)
+        host::server_name(host)
     }
 
-    /// Reads the stores again. Blocks on the file system.
+    /// See [`ServerTls::reload`].
     pub fn reload(&self) -> Vec<Notice> {
-        Vec::new()
+        self.shared.reload()
     }
 
     /// When the certificates in use expire.
     pub fn expiries(&self) -> Vec<Expiry> {
-        Vec::new()
+        self.shared.expiries()
     }
 }
 
-/// Something to log, from `reload`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Notice {
-    severity: Severity,
-    text: String,
-}
-
-/// The log level of a [`Notice`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Severity {
-    /// A store was reloaded.
-    Info,
-    /// A certificate expires soon, or a setting has no effect.
-    Warning,
-    /// A new file cannot be used, or a certificate has expired.
-    Error,
-}
-
-impl Notice {
-    /// The log level.
-    pub fn severity(&self) -> Severity {
-        self.severity
-    }
-}
-
-impl fmt::Display for Notice {
+impl fmt::Debug for ClientTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+        f.debug_struct("ClientTls").finish_non_exhaustive()
     }
-}
-
-/// The end of a certificate's validity.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Expiry {
-    /// The certificate's distinguished name.
-    pub subject: String,
-    /// Whether it is in the trust store, rather than the key store.
-    pub trusted: bool,
-    /// The last moment at which it is valid.
-    pub not_after: SystemTime,
-}
-
-/// The cause of a failed handshake and the next step, for a log line or an error.
-pub fn explain(error: &rustls::Error) -> String {
-    error.to_string()
-}
-
-fn invalid(cause: impl fmt::Display) -> SecurityError {
-    SecurityError::new("ssl", cause, "check the ssl.* settings")
-}
-
-fn certificates(
-    settings: &Settings,
-    key: &str,
-) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
-    let file = CertificateDer::pem_file_iter(settings.get(key).unwrap_or_default());
-    file.and_then(Iterator::collect).map_err(|error| settings.error(key, error, "name a PEM file"))
-}
-
-fn roots(settings: &Settings) -> Result<Arc<RootCertStore>, SecurityError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(settings, "ssl.truststore.location")? {
-        roots.add(certificate).map_err(invalid)?;
-    }
-    Ok(Arc::new(roots))
-}
-
-fn identity(
-    settings: &Settings,
-) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), SecurityError> {
-    let chain = certificates(settings, "ssl.keystore.location")?;
-    let path = settings.get("ssl.keystore.location").unwrap_or_default();
-    Ok((chain, PrivateKeyDer::from_pem_file(path).map_err(invalid)?))
-}
-
-#[expect(deprecated, reason = "ring has no post-quantum key exchange")]
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -14,7 +14,18 @@ const PLATFORM: &str = "x86_64-unknown-linux-gnu";
 
 /// Crates that may be in the binary in several versions, each with the reason. An entry that is not needed
 /// fails the check.
-const DUPLICATES: &[(&str, &str)] = &[];
+const DUPLICATES: &[(&str, &str)] = &[
+    ("asn1-rs", JKS),
+    ("block-buffer", JKS),
+    ("cpufeatures", JKS),
+    ("crypto-common", JKS),
+    ("digest", JKS),
+    ("getrandom", "ring uses 0.2"),
+    ("sha1", JKS),
+    ("thiserror", JKS),
+];
+
+const JKS: &str = "jks uses an older release";
 
 /// Packages of the fuzz targets, which are never shipped, with a licence that we would not ship.
 const NOT_SHIPPED: &[(&str, &str)] = &[("libfuzzer-sys", "(MIT OR Apache-2.0) AND NCSA")];

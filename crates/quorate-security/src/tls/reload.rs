@@ -1,0 +1,308 @@
+//! The stores in use, and their replacement when the content of their files changes.
+//!
+//! The two stores reload independently, so that a bad key store never delays the removal of a CA.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use rustls::CertificateError;
+use rustls::pki_types::{ServerName, UnixTime};
+
+use super::certificate::{Certificate, Purpose};
+use super::explain::Problem;
+use super::host;
+use super::identity::Identities;
+use super::notice::{Expiry, ExpiryWatch, Notice, Severity};
+use super::options::{ALLOW_DN_CHANGES, ALLOW_SAN_CHANGES, ClientAuth, Options};
+use super::store::{Content, Source};
+use super::trust::Trust;
+use crate::{SecurityError, Settings};
+
+/// A rejected file is tried again, because a certificate can become valid.
+const RETRY: Duration = Duration::from_secs(10);
+const REPEAT_ERROR: Duration = Duration::from_secs(600);
+
+type Build<C> = dyn Fn(Arc<Identities>, Arc<Trust>) -> C + Send + Sync;
+
+/// A rustls configuration that follows its stores.
+pub(super) struct Reloading<C> {
+    /// Held while files are read, so connections never take it.
+    stores: Mutex<Stores>,
+    current: Mutex<(Arc<C>, Vec<Expiry>)>,
+    build: Box<Build<C>>,
+}
+
+impl<C: 'static> Reloading<C> {
+    pub(super) fn new(
+        stores: Stores,
+        build: impl Fn(Arc<Identities>, Arc<Trust>) -> C + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        let current = Mutex::new(stores.current(&build));
+        Arc::new(Self { stores: Mutex::new(stores), current, build: Box::new(build) })
+    }
+
+    pub(super) fn config(&self) -> Arc<C> {
+        lock(&self.current).0.clone()
+    }
+
+    pub(super) fn expiries(&self) -> Vec<Expiry> {
+        lock(&self.current).1.clone()
+    }
+
+    pub(super) fn reload(&self) -> Vec<Notice> {
+        let mut stores = lock(&self.stores);
+        if stores.reload() {
+            let current = stores.current(&self.build);
+            *lock(&self.current) = current;
+        }
+        std::mem::take(&mut stores.notices)
+    }
+
+    pub(super) fn check_host(&self, name: &ServerName<'_>) -> Result<(), SecurityError> {
+        let stores = lock(&self.stores);
+        let (Some(leaf), Some(file)) = (stores.identities.leaf(), &stores.key_file) else {
+            return Ok(());
+        };
+        match host::verify(&leaf, name, false) {
+            Err(error) if stores.options.verify_host => {
+                Err(rejection(&leaf, &error).about(&file.source.label))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(super) struct Stores {
+    options: Options,
+    /// Whether peers ask for this side's certificate, as far as is known.
+    presented: bool,
+    key_file: Option<Watched>,
+    trust_file: Option<Watched>,
+    identities: Arc<Identities>,
+    trust: Arc<Trust>,
+    notices: Vec<Notice>,
+}
+
+impl Stores {
+    /// `auth` is what the server demands, whichever side this is.
+    pub(super) fn open(
+        settings: &Settings,
+        mut options: Options,
+        auth: ClientAuth,
+    ) -> Result<Self, SecurityError> {
+        let is_server = options.purpose == Purpose::Server;
+        let mut stores = Self {
+            notices: std::mem::take(&mut options.warnings),
+            options,
+            presented: is_server || auth != ClientAuth::None,
+            key_file: None,
+            trust_file: None,
+            identities: Arc::default(),
+            trust: Arc::default(),
+        };
+        if let Some(source) = Source::trust_store(settings)? {
+            stores.trust_file =
+                Some(Watched::open(source, |source, content| stores.load_trust(source, content))?);
+        } else if !is_server || auth != ClientAuth::None {
+            stores.trust = Arc::new(Trust::system());
+            if is_server {
+                let cause =
+                    "not set, so any client with a certificate from a public CA can connect";
+                let error = settings.error("ssl.truststore.location", cause, "set it to your CA");
+                stores.notices.push(Notice::warning(error));
+            }
+        }
+        if let Some(source) = Source::key_store(settings)? {
+            stores.key_file = Some(Watched::open(source, |source, content| {
+                stores.load_identities(source, content)
+            })?);
+        } else if is_server || auth == ClientAuth::Required {
+            let next_step = "set it, or ssl.keystore.key and ssl.keystore.certificate.chain";
+            let cause = "not set, but a TLS listener needs a certificate";
+            return Err(settings.error("ssl.keystore.location", cause, next_step));
+        }
+        // Nodes that connect to each other usually have the same trust store.
+        if !is_server
+            && settings.listener().is_some()
+            && let (Some(leaf), Some(file)) = (stores.identities.leaf(), &stores.key_file)
+            && let Err(error @ (CertificateError::UnknownIssuer | CertificateError::BadSignature)) =
+                stores.verify(&stores.identities)
+        {
+            stores
+                .notices
+                .push(Notice::warning(rejection(&leaf, &error).about(&file.source.label)));
+        }
+        if settings.listener().is_none()
+            && let (Some(leaf), Some(file)) = (stores.identities.leaf(), &stores.key_file)
+            && let Err(problem) = leaf.check_usage(stores.options.purpose)
+        {
+            let error = problem.after(leaf.described()).about(&file.source.label);
+            stores.notices.push(Notice::warning(error));
+        }
+        Ok(stores)
+    }
+
+    fn current<C>(&self, build: &Build<C>) -> (Arc<C>, Vec<Expiry>) {
+        let files = self.key_file.iter().chain(&self.trust_file);
+        let expiries = files.flat_map(|file| file.expiry.expiries()).collect();
+        (Arc::new(build(self.identities.clone(), self.trust.clone())), expiries)
+    }
+
+    /// Whether a store changed.
+    fn reload(&mut self) -> bool {
+        let (mut trust_file, mut key_file) = (self.trust_file.take(), self.key_file.take());
+        let mut notices = Vec::new();
+        let new_trust = trust_file.as_mut().is_some_and(|file| {
+            file.poll(false, &mut notices, |source, content| self.load_trust(source, content))
+        });
+        let new_keys = key_file.as_mut().is_some_and(|file| {
+            file.poll(new_trust, &mut notices, |source, content| {
+                self.load_identities(source, content)
+            })
+        });
+        (self.trust_file, self.key_file) = (trust_file, key_file);
+        self.notices.append(&mut notices);
+        new_trust || new_keys
+    }
+
+    fn load_trust(&mut self, source: &Source, content: &[u8]) -> Result<ExpiryWatch, Problem> {
+        self.trust = Arc::new(Trust::new(source.trusted(content)?)?);
+        Ok(ExpiryWatch::new(self.trust.certificates.iter().map(AsRef::as_ref), true))
+    }
+
+    fn load_identities(&mut self, source: &Source, content: &[u8]) -> Result<ExpiryWatch, Problem> {
+        let new = Identities::new(source.keys(content)?, self.options.purpose)?;
+        if let Some(leaf) = new.leaf() {
+            self.check_usable(&new, &leaf)?;
+            if let Some(old) = self.identities.leaf() {
+                self.check_replacement(&old, &new, &leaf)?;
+            }
+        }
+        self.identities = Arc::new(new);
+        Ok(ExpiryWatch::new(self.identities.certificates(), false))
+    }
+
+    /// Verifies a key store against this side's own trust store.
+    fn verify(&self, identities: &Identities) -> Result<(), CertificateError> {
+        let (leaf, intermediates) = identities.chain().ok_or(CertificateError::UnknownIssuer)?;
+        let purpose = if self.presented { self.options.purpose } else { Purpose::Server };
+        self.trust.verify(leaf, intermediates, purpose, UnixTime::now()).map(drop)
+    }
+
+    /// Rejects what no trust store and no passage of time can fix.
+    fn check_usable(&self, new: &Identities, leaf: &Certificate<'_>) -> Result<(), Problem> {
+        if self.options.purpose == Purpose::Server && !new.can_serve(&self.options.suites) {
+            let cause =
+                format!("no enabled cipher suite works with the key of {}", leaf.described());
+            return Err(Problem::new(cause, "add a suite for its type to ssl.cipher.suites"));
+        }
+        match self.verify(new) {
+            Err(error @ CertificateError::Other(_)) if self.presented => {
+                Err(rejection(leaf, &error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Rejects a replacement that would fail where the certificate in use works.
+    fn check_replacement(
+        &self,
+        old: &Certificate<'_>,
+        new: &Identities,
+        leaf: &Certificate<'_>,
+    ) -> Result<(), Problem> {
+        leaf.check_validity(UnixTime::now()).map_err(|error| rejection(leaf, &error))?;
+        if self.verify(&self.identities).is_ok() {
+            self.verify(new).map_err(|error| rejection(leaf, &error))?;
+        }
+        let restart = |key| format!("restart to use it, or set {key}=true for the future");
+        if !self.options.allow_dn_changes && leaf.subject() != old.subject() {
+            let cause =
+                format!("{} has another subject than {}", leaf.described(), old.described());
+            return Err(Problem::new(cause, restart(ALLOW_DN_CHANGES)));
+        }
+        let names = leaf.alternative_names().unwrap_or_default();
+        let old_names = old.alternative_names().unwrap_or_default();
+        match old_names.iter().find(|name| !names.contains(name)) {
+            Some(name) if !self.options.allow_san_changes => {
+                let name = name.to_string();
+                let cause = format!("{} lacks the alternative name {name:?}", leaf.described());
+                Err(Problem::new(cause, restart(ALLOW_SAN_CHANGES)))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn rejection(leaf: &Certificate<'_>, error: &CertificateError) -> Problem {
+    Problem::of_certificate(error).after(leaf.described())
+}
+
+/// One store's source, and what was last read from it.
+struct Watched {
+    source: Source,
+    in_use: Content,
+    expiry: ExpiryWatch,
+    rejected: Option<Rejected>,
+}
+
+struct Rejected {
+    content: Result<Content, Problem>,
+    problem: Problem,
+    tried: Instant,
+    reported: Instant,
+}
+
+impl Watched {
+    fn open(
+        source: Source,
+        load: impl FnOnce(&Source, &[u8]) -> Result<ExpiryWatch, Problem>,
+    ) -> Result<Self, SecurityError> {
+        let about = |problem: Problem| problem.about(&source.label);
+        let in_use = source.read().map_err(about)?;
+        let expiry = load(&source, &in_use).map_err(about)?;
+        Ok(Self { source, in_use, expiry, rejected: None })
+    }
+
+    /// Whether `load` took new content. With `retry`, rejected content is tried again at once.
+    fn poll(
+        &mut self,
+        retry: bool,
+        notices: &mut Vec<Notice>,
+        load: impl FnOnce(&Source, &[u8]) -> Result<ExpiryWatch, Problem>,
+    ) -> bool {
+        let content = self.source.read();
+        let waits =
+            |last: &Rejected| !retry && last.content == content && last.tried.elapsed() < RETRY;
+        let mut changed = false;
+        if content.as_ref() == Ok(&self.in_use) {
+            self.rejected = None;
+        } else if !self.rejected.as_ref().is_some_and(waits) {
+            match content.clone().and_then(|new| Ok((load(&self.source, &new)?, new))) {
+                Ok((expiry, new)) => {
+                    (self.expiry, self.in_use, self.rejected, changed) = (expiry, new, None, true);
+                    let text = format!("{}: reloaded", self.source.label);
+                    notices.push(Notice::new(Severity::Info, text));
+                }
+                Err(problem) => notices.extend(self.reject(content, problem)),
+            }
+        }
+        notices.extend(self.expiry.notices(&self.source.label, SystemTime::now()));
+        changed
+    }
+
+    fn reject(&mut self, content: Result<Content, Problem>, problem: Problem) -> Option<Notice> {
+        let tried = Instant::now();
+        let last = self.rejected.take().filter(|last| last.problem == problem);
+        let recent = last.map(|last| last.reported).filter(|at| at.elapsed() < REPEAT_ERROR);
+        let text =
+            format!("{}: not reloaded, the old content stays in use: {problem}", self.source.label);
+        self.rejected =
+            Some(Rejected { content, problem, tried, reported: recent.unwrap_or(tried) });
+        recent.is_none().then(|| Notice::new(Severity::Error, text))
+    }
+}

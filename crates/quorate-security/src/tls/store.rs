@@ -1,0 +1,187 @@
+//! Where a key store or trust store comes from, and its content in any format.
+
+mod jks;
+mod pem;
+mod pkcs12;
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use pkcs5::der::asn1::AnyRef;
+use pkcs5::der::{self, Encode, Tag};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use zeroize::Zeroizing;
+
+use super::explain::{CONVERT_STORE, Problem};
+use crate::{Secret, SecurityError, Settings};
+
+const MAX_FILE_BYTES: u64 = 16 << 20;
+
+pub(super) type Content = Zeroizing<Vec<u8>>;
+
+pub(super) struct KeyEntry {
+    pub(super) key: PrivateKeyDer<'static>,
+    pub(super) chain: Vec<CertificateDer<'static>>,
+}
+
+pub(super) struct Source {
+    /// The full key and the path, for messages.
+    pub(super) label: String,
+    origin: Origin,
+    password: Password,
+    key_password: Password,
+}
+
+enum Origin {
+    File(PathBuf),
+    Inline(Content),
+}
+
+/// A password and its full key.
+#[derive(Clone)]
+struct Password {
+    key: String,
+    value: Option<Secret>,
+}
+
+impl Password {
+    fn read(settings: &Settings, key: &str) -> Self {
+        Self { key: settings.full_key(key).to_owned(), value: settings.secret(key) }
+    }
+
+    fn text(&self) -> &str {
+        self.value.as_ref().map_or("", Secret::expose)
+    }
+
+    /// `what` could not be opened.
+    fn problem(&self, what: &str) -> Problem {
+        match self.value {
+            Some(_) => Problem::new(
+                format!("the password of {what} is wrong, or the data is damaged"),
+                format!("check {}", self.key),
+            ),
+            None => Problem::new(format!("{what} needs a password"), format!("set {}", self.key)),
+        }
+    }
+}
+
+enum Format {
+    Jks,
+    Pkcs12,
+    Pem,
+}
+
+impl Source {
+    pub(super) fn key_store(settings: &Settings) -> Result<Option<Self>, SecurityError> {
+        Self::new(settings, "ssl.keystore", &["ssl.keystore.key", "ssl.keystore.certificate.chain"])
+    }
+
+    pub(super) fn trust_store(settings: &Settings) -> Result<Option<Self>, SecurityError> {
+        Self::new(settings, "ssl.truststore", &["ssl.truststore.certificates"])
+    }
+
+    fn new(
+        settings: &Settings,
+        store: &str,
+        inline: &[&str],
+    ) -> Result<Option<Self>, SecurityError> {
+        let [location, kind, password] =
+            ["location", "type", "password"].map(|name| format!("{store}.{name}"));
+        let get = |key: &str| settings.get(key).filter(|value| !value.is_empty());
+        if let Some(name) = get(&kind)
+            && !["JKS", "PKCS12", "PEM"].iter().any(|known| known.eq_ignore_ascii_case(name))
+        {
+            let cause = format!("{name:?} is not supported, only JKS, PKCS12 and PEM are");
+            return Err(settings.error(&kind, cause, CONVERT_STORE));
+        }
+        let (label, origin) = match (get(&location), inline.iter().find(|key| get(key).is_some())) {
+            (Some(_), Some(key)) => {
+                let cause = format!("{} is set too", settings.full_key(&location));
+                return Err(settings.error(key, cause, "remove one of them"));
+            }
+            (Some(path), None) => {
+                (format!("{}={path}", settings.full_key(&location)), Origin::File(path.into()))
+            }
+            (None, Some(key)) => {
+                let mut text = Content::default();
+                for part in inline {
+                    let missing = || settings.error(key, format!("{part} is missing"), "set both");
+                    text.extend(get(part).ok_or_else(missing)?.bytes().chain([b'\n']));
+                }
+                (settings.full_key(key).to_owned(), Origin::Inline(text))
+            }
+            (None, None) if get(&password).is_some() => {
+                let next_step = format!("set {location}, or remove the password");
+                return Err(settings.error(&password, "there is no store", next_step));
+            }
+            (None, None) => return Ok(None),
+        };
+        let password = Password::read(settings, &password);
+        let key_password = Password::read(settings, "ssl.key.password");
+        Ok(Some(Self { label, origin, password, key_password }))
+    }
+
+    /// Opens the path anew, so a replaced file or symbolic link is noticed.
+    pub(super) fn read(&self) -> Result<Content, Problem> {
+        match &self.origin {
+            Origin::Inline(content) => Ok(content.clone()),
+            Origin::File(path) => read_file(path).map_err(|error| {
+                let next_step = "check the path, and that this user may read it";
+                Problem::new(format!("cannot read the file: {error}"), next_step)
+            }),
+        }
+    }
+
+    pub(super) fn keys(&self, content: &[u8]) -> Result<Vec<KeyEntry>, Problem> {
+        match self.format(content)? {
+            Format::Jks => jks::keys(content, &self.password, &self.key_password),
+            Format::Pkcs12 => pkcs12::keys(content, &self.password),
+            Format::Pem => pem::keys(content, &self.key_password),
+        }
+    }
+
+    pub(super) fn trusted(&self, content: &[u8]) -> Result<Vec<CertificateDer<'static>>, Problem> {
+        match self.format(content)? {
+            Format::Jks => jks::trusted(content, &self.password),
+            Format::Pkcs12 => pkcs12::trusted(content, &self.password),
+            Format::Pem => pem::trusted(content),
+        }
+    }
+
+    /// The content decides, as it does between JKS and PKCS12 in Java.
+    fn format(&self, content: &[u8]) -> Result<Format, Problem> {
+        match content {
+            [0xfe, 0xed, 0xfe, 0xed, ..] => Ok(Format::Jks),
+            [0xce, 0xce, 0xce, 0xce, ..] => {
+                Err(Problem::new("JCEKS is not supported", CONVERT_STORE))
+            }
+            [0x30, 0x80..=0x84, ..] => Ok(Format::Pkcs12),
+            _ if pem::count_blocks(content) == 0 => Err(Problem::new(
+                format!("its {} bytes are not JKS, PKCS12 or PEM", content.len()),
+                "check that it is complete, and not encoded in Base64",
+            )),
+            _ if !self.password.text().is_empty() => Err(Problem::new(
+                "a PEM store has no password",
+                format!("remove {}; an encrypted key needs ssl.key.password", self.password.key),
+            )),
+            _ => Ok(Format::Pem),
+        }
+    }
+}
+
+fn read_file(path: &Path) -> io::Result<Content> {
+    // Opening a named pipe could block forever.
+    let metadata = fs::metadata(path)?;
+    if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
+        return Err(io::Error::other("not a regular file of at most 16 MiB"));
+    }
+    let mut content = Content::new(Vec::with_capacity(metadata.len().try_into().unwrap_or(0)));
+    File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut content)?;
+    Ok(content)
+}
+
+/// The DER value whose content is the concatenation of `parts`.
+pub(super) fn encode(tag: Tag, parts: &[&[u8]]) -> der::Result<Content> {
+    AnyRef::new(tag, &Content::new(parts.concat()))?.to_der().map(Content::new)
+}

@@ -1,0 +1,214 @@
+//! A trust store, and the verification of a chain against it.
+//!
+//! webpki verifies ordinary chains. Java also accepts three kinds of certificate that Kafka's
+//! tutorials produce and that webpki rejects: one that is itself in the trust store, and one that a
+//! trusted CA signed directly but that is X.509 v1 or marked as a CA.
+
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
+use rustls::{CertificateError, DistinguishedName};
+use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
+use x509_parser::asn1_rs::{Any, FromDer};
+
+use super::certificate::{Certificate, Purpose};
+use super::explain::{Problem, REISSUE};
+use super::options::provider;
+
+/// The list of CA names in a handshake has a 16-bit length, and Java accepts only 32 KiB.
+const MAX_HINT_BYTES: usize = 24 << 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Trust {
+    pub(super) certificates: Vec<CertificateDer<'static>>,
+    /// The subjects, from which a client picks its certificate. Empty means any.
+    pub(super) hints: Vec<DistinguishedName>,
+    anchors: Vec<TrustAnchor<'static>>,
+}
+
+/// A verified chain.
+pub(super) struct Verified<'a> {
+    pub(super) leaf: Certificate<'a>,
+    /// Whether a CA on the path has name constraints.
+    pub(super) constrained: bool,
+}
+
+impl Trust {
+    pub(super) fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, Problem> {
+        if certificates.is_empty() {
+            let next_step = "add the CA with `keytool -importcert`, or append its PEM certificate";
+            return Err(Problem::new("the trust store has no trusted certificate", next_step));
+        }
+        let (mut hints, mut anchors) = (Vec::new(), Vec::new());
+        for der in &certificates {
+            let certificate = Certificate::parse(der)?;
+            hints.push(DistinguishedName::from(certificate.0.subject().as_raw().to_vec()));
+            if certificate.may_sign_certificates() {
+                let anchor = webpki::anchor_from_trusted_cert(der).map_err(|error| {
+                    let cause = format!("{} is malformed ({error})", certificate.described());
+                    Problem::new(cause, "remove it from the trust store")
+                })?;
+                anchors.push(anchor.to_owned());
+            }
+        }
+        if hints.iter().map(|hint| hint.as_ref().len() + 2).sum::<usize>() > MAX_HINT_BYTES {
+            hints.clear();
+        }
+        Ok(Self { certificates, hints, anchors })
+    }
+
+    /// The operating system's CAs, which stand in for Java's `cacerts`.
+    pub(super) fn system() -> Self {
+        let certificates = rustls_native_certs::load_native_certs().certs;
+        let anchors =
+            certificates.iter().filter_map(|der| webpki::anchor_from_trusted_cert(der).ok());
+        Self { anchors: anchors.map(|anchor| anchor.to_owned()).collect(), ..Self::default() }
+    }
+
+    pub(super) fn verify<'a>(
+        &self,
+        der: &'a CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        purpose: Purpose,
+        now: UnixTime,
+    ) -> Result<Verified<'a>, CertificateError> {
+        let leaf = Certificate::parse(der).map_err(|_| CertificateError::BadEncoding)?;
+        // Differs from Kafka: a certificate that is itself in the trust store expires too.
+        leaf.check_validity(now)?;
+        leaf.check_usage(purpose)?;
+        if self.certificates.iter().any(|trusted| trusted.as_ref() == der.as_ref()) {
+            return Ok(Verified { leaf, constrained: false });
+        }
+        let algorithms = provider().signature_verification_algorithms.all;
+        let path = EndEntityCert::try_from(der).and_then(|end| {
+            let path = end.verify_for_usage(
+                algorithms,
+                &self.anchors,
+                intermediates,
+                now,
+                purpose,
+                None,
+                None,
+            )?;
+            let constrains = |issuer: &webpki::Cert<'_>| {
+                Certificate::parse(&issuer.der()).map_or(true, |ca| ca.has_name_constraints())
+            };
+            Ok(path.anchor().name_constraints.is_some()
+                || path.intermediate_certificates().any(constrains))
+        });
+        match path {
+            Ok(constrained) => Ok(Verified { leaf, constrained }),
+            Err(webpki::Error::UnsupportedCertVersion | webpki::Error::CaUsedAsEndEntity) => {
+                self.verify_direct(der, &leaf, intermediates, algorithms)?;
+                Ok(Verified { leaf, constrained: false })
+            }
+            Err(error) => Err(convert(error, purpose)),
+        }
+    }
+
+    /// Verifies a path of length one, from a CA without name constraints.
+    fn verify_direct(
+        &self,
+        der: &[u8],
+        leaf: &Certificate<'_>,
+        intermediates: &[CertificateDer<'_>],
+        algorithms: &[&dyn SignatureVerificationAlgorithm],
+    ) -> Result<(), CertificateError> {
+        let unusual = || {
+            let cause = "is X.509 v1 or marked as a CA, which works only if its issuer is in the \
+                         trust store, has no name constraints, and added no critical extension";
+            CertificateError::from(Problem::new(cause, REISSUE))
+        };
+        let malformed = || CertificateError::BadEncoding;
+        let (issuer, _) = first(leaf.0.issuer().as_raw()).ok_or_else(malformed)?;
+        let (content, _) = first(der).ok_or_else(malformed)?;
+        let (_, after_signed) = first(content).ok_or_else(malformed)?;
+        let signed = &content[..content.len() - after_signed.len()];
+        let (algorithm, _) = first(after_signed).ok_or_else(malformed)?;
+        let signature = &leaf.0.signature_value.data;
+
+        let is_trusted = |der: &CertificateDer<'_>| {
+            let issuer = Certificate::parse(der).ok();
+            let issuer = issuer.as_ref().and_then(|ca| first(ca.0.issuer().as_raw()));
+            issuer.is_some_and(|(name, _)| self.anchors.iter().any(|ca| *ca.subject == *name))
+        };
+        let mut error = match intermediates.iter().any(is_trusted) {
+            true => unusual(),
+            false => CertificateError::UnknownIssuer,
+        };
+        for anchor in self.anchors.iter().filter(|anchor| *anchor.subject == *issuer) {
+            if anchor.name_constraints.is_some() || leaf.has_unknown_critical_extension() {
+                error = unusual();
+                continue;
+            }
+            let key = webpki::spki_for_anchor(anchor);
+            let candidates =
+                algorithms.iter().filter(|known| *known.signature_alg_id() == *algorithm);
+            match verify_signature(&key, candidates.copied(), signed, signature) {
+                Ok(()) => return Ok(()),
+                Err(failure) => error = failure,
+            }
+        }
+        Err(error)
+    }
+}
+
+/// The content of the first DER value, and the bytes after it.
+fn first(der: &[u8]) -> Option<(&[u8], &[u8])> {
+    Any::from_der(der).ok().map(|(rest, value)| (value.data, rest))
+}
+
+/// Verifies with the first of `algorithms` that suits the key, a DER SubjectPublicKeyInfo.
+pub(super) fn verify_signature<'a>(
+    key: &[u8],
+    algorithms: impl Iterator<Item = &'a dyn SignatureVerificationAlgorithm>,
+    message: &[u8],
+    signature: &[u8],
+) -> Result<(), CertificateError> {
+    let key = key.into();
+    let key =
+        webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
+    for algorithm in algorithms {
+        match key.verify_signature(algorithm, message, signature) {
+            Ok(()) => return Ok(()),
+            Err(webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_)) => {}
+            Err(_) => return Err(CertificateError::BadSignature),
+        }
+    }
+    Err(unsupported_signature())
+}
+
+fn unsupported_signature() -> CertificateError {
+    let cause = "is signed with an unsupported algorithm, such as SHA-1, DSA or P-521";
+    Problem::new(cause, format!("with an RSA, P-256 or P-384 CA, {REISSUE}")).into()
+}
+
+fn convert(error: webpki::Error, purpose: Purpose) -> CertificateError {
+    use webpki::Error as E;
+    match error {
+        E::UnknownIssuer => CertificateError::UnknownIssuer,
+        E::CertExpired { .. } => CertificateError::Expired,
+        E::CertNotValidYet { .. } => CertificateError::NotValidYet,
+        E::InvalidSignatureForPublicKey => CertificateError::BadSignature,
+        E::UnsupportedSignatureAlgorithmContext(_)
+        | E::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => unsupported_signature(),
+        E::RequiredEkuNotFoundContext(_) => purpose.usage_error().after("has a CA that").into(),
+        other => Problem::new(format!("has an invalid chain ({other})"), REISSUE).into(),
+    }
+}
+
+/// Unlike webpki's own validator, and like Java, this accepts anyExtendedKeyUsage.
+impl ExtendedKeyUsageValidator for Purpose {
+    fn validate(&self, usages: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
+        let (required, oid): (_, &[u8]) = match self {
+            Self::Server => (webpki::KeyUsage::server_auth(), &[43, 6, 1, 5, 5, 7, 3, 1]),
+            Self::Client => (webpki::KeyUsage::client_auth(), &[43, 6, 1, 5, 5, 7, 3, 2]),
+        };
+        let accepted = [KeyPurposeId::new(oid), KeyPurposeId::new(&[85, 29, 37, 0])];
+        let usages = usages.collect::<Result<Vec<_>, _>>()?;
+        if usages.is_empty() || usages.iter().any(|usage| accepted.contains(usage)) {
+            return Ok(());
+        }
+        let present = usages.iter().map(KeyPurposeId::to_decoded_oid).collect();
+        let context = webpki::RequiredEkuNotFoundContext { required, present };
+        Err(webpki::Error::RequiredEkuNotFoundContext(context))
+    }
+}
