@@ -10,5 +10,6 @@ pub mod files;
 pub mod log;
 pub mod replica;
 pub mod rpc;
+pub mod security;
 mod source;
 pub mod wire;

@@ -45,13 +45,14 @@ struct Target {
     max_len: u32,
 }
 
-const TARGETS: [Target; 6] = [
+const TARGETS: [Target; 7] = [
     Target { name: "wire", max_len: 1024 },
     Target { name: "rpc", max_len: 1024 },
     Target { name: "log", max_len: 4096 },
     Target { name: "files", max_len: 1024 },
     Target { name: "replica", max_len: 1024 },
     Target { name: "controller", max_len: 1024 },
+    Target { name: "security", max_len: 512 },
 ];
 
 const SMOKE_SECONDS: u32 = 5;

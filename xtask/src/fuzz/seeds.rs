@@ -25,6 +25,7 @@ pub(super) fn write(to: &Path) -> Result<()> {
         }
     }
     seeds.of_directory(&root().join("testdata/dirs"))?;
+    seeds.of_tls()?;
     println!("fuzz: {} inputs out of the golden data", seeds.count);
     Ok(())
 }
@@ -40,6 +41,21 @@ impl Seeds<'_> {
         fs::create_dir_all(&folder)?;
         self.count += 1;
         Ok(fs::write(folder.join(format!("{:05}", self.count)), parts.concat())?)
+    }
+
+    /// The names and mapping rules that were compared with Java.
+    fn of_tls(&mut self) -> Result<()> {
+        for file in ["names.jsonl", "rules.jsonl"] {
+            for line in fs::read_to_string(root().join("testdata/tls").join(file))?.lines() {
+                let line: Value = serde_json::from_str(line)?;
+                let text = |name: &str| line[name].as_str().unwrap_or_default().as_bytes();
+                match line["der"].as_str().and_then(from_hex) {
+                    Some(der) => self.put("security", &[&[0], &der])?,
+                    None => self.put("security", &[&[1], text("rules"), &[0], text("name")])?,
+                }
+            }
+        }
+        Ok(())
     }
 
     fn of_line(&mut self, line: &Value) -> Result<()> {
