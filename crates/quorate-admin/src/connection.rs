@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_core::Endpoint;
 use quorate_network::{Client, Connector};
 use quorate_rpc::api_versions::Versions;
+use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     DescribeQuorumRequest, DescribeQuorumRequestPartition, DescribeQuorumRequestTopic,
@@ -77,6 +78,14 @@ impl Connection {
     /// Sends a request at the highest common version. The caller checks the response's error codes.
     pub async fn send<Q: Request>(&mut self, request: &Q) -> Result<Q::Response> {
         Ok(self.0.call(request).await?.0)
+    }
+
+    /// Sends a request of one of Quorate's extension APIs.
+    pub async fn send_extension(
+        &mut self,
+        request: &ExtensionRequest,
+    ) -> Result<ExtensionResponse> {
+        Ok(self.0.call_extension(request).await?)
     }
 
     /// Returns the node's own view of the quorum. Only Quorate nodes support this request.

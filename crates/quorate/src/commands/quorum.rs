@@ -11,6 +11,7 @@ mod remove;
 mod report;
 mod snapshots;
 mod text;
+mod transfer;
 mod upgrade;
 mod views;
 
@@ -35,6 +36,7 @@ enum Command {
     Add(add::Args),
     Remove(remove::Args),
     Reassign(reassign::Args),
+    Transfer(transfer::Args),
     Upgrade(upgrade::Args),
 }
 
@@ -49,6 +51,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         Command::Add(args) => add::run(args, bootstrap, out),
         Command::Remove(args) => remove::run(args, bootstrap, out),
         Command::Reassign(args) => reassign::run(args, bootstrap, out),
+        Command::Transfer(args) => transfer::run(args, bootstrap, out),
         Command::Upgrade(args) => upgrade::run(args, bootstrap, out),
     }
 }
