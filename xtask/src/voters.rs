@@ -2,11 +2,13 @@
 //!
 //! - `grow`: from one voter to three and five, and back to one, by commands and by nodes that join by themselves;
 //! - `join`: the second voter of a quorum, which must not cost it its leader;
-//! - `replace`: three voters for three others, with the leader killed half way, and cancelled half way back.
+//! - `replace`: three voters for three others, with the leader killed half way, and cancelled half way back;
+//! - `transfer`: the leadership goes to chosen voters, each time in one epoch.
 //!
-//! No acknowledged record may be missing in the end, and no leader may change but one that is removed or killed.
+//! No acknowledged record may be missing in the end, and no leader may change but one that is removed, killed or told to.
 
 mod leaders;
+pub(crate) mod transfer;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -47,6 +49,12 @@ enum What {
         #[arg(long, default_value_t = 1)]
         rounds: u32,
     },
+    /// Transfers the leadership under load.
+    Transfer {
+        /// The number of transfers: half among three voters, half among five.
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(2..))]
+        rounds: u32,
+    },
 }
 
 /// What each node appends while it leads.
@@ -62,6 +70,7 @@ impl Options {
             What::Grow { .. } => "grow",
             What::Join { .. } => "join",
             What::Replace { .. } => "replace",
+            What::Transfer { .. } => "transfer",
         };
         format!("voters {what}")
     }
@@ -77,6 +86,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         What::Grow { rounds } => (rounds, grow),
         What::Join { rounds } => (rounds, join),
         What::Replace { rounds } => (rounds, replace),
+        What::Transfer { rounds } => return transfer::run(&check, &binary, &dir, rounds),
     };
     let mut all = Figures::default();
     for number in 1..=rounds {

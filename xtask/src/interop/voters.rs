@@ -1,7 +1,8 @@
 //! `cargo xtask interop voters`: each side takes the other's nodes into its quorum, and lets them go.
 //!
 //! Once a Java controller leads, once Quorate. Nodes of the other make become voters by commands of either side and by
-//! themselves (KIP-1186), are removed, and lose their disks. The leader never changes.
+//! themselves (KIP-1186), are removed, and lose their disks. The leader changes only at the end, when
+//! Quorate transfers its leadership to a Java voter. A Java leader cannot do that.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use quorate_testkit::{End, NodeSpec, Probe, ProcessCluster, Release, stdout_of, 
 
 use super::{logs, say_errors};
 use crate::step::step;
+use crate::voters::transfer;
 
 /// Flags of `cargo xtask interop voters`.
 #[derive(clap::Args)]
@@ -128,6 +130,14 @@ impl Voters {
             &[LEADER, ADDED, JOINS],
             Voters::lose_disk,
         )?;
+        if self.leads == Side::Quorate {
+            step(&check, "quorate quorum transfer, to a Java voter", || {
+                self.quorum.wait_for_voters()?;
+                let (_, epoch) = transfer::in_one_epoch(&mut self.quorum, ADDED)?;
+                Ok(format!("epoch {epoch}"))
+            })?;
+        }
+        step(&check, "a Java leader refuses a transfer", || self.transfer_is_refused())?;
         step(&check, "the logs are the same", || {
             let compared = logs::compare_committed(&mut self.quorum)?;
             self.quorum.end_all()?;
@@ -162,6 +172,16 @@ impl Voters {
             logs::compare_committed(&mut self.quorum)?;
             Ok(format!("epoch {}", account.epoch))
         })
+    }
+
+    fn transfer_is_refused(&mut self) -> Result<String> {
+        let before = self.quorum.wait_for_leader(0)?;
+        let result = self.quorum.run_quorum_command(&["transfer", "--to", &JOINS.to_string()]);
+        let error = format!("{:#}", result.err().context("the transfer succeeded")?);
+        ensure!(error.contains("is a Java controller"), "{error}");
+        let after = self.quorum.wait_for_leader(0)?;
+        ensure!(after.epoch == before.epoch, "{before:?} became {after:?}");
+        Ok(format!("epoch {}", after.epoch))
     }
 
     fn java_adds(&mut self) -> Result<()> {
