@@ -48,7 +48,7 @@ const CHECKS: &[&str] = &[
     "interop migrate",
     "interop upgrade",
     "oracle",
-    "kafka-tests",
+    "kafka-tests --full-baseline",
     "fuzz",
     "bench failover --systems paused",
 ];

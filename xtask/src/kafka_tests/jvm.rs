@@ -140,6 +140,8 @@ impl Harness {
     pub(super) fn start(&self, controller: &Controller) -> Result<Jvm> {
         let mut java = confine::command("java", &self.dir.join("tmp"));
         java.args(JVM_OPTIONS).args(["-ea", "-Xms1g", "-Xmx2g", "-Xss4m"]);
+        // With two mock makers in use, an assertion in Mockito depends on the order of a hash map.
+        java.arg("-da:org.mockito...");
         // Verifying the SASL harness would load a Kerberos server that no listed test starts.
         java.args(["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"]);
         // Attaching at run time uses a socket named after the process id, which is 1 in every job.
