@@ -12,8 +12,17 @@ use anyhow::{Context, Result, bail};
 use crate::step::{root, succeed, target};
 
 /// What is copied: all that a build and its tests need.
-const COPIED: [&str; 8] =
-    ["Cargo.toml", "Cargo.lock", ".cargo", "bench", "crates", "docs", "testdata", "xtask"];
+const COPIED: [&str; 9] = [
+    "Cargo.toml",
+    "Cargo.lock",
+    ".cargo",
+    "bench",
+    "crates",
+    "docs",
+    "examples",
+    "testdata",
+    "xtask",
+];
 
 /// The folder with the planted faults of this project.
 pub(crate) fn planted() -> PathBuf {

@@ -1,0 +1,56 @@
+//! Restarts of a real process.
+
+use std::path::Path;
+use std::process::Command;
+
+use quorate_testkit::{End, Process, TIMEOUT, free_port, stdout_of, wait_for};
+
+const COUNTERS: &str = env!("CARGO_BIN_EXE_counters");
+
+/// Starts a node and increments a counter. Returns the node and its last line.
+fn increment(dir: &Path, times: usize) -> (Process, String) {
+    let (mut run, log) = (Command::new(COUNTERS), dir.join("log"));
+    let mut node = Process::start_piped("counters", run.arg("run").arg(dir), &log).unwrap();
+    let lines = node.stdout_lines().unwrap();
+    let mut last = String::new();
+    for _ in 0..times {
+        node.send_line("a").unwrap();
+        last = lines.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("{:?}", node.check()));
+    }
+    (node, last)
+}
+
+fn has_snapshot(dir: &Path) -> bool {
+    let mut paths = dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.any(|path| {
+        let name = path.file_name().unwrap().to_string_lossy();
+        // The bootstrap checkpoint has offset and epoch 0.
+        let is_snapshot =
+            name.ends_with(".checkpoint") && name.contains(|c| matches!(c, '1'..='9'));
+        is_snapshot || has_snapshot(&path)
+    })
+}
+
+#[test]
+fn a_restart_replays_nothing_unless_the_database_is_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, address) = (dir.path(), format!("127.0.0.1:{}", free_port().unwrap()));
+    stdout_of(Command::new(COUNTERS).arg("format").arg(dir).arg(address)).unwrap();
+
+    let (node, line) = increment(dir, 100);
+    assert_eq!(line, "a=100 (this run: applied 100, snapshots loaded 0)");
+    wait_for("a snapshot", TIMEOUT, || Ok(has_snapshot(dir).then_some(()))).unwrap();
+    node.end(End::Kill).unwrap();
+
+    let (mut node, line) = increment(dir, 1);
+    assert_eq!(line, "a=101 (this run: applied 1, snapshots loaded 0)");
+    node.close_stdin();
+    assert!(node.wait(TIMEOUT).unwrap().success());
+
+    std::fs::remove_file(dir.join("counters.redb")).unwrap();
+    let (node, line) = increment(dir, 1);
+    assert!(line.starts_with("a=102 ") && line.ends_with("snapshots loaded 1)"), "{line}");
+    node.end(End::Kill).unwrap();
+
+    assert_eq!(increment(dir, 1).1, "a=103 (this run: applied 1, snapshots loaded 0)");
+}

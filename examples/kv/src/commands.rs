@@ -1,0 +1,96 @@
+//! The Redis commands, in terms of [`Replicated`].
+
+use std::fmt::Display;
+
+use quorate_node::app::{Bytes, Replicated};
+use redis_protocol::resp2::types::OwnedFrame as Frame;
+
+use crate::store::{Command, Store};
+
+/// Executes a request. An error starts with its code: ERR, NOTAPPLIED, UNKNOWN or FAILED.
+pub(crate) async fn execute(kv: &Replicated<Store>, request: &[&[u8]]) -> Result<Frame, String> {
+    let (name, arguments) = request.split_first().ok_or("ERR empty request")?;
+    let own = Bytes::copy_from_slice;
+    match (name.to_ascii_uppercase().as_slice(), arguments) {
+        (b"GET", [key]) => {
+            let value = kv.read(|store| store.get(key)).await.map_err(coded("NOTAPPLIED"))?;
+            Ok(value.map_or(Frame::Null, |value| Frame::BulkString(value.to_vec())))
+        }
+        (b"SET", [key, value]) => {
+            write(kv, Command::Set { key: own(key), value: own(value) }).await.map(ok)
+        }
+        (b"DEL", keys @ [_, ..]) => {
+            write(kv, Command::Delete { keys: keys.iter().map(|key| own(key)).collect() }).await
+        }
+        (b"INCR", [key]) => write(kv, Command::Increment { key: own(key) }).await,
+        (b"CAS", [key, expected, value]) => {
+            let (key, expected, value) = (own(key), own(expected), own(value));
+            write(kv, Command::CompareAndSet { key, expected, value }).await
+        }
+        (b"PING", []) => Ok(Frame::SimpleString("PONG".into())),
+        (b"PING", [message]) => Ok(Frame::BulkString(message.to_vec())),
+        (b"INFO", [] | [_]) => Ok(Frame::BulkString(info(kv).into())),
+        (b"ADDVOTER", [id, address]) => {
+            let address = String::from_utf8_lossy(address);
+            Box::pin(kv.add_voter(node_id(id)?, &address)).await.map(ok).map_err(coded("FAILED"))
+        }
+        (b"REMOVEVOTER", [id]) => {
+            Box::pin(kv.remove_voter(node_id(id)?)).await.map(ok).map_err(coded("FAILED"))
+        }
+        (b"TRANSFER", [id]) => {
+            Box::pin(kv.transfer_leadership(node_id(id)?)).await.map(ok).map_err(coded("FAILED"))
+        }
+        // redis-benchmark asks for these two settings, and warns if it gets no values.
+        (b"CONFIG", [get, key @ (b"save" | b"appendonly")]) if get.eq_ignore_ascii_case(b"GET") => {
+            let value: &[u8] = if *key == b"save" { b"" } else { b"yes" };
+            Ok(Frame::Array([key, value].map(|text| Frame::BulkString(text.to_vec())).into()))
+        }
+        _ => Err(format!(
+            "ERR cannot run '{}' with {} arguments; use GET key, SET key value, DEL key..., \
+             INCR key, CAS key expected value, PING, INFO, ADDVOTER id address, REMOVEVOTER id \
+             or TRANSFER id",
+            excerpt(name),
+            arguments.len()
+        )),
+    }
+}
+
+async fn write(kv: &Replicated<Store>, command: Command) -> Result<Frame, String> {
+    match kv.write(command).await {
+        Ok(written) => (written.reply.map(Frame::Integer))
+            .ok_or_else(|| "ERR value is not an integer or out of range".to_owned()),
+        Err(error) if error.is_unknown() => Err(format!("UNKNOWN {error}")),
+        Err(error) => Err(format!("NOTAPPLIED {error}")),
+    }
+}
+
+/// This node's own view, which it can give without a quorum.
+fn info(kv: &Replicated<Store>) -> String {
+    let status = kv.status();
+    let leader = status.leader.map_or("none".to_owned(), |id| id.to_string());
+    let voters: Vec<String> = status.voters.iter().map(i32::to_string).collect();
+    format!(
+        "id:{}\r\nleader:{leader}\r\nepoch:{}\r\nvoters:{}\r\napplied:{}\r\n",
+        status.id,
+        status.epoch.0,
+        voters.join(","),
+        status.applied.0
+    )
+}
+
+fn node_id(text: &[u8]) -> Result<i32, String> {
+    let id = str::from_utf8(text).ok().and_then(|text| text.parse().ok());
+    id.ok_or_else(|| format!("ERR '{}' is not a node id", excerpt(text)))
+}
+
+fn excerpt(text: &[u8]) -> impl Display {
+    text[..text.len().min(64)].escape_ascii()
+}
+
+fn ok<T>(_: T) -> Frame {
+    Frame::SimpleString("OK".into())
+}
+
+fn coded<E: Display>(code: &str) -> impl Fn(E) -> String {
+    move |error| format!("{code} {error}")
+}

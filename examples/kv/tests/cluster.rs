@@ -1,0 +1,174 @@
+//! Real `kv` processes, driven over their sockets.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::process::Command;
+
+use quorate_testkit::{End, Process, TIMEOUT, free_ports, stdout_of, wait_for};
+use tempfile::TempDir;
+
+const KV: &str = env!("CARGO_BIN_EXE_kv");
+
+/// Nodes 0 to 3, of which the first few are voters.
+struct Cluster {
+    dir: TempDir,
+    ports: Vec<u16>,
+}
+
+impl Cluster {
+    fn format(voters: usize) -> Cluster {
+        let cluster = Cluster { dir: TempDir::new().unwrap(), ports: free_ports(8).unwrap() };
+        let list: Vec<_> = (0..voters).map(|id| format!("{id}@{}", cluster.raft(id))).collect();
+        for id in 0..4 {
+            let role = format!("--voters={}", list.join(","));
+            let mut format = cluster.command("format", id);
+            format.args(["--cluster", "test", "--id", &id.to_string()]);
+            stdout_of(format.arg(if id < voters { &role } else { "--joining" })).unwrap();
+        }
+        cluster
+    }
+
+    fn command(&self, verb: &str, id: usize) -> Command {
+        let mut command = Command::new(KV);
+        command.arg(verb).arg(self.dir.path().join(id.to_string()));
+        command
+    }
+
+    fn raft(&self, id: usize) -> String {
+        format!("127.0.0.1:{}", self.ports[4 + id])
+    }
+
+    fn start(&self, id: usize, timeout_ms: u32) -> (Process, Client) {
+        let listen = format!("127.0.0.1:{}", self.ports[id]);
+        let peers: Vec<_> = (0..3).map(|id| self.raft(id)).collect();
+        let mut run = self.command("run", id);
+        run.args(["--listen", &listen, "--raft", &self.raft(id), "--peers", &peers.join(",")]);
+        run.args(["--snapshot-bytes=4096", &format!("--timeout-ms={timeout_ms}")]);
+        let log = self.dir.path().join(format!("{id}.log"));
+        (Process::start("kv", &mut run, &log).unwrap(), self.connect(id))
+    }
+
+    fn connect(&self, id: usize) -> Client {
+        let connect = || Ok(TcpStream::connect(("127.0.0.1", self.ports[id])).ok());
+        let stream = wait_for("the listener", TIMEOUT, connect).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        Client(BufReader::new(stream))
+    }
+}
+
+struct Client(BufReader<TcpStream>);
+
+fn request(command: &str) -> String {
+    let words: Vec<_> = command.split(' ').map(|w| format!("${}\r\n{w}\r\n", w.len())).collect();
+    format!("*{}\r\n{}", words.len(), words.concat())
+}
+
+impl Client {
+    fn call(&mut self, command: &str) -> String {
+        self.send(&request(command))
+    }
+
+    /// Sends bytes, and returns the next response: a bulk string's content, or else its line.
+    fn send(&mut self, bytes: &str) -> String {
+        self.0.get_mut().write_all(bytes.as_bytes()).unwrap();
+        let mut text = String::new();
+        self.0.read_line(&mut text).unwrap();
+        if let Some(Ok(length)) = text.trim_end().strip_prefix('$').map(str::parse::<usize>) {
+            text.clear();
+            while text.len() < length + 2 {
+                assert_ne!(self.0.read_line(&mut text).unwrap(), 0);
+            }
+        }
+        text.trim_end().to_owned()
+    }
+
+    fn wait_for(&mut self, command: &str, part: &str) {
+        let seen = || Ok(self.call(command).contains(part).then_some(()));
+        wait_for(&format!("{part:?} from {command}"), TIMEOUT, seen).unwrap();
+    }
+
+    fn leader(&mut self) -> usize {
+        let info = self.call("INFO");
+        info.lines().find_map(|line| line.strip_prefix("leader:")?.parse().ok()).expect(&info)
+    }
+}
+
+#[test]
+fn every_node_serves_and_the_data_outlives_them_all() {
+    let cluster = Cluster::format(3);
+    let (nodes, mut clients): (Vec<_>, Vec<_>) = (0..4).map(|id| cluster.start(id, 60_000)).unzip();
+    for count in 1..=100 {
+        assert_eq!(clients[count % 4].call("INCR n"), format!(":{count}"));
+        assert_eq!(clients[(count + 1) % 4].call("GET n"), count.to_string());
+    }
+    clients[0].wait_for(&format!("ADDVOTER 3 {}", cluster.raft(3)), "+OK");
+    let leader = clients[0].leader();
+    assert_eq!(clients[leader].call("TRANSFER 3"), "+OK");
+    assert_eq!(clients[1].call("INCR n"), ":101");
+    assert_eq!(clients[1].leader(), 3);
+    assert!(clients[3].call("TRANSFER 9").starts_with("-FAILED "));
+    clients[3].wait_for("REMOVEVOTER 0", "+OK");
+    clients[1].wait_for("INFO", "voters:1,2,3\r\n");
+
+    // This kills them.
+    drop(nodes);
+    let (_nodes, mut clients): (Vec<_>, Vec<_>) =
+        (1..3).map(|id| cluster.start(id, 60_000)).unzip();
+    assert_eq!(clients[0].call("GET n"), "101");
+}
+
+#[test]
+fn commands_follow_redis_and_bad_input_changes_nothing() {
+    let cluster = Cluster::format(1);
+    let (node, mut client) = cluster.start(0, 60_000);
+    for (command, response) in [
+        ("ping", "+PONG"),
+        ("GET a", "$-1"),
+        ("CAS a x y", ":0"),
+        ("SET a x", "+OK"),
+        ("CAS a w y", ":0"),
+        ("CAS a x y", ":1"),
+        ("INCR a", "-ERR value is not an integer or out of range"),
+        ("SET b 9223372036854775807", "+OK"),
+        ("INCR b", "-ERR value is not an integer or out of range"),
+        ("SET c 999999999999999998", "+OK"),
+        ("INCR c", ":999999999999999999"),
+        ("DEL b c b d", ":2"),
+        ("TRANSFER \r\n", "-ERR '\\r\\n' is not a node id"),
+    ] {
+        assert_eq!(client.call(command), response, "{command}");
+    }
+    assert!(client.call("SET a z EX 10").starts_with("-ERR cannot run 'SET' with 4 arguments"));
+
+    let pipeline = ["INCR p", "INCR p", "GET p"].map(request).concat();
+    let (first, rest) = pipeline.split_at(pipeline.len() - 5);
+    assert_eq!([client.send(first), client.send(""), client.send(rest)], [":1", ":2", "2"]);
+
+    let too_large = request(&format!("SET a {}", "z".repeat(1 << 20)));
+    let nested = "*1\r\n".repeat(100_000);
+    let wrong_length = "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\nzzz\r\n";
+    for bytes in [&too_large, &nested, wrong_length, "*99999999999\r\n", "*1\r\n$-7\r\n", "HI\r\n"]
+    {
+        let response = cluster.connect(0).send(bytes);
+        assert!(response.starts_with("-ERR Protocol error: "), "{response}");
+    }
+    assert_eq!(client.call("GET a"), "y");
+    assert!(node.end(End::Terminate).unwrap().success());
+}
+
+#[test]
+fn errors_tell_not_applied_from_unknown() {
+    let cluster = Cluster::format(2);
+    let mut nodes = vec![cluster.start(0, 500)];
+    for command in ["SET never 1", "GET never"] {
+        let response = nodes[0].1.call(command);
+        assert!(response.starts_with("-NOTAPPLIED "), "{response}");
+    }
+    nodes.push(cluster.start(1, 500));
+    nodes[0].1.wait_for("SET ready 1", "+OK");
+    nodes[0].1.wait_for("GET never", "$-1");
+    let leader = nodes[0].1.leader();
+    nodes.remove(1 - leader).0.end(End::Kill).unwrap();
+    let response = nodes[0].1.call("SET maybe 1");
+    assert!(response.starts_with("-UNKNOWN "), "{response}");
+}
