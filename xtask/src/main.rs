@@ -14,11 +14,14 @@ mod dist;
 mod explore;
 mod fix;
 mod fuzz;
+mod go;
 mod idle;
 mod interop;
 mod kafka;
 mod kafka_tests;
 mod kill_loop;
+mod kv;
+mod linearizability;
 mod manual;
 mod nightly;
 mod oracle;
@@ -60,6 +63,8 @@ enum Check {
     Properties(properties::Options),
     /// Kills voters under load, and checks that no acknowledged record is lost.
     KillLoop(kill_loop::Options),
+    /// Checks with Porcupine that examples/kv is linearizable under partitions, pauses and kills.
+    Linearizability(linearizability::Options),
     /// Measures the CPU time, wake-ups and memory of an idle node.
     Idle(idle::Options),
     /// Downloads Apache Kafka, and runs its controllers, brokers and tools.
@@ -100,6 +105,9 @@ fn main() -> ExitCode {
         Check::Dirs(options) => ("dirs".to_owned(), dirs::run(&options)),
         Check::Properties(options) => ("properties".to_owned(), properties::run(&options)),
         Check::KillLoop(options) => (options.name(), kill_loop::run(&options)),
+        Check::Linearizability(options) => {
+            ("linearizability".to_owned(), linearizability::run(&options))
+        }
         Check::Idle(options) => ("idle".to_owned(), idle::run(&options)),
         Check::Interop(options) => (options.name(), interop::run(&options)),
         Check::Oracle(options) => ("oracle".to_owned(), oracle::run(&options)),

@@ -1,0 +1,87 @@
+//! Builds, formats and starts `examples/kv`.
+
+mod client;
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use quorate_testkit::{Process, stdout_of};
+
+pub(crate) use self::client::{Client, Status};
+use crate::scratch::Scratch;
+use crate::step::{cargo, step, succeed, target};
+
+/// Builds `kv` with a cargo profile, from the checkout or from its patched copy.
+pub(crate) fn build(check: &str, profile: &str, copy: Option<&Scratch>) -> Result<PathBuf> {
+    let target = copy.map_or_else(target, Scratch::target);
+    step(check, "build kv", || {
+        let mut build = cargo();
+        build.args(["build", "--locked", "--package", "kv", "--profile", profile]);
+        if let Some(copy) = copy {
+            build.current_dir(copy.source());
+        }
+        succeed(build.arg("--target-dir").arg(&target)).map(|()| String::new())
+    })?;
+    Ok(target.join(if profile == "dev" { "debug" } else { profile }).join("kv"))
+}
+
+/// A node's id and addresses.
+#[derive(Clone, Copy)]
+pub(crate) struct Member {
+    pub(crate) id: u8,
+    pub(crate) raft: SocketAddr,
+    pub(crate) client: SocketAddr,
+}
+
+/// The formatted directories of a cluster.
+pub(crate) struct Layout {
+    binary: PathBuf,
+    dir: PathBuf,
+    members: Vec<Member>,
+}
+
+impl Layout {
+    /// Formats the first `voters` members as voters, and the rest as observers.
+    pub(crate) fn format(
+        binary: &Path,
+        dir: &Path,
+        members: Vec<Member>,
+        voters: usize,
+    ) -> Result<Layout> {
+        let list: Vec<_> =
+            members[..voters].iter().map(|m| format!("{}@{}", m.id, m.raft)).collect();
+        let list = format!("--voters={}", list.join(","));
+        for (index, Member { id, .. }) in members.iter().enumerate() {
+            let mut format = Command::new(binary);
+            format.arg("format").arg(dir.join(format!("node{id}")));
+            format.args(["--cluster", "xtask", "--id", &id.to_string()]);
+            stdout_of(format.arg(if index < voters { &list } else { "--joining" }))?;
+        }
+        Ok(Layout { binary: binary.to_owned(), dir: dir.to_owned(), members })
+    }
+
+    /// Starts a node. A `wrapper` is a command that runs its arguments.
+    pub(crate) fn start(
+        &self,
+        id: u8,
+        wrapper: Option<Command>,
+        flags: &[&str],
+    ) -> Result<Process> {
+        let member = self.members.iter().find(|member| member.id == id).context("no such node")?;
+        let others = self.members.iter().filter(|other| other.id != id);
+        let peers: Vec<_> = others.map(|other| other.raft.to_string()).collect();
+        let mut run = match wrapper {
+            Some(mut wrapper) => {
+                wrapper.arg(&self.binary);
+                wrapper
+            }
+            None => Command::new(&self.binary),
+        };
+        let name = format!("node{id}");
+        run.arg("run").arg(self.dir.join(&name)).args(["--peers", &peers.join(",")]).args(flags);
+        run.args(["--listen", &member.client.to_string(), "--raft", &member.raft.to_string()]);
+        Process::start(&name, &mut run, &self.dir.join(format!("{name}.log")))
+    }
+}
