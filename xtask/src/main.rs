@@ -11,6 +11,7 @@ mod confine;
 mod demo;
 mod dirs;
 mod dist;
+mod embed;
 mod explore;
 mod fix;
 mod fuzz;
@@ -65,6 +66,8 @@ enum Check {
     KillLoop(kill_loop::Options),
     /// Checks with Porcupine that examples/kv is linearizable under partitions, pauses and kills.
     Linearizability(linearizability::Options),
+    /// Builds and runs the library guide's program in a new crate that depends on Quorate by git.
+    Embed(embed::Options),
     /// Measures the CPU time, wake-ups and memory of an idle node.
     Idle(idle::Options),
     /// Downloads Apache Kafka, and runs its controllers, brokers and tools.
@@ -108,6 +111,7 @@ fn main() -> ExitCode {
         Check::Linearizability(options) => {
             ("linearizability".to_owned(), linearizability::run(&options))
         }
+        Check::Embed(options) => ("embed".to_owned(), embed::run(&options)),
         Check::Idle(options) => ("idle".to_owned(), idle::run(&options)),
         Check::Interop(options) => (options.name(), interop::run(&options)),
         Check::Oracle(options) => ("oracle".to_owned(), oracle::run(&options)),
