@@ -6,6 +6,7 @@ mod commit;
 mod core;
 pub(crate) mod failover;
 mod growth;
+mod kv;
 mod snapshot;
 
 use anyhow::Result;
@@ -20,7 +21,7 @@ pub(crate) struct Options {
 
 #[derive(Subcommand)]
 enum What {
-    /// Measures durable commits on three processes, against a minimal model, etcd and Apache Kafka.
+    /// Measures durable commits on three processes, against a minimal model and Apache Kafka.
     Commit(commit::Options),
     /// Measures the Raft core alone: three replicas in one thread, without I/O.
     Core(core::Options),
@@ -28,6 +29,8 @@ enum What {
     Failover(failover::Options),
     /// Measures scaling with log length, observers, voters and record size.
     Growth(growth::Options),
+    /// Measures writes and linearizable reads of examples/kv, against etcd.
+    Kv(kv::Options),
     /// Measures creating, transferring and loading large snapshots, and checks log retention.
     Snapshot(snapshot::Options),
 }
@@ -40,6 +43,7 @@ impl Options {
             What::Core(_) => "bench core".to_owned(),
             What::Failover(_) => "bench failover".to_owned(),
             What::Growth(_) => "bench growth".to_owned(),
+            What::Kv(_) => "bench kv".to_owned(),
             What::Snapshot(_) => "bench snapshot".to_owned(),
         }
     }
@@ -52,6 +56,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         What::Core(options) => core::run(options),
         What::Failover(options) => failover::run(options),
         What::Growth(options) => growth::run(options),
+        What::Kv(options) => kv::run(options),
         What::Snapshot(options) => snapshot::run(options),
     }
 }

@@ -1,53 +1,60 @@
-// Closed-loop load on an etcd cluster: puts to its leader, N in flight, over a few connections.
+// A closed-loop load for etcd and for examples/kv. Only the protocol differs between the two.
 //
-// It waits for a leader, puts for the time of warming up, prints `begins`, goes on for the time of the window, prints
-// `ends`, and then a line of JSON: puts, seconds, latencies in microseconds, syncs of the leader's log, and how many puts
-// failed.
+// It writes every key, warms up, and prints `begins` and `ends` around the measurement. It then
+// reads every key back from every node, and prints a line of JSON. Any failed request or wrong
+// value is fatal.
 package main
 
 import (
-	"bufio"
-	"context"
+	"bytes"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
-	"net/http"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 )
 
 var (
-	endpoints   = flag.String("endpoints", "", "HOST:PORT of every member, separated by commas")
-	inFlight    = flag.Int("inflight", 1, "puts that are always on their way")
-	connections = flag.Int("connections", 8, "connections at most")
-	valueBytes  = flag.Int("value-bytes", 256, "bytes of each value")
-	warmUp      = flag.Duration("warmup", time.Second, "how long to put before the window")
-	window      = flag.Duration("window", 3*time.Second, "how long to measure")
-	patience    = flag.Duration("patience", time.Minute, "how long to wait for a leader")
+	system     = flag.String("system", "", "etcd or kv")
+	endpoints  = flag.String("endpoints", "", "HOST:PORT of every node, separated by commas")
+	reads      = flag.Bool("reads", false, "measure linearizable reads instead of writes")
+	spread     = flag.Bool("spread", false, "spread the clients over all nodes instead of using the leader")
+	shared     = flag.Int("shared", 0, "gRPC connections that a node's clients share; 0 gives each its own")
+	clients    = flag.Int("clients", 64, "clients, each with one request in flight")
+	valueBytes = flag.Int("value-bytes", 256, "the size of each value, at least 32")
+	warmUp     = flag.Duration("warmup", time.Second, "the time before the measurement")
+	window     = flag.Duration("window", 3*time.Second, "the duration of the measurement")
 )
 
-// The keys are few, so that it is the log that is measured and not the index.
+// Few keys, so that replication is measured rather than an index.
 const keysPerClient = 16
 
-type report struct {
-	Puts          int                `json:"puts"`
-	Seconds       float64            `json:"seconds"`
-	PutsPerSecond float64            `json:"puts_per_second"`
-	LatencyUs     map[string]float64 `json:"latency_us"`
-	Fsyncs        float64            `json:"fsyncs"`
-	Failed        int                `json:"failed"`
+// A store is a connection to one node.
+type store interface {
+	put(key, value []byte) error
+	// The result is valid until the next call.
+	get(key []byte) ([]byte, error)
+	isLeader() (bool, error)
+}
+
+// A client owns its keys, so it knows the value that each read must return.
+type client struct {
+	store        store
+	keys, values [keysPerClient][]byte
+	writes       int64
+	latencies    []time.Duration
 }
 
 func main() {
 	flag.Parse()
+	// The client shares the cores with the nodes, so it trades memory for fewer collections.
+	debug.SetGCPercent(1000)
 	if err := run(); err != nil {
 		fmt.Fprintln(os.Stderr, "load:", err)
 		os.Exit(1)
@@ -55,155 +62,143 @@ func main() {
 }
 
 func run() error {
-	ctx, cancel := context.WithTimeout(context.Background(), *patience)
-	defer cancel()
-	leader, err := findLeader(ctx, strings.Split(*endpoints, ","))
+	dial := map[string]func(string) (store, error){"etcd": dialEtcd, "kv": dialKv}[*system]
+	if dial == nil || *valueBytes < 32 || (*shared > 0 && *system != "etcd") {
+		return errors.New("invalid flags; see --help")
+	}
+	nodes := strings.Split(*endpoints, ",")
+	probes, leader, err := waitForLeader(dial, nodes)
 	if err != nil {
 		return err
 	}
-	var clients []pb.KVClient
-	for range min(*connections, *inFlight) {
-		conn, err := dial(leader)
-		if err != nil {
+	if !*spread {
+		nodes = nodes[leader : leader+1]
+	}
+	all := make([]*client, *clients)
+	for id := range all {
+		c := &client{}
+		if pool := *shared * len(nodes); pool > 0 && id >= pool {
+			c.store = all[id%pool].store
+		} else if c.store, err = dial(nodes[id%len(nodes)]); err != nil {
 			return err
 		}
-		defer conn.Close()
-		clients = append(clients, pb.NewKVClient(conn))
+		for slot := range keysPerClient {
+			c.keys[slot] = fmt.Appendf(nil, "client-%d-key-%d", id, slot)
+			c.values[slot] = bytes.Repeat([]byte("."), *valueBytes)
+			copy(c.values[slot][20:], strconv.Itoa(id))
+		}
+		all[id] = c
 	}
-	// A put before the clock runs: connections are open then.
-	for _, client := range clients {
-		if _, err := client.Put(ctx, &pb.PutRequest{Key: []byte("first")}, grpc.WaitForReady(true)); err != nil {
-			return fmt.Errorf("the first put: %w", err)
+	if err := each(all, func(c *client) error { return everySlot(c.write) }); err != nil {
+		return err
+	}
+
+	begin := time.Now().Add(*warmUp)
+	end := begin.Add(*window)
+	done := make(chan error, 1)
+	go func() { done <- each(all, func(c *client) error { return c.measure(begin, end) }) }()
+	time.Sleep(time.Until(begin))
+	fmt.Println("begins")
+	time.Sleep(time.Until(end))
+	fmt.Println("ends")
+	if err := <-done; err != nil {
+		return err
+	}
+
+	if leads, err := probes[leader].isLeader(); err != nil || !leads {
+		return errors.Join(errors.New("the leader changed"), err)
+	}
+	var latencies []time.Duration
+	for _, c := range all {
+		latencies = append(latencies, c.latencies...)
+		for _, c.store = range probes {
+			if err := everySlot(c.read); err != nil {
+				return err
+			}
 		}
 	}
-	return measure(leader, clients)
-}
-
-func dial(endpoint string) (*grpc.ClientConn, error) {
-	return grpc.NewClient(endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
-}
-
-// findLeader asks the members until one says that it leads.
-func findLeader(ctx context.Context, endpoints []string) (string, error) {
-	clients := map[string]pb.MaintenanceClient{}
-	for _, endpoint := range endpoints {
-		conn, err := dial(endpoint)
-		if err != nil {
-			return "", err
-		}
-		defer conn.Close()
-		clients[endpoint] = pb.NewMaintenanceClient(conn)
+	if len(latencies) == 0 {
+		return errors.New("no request completed within the window")
 	}
-	for ctx.Err() == nil {
-		for endpoint, client := range clients {
-			status, err := client.Status(ctx, &pb.StatusRequest{})
-			if err == nil && status.Leader != 0 && status.Leader == status.Header.MemberId {
-				return endpoint, nil
+	slices.Sort(latencies)
+	return json.NewEncoder(os.Stdout).Encode(map[string]int64{
+		"operations": int64(len(latencies)),
+		"p50_us":     latencies[len(latencies)/2].Microseconds(),
+		"p99_us":     latencies[len(latencies)*99/100].Microseconds(),
+	})
+}
+
+// waitForLeader returns a connection to each node, and the index of the leader.
+func waitForLeader(dial func(string) (store, error), nodes []string) ([]store, int, error) {
+	probes := make([]store, len(nodes))
+	var err error
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
+		for i, node := range nodes {
+			if probes[i] == nil {
+				probes[i], err = dial(node)
+			}
+		}
+		for i := 0; i < len(probes) && !slices.Contains(probes, nil); i++ {
+			var leads bool
+			if leads, err = probes[i].isLeader(); leads {
+				return probes, i, nil
 			}
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
-	return "", fmt.Errorf("no member of %v leads within %v", endpoints, *patience)
+	return nil, 0, errors.Join(fmt.Errorf("no leader among %v", nodes), err)
 }
 
-// measure keeps one put of each of so many goroutines on its way.
-func measure(leader string, clients []pb.KVClient) error {
-	start := time.Now()
-	begin := start.Add(*warmUp)
-	end := begin.Add(*window)
-	latencies := make([][]time.Duration, *inFlight)
-	failures := make([]int, *inFlight)
-	committed := make([]int, *inFlight)
-	var waiting sync.WaitGroup
-	for client := range *inFlight {
-		waiting.Add(1)
-		go func() {
-			defer waiting.Done()
-			kv := clients[client%len(clients)]
-			value := []byte(strings.Repeat(".", *valueBytes))
-			for number := 0; ; number++ {
-				at := time.Now()
-				if !at.Before(end) {
-					return
-				}
-				key := fmt.Appendf(nil, "client-%d-key-%d", client, number%keysPerClient)
-				ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-				_, err := kv.Put(ctx, &pb.PutRequest{Key: key, Value: value})
-				cancel()
-				done := time.Now()
-				switch {
-				case err != nil:
-					failures[client]++
-					fmt.Fprintln(os.Stderr, "load: put:", err)
-					time.Sleep(10 * time.Millisecond)
-					continue
-				case !done.Before(begin) && done.Before(end):
-					committed[client]++
-				}
-				if !at.Before(begin) {
-					latencies[client] = append(latencies[client], done.Sub(at))
-				}
-			}
-		}()
+// measure keeps one request in flight, and records those that complete within the window.
+func (c *client) measure(begin, end time.Time) error {
+	request := c.write
+	if *reads {
+		request = c.read
 	}
-	time.Sleep(time.Until(begin))
-	fmt.Println("begins")
-	before, err := fsyncs(leader)
-	if err != nil {
-		return err
+	for slot, start := 0, time.Now(); start.Before(end); slot++ {
+		if err := request(slot % keysPerClient); err != nil {
+			return err
+		}
+		now := time.Now()
+		if now.After(begin) && now.Before(end) {
+			c.latencies = append(c.latencies, now.Sub(start))
+		}
+		start = now
 	}
-	time.Sleep(time.Until(end))
-	fmt.Println("ends")
-	after, err := fsyncs(leader)
-	if err != nil {
-		return err
-	}
-	waiting.Wait()
-	all := slices.Concat(latencies...)
-	slices.Sort(all)
-	puts := sum(committed)
-	return json.NewEncoder(os.Stdout).Encode(report{
-		Puts:          puts,
-		Seconds:       window.Seconds(),
-		PutsPerSecond: float64(puts) / window.Seconds(),
-		LatencyUs: map[string]float64{
-			"p50": quantile(all, 0.5), "p75": quantile(all, 0.75), "p90": quantile(all, 0.9),
-			"p99": quantile(all, 0.99), "p999": quantile(all, 0.999), "max": quantile(all, 1),
-		},
-		Fsyncs: after - before,
-		Failed: sum(failures),
-	})
+	return nil
 }
 
-// fsyncs reads how often a member has synced its log.
-func fsyncs(endpoint string) (float64, error) {
-	response, err := http.Get("http://" + endpoint + "/metrics")
-	if err != nil {
-		return 0, err
+// write stores a value that the key never had: it starts with the client's count of writes.
+func (c *client) write(slot int) error {
+	c.writes++
+	strconv.AppendInt(c.values[slot][:0], c.writes, 10)
+	return c.store.put(c.keys[slot], c.values[slot])
+}
+
+func (c *client) read(slot int) error {
+	value, err := c.store.get(c.keys[slot])
+	if err == nil && !bytes.Equal(value, c.values[slot]) {
+		return fmt.Errorf("%s is %.32q instead of %.32q", c.keys[slot], value, c.values[slot])
 	}
-	defer response.Body.Close()
-	lines := bufio.NewScanner(response.Body)
-	for lines.Scan() {
-		if count, found := strings.CutPrefix(lines.Text(), "etcd_disk_wal_fsync_duration_seconds_count "); found {
-			return strconv.ParseFloat(count, 64)
+	return err
+}
+
+func everySlot(request func(slot int) error) error {
+	for slot := range keysPerClient {
+		if err := request(slot); err != nil {
+			return err
 		}
 	}
-	return 0, fmt.Errorf("the metrics of %s tell no count of syncs", endpoint)
+	return nil
 }
 
-func sum(numbers []int) int {
-	total := 0
-	for _, number := range numbers {
-		total += number
+// each runs the clients concurrently.
+func each(all []*client, work func(*client) error) error {
+	errs := make([]error, len(all))
+	var group sync.WaitGroup
+	for id, c := range all {
+		group.Go(func() { errs[id] = work(c) })
 	}
-	return total
-}
-
-// quantile of sorted latencies, in microseconds.
-func quantile(sorted []time.Duration, q float64) float64 {
-	if len(sorted) == 0 {
-		return 0
-	}
-	at := min(int(q*float64(len(sorted))), len(sorted)-1)
-	return float64(sorted[at].Nanoseconds()) / 1000
+	group.Wait()
+	return errors.Join(errs...)
 }

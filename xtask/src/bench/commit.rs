@@ -1,6 +1,6 @@
 //! How fast records commit: closed loops of N records in flight, and open loops at a rate.
 //!
-//! - [`floor`], [`quorate`], [`etcd`], [`kafka`]: each runs one system once, from nothing, and gives a
+//! - [`floor`], [`quorate`], [`kafka`]: each runs one system once, from nothing, and gives a
 //!   [`sample::Sample`];
 //! - [`generator`]: what the load generators print;
 //! - [`plan`]: what is measured how often, and in which order;
@@ -11,15 +11,14 @@
 //! The systems alternate within a round, and each runs alone: a machine that is slow for a minute is slow for all.
 
 mod ceiling;
-mod etcd;
 mod floor;
-mod generator;
+pub(super) mod generator;
 mod kafka;
 pub(super) mod machine;
 mod plan;
 mod quorate;
-mod report;
-mod sample;
+pub(super) mod report;
+pub(super) mod sample;
 mod targets;
 mod who;
 
@@ -46,7 +45,7 @@ pub(crate) struct Options {
     #[arg(long)]
     quick: bool,
     /// What to measure.
-    #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["floor", "quorate", "etcd", "kafka"])]
+    #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["floor", "quorate", "kafka"])]
     systems: Vec<System>,
     /// The numbers of records in flight for the closed-loop runs.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', default_values_t = [1, 16, 64, 256, 1024], value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -119,14 +118,13 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 struct Systems {
     floor: Option<PathBuf>,
     quorate: Option<PathBuf>,
-    etcd: Option<etcd::Etcd>,
     kafka: Option<Release>,
 }
 
 fn build(plan: &Plan, binary: Option<&Path>) -> Result<Systems> {
     // First: it is quick, and what is missing is said before the rest is built.
     let kafka = plan.has(System::Kafka).then(|| Release::installed(kafka::VERSION)).transpose()?;
-    let mut systems = Systems { floor: None, quorate: None, etcd: None, kafka };
+    let mut systems = Systems { floor: None, quorate: None, kafka };
     if plan.has(System::Floor) {
         step(CHECK, "build the floor", || {
             systems.floor = Some(floor::build()?);
@@ -138,12 +136,6 @@ fn build(plan: &Plan, binary: Option<&Path>) -> Result<Systems> {
             Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
             None => binary::release(CHECK)?,
         });
-    }
-    if plan.has(System::Etcd) {
-        step(CHECK, "build etcd", || {
-            systems.etcd = Some(etcd::build()?);
-            etcd::version()
-        })?;
     }
     Ok(systems)
 }
@@ -180,7 +172,7 @@ impl Bench {
         let what = format!("round {round}, {load}, {}", who.name());
         let sample = self.measure(&what, |dir| {
             let sample = self.once(who, load, self.plan.length(who), dir)?;
-            sample.check(who, load)?;
+            sample.check(load)?;
             Ok(sample)
         })?;
         self.results.measured.push(Measured { who, load, round, sample });
@@ -235,11 +227,8 @@ impl Bench {
     /// Runs one system, from nothing.
     fn once(&self, who: Who, load: Load, length: Duration, dir: &Path) -> Result<Sample> {
         let window = Window { length, ..self.plan.window };
-        let Systems { floor, quorate, etcd, kafka } = &self.systems;
+        let Systems { floor, quorate, kafka } = &self.systems;
         let missing = || format!("{} was not built", who.name());
-        let of_quorate = |window: &Window| {
-            quorate::measure(quorate.as_ref().with_context(missing)?, dir, load, window)
-        };
         let of_kafka = |rate, linger_ms| {
             let run = kafka::Run { rate, linger_ms, length };
             kafka::measure(kafka.as_ref().with_context(missing)?, dir, run, &window)
@@ -248,10 +237,8 @@ impl Bench {
             (Who::Floor, Load::Closed(in_flight)) => {
                 floor::measure(floor.as_ref().with_context(missing)?, dir, in_flight, &window)
             }
-            (Who::Quorate, _) => of_quorate(&window),
-            (Who::QuorateCalls, _) => of_quorate(&Window { batch: Some(1), ..window }),
-            (Who::Etcd, Load::Closed(in_flight)) => {
-                etcd::measure(etcd.as_ref().with_context(missing)?, dir, in_flight, &window)
+            (Who::Quorate, _) => {
+                quorate::measure(quorate.as_ref().with_context(missing)?, dir, load, &window)
             }
             (Who::Kafka, Load::Open(rate)) => of_kafka(rate, None),
             (Who::KafkaNoLinger, Load::Open(rate)) => of_kafka(rate, Some(0)),

@@ -16,7 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const BEGINS: &str = "begins";
 
 /// The processes of a system, and what those print of them that generate load.
-pub(super) struct Generators {
+pub(in crate::bench) struct Generators {
     lines: Receiver<String>,
     sender: Sender<String>,
     /// Whose use of processor and memory counts.
@@ -25,36 +25,36 @@ pub(super) struct Generators {
 }
 
 /// What one window came to.
-pub(super) struct Report {
-    pub(super) report: Value,
-    pub(super) before: Used,
-    pub(super) after: Used,
+pub(in crate::bench) struct Report {
+    pub(in crate::bench) report: Value,
+    pub(in crate::bench) before: Used,
+    pub(in crate::bench) after: Used,
 }
 
 impl Generators {
-    pub(super) fn new() -> Generators {
+    pub(in crate::bench) fn new() -> Generators {
         let (sender, lines) = mpsc::channel();
         Generators { lines, sender, system: Vec::new(), others: Vec::new() }
     }
 
     /// A process of the system.
-    pub(super) fn add(&mut self, process: Process) {
+    pub(in crate::bench) fn add(&mut self, process: Process) {
         self.system.push(process);
     }
 
     /// A process beside it.
-    pub(super) fn add_other(&mut self, process: Process) {
+    pub(in crate::bench) fn add_other(&mut self, process: Process) {
         self.others.push(process);
     }
 
     /// Reads what a process prints; several may print, but one alone measures.
-    pub(super) fn listen(&self, process: &mut Process) -> Result<()> {
+    pub(in crate::bench) fn listen(&self, process: &mut Process) -> Result<()> {
         process.forward_stdout(self.sender.clone())
     }
 
     /// Waits for the window and its report, and ends all processes. The error is [`LeadershipLost`] where another node
     /// leads before they are there.
-    pub(super) fn measure(mut self, window: &Window) -> Result<Report> {
+    pub(in crate::bench) fn measure(mut self, window: &Window) -> Result<Report> {
         let pids: Vec<u32> = self.system.iter().map(Process::id).collect();
         self.wait_for(BEGINS, PATIENCE + window.warm_up)?;
         let before = Used::of(&pids)?;

@@ -4,16 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use super::kafka;
 use super::who::System;
-use super::{etcd, kafka};
 use crate::step::root;
 
 /// Lines of Markdown.
 pub(super) fn describe(systems: &[System], dir: &Path) -> String {
     let mut lines = of_quorate(dir);
-    if systems.contains(&System::Etcd) {
-        lines.push(format!("- etcd {}", etcd::version().unwrap_or_else(|_| UNKNOWN.to_owned())));
-    }
     if systems.contains(&System::Kafka) {
         lines.push(of_kafka(kafka::VERSION));
     }
@@ -93,9 +90,9 @@ mod tests {
 
     #[test]
     fn every_line_tells_something() {
-        let text = describe(&[System::Etcd], Path::new("/"));
-        assert_eq!(text.lines().count(), 4, "{text}");
-        assert!(text.contains("Linux") && text.contains("etcd v3.6."), "{text}");
+        let text = describe(&[System::Quorate], Path::new("/"));
+        assert_eq!(text.lines().count(), 3, "{text}");
+        assert!(text.contains("Linux") && text.contains("Quorate"), "{text}");
         assert!(cores() > 0 && memory_gib() > 0);
     }
 }

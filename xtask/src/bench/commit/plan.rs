@@ -32,9 +32,6 @@ pub(super) struct Plan {
 /// Rates of the open loop, if Kafka is measured.
 const RATES: [u32; 3] = [100, 20_000, 60_000];
 
-/// Numbers in flight at which Quorate is measured with a call for each record too, beside etcd, where each put is one.
-const CALLS_IN_FLIGHT: [u32; 2] = [64, 256];
-
 impl Plan {
     pub(super) fn new(options: &Options) -> Result<Plan> {
         let Ok(warm_up) = Duration::try_from_secs_f64(options.warm_up) else {
@@ -83,7 +80,7 @@ impl Plan {
     pub(super) fn length(&self, who: Who) -> Duration {
         match who {
             Who::Kafka | Who::KafkaNoLinger => self.kafka_length,
-            Who::Floor | Who::Quorate | Who::QuorateCalls | Who::Etcd => self.window.length,
+            Who::Floor | Who::Quorate => self.window.length,
         }
     }
 }
@@ -92,13 +89,7 @@ fn closed(systems: &[System], in_flight: &[u32], rounds: u32) -> Vec<Row> {
     let has = |system| systems.contains(&system);
     let mut rows = Vec::new();
     for number in in_flight {
-        let calls = CALLS_IN_FLIGHT.contains(number) && has(System::Quorate) && has(System::Etcd);
-        let all = [
-            (Who::Floor, has(System::Floor)),
-            (Who::Quorate, has(System::Quorate)),
-            (Who::QuorateCalls, calls),
-            (Who::Etcd, has(System::Etcd)),
-        ];
+        let all = [(Who::Floor, has(System::Floor)), (Who::Quorate, has(System::Quorate))];
         let load = Load::Closed(*number);
         let measured = all.into_iter().filter(|(_, is_measured)| *is_measured);
         rows.extend(measured.map(|(who, _)| Row { who, load, rounds }));
@@ -169,14 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_for_each_record_stands_beside_etcd() {
-        let all = plan("--rounds 2");
-        let beside =
-            [Who::Floor, Who::Quorate, Who::QuorateCalls, Who::Etcd].map(|who| (who, 2)).to_vec();
-        assert_eq!(of(&all, Load::Closed(64)), beside);
-        assert_eq!(of(&all, Load::Closed(256)), beside);
-        assert_eq!(of(&all, Load::Closed(1)).len(), 3);
-
+    fn only_the_named_systems_are_measured() {
         let alone = plan("--systems floor,quorate --ceiling");
         assert_eq!(of(&alone, Load::Closed(64)).len(), 2);
         assert_eq!(alone.ceilings, [Who::Quorate]);

@@ -36,7 +36,7 @@ pub(super) const P75: Figure = |sample| sample.p75_us;
 pub(super) const P99: Figure = |sample| sample.p99_us;
 const P999: Figure = |sample| sample.p999_us;
 const PER_FSYNC: Figure = |sample| sample.records_per_fsync;
-pub(super) const CPU: Figure = |sample| sample.cpu_us_per_commit;
+const CPU: Figure = |sample| sample.cpu_us_per_commit;
 const MEMORY: Figure = |sample| sample.memory_mib;
 
 /// A column of a table.
@@ -252,7 +252,7 @@ impl Results {
 }
 
 /// The median, and the least and most if there are several.
-pub(super) fn cell(figures: &[f64], shown: impl Fn(f64) -> String) -> String {
+pub(in crate::bench) fn cell(figures: &[f64], shown: impl Fn(f64) -> String) -> String {
     let Some(middle) = median(figures) else { return "-".to_owned() };
     if figures.len() == 1 {
         return shown(middle);
@@ -263,7 +263,7 @@ pub(super) fn cell(figures: &[f64], shown: impl Fn(f64) -> String) -> String {
 }
 
 /// The middle one, or what lies between the two in the middle.
-pub(super) fn median(figures: &[f64]) -> Option<f64> {
+pub(in crate::bench) fn median(figures: &[f64]) -> Option<f64> {
     let mut sorted = figures.to_vec();
     sorted.sort_unstable_by(f64::total_cmp);
     let upper = *sorted.get(sorted.len() / 2)?;

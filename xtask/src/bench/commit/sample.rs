@@ -7,8 +7,6 @@ use anyhow::{Context, Result, bail};
 use quorate_testkit::usage::{self, Usage};
 use serde_json::{Value, json};
 
-use super::who::Who;
-
 /// The load that a system is put under.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Load {
@@ -29,12 +27,12 @@ impl fmt::Display for Load {
 
 /// How records are made, and for how long.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Window {
-    pub(super) record_bytes: u32,
+pub(in crate::bench) struct Window {
+    pub(in crate::bench) record_bytes: u32,
     /// The most records of an append, where records are appended and not put or sent.
-    pub(super) batch: Option<u32>,
-    pub(super) warm_up: Duration,
-    pub(super) length: Duration,
+    pub(in crate::bench) batch: Option<u32>,
+    pub(in crate::bench) warm_up: Duration,
+    pub(in crate::bench) length: Duration,
 }
 
 /// One measurement of one system.
@@ -57,14 +55,12 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// Fails where this is no measurement: nothing was committed, or a closed loop of ours was not one.
-    pub(super) fn check(&self, who: Who, load: Load) -> Result<()> {
+    /// Fails where this is no measurement: nothing was committed, or a closed loop was not one.
+    pub(super) fn check(&self, load: Load) -> Result<()> {
         if self.commits_per_second.is_nan() || self.commits_per_second <= 0.0 {
             bail!("nothing was committed within the window");
         }
-        let is_closed = matches!(load, Load::Closed(_));
-        // What others fail at is theirs: it is in the table, and meets no target.
-        if is_closed && who != Who::Etcd && self.failed > 0 {
+        if matches!(load, Load::Closed(_)) && self.failed > 0 {
             bail!("{} records failed in a closed loop", self.failed);
         }
         Ok(())
@@ -121,9 +117,9 @@ const LEAST_CPU_SECONDS: f64 = 1.0;
 
 /// What several processes have used together.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Used {
+pub(in crate::bench) struct Used {
     pub(super) cpu_seconds: f64,
-    pub(super) peak_mib: f64,
+    pub(in crate::bench) peak_mib: f64,
 }
 
 impl Used {
@@ -139,14 +135,14 @@ impl Used {
     }
 
     /// Microseconds of processor for each of so many commits since then, if it was enough to tell.
-    pub(super) fn cpu_us_since(&self, before: Used, commits: f64) -> Option<f64> {
+    pub(in crate::bench) fn cpu_us_since(&self, before: Used, commits: f64) -> Option<f64> {
         let seconds = self.cpu_seconds - before.cpu_seconds;
         (commits > 0.0 && seconds >= LEAST_CPU_SECONDS).then(|| seconds * 1e6 / commits)
     }
 }
 
 /// A number in a report that a load generator printed.
-pub(super) fn number(report: &Value, path: &str) -> Result<f64> {
+pub(in crate::bench) fn number(report: &Value, path: &str) -> Result<f64> {
     report
         .pointer(path)
         .and_then(Value::as_f64)
@@ -160,7 +156,7 @@ pub(super) fn count(report: &Value, name: &str) -> Result<u64> {
 }
 
 /// `12,345`.
-pub(super) fn grouped(number: f64) -> String {
+pub(in crate::bench) fn grouped(number: f64) -> String {
     let digits = format!("{number:.0}");
     let mut text = String::new();
     for (at, digit) in digits.chars().enumerate() {
@@ -173,7 +169,7 @@ pub(super) fn grouped(number: f64) -> String {
 }
 
 /// Microseconds as milliseconds.
-pub(super) fn millis(micros: f64) -> String {
+pub(in crate::bench) fn millis(micros: f64) -> String {
     format!("{:.2} ms", micros / 1000.0)
 }
 
@@ -205,15 +201,14 @@ mod tests {
         let some = Sample { commits_per_second: 1.0, ..Sample::default() };
         let failed = Sample { failed: 1, ..some.clone() };
         let (closed, open) = (Load::Closed(1), Load::Open(1));
-        for (who, load) in [(Who::Quorate, closed), (Who::Quorate, open), (Who::Floor, closed)] {
-            assert!(some.check(who, load).is_ok());
+        for load in [closed, open] {
+            assert!(some.check(load).is_ok());
             for commits_per_second in [0.0, f64::NAN] {
                 let none = Sample { commits_per_second, ..Sample::default() };
-                assert!(none.check(who, load).is_err(), "{commits_per_second} of {who:?}");
+                assert!(none.check(load).is_err(), "{commits_per_second} at {load}");
             }
         }
-        assert!(failed.check(Who::QuorateCalls, closed).is_err());
-        assert!(failed.check(Who::Quorate, open).is_ok(), "the table tells");
-        assert!(failed.check(Who::Etcd, closed).is_ok(), "the table tells");
+        assert!(failed.check(closed).is_err());
+        assert!(failed.check(open).is_ok(), "the table tells");
     }
 }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::report::{COMMITS, CPU, Figure, P50, P75, P99, Results, cell, median};
+use super::report::{COMMITS, Figure, P50, P75, P99, Results, cell, median};
 use super::sample::Load;
 use super::who::Who;
 
@@ -41,10 +41,10 @@ impl Bound {
     }
 }
 
-fn targets() -> [Target; 10] {
+fn targets() -> [Target; 6] {
     use Bound::{AtLeast, AtMost};
     use Load::{Closed, Open};
-    use Who::{Etcd, Floor, KafkaNoLinger, Quorate, QuorateCalls};
+    use Who::{Floor, KafkaNoLinger, Quorate};
     let target =
         |who, what, figure, load, over, bound| Target { who, what, figure, load, over, bound };
     [
@@ -52,10 +52,6 @@ fn targets() -> [Target; 10] {
         target(Quorate, "commits/s", COMMITS, Closed(64), Floor, AtLeast(0.5)),
         target(Quorate, "commits/s", COMMITS, Closed(256), Floor, AtLeast(0.5)),
         target(Quorate, "p99", P99, Closed(64), Floor, AtMost(2.0)),
-        target(Quorate, "commits/s", COMMITS, Closed(64), Etcd, AtLeast(10.0)),
-        target(QuorateCalls, "commits/s", COMMITS, Closed(64), Etcd, AtLeast(10.0)),
-        target(Quorate, "CPU/commit", CPU, Closed(64), Etcd, AtMost(0.1)),
-        target(QuorateCalls, "CPU/commit", CPU, Closed(64), Etcd, AtMost(0.1)),
         target(Quorate, "p75", P75, Open(100), KafkaNoLinger, AtMost(0.2)),
         target(Quorate, "p99", P99, Open(20_000), KafkaNoLinger, AtMost(0.05)),
     ]
@@ -238,30 +234,6 @@ mod tests {
         assert_eq!(judged(1, 1), ("0.100".to_owned(), true));
         assert_eq!(judged(5, 1), ("0.100".to_owned(), true), "Kafka's are fewer");
         assert_eq!(judged(5, 2), ("not measured".to_owned(), false));
-    }
-
-    #[test]
-    fn both_kinds_of_calls_are_judged_against_etcd() {
-        let sample = |commits_per_second, cpu| Sample {
-            commits_per_second,
-            cpu_us_per_commit: Some(cpu),
-            ..Sample::default()
-        };
-        let samples = [
-            (Who::Quorate, 1, sample(2000.0, 1.0)),
-            (Who::QuorateCalls, 1, sample(900.0, 3.0)),
-            (Who::Etcd, 1, sample(100.0, 20.0)),
-        ];
-        let lines = judge(&results(&samples, Load::Closed(64)));
-        let said = lines.iter().map(|line| (line.who, line.measured.as_str(), line.is_met));
-        let calls = Who::QuorateCalls.name();
-        let expected = [
-            ("Quorate", "20.000", true),
-            (calls, "9.000", false),
-            ("Quorate", "0.050", true),
-            (calls, "0.150", false),
-        ];
-        assert_eq!(said.collect::<Vec<_>>(), expected);
     }
 
     #[test]

@@ -8,7 +8,6 @@ pub(super) enum System {
     /// A minimal model of replication, which gives a lower bound.
     Floor,
     Quorate,
-    Etcd,
     Kafka,
 }
 
@@ -17,9 +16,6 @@ pub(super) enum System {
 pub(super) enum Who {
     Floor,
     Quorate,
-    /// With an append call for each record, as callers make that know nothing of one another.
-    QuorateCalls,
-    Etcd,
     /// With its default linger.
     Kafka,
     KafkaNoLinger,
@@ -30,8 +26,6 @@ impl Who {
         match self {
             Who::Floor => "floor",
             Who::Quorate => "Quorate",
-            Who::QuorateCalls => "Quorate, a call for each record",
-            Who::Etcd => "etcd",
             Who::Kafka => "Kafka",
             Who::KafkaNoLinger => "Kafka, linger 0",
         }

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// kvStore speaks the part of the Redis protocol that the load needs, without pipelining.
+type kvStore struct {
+	conn   net.Conn
+	reader *bufio.Reader
+	buffer []byte
+}
+
+func dialKv(endpoint string) (store, error) {
+	conn, err := net.Dial("tcp", endpoint)
+	if err != nil {
+		return nil, err
+	}
+	return &kvStore{conn: conn, reader: bufio.NewReader(conn)}, nil
+}
+
+func (s *kvStore) put(key, value []byte) error {
+	_, err := s.call([]byte("SET"), key, value)
+	return err
+}
+
+func (s *kvStore) get(key []byte) ([]byte, error) {
+	return s.call([]byte("GET"), key)
+}
+
+func (s *kvStore) isLeader() (bool, error) {
+	info, err := s.call([]byte("INFO"))
+	fields := map[string]string{}
+	for _, line := range strings.Fields(string(info)) {
+		name, value, _ := strings.Cut(line, ":")
+		fields[name] = value
+	}
+	return err == nil && fields["leader"] == fields["id"], err
+}
+
+// call returns a bulk string's content, or nil for OK. Any other response is an error.
+func (s *kvStore) call(words ...[]byte) ([]byte, error) {
+	header := func(out []byte, kind byte, length int) []byte {
+		return append(strconv.AppendInt(append(out, kind), int64(length), 10), "\r\n"...)
+	}
+	s.buffer = header(s.buffer[:0], '*', len(words))
+	for _, word := range words {
+		s.buffer = append(append(header(s.buffer, '$', len(word)), word...), "\r\n"...)
+	}
+	if _, err := s.conn.Write(s.buffer); err != nil {
+		return nil, err
+	}
+	line, err := s.reader.ReadSlice('\n')
+	if err != nil || string(line) == "+OK\r\n" {
+		return nil, err
+	}
+	length, err := strconv.Atoi(string(bytes.TrimSpace(line[1:])))
+	if line[0] != '$' || err != nil || length < 0 {
+		return nil, fmt.Errorf("%s returned %q", string(words[0]), line)
+	}
+	s.buffer = slices.Grow(s.buffer[:0], length+2)[:length+2]
+	_, err = io.ReadFull(s.reader, s.buffer)
+	return s.buffer[:length], err
+}

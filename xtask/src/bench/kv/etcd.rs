@@ -1,0 +1,36 @@
+//! Members of etcd, built from `bench/etcd`.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use quorate_testkit::Process;
+
+use crate::kv::Member;
+use crate::step::root;
+
+/// Starts a new cluster with etcd's default settings.
+pub(super) fn start(server: &Path, dir: &Path, members: &[Member]) -> Result<Vec<Process>> {
+    let cluster: Vec<_> =
+        members.iter().map(|m| format!("node{}=http://{}", m.id, m.raft)).collect();
+    let start = |member: &Member| {
+        let name = format!("node{}", member.id);
+        let (client, peer) =
+            (format!("http://{}", member.client), format!("http://{}", member.raft));
+        let mut server = Command::new(server);
+        server.args(["--log-level", "error", "--name", &name, "--data-dir"]).arg(dir.join(&name));
+        server.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+        server.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+        server.args(["--initial-cluster", &cluster.join(",")]);
+        Process::start(&name, &mut server, &dir.join(format!("{name}.log")))
+    };
+    members.iter().map(start).collect()
+}
+
+/// Returns the version of etcd that `go.mod` requires.
+pub(super) fn version() -> Result<String> {
+    let file = root().join("bench/etcd/go.mod");
+    let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
+    let line = text.lines().find_map(|line| line.trim().strip_prefix("go.etcd.io/etcd/server/v3 "));
+    Ok(line.with_context(|| format!("{} names no etcd", file.display()))?.to_owned())
+}
