@@ -13,7 +13,7 @@ use quorate_wire::message::{
     Request,
 };
 
-use crate::{QuorumDescription, Result};
+use crate::{ErrorKind, QuorumDescription, Result};
 
 pub(crate) const CLIENT_ID: &str = "quorate-admin";
 /// The timeout of a request that a node serves from memory.
@@ -77,7 +77,11 @@ impl Connection {
 
     /// Sends a request at the highest common version. The caller checks the response's error codes.
     pub async fn send<Q: Request>(&mut self, request: &Q) -> Result<Q::Response> {
-        Ok(self.0.call(request).await?.0)
+        match self.0.call(request).await {
+            Ok((response, _)) => Ok(response),
+            Err(error) if self.0.is_denied() => Err(ErrorKind::Denied.error(error.to_string())),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Sends a request of one of Quorate's extension APIs.

@@ -63,6 +63,10 @@ impl Survey {
             findings.push(Finding::new(FindingKind::ClusterIdMismatch, *node, &message));
         }
         findings.extend(self.views().flat_map(|(_, view)| reported(view)));
+        for (node, reason) in &self.refusing {
+            let message = format!("node {node} has refused this client: {reason}");
+            findings.push(Finding::new(FindingKind::AuthenticationFailed, *node, &message));
+        }
         findings.sort_by_key(|f| (std::cmp::Reverse(f.severity()), f.kind, f.node));
         findings.dedup_by_key(|finding| (finding.kind, finding.node));
         findings

@@ -26,6 +26,8 @@ pub struct Survey {
     pub(crate) connector: Connector,
     /// The first failure to authenticate, or to be authorized.
     denial: Option<Error>,
+    /// The id of each known node that has refused this client, with the reason.
+    pub(crate) refusing: Vec<(i32, String)>,
 }
 
 /// A node that responded.
@@ -65,6 +67,12 @@ impl Survey {
     /// Returns the views of the Quorate nodes.
     pub fn views(&self) -> impl Iterator<Item = (&Endpoint, &DescribeReplicaResponse)> {
         self.nodes.iter().filter_map(|node| Some((&node.endpoint, node.view.as_ref()?)))
+    }
+
+    /// Returns the error of the first node that has refused this client. Such a node is listed as
+    /// unreachable, but it is running.
+    pub fn denial(&self) -> Option<&Error> {
+        self.denial.as_ref()
     }
 
     /// Records a node that responded.
@@ -177,6 +185,7 @@ impl Survey {
                 Err(error) if error.kind() != ErrorKind::Unsupported => {
                     self.add_unreachable(node, endpoint, error.message());
                     if error.kind() == ErrorKind::Denied {
+                        self.refusing.extend(node.map(|id| (id, error.message().to_owned())));
                         self.denial.get_or_insert(error);
                     }
                 }

@@ -5,7 +5,7 @@ mod security;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{Endpoints, NodeId};
+use quorate_core::{Endpoints, ListenerName, NodeId};
 
 use self::security::SecurityConfig;
 use crate::configs::values::{parse_bool, parse_int};
@@ -21,6 +21,9 @@ pub struct ControllerConfig {
     pub cluster_id: String,
     /// The advertised controller listeners. Kafka's tools connect to these addresses.
     pub endpoints: Endpoints,
+    /// The number that each listener's security protocol has in registrations. A missing listener
+    /// is PLAINTEXT.
+    pub security_protocols: BTreeMap<ListenerName, i16>,
     /// `broker.session.timeout.ms`: the time without a heartbeat after which a broker is fenced.
     pub broker_session_timeout: Duration,
     /// `metadata.max.idle.interval.ms`: the time between NoOpRecords. Zero turns them off.
@@ -112,6 +115,7 @@ impl ControllerConfig {
             node,
             cluster_id: cluster_id.to_owned(),
             endpoints,
+            security_protocols: BTreeMap::new(),
             broker_session_timeout: Duration::from_secs(9),
             max_idle_interval: Duration::from_millis(500),
             num_partitions: 1,

@@ -14,7 +14,9 @@ use crate::activation::{Activation, Role};
 use crate::controllers::Registrar;
 use crate::request::Requests;
 use crate::turn::Turn;
-use crate::{BootstrapError, ControllerConfig, Loggers, apis, configs, features, quorum};
+use crate::{
+    BootstrapError, ControllerConfig, CredentialView, Loggers, apis, configs, features, quorum,
+};
 
 /// The role of a controller, and counts of its committed metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,6 +55,7 @@ pub struct Controller {
     activation: Activation,
     registrar: Registrar,
     requests: Requests,
+    credentials: Option<CredentialView>,
     /// The offset of the feature levels that were last published.
     features_offset: Option<Offset>,
     reported: Statistics,
@@ -73,6 +76,7 @@ impl Controller {
             role: Role::Standby,
             activation: Activation::new(),
             registrar: Registrar::default(),
+            credentials: None,
             features_offset: None,
             reported: Statistics::default(),
             on_active: Box::new(|_| {}),
@@ -113,6 +117,11 @@ impl Controller {
         self.requests.loggers = Some(loggers);
     }
 
+    /// Keeps `view` up to date, so that listeners can check SCRAM logins.
+    pub fn publish_credentials(&mut self, view: CredentialView) {
+        self.credentials = Some(view);
+    }
+
     /// The metadata image.
     pub fn image(&self) -> &MetadataImage {
         &self.image
@@ -142,11 +151,15 @@ impl Controller {
     }
 
     /// Gives the authorizer the committed ACLs. An old or empty set could lack a DENY, so it gets
-    /// none during the replay at startup, or after a record has failed.
+    /// none during the replay at startup, or after a record has failed. The same holds for the
+    /// credentials.
     fn publish_acls(&self) {
+        let committed = self.image.committed_summary();
+        let is_loaded = self.has_caught_up && committed.metadata_version().is_some();
+        if let Some(view) = &self.credentials {
+            view.publish(is_loaded.then(|| committed.credentials().clone()));
+        }
         if let Some(authorizer) = &self.requests.authorizer {
-            let committed = self.image.committed_summary();
-            let is_loaded = self.has_caught_up && committed.metadata_version().is_some();
             authorizer.publish(is_loaded.then(|| committed.acls().clone()));
         }
     }

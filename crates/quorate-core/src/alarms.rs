@@ -91,6 +91,8 @@ kinds! {
     EmptyLogVote = "empty-log-vote",
     /// A voter is configured never to campaign.
     NeverCampaigns = "never-campaigns",
+    /// TLS or SASL fails between a node and a peer or tool, or their security protocols differ.
+    AuthenticationFailed = "authentication-failed",
 }
 
 /// Recent incidents, each with its expiry time and message.

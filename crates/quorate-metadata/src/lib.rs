@@ -88,6 +88,7 @@
 mod acls;
 pub mod bootstrap;
 mod broker;
+mod credentials;
 mod error;
 pub mod features;
 mod image;
@@ -106,6 +107,7 @@ mod versions;
 pub use acls::{Acl, AclPattern, Acls};
 pub use bootstrap::BootstrapRecords;
 pub use broker::Broker;
+pub use credentials::Credentials;
 pub use error::{ApplyError, ApplyErrorKind};
 pub use features::MetadataVersion;
 pub use image::MetadataImage;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use quorate_core::Offset;
 use quorate_wire::metadata::{FeatureLevelRecord, RegisterControllerRecord};
 
-use crate::Acls;
 use crate::features::{ELIGIBLE_LEADER_REPLICAS, MetadataVersion};
+use crate::{Acls, Credentials};
 
 /// The features, controller registrations, ACLs and counts of a [`Metadata`](crate::Metadata).
 ///
@@ -27,6 +27,7 @@ pub(crate) struct Cluster {
     pub(crate) metadata_version: Option<MetadataVersion>,
     pub(crate) features_offset: Option<Offset>,
     pub(crate) controllers: BTreeMap<i32, RegisterControllerRecord>,
+    pub(crate) credentials: Credentials,
 }
 
 impl PartialEq for Cluster {
@@ -83,6 +84,11 @@ impl Summary {
     /// The ACLs.
     pub fn acls(&self) -> &Acls {
         &self.acls
+    }
+
+    /// The SCRAM credentials and delegation tokens.
+    pub fn credentials(&self) -> &Credentials {
+        &self.cluster.credentials
     }
 
     /// The number of registered brokers, fenced or not.

@@ -8,9 +8,13 @@ use std::time::{Duration, Instant};
 use quorate_core::{ListenerName, NodeId};
 use tokio::sync::oneshot;
 
+use crate::pending::Pending;
+
 /// The idle time after which a client may lose its slot. Brokers send heartbeats every 2 s.
 const MIN_IDLE: Duration = Duration::from_secs(3);
 const DEFAULT_RESERVE: usize = 64;
+/// Bounds the memory of handshakes, however high the connection limit is.
+const MAX_PENDING: usize = 3000;
 
 /// A connection limit that has been reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +92,7 @@ pub(crate) struct Table {
     admitted: BTreeMap<u64, Entry>,
     /// Connections beyond a limit: voters, and clients that wait for a slot.
     reserve: BTreeMap<u64, Entry>,
+    pub(crate) pending: Pending,
     by_address: HashMap<IpAddr, usize>,
     by_listener: HashMap<ListenerName, usize>,
     last_id: u64,
@@ -99,7 +104,29 @@ impl Table {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.admitted.len() + self.reserve.len()
+        self.admitted.len() + self.reserve.len() + self.pending.len()
+    }
+
+    /// Adds a connection that must authenticate first. Returns its id, and the address of the
+    /// connection that it replaces, if any.
+    #[cfg_attr(not(feature = "security"), allow(dead_code))]
+    pub(crate) fn open_pending(
+        &mut self,
+        address: IpAddr,
+        close: oneshot::Sender<()>,
+    ) -> Result<(u64, Option<IpAddr>), Exceeded> {
+        if *self.address_limits.get(&address).unwrap_or(&self.max_per_address) == 0 {
+            return Err(Exceeded::Address(0));
+        }
+        let free = self.max_total.saturating_sub(self.admitted.len());
+        let share = free.min(self.max_total / 2).min(MAX_PENDING).max(self.max_reserve).max(1);
+        let mut evicted = None;
+        while self.pending.len() >= share {
+            evicted = self.pending.evict();
+        }
+        self.last_id += 1;
+        self.pending.insert(address, self.last_id, close);
+        Ok((self.last_id, evicted))
     }
 
     /// Adds a connection. Returns its id, and the limit that put it into the reserve, if any.

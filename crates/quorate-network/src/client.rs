@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::connection::{Connection, Failure};
 use crate::connector::{ConnectError, Connector};
+use crate::dial::Dialer;
 use crate::frame::with_size;
 use crate::resolver::Resolver;
 
@@ -62,10 +63,14 @@ pub enum ClientError {
 /// A connection from a tool to a node. It accepts responses of up to 100 MiB.
 #[derive(Debug)]
 pub struct Client {
+    connector: Connector,
+    resolver: Resolver,
     endpoint: Endpoint,
     client_id: String,
     timeout: Duration,
     connection: Connection,
+    has_response: bool,
+    is_denied: bool,
 }
 
 impl Client {
@@ -92,27 +97,28 @@ impl Client {
         timeout: Duration,
     ) -> Result<Client, ConnectError> {
         let resolver = Resolver::default();
-        let deadline = Instant::now() + timeout;
-        let connection = Connection::open(
-            connector,
-            &resolver,
-            endpoint,
-            client_id,
-            MAX_RESPONSE_BYTES,
-            deadline,
-        )
-        .await
-        .map_err(|failure| ConnectError {
+        let opened = dialer(connector, &resolver, endpoint, client_id, timeout).open().await;
+        let connection = opened.map_err(|failure| ConnectError {
             endpoint: endpoint.clone(),
+            is_authentication: failure.is_denial(),
             reason: failure.reason,
-            is_authentication: false,
         })?;
         Ok(Client {
+            connector: connector.clone(),
+            resolver,
             endpoint: endpoint.clone(),
             client_id: client_id.to_owned(),
             timeout,
             connection,
+            has_response: false,
+            is_denied: false,
         })
+    }
+
+    /// Whether a request has failed because the listener requires a SASL login, or has rejected a
+    /// re-authentication. A retry with the same settings will fail again.
+    pub fn is_denied(&self) -> bool {
+        self.is_denied
     }
 
     /// The endpoint that was passed to [`Client::connect`].
@@ -134,6 +140,7 @@ impl Client {
         &mut self,
         request: &Q,
     ) -> Result<(Q::Response, i16), ClientError> {
+        self.renew().await?;
         let key = Q::API.code();
         let endpoint = self.endpoint.clone();
         let Some(version) = self.connection.versions.common(key, &Q::VERSIONS) else {
@@ -159,6 +166,7 @@ impl Client {
         version: i16,
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
+        self.renew().await?;
         let (key, endpoint) = (api.code(), self.endpoint.clone());
         if self.connection.versions.common(key, &(version..=version)).is_none() {
             return Err(ClientError::Unsupported { endpoint, request: api.name(), key });
@@ -187,6 +195,7 @@ impl Client {
         &mut self,
         request: &ExtensionRequest,
     ) -> Result<ExtensionResponse, ClientError> {
+        self.renew().await?;
         let (api, endpoint) = (request.api(), self.endpoint.clone());
         if !extension::is_supported(&self.connection.versions, api) {
             return Err(ClientError::Unsupported {
@@ -213,13 +222,47 @@ impl Client {
             self.connection.write(frame).await?;
             self.connection.read(id).await
         };
-        match timeout_at(Instant::now() + self.timeout, talk).await {
-            Ok(result) => result.map_err(|failure| unreachable(&self.endpoint, &failure)),
-            Err(_) => Err(unreachable(&self.endpoint, &Failure::timed_out(name, self.timeout))),
+        let result = timeout_at(Instant::now() + self.timeout, talk).await;
+        let mut failure = match result {
+            Ok(Ok(frame)) => {
+                self.has_response = true;
+                return Ok(frame);
+            }
+            Ok(Err(failure)) => failure,
+            Err(_) => Failure::timed_out(name, self.timeout),
+        };
+        if !self.has_response {
+            let Client { connector, resolver, endpoint, client_id, timeout, connection, .. } = self;
+            let dialer = dialer(connector, resolver, endpoint, client_id, *timeout);
+            failure = dialer.diagnose(connection, failure).await;
         }
+        Err(self.on_failure(failure))
+    }
+
+    /// Renews a SASL session that is about to expire.
+    async fn renew(&mut self) -> Result<(), ClientError> {
+        let Client { connector, resolver, endpoint, client_id, timeout, connection, .. } = self;
+        let dialer = dialer(connector, resolver, endpoint, client_id, *timeout);
+        if !dialer.renew(connection).await {
+            self.connection =
+                Box::pin(dialer.open()).await.map_err(|failure| self.on_failure(failure))?;
+        }
+        Ok(())
+    }
+
+    fn on_failure(&mut self, failure: Failure) -> ClientError {
+        self.is_denied = failure.is_denial();
+        ClientError::Unreachable { endpoint: self.endpoint.clone(), reason: failure.reason }
     }
 }
 
-fn unreachable(endpoint: &Endpoint, failure: &Failure) -> ClientError {
-    ClientError::Unreachable { endpoint: endpoint.clone(), reason: failure.to_string() }
+fn dialer<'a>(
+    connector: &'a Connector,
+    resolver: &'a Resolver,
+    endpoint: &'a Endpoint,
+    client_id: &'a str,
+    timeout: Duration,
+) -> Dialer<'a> {
+    let (response_max_bytes, deadline) = (MAX_RESPONSE_BYTES, Instant::now() + timeout);
+    Dialer { connector, resolver, endpoint, client_id, response_max_bytes, deadline }
 }

@@ -4,21 +4,25 @@
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::ids::Endpoint;
 use quorate_core::message::Unreachable;
 use quorate_rpc::api_versions::{self, Versions};
-use quorate_rpc::client::correlation_id;
-use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout_at};
+use quorate_rpc::client::{correlation_id, decode_answer};
+use quorate_rpc::sasl::SASL_AUTHENTICATION_FAILED;
+use quorate_wire::frame::{FrameError as SizeError, encode_request};
+use quorate_wire::message::Request;
+use tokio::time::Instant;
 
-use crate::connector::Connector;
 use crate::frame::{FrameError, FrameReader, write_all};
-use crate::resolver::Resolver;
-use crate::stream::{Stream, plaintext};
+use crate::stream::Stream;
+
+/// The core takes no hint from this: the peer is alive.
+const DENIED: Unreachable = Unreachable::TopLevel(SASL_AUTHENTICATION_FAILED);
+/// The first two bytes of a TLS alert record.
+const TLS_ALERT: i32 = 0x1503;
+const MAX_REASON_CHARS: usize = 1000;
 
 /// Why a peer cannot be reached or does not answer.
 #[derive(Debug, Clone)]
@@ -38,14 +42,35 @@ impl Failure {
         Failure::new(Unreachable::TimedOut, format!("{request} timed out after {after:?}"))
     }
 
-    fn from_io(error: &io::Error) -> Failure {
+    /// Creates a failure of TLS or SASL. The reason can quote the peer, so it is escaped and cut.
+    pub(crate) fn denied(reason: impl AsRef<str>) -> Failure {
+        let escape =
+            |c: char| if c.is_control() { c.escape_default().to_string() } else { c.into() };
+        let reason = reason.as_ref().chars().take(MAX_REASON_CHARS).map(escape).collect();
+        Failure { kind: DENIED, reason }
+    }
+
+    pub(crate) fn is_denial(&self) -> bool {
+        self.kind == DENIED
+    }
+
+    pub(crate) fn from_io(error: &io::Error) -> Failure {
+        #[cfg(feature = "security")]
+        if let Some(reason) = crate::security::explain(error) {
+            return Failure::denied(reason);
+        }
         Failure::new(Unreachable::Reset, error)
     }
 
     fn from_frame(error: &FrameError) -> Failure {
         let kind = match error {
-            FrameError::Closed | FrameError::CutShort { .. } | FrameError::Io(_) => {
-                Unreachable::Reset
+            FrameError::Io(error) => return Failure::from_io(error),
+            FrameError::Closed | FrameError::CutShort { .. } => Unreachable::Reset,
+            FrameError::Size(SizeError::TooLarge { size, .. }) if size >> 16 == TLS_ALERT => {
+                return Failure::denied(
+                    "the listener uses TLS, but this client does not; use the security protocol \
+                     SSL or SASL_SSL",
+                );
             }
             FrameError::Size(_) => Unreachable::Malformed,
         };
@@ -68,40 +93,37 @@ pub(crate) struct Connection {
     next_correlation: i32,
     /// What the peer serves.
     pub(crate) versions: Versions,
+    /// The time after which the next request needs a new SASL login.
+    pub(crate) renew_at: Option<Instant>,
 }
 
 impl Connection {
-    /// Resolves, connects and agrees on versions, all by `deadline`.
-    pub(crate) async fn open(
-        _connector: &Connector,
-        resolver: &Resolver,
-        endpoint: &Endpoint,
-        client_id: &str,
-        response_max_bytes: usize,
-        deadline: Instant,
-    ) -> Result<Connection, Failure> {
-        let stream = connect(resolver, endpoint, deadline).await?;
-        let mut connection = Connection {
+    pub(crate) fn new(stream: Stream, response_max_bytes: usize) -> Connection {
+        Connection {
             stream,
             reader: FrameReader::default(),
             response_max_bytes,
             next_correlation: 0,
             versions: Versions::default(),
-        };
-        match timeout_at(deadline, connection.agree(client_id)).await {
-            Ok(Ok(())) => Ok(connection),
-            Ok(Err(failure)) => Err(failure),
-            Err(_) => Err(Failure::new(Unreachable::TimedOut, "ApiVersions timed out")),
+            renew_at: None,
         }
     }
 
-    async fn agree(&mut self, client_id: &str) -> Result<(), Failure> {
+    pub(crate) async fn agree(&mut self, client_id: &str) -> Result<(), Failure> {
         let mut version = api_versions::LATEST;
         loop {
             let id = self.correlation();
             let request = api_versions::encode_request(version, id, client_id)
                 .map_err(|error| Failure::new(Unreachable::UnsupportedVersion, error))?;
-            self.write(&request).await?;
+            if let Err(failure) = self.write(&request).await {
+                // In TLS 1.3, the rejection of a client certificate follows the handshake.
+                return Err(self
+                    .read(id)
+                    .await
+                    .err()
+                    .filter(Failure::is_denial)
+                    .unwrap_or(failure));
+            }
             let frame = self.read(id).await?;
             match api_versions::decode_response(version, frame) {
                 Ok(api_versions::Answer::Versions(versions)) => {
@@ -124,6 +146,22 @@ impl Connection {
                 }
             }
         }
+    }
+
+    /// Sends a request at the highest common version, and waits for its response.
+    pub(crate) async fn call<Q: Request>(
+        &mut self,
+        client_id: &str,
+        request: &Q,
+    ) -> Result<Q::Response, Failure> {
+        let failed = |kind, what| Failure::new(kind, format!("{what} {}", Q::NAME));
+        let unsupported = || failed(Unreachable::UnsupportedVersion, "no common version of");
+        let version = self.versions.choose(Q::API).ok_or_else(unsupported)?;
+        let id = self.correlation();
+        let frame = encode_request(version, id, client_id, request).map_err(|_| unsupported())?;
+        self.write(&frame).await?;
+        decode_answer(Q::API, version, self.read(id).await?)
+            .map_err(|_| failed(Unreachable::Malformed, "cannot decode the response to"))
     }
 
     /// A fresh correlation id.
@@ -170,41 +208,4 @@ impl Connection {
             Err(failure) => failure,
         }
     }
-}
-
-/// Tries the addresses of the host in turn. Each gets an equal share of the remaining time.
-async fn connect(
-    resolver: &Resolver,
-    endpoint: &Endpoint,
-    deadline: Instant,
-) -> Result<Stream, Failure> {
-    let unresolved = |reason: String| {
-        let host = &endpoint.host;
-        Failure::new(Unreachable::TimedOut, format!("cannot resolve {host}: {reason}"))
-    };
-    let addresses = resolver.resolve(endpoint, deadline).await.map_err(unresolved)?;
-    let mut failure = unresolved("no addresses".to_owned());
-    let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
-    for (left, address) in (1..=count).rev().zip(addresses) {
-        let now = Instant::now();
-        let until = now + deadline.saturating_duration_since(now) / left;
-        match timeout_at(until, TcpStream::connect(address)).await {
-            Ok(Ok(tcp)) => return plaintext(tcp).map_err(|error| Failure::from_io(&error)),
-            Ok(Err(error)) => failure = refusal(address, &error),
-            Err(_) => {
-                failure =
-                    Failure::new(Unreachable::TimedOut, format!("{address}: connection timed out"));
-            }
-        }
-    }
-    Err(failure)
-}
-
-fn refusal(address: SocketAddr, error: &io::Error) -> Failure {
-    let kind = match error.kind() {
-        io::ErrorKind::ConnectionRefused => Unreachable::Refused,
-        io::ErrorKind::ConnectionReset | io::ErrorKind::ConnectionAborted => Unreachable::Reset,
-        _ => Unreachable::TimedOut,
-    };
-    Failure::new(kind, format!("{address}: {error}"))
 }

@@ -2,17 +2,27 @@
 
 use quorate_core::Endpoint;
 
-use crate::ClientError;
+use crate::{ClientError, SecurityProtocol};
 
 /// Secures outgoing connections. The default is PLAINTEXT. Cheap to clone.
+///
+/// The constructors for the other protocols need the cargo feature `security`.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Connector {}
+pub struct Connector {
+    pub(crate) protocol: SecurityProtocol,
+    #[cfg(feature = "security")]
+    pub(crate) outbound: Option<std::sync::Arc<crate::security::Outbound>>,
+}
 
 impl Connector {
     /// Creates a connector without encryption or authentication.
     pub fn plaintext() -> Connector {
         Connector::default()
+    }
+
+    /// The security protocol of the connections.
+    pub fn protocol(&self) -> SecurityProtocol {
+        self.protocol
     }
 }
 

@@ -23,6 +23,7 @@ use tracing::debug;
 
 use crate::connection::{Connection, Failure};
 use crate::connector::Connector;
+use crate::dial::Dialer;
 use crate::frame::Frame;
 use crate::peers::PeersConfig;
 use crate::resolver::Resolver;
@@ -162,9 +163,15 @@ impl Caller {
 
     /// Holds the connection meanwhile, so that a failure or a cancellation closes it.
     async fn exchange(&mut self, call: &Call) -> Result<ExtensionResponse, Failure> {
-        let mut connection = match self.link.take() {
-            Some((endpoint, connection)) if endpoint == call.endpoint => connection,
-            _ => self.connect(call).await?,
+        let mut link = self.link.take().filter(|(endpoint, _)| *endpoint == call.endpoint);
+        if let Some((_, connection)) = &mut link
+            && !self.dialer(call).renew(connection).await
+        {
+            link = None;
+        }
+        let mut connection = match link {
+            Some((_, connection)) => connection,
+            None => self.connect(call).await?,
         };
         let unsupported = |reason: String| Failure::new(Unreachable::UnsupportedVersion, reason);
         // This closes the connection too: the next one may reach a newer release at that address.
@@ -182,14 +189,23 @@ impl Caller {
 
     /// Connects at most once per reconnect backoff, until a request succeeds.
     async fn connect(&mut self, call: &Call) -> Result<Connection, Failure> {
-        let Settings { config, resolver, connector, .. } = &*self.settings;
         if let Some((_, at)) = self.retry_at.as_ref().filter(|(to, _)| *to == call.endpoint) {
             sleep_until(*at).await;
         }
-        let now = Instant::now();
-        self.retry_at = Some((call.endpoint.clone(), now + config.reconnect_backoff));
-        let (client_id, max_bytes) = (&config.client_id, config.response_max_bytes);
-        let deadline = now + config.request_timeout;
-        Connection::open(connector, resolver, &call.endpoint, client_id, max_bytes, deadline).await
+        let retry_at = Instant::now() + self.settings.config.reconnect_backoff;
+        self.retry_at = Some((call.endpoint.clone(), retry_at));
+        self.dialer(call).open().await
+    }
+
+    fn dialer<'a>(&'a self, call: &'a Call) -> Dialer<'a> {
+        let Settings { config, resolver, connector, .. } = &*self.settings;
+        Dialer {
+            connector,
+            resolver,
+            endpoint: &call.endpoint,
+            client_id: &config.client_id,
+            response_max_bytes: config.response_max_bytes,
+            deadline: Instant::now() + config.request_timeout,
+        }
     }
 }

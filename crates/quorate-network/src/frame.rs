@@ -239,8 +239,8 @@ pub(crate) fn with_size(mut parts: Vec<Bytes>) -> Result<Vec<Bytes>, String> {
     Ok(parts)
 }
 
-/// Writes all slices, as many as possible in one system call. Fails with `TimedOut` if nothing
-/// can be written for `stall_timeout`.
+/// Writes all slices, as many as possible in one system call, and flushes. Fails with `TimedOut`
+/// if nothing can be written for `stall_timeout`.
 pub(crate) async fn write_all<S: AsyncWrite + Unpin>(
     stream: &mut S,
     slices: &[Bytes],
@@ -281,7 +281,10 @@ pub(crate) async fn write_all<S: AsyncWrite + Unpin>(
             (index, offset) = (index + 1, 0);
         }
     }
-    Ok(())
+    match stall_timeout {
+        Some(limit) => tokio::time::timeout(limit, stream.flush()).await?,
+        None => stream.flush().await,
+    }
 }
 
 #[cfg(test)]

@@ -28,6 +28,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 ///   once that one has been idle for 3 seconds.
 ///
 /// When the reserve is full, the client that has waited longest is disconnected.
+///
+/// With TLS or SASL, these rules apply once a connection has authenticated. Until then it is one of
+/// at most half as many connections as the total limit allows, of which the oldest makes room.
 #[derive(Clone, Debug)]
 pub struct Limits(Arc<Shared>);
 
@@ -126,6 +129,24 @@ impl Limits {
         Ok((Admission { limits: self.clone(), id, is_in_reserve: exceeded.is_some() }, evicted))
     }
 
+    /// Registers a connection that must authenticate before it is [admitted](Limits::admit).
+    #[cfg(feature = "security")]
+    pub(crate) fn admit_pending(
+        &self,
+        listener: &ListenerName,
+        peer: SocketAddr,
+    ) -> Result<(PendingSlot, oneshot::Receiver<()>), Exceeded> {
+        let (address, (close, evicted)) = (peer.ip().to_canonical(), oneshot::channel());
+        let (id, victim) = self.table().open_pending(address, close)?;
+        if let Some(address) = victim
+            && self.0.limit_warnings.admit(IpAddr::from([0; 16]), Instant::now()).is_some()
+        {
+            warn!(%listener, %address, "too many unfinished handshakes; the oldest are closed");
+        }
+        let slot = PendingSlot { limits: self.clone(), address, id, has_evicted: victim.is_some() };
+        Ok((slot, evicted))
+    }
+
     fn warn_exceeded(&self, listener: &ListenerName, peer: SocketAddr, limit: Exceeded) {
         let key = if let Exceeded::Address(_) = limit { peer.ip() } else { IpAddr::from([0; 4]) };
         if self.0.limit_warnings.admit(key, Instant::now()).is_some() {
@@ -135,7 +156,9 @@ impl Limits {
 
     pub(crate) fn on_accept_failed(&self, listener: &ListenerName, error: &io::Error) {
         // The usual cause is a lack of file descriptors.
-        self.table().close_idlest(Instant::now());
+        if self.table().pending.evict().is_none() {
+            self.table().close_idlest(Instant::now());
+        }
         // No peer is at fault, so the unspecified address is the rate limit's key.
         if self.0.complaints.admit(IpAddr::from([0; 4]), Instant::now()).is_some() {
             warn!(%listener, %error, "cannot accept connections; check `ulimit -n`");
@@ -150,6 +173,23 @@ impl Limits {
             }
             None => debug!(%listener, %peer, "connection closed: {reason}"),
         }
+    }
+}
+
+/// The slot of a connection that has not authenticated, released on drop.
+#[cfg(feature = "security")]
+pub(crate) struct PendingSlot {
+    limits: Limits,
+    address: IpAddr,
+    id: u64,
+    /// Whether another connection was closed to make room.
+    pub(crate) has_evicted: bool,
+}
+
+#[cfg(feature = "security")]
+impl Drop for PendingSlot {
+    fn drop(&mut self) {
+        self.limits.table().pending.remove(self.address, self.id);
     }
 }
 

@@ -2,7 +2,11 @@
 //!
 //! A connection has one request in flight. The next request is read after the response has been
 //! written, which keeps responses in order. Invalid input closes only the connection that sent it.
-//! [`Limits`] bounds connections and memory.
+//! [`Limits`] bounds connections and memory. With TLS or SASL, a connection first passes through
+//! `login.rs`.
+
+#[cfg(feature = "security")]
+mod login;
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,28 +16,35 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::ids::ListenerName;
 use quorate_core::message::{AddVoterRequest, LogRange, Request, Response, Via};
+use quorate_rpc::ApiKey;
 use quorate_rpc::create_snapshot::{SnapshotAnswer, SnapshotWish};
 use quorate_rpc::server::{
-    Decoded, ServerContext, decode_request, decode_request_with_service, encode_response,
+    Decoded, RequestError, ServerContext, decode_request_with_service, encode_response,
     encode_snapshot_answer, is_forced,
 };
-use quorate_rpc::service::{ApiSpec, MAX_RAFT_REQUEST_BYTES};
+use quorate_rpc::service::{ApiSpec, Features, MAX_RAFT_REQUEST_BYTES};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
+use crate::SecurityProtocol;
+use crate::admission::Exceeded;
+use crate::caller::{Caller, ListenerSecurity};
 use crate::clock::now_ms;
 use crate::frame::{Budget, Frame, FrameError, FrameReader, OWN_BUFFER, with_size, write_all};
 use crate::limits::{Admission, Limits};
 use crate::route::ServiceRoute;
-use crate::stream::{Stream, plaintext};
+use crate::stream::{Stream, configure};
 
 /// How long the listener rests when the system has no socket to give.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// All brokers connect to a new leader at once. A full backlog would delay voters by a second.
 const BACKLOG: i32 = 4096;
+/// A listener replaces at most this many unfinished handshakes, and then pauses. During a flood,
+/// that leaves each handshake time to finish, and the Raft thread time for its other work.
+const EVICTIONS_PER_PAUSE: (u32, Duration) = (16, Duration::from_millis(3));
 
 /// The settings of a listener.
 #[derive(Clone, Debug)]
@@ -137,6 +148,25 @@ impl Listener {
         snapshots: mpsc::Sender<SnapshotWanted>,
         service: Option<ServiceRoute>,
     ) -> io::Result<Listener> {
+        let security = ListenerSecurity::default();
+        Listener::bind_with_security(config, limits, context, inbox, snapshots, service, security)
+            .await
+    }
+
+    /// Like [`bind_with_service`](Listener::bind_with_service), but serves only the clients that
+    /// `security` authenticates.
+    ///
+    /// # Errors
+    /// As [`bind`](Listener::bind).
+    pub async fn bind_with_security(
+        config: ListenerConfig,
+        limits: Limits,
+        context: watch::Receiver<ServerContext>,
+        inbox: mpsc::Sender<Incoming>,
+        snapshots: mpsc::Sender<SnapshotWanted>,
+        service: Option<ServiceRoute>,
+        security: ListenerSecurity,
+    ) -> io::Result<Listener> {
         let socket = bind(&config.host, config.port).await.map_err(|error| {
             let ListenerConfig { name, host, port, .. } = &config;
             io::Error::new(
@@ -146,10 +176,14 @@ impl Listener {
         })?;
         socket2::SockRef::from(&socket).listen(BACKLOG)?;
         let address = socket.local_addr()?;
-        info!(listener = %config.name, %address, "listening");
+        info!(listener = %config.name, %address, protocol = %security.protocol, "listening");
+        let mut apis = service.as_ref().map_or_else(Vec::new, |route| route.apis.to_vec());
+        if security.protocol.has_sasl() {
+            apis.extend([ApiKey::SaslHandshake, ApiKey::SaslAuthenticate].map(ApiSpec::new));
+        }
         let task = tokio::spawn(accept(
             socket,
-            Server { config, limits, context, inbox, snapshots, service },
+            Server { config, limits, context, inbox, snapshots, service, security, apis },
         ));
         Ok(Listener { address, task })
     }
@@ -209,6 +243,9 @@ struct Server {
     inbox: mpsc::Sender<Incoming>,
     snapshots: mpsc::Sender<SnapshotWanted>,
     service: Option<ServiceRoute>,
+    security: ListenerSecurity,
+    /// The APIs that ApiVersions lists besides those of the Raft layer.
+    apis: Vec<ApiSpec>,
 }
 
 /// The service API of a request, or `None` for a request to the replica.
@@ -218,25 +255,26 @@ async fn accept(socket: TcpListener, server: Server) {
     let server = Arc::new(server);
     // Dropped with this task, and the connections with it.
     let mut connections = JoinSet::new();
+    let mut evictions = 0;
     loop {
         tokio::select! {
             accepted = socket.accept() => match accepted {
-                Ok((tcp, peer)) => {
-                    let server = server.clone();
-                    match server.limits.admit(&server.config.name, peer) {
-                        Ok((admission, evicted)) => {
-                            let is_in_reserve = admission.is_in_reserve;
-                            connections.spawn(server.serve(tcp, peer, admission, evicted));
-                            if is_in_reserve {
-                                // Let an evicted connection release its descriptor first.
-                                tokio::task::yield_now().await;
-                            }
-                        }
-                        Err(limit) => {
-                            server.limits.complain(&server.config.name, peer, &limit.to_string());
+                Ok((tcp, peer)) => match server.start(tcp, peer, &mut connections) {
+                    Ok(false) => {}
+                    Ok(true) if server.security.protocol == SecurityProtocol::Plaintext => {
+                        // Let an evicted connection release its descriptor first.
+                        tokio::task::yield_now().await;
+                    }
+                    Ok(true) => {
+                        evictions = (evictions + 1) % EVICTIONS_PER_PAUSE.0;
+                        if evictions == 0 {
+                            tokio::time::sleep(EVICTIONS_PER_PAUSE.1).await;
                         }
                     }
-                }
+                    Err(limit) => {
+                        server.limits.complain(&server.config.name, peer, &limit.to_string());
+                    }
+                },
                 Err(error) => {
                     server.limits.on_accept_failed(&server.config.name, &error);
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -248,18 +286,45 @@ async fn accept(socket: TcpListener, server: Server) {
 }
 
 impl Server {
-    async fn serve(
-        self: Arc<Self>,
+    /// Spawns the task of a new connection. Returns whether it may have evicted another one.
+    fn start(
+        self: &Arc<Self>,
         tcp: TcpStream,
         peer: SocketAddr,
+        connections: &mut JoinSet<()>,
+    ) -> Result<bool, Exceeded> {
+        if let Err(error) = configure(&tcp) {
+            debug!(listener = %self.config.name, %peer, %error, "cannot set socket options");
+            return Ok(false);
+        }
+        #[cfg(feature = "security")]
+        if let Some(inbound) = self.security.inbound.clone() {
+            let (slot, evicted) = self.limits.admit_pending(&self.config.name, peer)?;
+            let has_evicted = slot.has_evicted;
+            connections.spawn(self.clone().serve_secure(inbound, tcp, peer, slot, evicted));
+            return Ok(has_evicted);
+        }
+        let (admission, evicted) = self.limits.admit(&self.config.name, peer)?;
+        let is_in_reserve = admission.is_in_reserve;
+        let (stream, reader) = (Stream::Plain(tcp), FrameReader::default());
+        let caller = Caller::anonymous(peer);
+        connections.spawn(self.clone().serve(stream, reader, caller, admission, evicted));
+        Ok(is_in_reserve)
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        stream: Stream,
+        reader: FrameReader,
+        mut caller: Caller,
         admission: Admission,
         evicted: oneshot::Receiver<()>,
     ) {
-        let name = &self.config.name;
+        let (name, peer) = (&self.config.name, caller.peer);
         let result = tokio::select! {
             biased;
             _ = evicted => Ok("its slot was needed for another connection"),
-            result = self.converse(tcp, peer, &admission) => result,
+            result = self.converse(stream, reader, &mut caller, &admission) => result,
         };
         match result {
             Ok(reason) => debug!(listener = %name, %peer, reason, "connection ended"),
@@ -270,15 +335,17 @@ impl Server {
     /// Serves one connection to its end. `Ok` is an ordinary end, `Err` one to warn about.
     async fn converse(
         &self,
-        tcp: TcpStream,
-        peer: SocketAddr,
+        mut stream: Stream,
+        mut reader: FrameReader,
+        caller: &mut Caller,
         admission: &Admission,
     ) -> Result<&'static str, String> {
-        let Ok(mut stream) = plaintext(tcp) else { return Ok("cannot set socket options") };
-        let mut reader = FrameReader::default();
+        let peer = caller.peer;
         let mut known = false;
         loop {
-            let idle = if known { self.config.idle } else { self.config.patience };
+            // A client that has authenticated may keep its connection for later.
+            let is_trusted = known || self.security.protocol != SecurityProtocol::Plaintext;
+            let idle = if is_trusted { self.config.idle } else { self.config.patience };
             match timeout(idle, reader.wait(&mut stream)).await {
                 Ok(Ok(())) => admission.set_busy(true),
                 Ok(Err(_)) => return Ok("the peer closed it"),
@@ -303,13 +370,24 @@ impl Server {
                     None => return Ok("the peer closed it"),
                 }
             }
+            #[cfg(feature = "security")]
+            if let Some(session) = caller.session {
+                if session.is_renewed_by(&frame.bytes) {
+                    Box::pin(self.renew(&mut stream, &mut reader, caller, frame.bytes)).await?;
+                    known = true;
+                    admission.set_busy(false);
+                    continue;
+                } else if session.has_expired() {
+                    return Err(format!("the SASL session of {} has expired", caller.principal));
+                }
+            }
             let (slices, budget) = match destination {
-                None => match self.call_replica(&mut reader, &mut stream, frame, peer).await? {
+                None => match self.call_replica(&mut reader, &mut stream, frame, caller).await? {
                     Some(slices) => (slices, self.limits.responses()),
                     None => return Ok(NO_ANSWER),
                 },
                 Some((route, spec)) => {
-                    let call = route.call(spec, frame, &self.config.name, peer);
+                    let call = route.call(spec, frame, &self.config.name, caller);
                     let response = while_connected(&mut reader, &mut stream, call).await;
                     let response = response.transpose().map_err(|error| error.to_string())?;
                     let Some(response) = response.flatten() else { return Ok(NO_ANSWER) };
@@ -349,16 +427,17 @@ impl Server {
         reader: &mut FrameReader,
         stream: &mut Stream,
         frame: Frame,
-        peer: SocketAddr,
+        caller: &Caller,
     ) -> Result<Option<Vec<Bytes>>, String> {
+        let peer = caller.peer;
         if let Some(route) = &self.service
             && let Some(api) = quorate_rpc::extension::api_of(&frame.bytes)
         {
-            let client = route.context(&self.config.name, peer);
+            let client = route.context(&self.config.name, caller);
             let call = route.call_extension(api, frame, &client, &self.context);
             return while_connected(reader, stream, call).await.unwrap_or(Ok(None));
         }
-        let encoded = match self.decode(frame, peer)? {
+        let encoded = match self.decode(frame, caller)? {
             Decoded::Answer(slices) => Ok(slices),
             Decoded::Request(request, format) => {
                 let (reply, response) = oneshot::channel();
@@ -380,28 +459,37 @@ impl Server {
         encoded.map(Some).map_err(|error| error.to_string())
     }
 
-    fn decode(&self, frame: Frame, peer: SocketAddr) -> Result<Decoded, String> {
-        let (bytes, context) = (frame.bytes.clone(), self.context.borrow());
-        let decoded = match &self.service {
-            Some(route) => {
-                let denial = route.denial(&frame, &self.config.name, peer);
-                if let Some(response) = denial.map_err(|error| error.to_string())? {
-                    return Ok(Decoded::Answer(response));
-                }
-                decode_request_with_service(bytes, &context, &route.apis, &route.features.borrow())
+    fn decode(&self, frame: Frame, caller: &Caller) -> Result<Decoded, String> {
+        if let Some(route) = &self.service {
+            let denial = route.denial(&frame, &self.config.name, caller);
+            if let Some(response) = denial.map_err(|error| error.to_string())? {
+                return Ok(Decoded::Answer(response));
             }
-            None => decode_request(bytes, &context),
-        };
-        let decoded = decoded.map_err(|error| error.to_string())?;
+        }
+        let decoded =
+            self.decode_allowed(frame.bytes.clone()).map_err(|error| error.to_string())?;
         if let Decoded::Request(
             Request::AddVoter(AddVoterRequest { voter, .. }) | Request::RemoveVoter(voter),
             format,
         ) = &decoded
             && is_forced(frame.bytes.clone())
         {
-            warn!(%peer, %voter, "{} was requested with --force", format.api.name());
+            let Caller { peer, principal, .. } = caller;
+            warn!(%peer, %principal, %voter, "{} was requested with --force", format.api.name());
         }
         Ok(decoded)
+    }
+
+    fn decode_allowed(&self, bytes: Bytes) -> Result<Decoded, RequestError> {
+        let context = self.context.borrow();
+        let features = self.service.as_ref().map(|route| route.features.borrow());
+        let none = Features::default();
+        decode_request_with_service(
+            bytes,
+            &context,
+            &self.apis,
+            features.as_deref().unwrap_or(&none),
+        )
     }
 
     /// Writes a response. Returns `false` if the client has disconnected.

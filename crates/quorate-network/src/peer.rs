@@ -17,7 +17,8 @@ use tracing::{debug, info, warn};
 use crate::clock::now_ms;
 use crate::connection::{Connection, Failure};
 use crate::connector::Connector;
-use crate::peers::{PeerEvent, PeersConfig};
+use crate::dial::Dialer;
+use crate::peers::{Denials, PeerEvent, PeersConfig};
 use crate::resolver::Resolver;
 use crate::transfer::Transfer;
 
@@ -50,6 +51,7 @@ pub(crate) struct Peer {
     newest: Newest,
     resolver: Resolver,
     connector: Connector,
+    denials: Denials,
     progress: watch::Sender<Option<CorrelationId>>,
     transfer: Transfer,
     /// The number of the last request that was begun.
@@ -60,6 +62,7 @@ pub(crate) struct Peer {
     trouble: Option<Trouble>,
     warned: Option<Instant>,
     warned_slow: Option<Instant>,
+    warned_denied: Option<Instant>,
     chance: u64,
 }
 
@@ -107,6 +110,7 @@ impl Peer {
         newest: Newest,
         resolver: Resolver,
         connector: Connector,
+        denials: Denials,
         progress: watch::Sender<Option<CorrelationId>>,
     ) -> Peer {
         // Only to spread reconnects: a number that differs between processes and peers.
@@ -115,6 +119,7 @@ impl Peer {
             to,
             resolver,
             connector,
+            denials,
             progress,
             transfer: Transfer::new(config.request_timeout),
             config,
@@ -126,6 +131,7 @@ impl Peer {
             trouble: None,
             warned: None,
             warned_slow: None,
+            warned_denied: None,
             chance,
         }
     }
@@ -191,24 +197,32 @@ impl Peer {
         let endpoint = &outgoing.endpoint;
         self.link.take_if(|link| link.endpoint != *endpoint);
         self.trouble.take_if(|trouble| trouble.endpoint != *endpoint);
+        let (config, connector, resolver) =
+            (self.config.clone(), self.connector.clone(), self.resolver.clone());
+        let (client_id, response_max_bytes) = (&config.client_id, config.response_max_bytes);
+        let dialer = Dialer {
+            connector: &connector,
+            resolver: &resolver,
+            endpoint,
+            client_id,
+            response_max_bytes,
+            deadline,
+        };
+        if let Some(link) = &mut self.link
+            && !dialer.renew(&mut link.connection).await
+        {
+            self.link = None;
+        }
         if self.link.is_none() {
             if let Some(trouble) = &self.trouble
                 && Instant::now() < trouble.retry_at
             {
                 return End::Answered(Err(trouble.last));
             }
-            let open = Connection::open(
-                &self.connector,
-                &self.resolver,
-                endpoint,
-                &self.config.client_id,
-                self.config.response_max_bytes,
-                deadline,
-            );
             // A newer request to the same endpoint would need this very connection.
             let connection = tokio::select! {
                 biased;
-                opened = open => match opened {
+                opened = dialer.open() => match opened {
                     Ok(connection) => connection,
                     Err(failure) => return End::Failed(failure),
                 },
@@ -216,7 +230,12 @@ impl Peer {
             };
             self.link = Some(Link { endpoint: endpoint.clone(), connection, proven: false });
         }
-        self.exchange(outgoing, deadline).await
+        match (self.exchange(outgoing, deadline).await, &self.link) {
+            (End::Failed(failure), Some(link)) if !link.proven => {
+                End::Failed(dialer.diagnose(&link.connection, failure).await)
+            }
+            (end, _) => end,
+        }
     }
 
     async fn exchange(&mut self, outgoing: &Outgoing, deadline: Instant) -> End {
@@ -286,6 +305,7 @@ impl Peer {
         }
         link.proven = true;
         if let Some(trouble) = self.trouble.take() {
+            self.denials.clear(self.to);
             let after = trouble.since.elapsed();
             info!(peer = %self.to, endpoint = %outgoing.endpoint, ?after, "peer is reachable again");
         }
@@ -329,7 +349,12 @@ impl Peer {
         let percent = 80 + u32::try_from(self.chance % 41).unwrap_or(0);
         trouble.retry_at = now + trouble.backoff * percent / 100;
         let unreachable_for = trouble.since.elapsed();
-        if may_warn(&mut self.warned) {
+        if failure.is_denial() {
+            self.denials.record(self.to, format!("{endpoint}: {failure}"));
+            if may_warn(&mut self.warned_denied) {
+                warn!(peer = %self.to, %endpoint, reason = %failure, "cannot authenticate with peer");
+            }
+        } else if may_warn(&mut self.warned) {
             warn!(
                 peer = %self.to, %endpoint, reason = %failure, ?unreachable_for,
                 "cannot reach peer",

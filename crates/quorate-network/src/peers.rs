@@ -4,10 +4,10 @@
 //! the same destination replaces it. The core decides when to retry; this module limits the rate of
 //! reconnects.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use quorate_core::ids::NodeId;
 use quorate_core::io::{CorrelationId, Destination};
@@ -105,6 +105,7 @@ pub struct Peers {
     slots: HashMap<NodeId, Slot>,
     resolver: Resolver,
     connector: Connector,
+    denials: Denials,
     progress: watch::Sender<Option<CorrelationId>>,
     sends: u64,
 }
@@ -114,6 +115,32 @@ struct Slot {
     newest: watch::Sender<Option<Outgoing>>,
     last_used: u64,
     task: JoinHandle<()>,
+}
+
+/// The latest authentication failure of each destination.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Denials(Arc<Mutex<BTreeMap<NodeId, (Instant, String)>>>);
+
+impl Denials {
+    /// A replica stops contacting a peer when its role changes, so old failures are forgotten.
+    const LIFETIME: Duration = Duration::from_secs(30);
+
+    pub(crate) fn record(&self, peer: NodeId, reason: String) {
+        let mut recent = self.recent();
+        if recent.len() < MAX_PEERS {
+            recent.insert(peer, (Instant::now(), reason));
+        }
+    }
+
+    pub(crate) fn clear(&self, peer: NodeId) {
+        self.recent().remove(&peer);
+    }
+
+    fn recent(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, String)>> {
+        let mut denials = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        denials.retain(|_, (at, _)| at.elapsed() < Denials::LIFETIME);
+        denials
+    }
 }
 
 impl Peers {
@@ -143,6 +170,7 @@ impl Peers {
             slots: HashMap::new(),
             resolver,
             connector,
+            denials: Denials::default(),
             progress: watch::Sender::new(None),
             sends: 0,
         };
@@ -153,6 +181,12 @@ impl Peers {
     /// time that more has arrived. Pass it to [`quorate_core::Replica::on_fetch_progress`].
     pub fn fetch_progress(&self) -> watch::Receiver<Option<CorrelationId>> {
         self.progress.subscribe()
+    }
+
+    /// Lists the destinations with which TLS or SASL has failed recently and not succeeded since,
+    /// each with its endpoint, the cause and the next step.
+    pub fn authentication_failures(&self) -> Vec<(NodeId, String)> {
+        self.denials.recent().iter().map(|(id, (_, reason))| (*id, reason.clone())).collect()
     }
 
     /// Sends a request, replacing any unfinished request to the same destination. Returns
@@ -175,6 +209,7 @@ impl Peers {
                     receiver,
                     self.resolver.clone(),
                     self.connector.clone(),
+                    self.denials.clone(),
                     self.progress.clone(),
                 );
                 let task = tokio::spawn(peer.run());

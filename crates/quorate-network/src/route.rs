@@ -4,7 +4,6 @@
 //! buffers that Vote and Fetch need.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -15,6 +14,7 @@ use quorate_rpc::server::{RequestError, encode_rejection};
 use quorate_rpc::service::{ApiSpec, Authorizer, Features, RequestContext, ServiceRequest};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
+use crate::caller::Caller;
 use crate::frame::{Budget, Frame};
 use crate::limits::Limits;
 
@@ -72,10 +72,10 @@ impl ServiceRoute {
         &self,
         frame: &Frame,
         listener: &ListenerName,
-        peer: SocketAddr,
+        caller: &Caller,
     ) -> Result<Option<Vec<Bytes>>, RequestError> {
         let Some(authorizer) = &self.authorizer else { return Ok(None) };
-        let request = ServiceRequest::parse(frame.bytes.clone(), self.context(listener, peer))?;
+        let request = ServiceRequest::parse(frame.bytes.clone(), self.context(listener, caller))?;
         if request.api() == ApiKey::ApiVersions {
             return Ok(None);
         }
@@ -83,9 +83,13 @@ impl ServiceRoute {
         error.map(|error| encode_rejection(request.response_format(), error)).transpose()
     }
 
-    pub(crate) fn context(&self, listener: &ListenerName, peer: SocketAddr) -> RequestContext {
+    pub(crate) fn context(&self, listener: &ListenerName, caller: &Caller) -> RequestContext {
         let arrival = quorate_core::Instant::from_start(self.clock.elapsed());
-        RequestContext::anonymous(listener.clone(), peer.ip().to_canonical(), arrival)
+        let address = caller.peer.ip().to_canonical();
+        let mut context = RequestContext::anonymous(listener.clone(), address, arrival);
+        context.principal = caller.principal.clone();
+        context.is_token_authenticated = caller.is_token_authenticated;
+        context
     }
 
     pub(crate) fn find(&self, key: i16) -> Option<&ApiSpec> {
@@ -98,9 +102,9 @@ impl ServiceRoute {
         spec: &ApiSpec,
         frame: Frame,
         listener: &ListenerName,
-        peer: SocketAddr,
+        caller: &Caller,
     ) -> Result<Option<Bytes>, RequestError> {
-        let context = self.context(listener, peer);
+        let context = self.context(listener, caller);
         let mut request = ServiceRequest::parse(frame.bytes, context)?;
         let _client = request.track_client();
         let version = request.version();

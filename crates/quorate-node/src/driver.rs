@@ -259,7 +259,10 @@ impl DriverThread {
         for (to, id, request) in actions.requests.drain(..) {
             self.peers.send(&to, id, request);
         }
-        for (reply, response, records) in actions.responses.drain(..) {
+        for (reply, response, mut records) in actions.responses.drain(..) {
+            if let quorate_core::message::Response::DescribeReplica(view) = &response {
+                crate::security::add_alarm(&mut records, view.key.id, &self.peers);
+            }
             reply.send(response, records);
         }
         self.service.dispatch(actions);

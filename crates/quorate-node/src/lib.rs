@@ -12,6 +12,9 @@
 //! To also serve requests on the node's listeners, implement [`service::Service`] and start it with
 //! [`Node::builder`].
 //!
+//! With the cargo feature `security`, [`NodeBuilder::listener_security`] and
+//! [`NodeBuilder::connector`] add TLS and SASL.
+//!
 //! A node has its own threads: one for the replica and all sockets, one that writes the log, one
 //! that reads from disk, one for snapshots, and one for the state machine. They log through
 //! `tracing`, so install a subscriber that does not block. The library does not raise the limit on
@@ -49,6 +52,8 @@ pub use quorate_driver::{
     CommittedBatch, Directory, LeaderToken, Leadership, NotAppended, OpenError, Outcome, Retention,
     SnapshotReader, SnapshotRecords, StateMachine, conformance, random_directory_id, service,
 };
-pub use quorate_network::{Connector, Resolver};
+pub use quorate_network::{Connector, ListenerSecurity, Resolver, SecurityProtocol};
+#[cfg(feature = "security")]
+pub use quorate_network::{SecurityError, Settings, sasl};
 pub use quorate_rpc::ApiKey;
 pub use quorate_storage::StorageError;

@@ -192,6 +192,7 @@ impl<F: FileSystem> NodeBuilder<F> {
             }));
         }
         config.prepare()?;
+        security.check(&config.listeners)?;
         let (commands, inbox) = mpsc::channel(config.max_waiting_proposals);
         let (leadership, leadership_view) = watch::channel(Leadership::default());
         let (channels, calls, applied) = LinkChannels::new();
@@ -290,13 +291,14 @@ async fn build<F: FileSystem>(
     let host = ServiceHost::new(service, host_config);
     let mut listeners = Vec::new();
     for listener in &config.listeners {
-        let bound = Listener::bind_with_service(
+        let bound = Listener::bind_with_security(
             listener.clone(),
             config.limits.clone(),
             context_view.clone(),
             requests_in.clone(),
             wishes_in.clone(),
             Some(route.clone()),
+            security.of(&listener.name),
         )
         .await;
         listeners.push(bound.map_err(|source| StartError::Listen {

@@ -3,10 +3,22 @@
 //! The driver encodes the field and passes it beside the response, like the records of a Fetch.
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::alarms::Alarm;
+use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::{Epoch, NodeId};
 use quorate_wire::Message;
 use quorate_wire::message::{DescribedAlarm, DescribedLeader, ReplicaDiagnostics};
+
+/// Adds an alarm to the result of [`encode`]. Does nothing if the message is too long.
+pub fn add_alarm(encoded: &mut Bytes, kind: AlarmKind, node: NodeId, message: String) {
+    let Ok(mut diagnostics) = ReplicaDiagnostics::decode(0, &mut encoded.clone()) else { return };
+    let mut alarm = DescribedAlarm::default();
+    (alarm.code, alarm.node_id, alarm.message) = (kind.code().to_owned(), node.0, message);
+    diagnostics.alarms.push(alarm);
+    let mut bytes = BytesMut::new();
+    if diagnostics.encode(0, &mut bytes).is_ok() {
+        *encoded = bytes.freeze();
+    }
+}
 
 /// Encodes the payload that [`encode_response`](crate::server::encode_response) adds to a
 /// DescribeReplica response. Returns `None` if a message is too long for the wire format.

@@ -13,6 +13,7 @@ pub mod create_snapshot;
 pub mod diagnostics;
 pub mod extension;
 pub mod records;
+pub mod sasl;
 pub mod server;
 pub mod service;
 pub mod update_features;

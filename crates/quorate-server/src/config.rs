@@ -14,6 +14,7 @@ mod properties;
 mod providers;
 mod quorum;
 pub(crate) mod report;
+pub(crate) mod security;
 #[cfg(test)]
 mod tests;
 
@@ -155,7 +156,8 @@ impl Config {
         })
     }
 
-    /// Rejects a configuration that Quorate can format but cannot run.
+    /// Rejects a configuration that Quorate can format but cannot run. The key stores and
+    /// SASL settings are checked by [`Config::check`] and at startup.
     pub fn check_can_run(&self) -> Result<(), Error> {
         self.problems().into_iter().next().map_or(Ok(()), Err)
     }

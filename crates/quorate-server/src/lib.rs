@@ -24,10 +24,12 @@ mod workload;
 
 pub use config::listeners::split_host_port;
 pub use config::report::Setting;
+pub use config::security::load_connector;
 pub use config::{Config, keys};
 pub use error::{Error, ErrorKind};
 pub use quorate_controller::Loggers;
 pub use quorate_controller::Statistics;
+pub use quorate_network::Connector;
 pub use server::Server;
 pub use workload::Workload;
 pub use workload::drive::RunningWorkload;

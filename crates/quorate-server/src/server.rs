@@ -1,6 +1,6 @@
 //! Assembles the Raft node and the controller.
 
-use quorate_controller::{Controller, Loggers, Statistics};
+use quorate_controller::{Controller, CredentialView, Loggers, Statistics};
 use quorate_core::{Epoch, NodeId};
 use quorate_node::{Directory, Node, OpenError, StartError};
 use quorate_storage::StorageError;
@@ -37,6 +37,9 @@ impl Server {
     ) -> Result<Server, Error> {
         config.check_can_run()?;
         config.directory_problems(&disk).into_iter().next().map_or(Ok(()), Err)?;
+        let credentials = CredentialView::default();
+        let listeners = config.listener_security(&credentials).collect::<Result<Vec<_>, _>>()?;
+        let connector = config.connector()?;
         let limits = connections::limits(config)?;
         let max_connections = limits.max_connections();
         let directory = Directory::open(disk, config.storage_options())
@@ -57,6 +60,9 @@ impl Server {
         );
 
         let mut controller = controller(config, &directory)?;
+        if listeners.iter().any(|(_, security)| security.protocol().has_sasl()) {
+            controller.publish_credentials(credentials);
+        }
         if let Some(loggers) = loggers {
             controller.set_loggers(loggers);
         }
@@ -69,7 +75,11 @@ impl Server {
             sender.send_replace(statistics.clone());
         });
 
-        let node = Node::builder(directory, node_config)
+        let mut builder = Node::builder(directory, node_config).connector(connector);
+        for (name, security) in listeners {
+            builder = builder.listener_security(name, security);
+        }
+        let node = builder
             .scrub(config.storage.scrub_bytes_per_second.into(), config.storage.scrub_interval)
             .start_service(controller);
         let node = node.map_err(start_error)?;

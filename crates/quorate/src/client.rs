@@ -1,17 +1,46 @@
 //! Connects `--bootstrap-controller` and stderr to the admin library.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_admin::{Admin, Endpoint, Progress};
-use quorate_server::split_host_port;
+use quorate_admin::{Admin, Connector, Endpoint, Progress};
+use quorate_server::{load_connector, split_host_port};
 
 use crate::failure::Failure;
 use crate::terminal::note;
 
+// How a command authenticates. A doc comment would replace each command's description.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Security {
+    /// Kafka client properties with security.protocol and the TLS and SASL settings.
+    #[arg(long, global = true, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+}
+
+impl Security {
+    /// Loads the file and its stores, and prints their warnings on stderr.
+    pub(crate) fn connector(&self) -> Result<Connector, Failure> {
+        let Some(file) = &self.command_config else { return Ok(Connector::plaintext()) };
+        let connector = load_connector(file)?;
+        connector.warnings().iter().for_each(|warning| note(&format!("warning: {warning}")));
+        Ok(connector)
+    }
+}
+
+/// The controllers that a command contacts first, and how it authenticates.
+#[derive(Clone, Copy)]
+pub(crate) struct Bootstrap<'a> {
+    pub(crate) controllers: &'a [String],
+    pub(crate) security: &'a Security,
+}
+
 /// Creates a client that reports its progress on stderr.
-pub(crate) fn admin(bootstrap: &[String], timeout_s: u64) -> Result<Admin, Failure> {
-    let bootstrap: Result<Vec<_>, _> = bootstrap.iter().map(|entry| endpoint(entry)).collect();
-    let admin = Admin::new(bootstrap?).with_timeout(Duration::from_secs(timeout_s));
+pub(crate) fn admin(bootstrap: Bootstrap<'_>, timeout_s: u64) -> Result<Admin, Failure> {
+    let endpoints: Result<Vec<_>, _> =
+        bootstrap.controllers.iter().map(|entry| endpoint(entry)).collect();
+    let admin = Admin::new(endpoints?)
+        .with_connector(bootstrap.security.connector()?)
+        .with_timeout(Duration::from_secs(timeout_s));
     Ok(admin.with_progress(move |progress| match progress {
         Progress::Waiting(why) => note(&format!("waiting up to {timeout_s} s: {why}")),
         Progress::Voters(voters) => note(&format!("the voters are {voters}")),

@@ -101,7 +101,7 @@ impl Registrar {
             name: name.as_str().to_owned(),
             host: endpoint.host.to_string(),
             port: endpoint.port,
-            security_protocol: PLAINTEXT,
+            security_protocol: *turn.config.security_protocols.get(name).unwrap_or(&PLAINTEXT),
             ..Default::default()
         });
         let features = supported(turn.config).map(|(name, range)| RegisteredFeature {

@@ -84,6 +84,9 @@ fn describe_answer(answer: &VoterAnswer) -> String {
             Unreachable::Reset => "connection reset".to_owned(),
             Unreachable::TimedOut => "timed out".to_owned(),
             Unreachable::UnsupportedVersion => "does not support this version of Vote".to_owned(),
+            Unreachable::TopLevel(quorate_rpc::sasl::SASL_AUTHENTICATION_FAILED) => {
+                "authentication failed".to_owned()
+            }
             Unreachable::TopLevel(error) => format!("rejected with {error}"),
             Unreachable::Malformed => "malformed response".to_owned(),
         },

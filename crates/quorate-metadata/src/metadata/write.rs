@@ -37,6 +37,8 @@ impl Metadata {
                 let old = self.encoded.set(key, value.as_ref());
                 if let Key::Acl(_) = key {
                     self.summary.acls.replace(old.as_ref(), value.as_ref());
+                } else if let Key::Scram { .. } | Key::Token(_) = key {
+                    Arc::make_mut(&mut self.summary.cluster).credentials.0.set(key, value.as_ref());
                 }
                 *value = old;
             }

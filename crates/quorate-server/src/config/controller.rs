@@ -13,6 +13,8 @@ impl Config {
     pub(crate) fn controller_config(&self, cluster_id: &str) -> Result<ControllerConfig, Error> {
         let mut config = ControllerConfig::new(self.node, cluster_id, self.listeners.endpoints());
         config.static_voters = self.static_voters.iter().map(|(id, _)| *id).collect();
+        let protocols = self.listeners.protocols.iter();
+        config.security_protocols = protocols.map(|(name, p)| (name.clone(), p.code())).collect();
         self.apply(&mut config).into_iter().next().map_or(Ok(config), Err)
     }
 
@@ -29,6 +31,7 @@ impl Config {
             let honoured = keys::TABLE.get(&**key).is_some_and(|k| k.support == Support::Honoured);
             // An earlier version may have used a variable as the name of a directory.
             if honoured
+                && !keys::is_security(key)
                 && !directories::KEYS.contains(&&**key)
                 && let Err(error) = properties.check_resolved(key)
             {

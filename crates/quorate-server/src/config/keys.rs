@@ -83,12 +83,24 @@ pub fn is_secret(key: &str) -> bool {
     WORDS.iter().any(|word| key.contains(word))
 }
 
-/// Finds the row of a key, skipping a listener name and a SASL mechanism in front of it.
-pub(super) fn find(key: &str) -> Option<&'static Key> {
+/// Returns whether the key has an effect only on a listener with TLS or SASL.
+pub(super) fn is_security(key: &str) -> bool {
+    const STARTS: [&str; 4] = ["ssl.", "sasl.", "connections.max.reauth.", "connection.failed."];
+    STARTS.iter().any(|start| base_name(key).is_some_and(|name| name.starts_with(start)))
+}
+
+/// Returns a known key without the listener name and the SASL mechanism in front of it.
+pub(super) fn base_name(key: &str) -> Option<&'static str> {
+    let known = |name| TABLE.get_key_value(name).map(|(name, _)| *name);
     match key.strip_prefix(LISTENER_PREFIX) {
-        Some(rest) => rest.match_indices('.').find_map(|(at, _)| TABLE.get(&rest[at + 1..])),
-        None => TABLE.get(key),
+        Some(rest) => rest.match_indices('.').find_map(|(at, _)| known(&rest[at + 1..])),
+        None => known(key),
     }
+}
+
+/// Finds the row of a key, with or without its prefixes.
+pub(super) fn find(key: &str) -> Option<&'static Key> {
+    TABLE.get(base_name(key)?)
 }
 
 /// Returns the key that sets `key` for one listener.
@@ -105,7 +117,8 @@ pub(super) fn support(key: &str, listeners: &[ListenerName]) -> Support {
         else {
             return Support::Irrelevant;
         };
-        let applies = PER_LISTENER.iter().any(|base| key == for_listener(name, base));
+        let applies =
+            is_security(key) || PER_LISTENER.iter().any(|base| key == for_listener(name, base));
         if support == Support::Honoured && !applies { Support::Unknown } else { support }
     } else if key.starts_with("config.providers.") {
         Support::Honoured

@@ -1,14 +1,13 @@
 //! `listeners`, `advertised.listeners`, `controller.listener.names` and
 //! `listener.security.protocol.map`.
 //!
-//! Names are compared in upper case. Only PLAINTEXT is spoken so far: `Config::check_can_run` says
-//! so.
+//! Names are compared in upper case.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use quorate_core::{Endpoint, Endpoints, ListenerName};
+use quorate_network::SecurityProtocol as Protocol;
 
 use super::host_name;
 use super::properties::Properties;
@@ -26,38 +25,6 @@ pub(crate) struct Listener {
     pub(crate) host: String,
     /// The port; 0 for any free one.
     pub(crate) port: u16,
-}
-
-/// The security protocol of a listener.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Protocol {
-    Plaintext,
-    Ssl,
-    SaslPlaintext,
-    SaslSsl,
-}
-
-impl Protocol {
-    fn parse(name: &str) -> Option<Protocol> {
-        match name.to_uppercase().as_str() {
-            "PLAINTEXT" => Some(Protocol::Plaintext),
-            "SSL" => Some(Protocol::Ssl),
-            "SASL_PLAINTEXT" => Some(Protocol::SaslPlaintext),
-            "SASL_SSL" => Some(Protocol::SaslSsl),
-            _ => None,
-        }
-    }
-}
-
-impl fmt::Display for Protocol {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Protocol::Plaintext => "PLAINTEXT",
-            Protocol::Ssl => "SSL",
-            Protocol::SaslPlaintext => "SASL_PLAINTEXT",
-            Protocol::SaslSsl => "SASL_SSL",
-        })
-    }
 }
 
 /// The controller side of a node's listeners.

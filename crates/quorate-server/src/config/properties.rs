@@ -74,10 +74,21 @@ pub(super) fn split(list: &str) -> Vec<&str> {
 
 impl Properties {
     pub(crate) fn read(file: &Path, overrides: &[(&str, &str)]) -> Result<Properties, Error> {
+        Properties::read_as(
+            file,
+            overrides,
+            "pass the path of a controller.properties with --config",
+        )
+    }
+
+    /// `next_step` is the advice if the file cannot be read.
+    pub(super) fn read_as(
+        file: &Path,
+        overrides: &[(&str, &str)],
+        next_step: &str,
+    ) -> Result<Properties, Error> {
         let name = file.display();
-        let bytes = read_limited(file).map_err(|reason| {
-            Error::config(reason).next("pass the path of a controller.properties with --config")
-        })?;
+        let bytes = read_limited(file).map_err(|reason| Error::config(reason).next(next_step))?;
         if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, _, 0, ..] | [0, _, 0, _, ..] = bytes[..]
         {
             return Err(Error::config(format!("{name} is a UTF-16 or binary file"))

@@ -5,7 +5,6 @@ use std::path::Path;
 use quorate_core::ListenerName;
 
 use super::keys::{self, Support};
-use super::listeners::Protocol;
 use super::properties::{BOM, BOM_ADVICE, Properties, Value};
 use super::{directories, providers};
 use crate::text::{HIDDEN, escape};
@@ -32,6 +31,7 @@ pub struct Setting {
 
 impl Config {
     /// Loads a configuration and lists everything in it that prevents a controller from starting.
+    /// This reads the key stores and trust stores.
     ///
     /// An invalid value is reported and replaced by its default, so that checking can continue.
     /// Do not run the returned configuration if there are errors. It is `None` if the node's
@@ -44,8 +44,15 @@ impl Config {
         let mut errors = Vec::new();
         while errors.len() < MAX_INVALID {
             let error = match Config::new(&properties) {
-                Ok(config) => {
+                Ok(mut config) => {
                     errors.extend(config.problems());
+                    // The stores would report an unresolved variable or an invalid value again.
+                    if errors
+                        .iter()
+                        .all(|error| !error.key.as_deref().is_some_and(keys::is_security))
+                    {
+                        errors.extend(config.check_security());
+                    }
                     return (Some(config), errors);
                 }
                 Err(error) => error,
@@ -72,18 +79,8 @@ impl Config {
                  process.roles=controller and its own node.id and directory",
             ));
         }
-        for (name, protocol) in &self.listeners.protocols {
-            if *protocol != Protocol::Plaintext {
-                let what = format!(
-                    "listener.security.protocol.map gives {name} the protocol {protocol}, but \
-                     Quorate supports only PLAINTEXT"
-                );
-                problems.push(properties.failure(what).next(format!(
-                    "keep Apache Kafka's controllers, or use {name}:PLAINTEXT on a trusted network"
-                )));
-            }
-        }
         problems.extend(unsupported(properties, &self.listeners.names));
+        problems.extend(self.unresolved_security_keys());
         problems.extend(self.controller_problems());
         problems
     }
@@ -92,13 +89,20 @@ impl Config {
     pub fn settings(&self) -> Vec<Setting> {
         let mut settings = std::collections::BTreeMap::new();
         let mut set = |key: &str, value: &str, origin: &str| {
-            let support = keys::support(key, &self.listeners.names);
+            let support = match keys::support(key, &self.listeners.names) {
+                Support::Honoured if keys::is_security(key) && !self.uses_security_key(key) => {
+                    Support::Irrelevant
+                }
+                support => support,
+            };
             let setting =
                 Setting { key: key.into(), value: value.into(), origin: origin.into(), support };
             settings.insert(key.to_owned(), setting);
         };
         for (name, key) in keys::TABLE.iter().filter(|(_, key)| key.support == Support::Honoured) {
-            set(name, key.default, "default");
+            if !keys::is_security(name) {
+                set(name, key.default, "default");
+            }
         }
         let properties = &self.properties;
         for (key, value) in properties.values.iter().filter(|(k, v)| is_printable(k, v)) {

@@ -211,8 +211,6 @@ fn what_cannot_run_is_refused_only_by_run() {
     let broker = "process.roles=broker,controller\nlisteners=CONTROLLER://h:1,PLAINTEXT://h:2";
     for (lines, expected) in [
         (broker, "Quorate runs only the controller role"),
-        ("listener.security.protocol.map=CONTROLLER:SASL_SSL", "CONTROLLER the protocol SASL_SSL"),
-        ("controller.listener.names=SSL\nlisteners=SSL://h:1", "SSL the protocol SSL"),
         ("authorizer.class.name=a.B", "\"a.B\" for authorizer.class.name"),
         ("create.topic.policy.class.name=a.B", "create.topic.policy.class.name"),
         ("alter.config.policy.class.name=a.B", "alter.config.policy.class.name"),

@@ -138,11 +138,18 @@ fn cluster_exists(config: &Config, voters: &str) -> Result<bool, Failure> {
         let voters = format::voters::parse(voters, config.default_listener())?;
         endpoints.extend(voters.iter().flat_map(|(_, voter)| voter.endpoints.values().cloned()));
     }
-    let admin = Admin::new(endpoints).with_timeout(Duration::ZERO);
+    let admin =
+        Admin::new(endpoints).with_connector(config.connector()?).with_timeout(Duration::ZERO);
     match block_on(admin.describe()) {
         Ok((survey, leader)) => {
             let mut views = survey.nodes.iter().map(|node| node.view.as_ref());
-            Ok(leader.is_some() || views.any(|view| view.is_none_or(|it| it.log_end_offset > 0)))
+            let exists =
+                leader.is_some() || views.any(|view| view.is_none_or(|it| it.log_end_offset > 0));
+            // A controller that refuses this node may have the cluster's records.
+            survey
+                .denial()
+                .filter(|_| !exists)
+                .map_or(Ok(exists), |error| Err(error.clone().into()))
         }
         Err(error) if error.kind() == ErrorKind::Unreachable => Ok(false),
         Err(error) => Err(error.into()),

@@ -35,6 +35,8 @@ pub(crate) struct Args {
     sections: Vec<Section>,
     #[command(flatten)]
     source: Source,
+    #[command(flatten)]
+    security: client::Security,
     /// Show all sections, including partitions.
     #[arg(long, conflicts_with = "sections")]
     all: bool,
@@ -67,8 +69,9 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let replay = match &args.source {
         Source { directory: Some(dir), .. } => replay::files::directory(dir)?,
         Source { snapshot: Some(file), .. } => replay::files::snapshot(file)?,
-        Source { bootstrap_controller, .. } => {
-            let admin = client::admin(bootstrap_controller, args.timeout.into())?;
+        Source { bootstrap_controller: controllers, .. } => {
+            let bootstrap = client::Bootstrap { controllers, security: &args.security };
+            let admin = client::admin(bootstrap, args.timeout.into())?;
             replay::quorum::read(&admin, Duration::from_secs(args.timeout.into()))?
         }
     };

@@ -17,6 +17,7 @@ mod views;
 
 use std::io::Write;
 
+use crate::client::{Bootstrap, Security};
 use crate::failure::Failure;
 
 /// Describes a running quorum and changes its voters.
@@ -26,6 +27,8 @@ pub(crate) struct Args {
     // kafka-metadata-quorum takes it before the subcommand, and clap cannot require a global flag.
     #[arg(long, global = true, value_name = "HOST:PORT,...", value_delimiter = ',')]
     bootstrap_controller: Vec<String>,
+    #[command(flatten)]
+    security: Security,
     #[command(subcommand)]
     command: Command,
 }
@@ -41,8 +44,8 @@ enum Command {
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let bootstrap = &args.bootstrap_controller;
-    if bootstrap.is_empty() {
+    let bootstrap = Bootstrap { controllers: &args.bootstrap_controller, security: &args.security };
+    if bootstrap.controllers.is_empty() {
         return Err(Failure::new("--bootstrap-controller is required")
             .next("for example: --bootstrap-controller c1.example.com:9093"));
     }

@@ -26,8 +26,8 @@ Examples:
   quorate run -c controller.properties --log debug --log-format json
 
 Kafka brokers find the quorum through controller.quorum.bootstrap.servers.
-Listeners must be PLAINTEXT. Java plug-ins are refused; StandardAuthorizer is
-built in. `quorate config check` validates a configuration without starting.
+TLS and SASL use Kafka's settings. Java plug-ins are refused; StandardAuthorizer
+is built in. `quorate config check` validates a configuration without starting.
 
 Exit codes:
   0  stopped by SIGTERM, SIGINT or SIGHUP (a leader first tries to hand over)

@@ -34,7 +34,7 @@ pub(crate) fn read(admin: &Admin, timeout: Duration) -> Result<Replay, Failure> 
     loop {
         let leader = block_on(admin.leader())?;
         let mut is_transient = true;
-        match attempt(&leader, &mut is_transient) {
+        match attempt(admin, &leader, &mut is_transient) {
             Err(_) if is_transient && started.elapsed() < timeout => {
                 std::thread::sleep(RETRY_INTERVAL);
             }
@@ -43,13 +43,21 @@ pub(crate) fn read(admin: &Admin, timeout: Duration) -> Result<Replay, Failure> 
     }
 }
 
-fn attempt(leader: &QuorumDescription, is_transient: &mut bool) -> Result<Replay, Failure> {
+fn attempt(
+    admin: &Admin,
+    leader: &QuorumDescription,
+    is_transient: &mut bool,
+) -> Result<Replay, Failure> {
     if leader.partition.high_watermark <= 0 {
         return Err(failure("the leader has not committed anything in its epoch yet")
             .next("`quorate quorum describe` shows whether a majority is running"));
     }
     let mut reader = Reader {
-        connection: BlockingConnection::open(&leader.endpoint, REQUEST_TIMEOUT)?,
+        connection: BlockingConnection::open_with(
+            admin.connector(),
+            &leader.endpoint,
+            REQUEST_TIMEOUT,
+        )?,
         epoch: leader.partition.leader_epoch,
         is_transient,
         reported: Instant::now(),

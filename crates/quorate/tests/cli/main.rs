@@ -13,6 +13,7 @@ mod log;
 mod metadata;
 mod repair;
 mod run;
+mod security;
 mod server;
 mod snapshot;
 mod support;

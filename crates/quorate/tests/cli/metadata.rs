@@ -254,8 +254,8 @@ fn migrate_check_lists_all_problems_at_once() {
     let expected = [
         "max.batch.size",
         "process.roles",
-        "protocol SSL",
         "com.example.Policy",
+        "ssl.keystore",
         "belongs to node 1",
         "future.version",
         "ZooKeeper",

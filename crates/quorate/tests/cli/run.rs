@@ -121,7 +121,6 @@ fn a_directory_that_is_not_this_nodes_is_refused_with_its_own_code() {
 fn a_bad_configuration_is_refused_as_such() {
     for (more, expected) in [
         ("process.roles=broker,controller", "Quorate runs only the controller role"),
-        ("listener.security.protocol.map=CONTROLLER:SSL", "supports only PLAINTEXT"),
         (
             "controller.quorum.fetch.timeout.ms=2s",
             "controller.quorum.fetch.timeout.ms=2s is not an integer",

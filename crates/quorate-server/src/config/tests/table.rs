@@ -19,7 +19,9 @@ fn render() -> String {
             let keys::Key { support, default, description } = keys::TABLE[name];
             let default = if default.is_empty() { "none".into() } else { format!("`{default}`") };
             let (header, row) = match (support, description) {
-                (Support::Irrelevant, _) => ("", format!("- `{name}`\n")),
+                _ if support == Support::Irrelevant || keys::is_security(name) => {
+                    ("", format!("- `{name}`\n"))
+                }
                 (_, "") => {
                     ("| Key | Default |\n|---|---|\n", format!("| `{name}` | {default} |\n"))
                 }
@@ -94,7 +96,8 @@ fn no_honoured_key_runs_with_an_unresolved_variable() {
     for (name, _) in keys::TABLE.iter().filter(|(_, key)| key.support == Support::Honoured) {
         // `log.dirs` takes precedence over `log.dir`.
         if *name != "log.dir" {
-            let message = runs(&format!("{name}=${{v:a}}")).expect_err(name);
+            let secure = "listener.security.protocol.map=CONTROLLER:SASL_SSL";
+            let message = runs(&format!("{secure}\n{name}=${{v:a}}")).expect_err(name);
             assert!(message.contains(name) && message.contains("config.providers"), "{message}");
         }
     }

@@ -8,6 +8,7 @@ use quorate_wire::Uuid;
 use quorate_wire::message::Listener;
 
 use super::change::{self, Flags};
+use crate::client::Bootstrap;
 use crate::failure::Failure;
 
 /// Adds a running observer to the voters.
@@ -47,7 +48,11 @@ pub(crate) struct Args {
     flags: Flags,
 }
 
-pub(super) fn run(args: &Args, bootstrap: &[String], out: &mut dyn Write) -> Result<(), Failure> {
+pub(super) fn run(
+    args: &Args,
+    bootstrap: Bootstrap<'_>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let listener = args.endpoint.as_deref().map(listener).transpose()?;
     let change = VoterChange::add(args.id).directory(args.directory).listener(listener);
     change::run(change.force(args.force), &args.flags, bootstrap, out)

@@ -7,6 +7,7 @@ use quorate_wire::message::Listener;
 use serde_json::json;
 
 use super::balance::{table, voters_json};
+use crate::client::Bootstrap;
 use crate::failure::Failure;
 use crate::{client, say};
 
@@ -28,7 +29,7 @@ pub(crate) struct Flags {
 pub(super) fn run(
     change: VoterChange,
     flags: &Flags,
-    bootstrap: &[String],
+    bootstrap: Bootstrap<'_>,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let admin = client::admin(bootstrap, flags.timeout)?;

@@ -6,6 +6,7 @@ use quorate_admin::block_on;
 
 use super::report::Report;
 use super::{findings, snapshots, text, views};
+use crate::client::Bootstrap;
 use crate::failure::Failure;
 use crate::{client, clock, say};
 
@@ -45,7 +46,11 @@ pub(crate) struct Args {
     timeout: u64,
 }
 
-pub(crate) fn run(args: &Args, bootstrap: &[String], out: &mut dyn Write) -> Result<(), Failure> {
+pub(crate) fn run(
+    args: &Args,
+    bootstrap: Bootstrap<'_>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let admin = client::admin(bootstrap, args.timeout)?;
     let (survey, account) = block_on(admin.describe())?;
     let findings = survey.findings(account.as_ref());

@@ -8,6 +8,7 @@ use quorate_core::reassignment::Step;
 use serde_json::{Value, json};
 
 use super::balance::{table, voters_json};
+use crate::client::Bootstrap;
 use crate::failure::Failure;
 use crate::{client, say};
 
@@ -46,7 +47,11 @@ pub(crate) struct Args {
     timeout: u64,
 }
 
-pub(super) fn run(args: &Args, bootstrap: &[String], out: &mut dyn Write) -> Result<(), Failure> {
+pub(super) fn run(
+    args: &Args,
+    bootstrap: Bootstrap<'_>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let admin = client::admin(bootstrap, args.timeout)?;
     let target: BTreeSet<i32> = args.target.iter().copied().collect();
     if args.cancel {

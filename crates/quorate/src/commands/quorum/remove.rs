@@ -6,6 +6,7 @@ use quorate_admin::VoterChange;
 use quorate_wire::Uuid;
 
 use super::change::{self, Flags};
+use crate::client::Bootstrap;
 use crate::failure::Failure;
 
 /// Removes a voter, even if it is down or is the leader.
@@ -40,7 +41,11 @@ pub(crate) struct Args {
     flags: Flags,
 }
 
-pub(super) fn run(args: &Args, bootstrap: &[String], out: &mut dyn Write) -> Result<(), Failure> {
+pub(super) fn run(
+    args: &Args,
+    bootstrap: Bootstrap<'_>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let change = VoterChange::remove(args.id).directory(args.directory);
     change::run(change.force(args.force), &args.flags, bootstrap, out)
 }

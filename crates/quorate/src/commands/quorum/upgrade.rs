@@ -6,6 +6,7 @@ use quorate_admin::{Upgrade, block_on};
 use serde_json::{Value, json};
 
 use super::change::Flags;
+use crate::client::Bootstrap;
 use crate::failure::Failure;
 use crate::{client, say};
 
@@ -29,7 +30,11 @@ pub(crate) struct Args {
     flags: Flags,
 }
 
-pub(super) fn run(args: &Args, bootstrap: &[String], out: &mut dyn Write) -> Result<(), Failure> {
+pub(super) fn run(
+    args: &Args,
+    bootstrap: Bootstrap<'_>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let flags = &args.flags;
     let admin = client::admin(bootstrap, flags.timeout)?;
     let Upgrade { changed, kraft_version, description, .. } =

@@ -63,6 +63,7 @@ fn summary(survey: &Survey, findings: &[Finding]) -> String {
         );
     }
     let causes = [
+        (FindingKind::AuthenticationFailed, "they cannot authenticate with each other"),
         (FindingKind::ElectionBlocked, "a voter with quorate.campaign=never has the longest log"),
         (FindingKind::WrongAddress, "voters are not at their recorded addresses"),
         (FindingKind::UnderRepair, "a voter under repair cannot vote"),
@@ -192,7 +193,10 @@ fn said(answer: &DescribedAnswer) -> String {
 /// Replaces `error-N` with the name of the error code.
 fn reason(reason: &str) -> String {
     let code = reason.strip_prefix("error-").and_then(|code| code.parse().ok());
-    code.map_or_else(|| reason.to_owned(), |code| ErrorCode(code).to_string())
+    match code.map(ErrorCode) {
+        Some(quorate_rpc::sasl::SASL_AUTHENTICATION_FAILED) => "authentication failed".to_owned(),
+        code => code.map_or_else(|| reason.to_owned(), |code| code.to_string()),
+    }
 }
 
 pub(super) fn age(ms: i64) -> String {

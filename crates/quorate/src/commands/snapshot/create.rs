@@ -3,7 +3,7 @@
 use std::io::{IsTerminal as _, Write};
 use std::time::Duration;
 
-use quorate_admin::{CreatedSnapshot, block_on, create_snapshot};
+use quorate_admin::{CreatedSnapshot, block_on, create_snapshot_with};
 use quorate_core::{Endpoint, OffsetAndEpoch};
 use quorate_rpc::create_snapshot::{SnapshotAnswer, SnapshotOutcome};
 use quorate_storage::checkpoint;
@@ -40,6 +40,8 @@ pub(crate) struct Args {
     /// The node that creates the snapshot.
     #[arg(long, value_name = "HOST:PORT", required = true)]
     bootstrap_controller: String,
+    #[command(flatten)]
+    security: client::Security,
     /// Print one JSON object instead of text.
     #[arg(long)]
     json: bool,
@@ -56,9 +58,16 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let endpoint = client::endpoint(&args.bootstrap_controller)?;
     let interval = if std::io::stderr().is_terminal() { ON_A_TERMINAL } else { OTHERWISE };
     let timeout = Duration::from_secs(args.timeout);
-    let created = block_on(create_snapshot(&endpoint, timeout, interval, |response, waited| {
-        crate::terminal::note(&progress(response, waited));
-    }));
+    let connector = args.security.connector()?;
+    let created = block_on(create_snapshot_with(
+        &connector,
+        &endpoint,
+        timeout,
+        interval,
+        |response, waited| {
+            crate::terminal::note(&progress(response, waited));
+        },
+    ));
     let CreatedSnapshot { id, is_new, bytes, records, elapsed, .. } =
         created.map_err(|error| match error.snapshot_response() {
             Some(response) => refusal(&endpoint, response),

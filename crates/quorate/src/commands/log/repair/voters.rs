@@ -47,11 +47,16 @@ impl Peers {
         own.extend(config.advertised_address().map(|(host, port)| Endpoint::new(host, port)));
         let mut configured = config.quorum_endpoints();
         configured.retain(|endpoint| !own.iter().any(|own| is_own(endpoint, own)));
-        let admin = Admin::new(known.values().flatten().chain(&configured).cloned());
+        let admin = Admin::new(known.values().flatten().chain(&configured).cloned())
+            .with_connector(config.connector()?);
         let (survey, quorum) = match block_on(admin.with_timeout(Duration::ZERO).describe()) {
             Err(error) if error.kind() == ErrorKind::Unreachable => (Survey::default(), None),
             result => result?,
         };
+        if let Some(denial) = survey.denial() {
+            return Err(Failure::from(denial.clone())
+                .next("that node is running, so it is not lost; correct this node's TLS and SASL settings"));
+        }
         for voter in survey.views().flat_map(|(_, view)| &view.voters) {
             let endpoints = voter.endpoints.iter().map(|at| Endpoint::new(&at.host, at.port));
             known.entry(voter.voter_id).or_default().extend(endpoints);

@@ -1,0 +1,25 @@
+//! TLS and SASL on connections. `quorate-security` has the cryptography and reads the settings.
+
+mod inbound;
+mod lane;
+mod outbound;
+mod reload;
+
+use std::io;
+
+use quorate_security::{rustls, tls};
+
+pub(crate) use self::inbound::{Inbound, Link, Session};
+pub(crate) use self::outbound::Outbound;
+
+/// Logs the warnings about the SASL settings, and returns them with those about the stores.
+fn warnings(reloader: Option<&reload::Reloader>, sasl: &[String]) -> Vec<String> {
+    sasl.iter().for_each(|warning| tracing::warn!("{warning}"));
+    reloader.iter().flat_map(|reloader| &reloader.warnings).chain(sasl).cloned().collect()
+}
+
+/// Returns the cause and the next step if TLS has failed, as opposed to the socket.
+pub(crate) fn explain(error: &io::Error) -> Option<String> {
+    let error = error.get_ref()?.downcast_ref::<rustls::Error>()?;
+    Some(format!("TLS failed: {}", tls::explain(error)))
+}

@@ -1,0 +1,138 @@
+//! Turns the TLS and SASL settings into the security of listeners and connections.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use quorate_controller::CredentialView;
+use quorate_core::ListenerName;
+use quorate_network::sasl::{CredentialSource, DelegationToken, ScramCredential, ScramMechanism};
+use quorate_network::{Connector, ListenerSecurity, SecurityError, Settings};
+
+use super::keys::{self, Support};
+use super::properties::Properties;
+use crate::text::escape;
+use crate::{Config, Error};
+
+/// Reads a file of Kafka's client properties, as `--command-config` does, and loads the stores
+/// that it names. Config providers apply.
+pub fn load_connector(file: &Path) -> Result<Connector, Error> {
+    const NEXT: &str = "pass the path of a client properties file with --command-config";
+    let properties = Properties::read_as(file, &[], NEXT)?;
+    for key in properties.values.keys() {
+        if keys::is_security(key) || ["security.protocol", "sasl.mechanism"].contains(&&**key) {
+            properties.check_resolved(key)?;
+        }
+    }
+    if properties.get("security.protocol").is_none() && properties.get("process.roles").is_some() {
+        return Err(properties.failure("this is a server's configuration").next(NEXT));
+    }
+    Connector::new(&properties.settings()).map_err(|error| properties.security_error(&error))
+}
+
+impl Properties {
+    fn settings(&self) -> Settings {
+        Settings::new(self.values.iter().map(|(key, value)| (key, &value.text)))
+    }
+
+    fn security_error(&self, error: &SecurityError) -> Error {
+        match error.to_string().split_once("; ") {
+            Some((cause, next_step)) => self.failure(cause).next(next_step),
+            None => self.failure(error),
+        }
+    }
+}
+
+impl Config {
+    /// Returns the connector with which this node reaches the other controllers: it has the
+    /// protocol and the settings of the first controller listener. Reads the stores.
+    pub fn connector(&self) -> Result<Connector, Error> {
+        self.unresolved_security_keys().next().map_or(Ok(()), Err)?;
+        let name = self.default_listener();
+        Connector::for_listener(&self.properties.settings(), name, self.listeners.protocols[name])
+            .map_err(|error| self.properties.security_error(&error))
+    }
+
+    /// Loads the security of each controller listener.
+    pub(crate) fn listener_security(
+        &self,
+        credentials: &CredentialView,
+    ) -> impl Iterator<Item = Result<(ListenerName, ListenerSecurity), Error>> {
+        let settings = self.properties.settings();
+        let source = Arc::new(MetadataCredentials(credentials.clone()));
+        self.listeners.protocols.iter().map(move |(name, protocol)| {
+            let security = ListenerSecurity::new(&settings, name, *protocol, source.clone());
+            Ok((name.clone(), security.map_err(|error| self.properties.security_error(&error))?))
+        })
+    }
+
+    /// Loads everything as a start would. Returns the errors, and keeps the warnings.
+    pub(super) fn check_security(&mut self) -> Vec<Error> {
+        let view = CredentialView::default();
+        let listeners =
+            self.listener_security(&view).map(|l| l.map(|(_, s)| s.warnings().to_vec()));
+        let mut results: Vec<_> = listeners.collect();
+        // The connector would repeat the first listener's error in other words.
+        if results.iter().all(Result::is_ok) {
+            results.push(self.connector().map(|connector| connector.warnings().to_vec()));
+        }
+        let mut errors = Vec::new();
+        for result in results {
+            match result {
+                Ok(warnings) => {
+                    for warning in warnings.iter().map(|warning| escape(warning).into_owned()) {
+                        if !self.warnings.contains(&warning) {
+                            self.warnings.push(warning);
+                        }
+                    }
+                }
+                Err(error) if !errors.contains(&error) => errors.push(error),
+                Err(_) => {}
+            }
+        }
+        errors
+    }
+
+    /// Whether the protocol of a controller listener needs this TLS or SASL key.
+    pub(super) fn uses_security_key(&self, key: &str) -> bool {
+        let Some(base) = keys::base_name(key).filter(|_| keys::is_security(key)) else {
+            return false;
+        };
+        self.listeners.protocols.iter().any(|(name, protocol)| {
+            keys::support(key, std::slice::from_ref(name)) == Support::Honoured
+                && match base {
+                    "connection.failed.authentication.delay.ms" => {
+                        protocol.has_tls() || protocol.has_sasl()
+                    }
+                    _ if base.starts_with("ssl.") => protocol.has_tls(),
+                    _ => protocol.has_sasl(),
+                }
+        })
+    }
+
+    /// A variable that was not replaced must not become a password.
+    pub(super) fn unresolved_security_keys(&self) -> impl Iterator<Item = Error> {
+        let used = self.properties.values.keys().filter(|key| self.uses_security_key(key));
+        used.filter_map(|key| self.properties.check_resolved(key).err())
+    }
+}
+
+/// The SCRAM users and delegation tokens of the committed metadata.
+struct MetadataCredentials(CredentialView);
+
+impl CredentialSource for MetadataCredentials {
+    fn scram_credential(&self, mechanism: ScramMechanism, user: &str) -> Option<ScramCredential> {
+        let record = self.0.current()?.scram(mechanism.code(), user)?;
+        let [salt, stored_key, server_key] =
+            [record.salt, record.stored_key, record.server_key].map(Vec::from);
+        Some(ScramCredential::new(salt, stored_key, server_key, record.iterations.try_into().ok()?))
+    }
+
+    fn delegation_token(&self, token_id: &str) -> Option<DelegationToken> {
+        let record = self.0.current()?.delegation_token(token_id)?;
+        let (_, owner) = record.owner.split_once(':')?;
+        let since_epoch = Duration::from_millis(record.expiration_timestamp.try_into().ok()?);
+        let expiry = SystemTime::UNIX_EPOCH.checked_add(since_epoch)?;
+        Some(DelegationToken::new(owner.to_owned(), expiry))
+    }
+}
