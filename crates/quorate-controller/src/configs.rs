@@ -7,6 +7,7 @@ mod alter;
 mod catalog;
 mod change;
 mod client_metrics;
+pub(crate) mod connection_limits;
 mod describe;
 pub(crate) mod groups;
 mod loggers;

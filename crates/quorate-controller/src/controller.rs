@@ -1,5 +1,6 @@
 //! The service: it applies the log to the image, and passes events to the domains.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use quorate_metadata::{ApplyError, BootstrapRecords, MetadataImage};
 use tracing::{error, info};
 
 use crate::activation::{Activation, Role};
+use crate::configs::connection_limits::ConnectionLimits;
 use crate::controllers::Registrar;
 use crate::request::Requests;
 use crate::turn::Turn;
@@ -56,6 +58,7 @@ pub struct Controller {
     registrar: Registrar,
     requests: Requests,
     credentials: Option<CredentialView>,
+    connection_limits: Option<ConnectionLimits>,
     /// The offset of the feature levels that were last published.
     features_offset: Option<Offset>,
     reported: Statistics,
@@ -77,6 +80,7 @@ impl Controller {
             activation: Activation::new(),
             registrar: Registrar::default(),
             credentials: None,
+            connection_limits: None,
             features_offset: None,
             reported: Statistics::default(),
             on_active: Box::new(|_| {}),
@@ -122,6 +126,17 @@ impl Controller {
         self.credentials = Some(view);
     }
 
+    /// Sets a callback that gets all committed `max.connection*` configs for this node whenever one
+    /// changes, from the time that the node has caught up. The values are not validated. It runs on
+    /// the apply thread and must not block.
+    pub fn on_connection_limits(
+        &mut self,
+        callback: impl FnMut(&BTreeMap<String, String>) + Send + 'static,
+    ) {
+        self.connection_limits =
+            Some(ConnectionLimits::new(self.config.node.0, Box::new(callback)));
+    }
+
     /// The metadata image.
     pub fn image(&self) -> &MetadataImage {
         &self.image
@@ -152,10 +167,13 @@ impl Controller {
 
     /// Gives the authorizer the committed ACLs. An old or empty set could lack a DENY, so it gets
     /// none during the replay at startup, or after a record has failed. The same holds for the
-    /// credentials.
-    fn publish_acls(&self) {
+    /// credentials and the connection limits.
+    fn publish_committed(&mut self) {
         let committed = self.image.committed_summary();
         let is_loaded = self.has_caught_up && committed.metadata_version().is_some();
+        if let Some(limits) = self.connection_limits.as_mut().filter(|_| is_loaded) {
+            limits.report_changes(&self.image);
+        }
         if let Some(view) = &self.credentials {
             view.publish(is_loaded.then(|| committed.credentials().clone()));
         }
@@ -166,7 +184,7 @@ impl Controller {
 
     fn on_replayed(&mut self, end: OffsetAndEpoch, result: Result<(), ApplyError>) {
         self.applied = Some(end);
-        self.publish_acls();
+        self.publish_committed();
         if let Err(error) = result {
             error!(
                 error = ?error.to_string(),
@@ -230,7 +248,7 @@ impl StateMachine for Controller {
 
     fn caught_up(&mut self) {
         self.has_caught_up = true;
-        self.publish_acls();
+        self.publish_committed();
     }
 
     fn leader_changed(&mut self, leadership: &Leadership) {

@@ -46,7 +46,7 @@ impl fmt::Display for Exceeded {
 }
 
 /// A rate limit that allows a burst of one second.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Rate {
     per_second: u32,
     used_until: Option<Instant>,
@@ -101,6 +101,23 @@ pub(crate) struct Table {
 impl Table {
     pub(crate) fn new(max_total: usize, max_per_address: usize) -> Table {
         Table { max_total, max_per_address, max_reserve: DEFAULT_RESERVE, ..Table::default() }
+    }
+
+    /// Returns a table with these limits, and without connections.
+    pub(crate) fn settings(&self) -> Table {
+        Table {
+            address_limits: self.address_limits.clone(),
+            listener_limits: self.listener_limits.clone(),
+            rates: self.rates.clone(),
+            ..Table::new(self.max_total, self.max_per_address)
+        }
+    }
+
+    pub(crate) fn apply(&mut self, settings: Table) {
+        (self.max_total, self.max_per_address) = (settings.max_total, settings.max_per_address);
+        self.address_limits = settings.address_limits;
+        self.listener_limits = settings.listener_limits;
+        self.rates = settings.rates;
     }
 
     pub(crate) fn len(&self) -> usize {

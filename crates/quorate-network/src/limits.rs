@@ -86,6 +86,12 @@ impl Limits {
         self.table().max_reserve = connections;
     }
 
+    /// Takes over the connection limits and rates of `other`. No open connection is closed.
+    pub fn replace_connection_limits(&self, other: &Limits) {
+        let settings = other.table().settings();
+        self.table().apply(settings);
+    }
+
     /// Sets the current voters. A running node does this itself. A voter is recognized by the
     /// client id `raft-client-ID`, which Kafka and Quorate send. This is not authentication.
     pub fn set_voters(&self, voters: impl IntoIterator<Item = NodeId>) {

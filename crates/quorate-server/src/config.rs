@@ -8,7 +8,7 @@ mod directories;
 mod host_name;
 pub mod keys;
 pub(crate) mod listeners;
-mod network;
+pub(crate) mod network;
 mod node;
 mod properties;
 mod providers;

@@ -1,13 +1,17 @@
 //! Applies the configured connection limits, within the limit on open files.
 
+use std::collections::BTreeMap;
 use std::net::ToSocketAddrs as _;
+use std::sync::mpsc;
+use std::thread;
 
 use quorate_network::Limits;
 use quorate_node::NodeConfig;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::config::INT_MAX;
+use crate::config::network::NetworkSettings;
 use crate::{Config, Error};
 
 /// The memory for requests that are being read, on all connections. Kafka has no limit by default.
@@ -18,8 +22,36 @@ pub(crate) fn limits(config: &Config) -> Result<Limits, Error> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     // If this fails, the current limit applies.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    build(&config.network)
+}
 
-    let network = &config.network;
+/// Returns a function that applies dynamic configs to `limits`. The work is done on a thread, which
+/// ends with the function, because it can involve host name lookups.
+pub(crate) fn follow(
+    config: Config,
+    limits: Limits,
+) -> Result<impl FnMut(&BTreeMap<String, String>) + Send + 'static, Error> {
+    let (sender, updates) = mpsc::channel::<BTreeMap<String, String>>();
+    let apply = move || {
+        while let Ok(first) = updates.recv() {
+            let dynamic = updates.try_iter().last().unwrap_or(first);
+            match config.network_with(&dynamic).and_then(|network| build(&network)) {
+                Ok(new) => {
+                    limits.replace_connection_limits(&new);
+                    info!(?dynamic, "applied the dynamic connection limits");
+                }
+                Err(error) => {
+                    warn!(error = error.to_string(), "the connection limits stay unchanged")
+                }
+            }
+        }
+    };
+    let spawned = thread::Builder::new().name("quorate-limits".to_owned()).spawn(apply);
+    spawned.map_err(|error| Error::internal(format!("cannot start a thread: {error}")))?;
+    Ok(move |dynamic: &BTreeMap<String, String>| drop(sender.send(dynamic.clone())))
+}
+
+fn build(network: &NetworkSettings) -> Result<Limits, Error> {
     let size = |value: u32| usize::try_from(value).unwrap_or(usize::MAX);
     let requested = network.total.max_connections.map_or(NodeConfig::MAX_CONNECTIONS, size);
     let request_bytes = MAX_REQUEST_BYTES.max(size(network.request_max_bytes));

@@ -47,7 +47,7 @@ impl Server {
         for note in directory.notes() {
             warn!("{note}");
         }
-        let node_config = config.node_config(directory.id(), limits)?;
+        let node_config = config.node_config(directory.id(), limits.clone())?;
         let (id, cluster) = (config.node, directory.cluster_id());
         info!(
             version = env!("CARGO_PKG_VERSION"),
@@ -63,6 +63,7 @@ impl Server {
         if listeners.iter().any(|(_, security)| security.protocol().has_sasl()) {
             controller.publish_credentials(credentials);
         }
+        controller.on_connection_limits(connections::follow(config.clone(), limits)?);
         if let Some(loggers) = loggers {
             controller.set_loggers(loggers);
         }

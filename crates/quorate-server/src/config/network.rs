@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use quorate_core::ListenerName;
 
-use super::properties::{Properties, trim};
+use super::properties::{Properties, Value, trim};
 use super::{INT_MAX, keys};
-use crate::Error;
+use crate::{Config, Error};
 
 const PER_IP: &str = "max.connections.per.ip";
 pub(super) const OVERRIDES: &str = "max.connections.per.ip.overrides";
@@ -69,6 +69,22 @@ pub(super) fn settings(
         per_ip_overrides,
         max_idle: u64::try_from(idle).ok().map(Duration::from_millis),
     })
+}
+
+impl Config {
+    /// Returns the settings with dynamic configs in the place of the file's values.
+    pub(crate) fn network_with(
+        &self,
+        dynamic: &BTreeMap<String, String>,
+    ) -> Result<NetworkSettings, Error> {
+        let mut properties = self.properties.clone();
+        properties.file = "dynamic configs".into();
+        for (key, text) in dynamic {
+            let value = Value { text: text.clone(), line: Some(0), ..Value::default() };
+            properties.values.insert(key.clone(), value);
+        }
+        settings(&properties, &self.listeners.names)
+    }
 }
 
 fn overrides(properties: &Properties) -> Result<Vec<(String, u32)>, Error> {

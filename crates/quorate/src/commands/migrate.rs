@@ -239,9 +239,7 @@ impl Report {
             let base = listeners.split(',').find_map(strip).unwrap_or(key);
             let message =
                 format!("Quorate does not apply the dynamic config {key}={set} to itself");
-            if base.starts_with("max.connection") && value(key) != Some(set.trim()) {
-                self.problem(message, "set the same value in the configuration file");
-            } else if base == "metric.reporters" {
+            if base == "metric.reporters" {
                 self.warn(message, "expect no metrics from this node in that reporter");
             }
         }

@@ -4,6 +4,7 @@ mod admin;
 mod alarms;
 mod authorization;
 mod config;
+mod connection_limits;
 mod container;
 mod disk_failure;
 mod format;

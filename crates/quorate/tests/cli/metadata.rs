@@ -241,7 +241,6 @@ fn migrate_check_lists_all_problems_at_once() {
             unknown: unknown(),
         }),
         broker_config("max.connections.per.ip", "9"),
-        broker_config("max.connections", "90"),
     ]);
     let report = tree.check(&[
         "internal.metadata.max.batch.size.in.bytes=9999999",
@@ -249,7 +248,6 @@ fn migrate_check_lists_all_problems_at_once() {
         "listener.security.protocol.map=CONTROLLER:SSL",
         "create.topic.policy.class.name=com.example.Policy",
         "node.id=2",
-        "max.connections=90",
     ]);
     let expected = [
         "max.batch.size",
@@ -259,7 +257,6 @@ fn migrate_check_lists_all_problems_at_once() {
         "belongs to node 1",
         "future.version",
         "ZooKeeper",
-        "max.connections.per.ip=9",
     ];
     let problems = report["problems"].as_array().unwrap();
     assert_eq!(problems.len(), expected.len(), "{report}");
