@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::Endpoint;
+use quorate_core::message::ErrorCode;
 use quorate_network::{Client, Connector};
 use quorate_rpc::api_versions::Versions;
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
@@ -105,6 +106,12 @@ impl Connection {
             ..Default::default()
         }];
         let response = self.send(&DescribeQuorumRequest { topics, ..Default::default() }).await?;
+        if response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0 {
+            let (endpoint, error) = (self.0.endpoint(), ErrorCode(response.error_code));
+            return Err(
+                ErrorKind::Denied.error(format!("{endpoint}: DescribeQuorum failed with {error}"))
+            );
+        }
         let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.filter(|p| response.error_code == 0 && p.error_code == 0);
         let endpoint = self.0.endpoint().clone();

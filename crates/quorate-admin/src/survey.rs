@@ -225,7 +225,7 @@ impl Survey {
     }
 
     /// Tries the leaders named by the views of the highest epoch, then the nodes without a view.
-    async fn find_leader(&self) -> Option<QuorumDescription> {
+    async fn find_leader(&mut self) -> Option<QuorumDescription> {
         let with_leader = self.views().filter(|(_, view)| view.leader_id >= 0);
         let newest = with_leader.map(|(_, view)| view.epoch).max();
         let mut may_know: Vec<Endpoint> = self.without_view().cloned().collect();
@@ -254,6 +254,12 @@ impl Survey {
                     Ok(Some(description)) => return Some(description),
                     Ok(None) if may_know.contains(&endpoint) => {
                         candidates.extend(connection.known_leader().await.ok().flatten());
+                    }
+                    // This is the first request that a Java node gets.
+                    Err(error) if error.kind() == ErrorKind::Denied => {
+                        self.nodes.retain(|node| node.endpoint != endpoint);
+                        self.add_unreachable(None, endpoint.clone(), error.message());
+                        self.denial.get_or_insert(error);
                     }
                     _ => {}
                 }

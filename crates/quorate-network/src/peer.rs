@@ -108,8 +108,7 @@ impl Peer {
         config: Arc<PeersConfig>,
         events: mpsc::Sender<PeerEvent>,
         newest: Newest,
-        resolver: Resolver,
-        connector: Connector,
+        (resolver, connector): (Resolver, Connector),
         denials: Denials,
         progress: watch::Sender<Option<CorrelationId>>,
     ) -> Peer {

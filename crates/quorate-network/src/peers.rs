@@ -207,8 +207,7 @@ impl Peers {
                     self.config.clone(),
                     self.events.clone(),
                     receiver,
-                    self.resolver.clone(),
-                    self.connector.clone(),
+                    (self.resolver.clone(), self.connector.clone()),
                     self.denials.clone(),
                     self.progress.clone(),
                 );

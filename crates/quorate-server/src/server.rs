@@ -78,6 +78,9 @@ impl Server {
 
         let mut builder = Node::builder(directory, node_config).connector(connector);
         for (name, security) in listeners {
+            if let Some(warning) = config.host_warning(&name, &security) {
+                warn!(listener = %name, "{warning}");
+            }
             builder = builder.listener_security(name, security);
         }
         let node = builder

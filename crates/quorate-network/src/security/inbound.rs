@@ -149,6 +149,15 @@ impl ListenerSecurity {
         Ok(ListenerSecurity { protocol, inbound: Some(Arc::new(inbound)) })
     }
 
+    /// Checks that clients would accept the listener's certificate for `host`, its advertised name.
+    ///
+    /// # Errors
+    /// The cause, and the command that creates a suitable certificate.
+    pub fn check_host(&self, host: &str) -> Result<(), SecurityError> {
+        let tls = self.inbound.as_ref().and_then(|inbound| inbound.tls.as_ref());
+        tls.map_or(Ok(()), |(tls, _)| tls.check_host(host))
+    }
+
     /// The problems that were found at creation, such as a certificate that expires soon.
     pub fn warnings(&self) -> &[String] {
         self.inbound.as_ref().map_or(&[], |inbound| &inbound.warnings)

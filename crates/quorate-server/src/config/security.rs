@@ -66,11 +66,30 @@ impl Config {
         })
     }
 
+    /// Returns a warning if peers would reject a listener's certificate at its advertised address.
+    pub(crate) fn host_warning(
+        &self,
+        name: &ListenerName,
+        security: &ListenerSecurity,
+    ) -> Option<String> {
+        let endpoints = security.protocol().has_tls().then(|| self.listeners.endpoints())?;
+        let error = security.check_host(&endpoints.get(name)?.host).err()?;
+        Some(escape(&error.to_string()).into_owned())
+    }
+
     /// Loads everything as a start would. Returns the errors, and keeps the warnings.
     pub(super) fn check_security(&mut self) -> Vec<Error> {
         let view = CredentialView::default();
-        let listeners =
-            self.listener_security(&view).map(|l| l.map(|(_, s)| s.warnings().to_vec()));
+        let listeners = self.listener_security(&view).map(|l| {
+            l.map(|(name, security)| {
+                security
+                    .warnings()
+                    .iter()
+                    .cloned()
+                    .chain(self.host_warning(&name, &security))
+                    .collect::<Vec<_>>()
+            })
+        });
         let mut results: Vec<_> = listeners.collect();
         // The connector would repeat the first listener's error in other words.
         if results.iter().all(Result::is_ok) {

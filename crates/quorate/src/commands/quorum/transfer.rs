@@ -5,6 +5,7 @@ use std::io::Write;
 use quorate_admin::{Transfer, block_on};
 use serde_json::json;
 
+use crate::client::Bootstrap;
 use crate::failure::Failure;
 use crate::{client, say};
 
@@ -33,7 +34,11 @@ pub(crate) struct Args {
     timeout: u64,
 }
 
-pub(super) fn run(args: &Args, bootstrap: &[String], out: &mut dyn Write) -> Result<(), Failure> {
+pub(super) fn run(
+    args: &Args,
+    bootstrap: Bootstrap<'_>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let admin = client::admin(bootstrap, args.timeout)?;
     let Transfer { previous_leader, leader, epoch, .. } = block_on(admin.transfer(args.to))?;
     let changed = previous_leader != leader;

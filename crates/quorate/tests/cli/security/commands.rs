@@ -99,8 +99,8 @@ fn a_voter_with_a_wrong_password_raises_an_alarm_and_joins_with_the_right_one() 
 #[test]
 fn registered_endpoints_carry_their_security_protocol() {
     let node = Secured::start("", &[]);
-    let output =
-        quorate(["log", "dump", "--json", "--directory", &node.home.data().display().to_string()]);
+    let segment = node.home.node.log_dir().join("00000000000000000000.log");
+    let output = quorate(["log", "dump", "--json", segment.to_str().unwrap()]);
     let dump = text(&output.stdout);
     for (endpoint, code) in
         [(&node.plaintext, 0), (&node.ssl, 1), (&node.sasl_plaintext, 2), (&node.sasl_ssl, 3)]
@@ -120,6 +120,9 @@ fn a_store_that_cannot_be_read_is_reported_before_the_directory_is_opened() {
         let output = quorate([command, &["--config", &home.config()]].concat());
         let printed = text(&output.stdout) + &text(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{printed}");
-        assert!(printed.contains("listener.name.controller.ssl.keystore.location: "), "{printed}");
+        assert!(
+            printed.contains("keystore.location=/nonexistent/node.pem: cannot read"),
+            "{printed}"
+        );
     }
 }

@@ -17,6 +17,7 @@ use super::{ADMIN_PASSWORD, Pairs, Secured, connect};
 
 const CLUSTER_DENIED: i16 = 31;
 const TOPIC_DENIED: i16 = 29;
+const TOKEN_NOT_ALLOWED: i16 = 64;
 const TOKEN_DENIED: i16 = 65;
 const ILLEGAL_SASL_STATE: i16 = 34;
 const AUTHENTICATION_FAILED: i16 = 58;
@@ -110,11 +111,12 @@ fn by_hand() -> Vec<Probe> {
     vec![
         Probe::new(envelope(), cluster, |r| r.error_code),
         Probe::new(creation(), topic, |r| r.topics[0].error_code),
-        Probe::new(with!(DeleteTopicsRequest { topics: vec![with!(DeleteTopicState { name: Some(t()) })] }), topic, |r| r.responses[0].error_code),
-        Probe::new(with!(CreatePartitionsRequest { topics: vec![with!(CreatePartitionsTopic { name: t(), count: 2 })] }), topic, |r| r.results[0].error_code),
+        Probe::new(with!(DeleteTopicsRequest { topics: vec![with!(DeleteTopicState { name: Some(t()) })], timeout_ms: 5000 }), topic, |r| r.responses[0].error_code),
+        Probe::new(with!(CreatePartitionsRequest { topics: vec![with!(CreatePartitionsTopic { name: t(), count: 2 })], timeout_ms: 5000 }), topic, |r| r.results[0].error_code),
         Probe::new(with!(DescribeConfigsRequest { resources: vec![with!(DescribeConfigsResource { resource_type: 4, resource_name: "1".into() })] }), cluster, |r| r.results[0].error_code),
         Probe::new(with!(AlterConfigsRequest { resources: vec![with!(AlterConfigsResource { resource_type: 4 })] }), cluster, |r| r.responses[0].error_code),
         Probe::new(with!(IncrementalAlterConfigsRequest { resources: vec![with!(IncrementalAlterConfigsResource { resource_type: 4 })] }), cluster, |r| r.responses[0].error_code),
+        Probe::new(AlterPartitionReassignmentsRequest::default(), cluster, |r| r.error_code),
         Probe::new(acl("direct"), cluster, |r| r.results[0].error_code),
         Probe::new(with!(DeleteAclsRequest { filters: vec![every_acl] }), cluster, |r| r.filter_results[0].error_code),
         Probe::new(with!(AlterClientQuotasRequest { entries: vec![with!(QuotaAlteration { entity: vec![user], ops: vec![quota] })] }), cluster, |r| r.entries[0].error_code),
@@ -195,6 +197,7 @@ fn every_served_api_is_refused_without_a_login_or_a_permission() {
         // OAUTHBEARER first reports a failure in a challenge.
         ("an expired token", &|| after("OAUTHBEARER", &bearer(-3600), 0)),
     ];
+    let mut allowed = Vec::new();
     for probe in &probes {
         let key = probe.key;
         for (name, open) in outsiders {
@@ -209,12 +212,16 @@ fn every_served_api_is_refused_without_a_login_or_a_permission() {
         let guest = after("PLAIN", "\0guest\0guest", 0);
         for mut client in [Raw::tls(&node.ssl, &stranger), guest, Raw::plain(&node.plaintext)] {
             let response = client.exchange(&probe.frame).unwrap();
-            match probe.denial {
-                Some(code) => assert!(probe.has(response, code), "API {key} is not denied"),
-                None => assert!(!probe.has(response, 0), "API {key} succeeds"),
+            let codes = (probe.codes)(response);
+            // Kafka refuses token requests without a login before it asks the authorizer.
+            let has_no_login = probe.denial == Some(TOKEN_DENIED) && codes == [TOKEN_NOT_ALLOWED];
+            let is_denied = probe.denial.map_or(!codes.contains(&0), |code| codes.contains(&code));
+            if !is_denied && !has_no_login {
+                allowed.push((key, codes));
             }
         }
     }
+    assert_eq!(allowed, [], "these APIs are not denied");
     assert_eq!(state(), before);
     node.home.wait_for(r#"principal="User:CN=stranger" address=127.0.0.1 api="Envelope""#);
     node.home.wait_for(r#"principal="User:admin" reason="PLAIN: "#);

@@ -42,7 +42,7 @@ fn a_session_ends_unless_the_same_principal_renews_it() {
 
 #[test]
 fn the_sasl_apis_behave_as_in_kafka() {
-    let node = Secured::start("connection.failed.authentication.delay.ms=200", &[]);
+    let node = Secured::start("connection.failed.authentication.delay.ms=200", &["--log", "debug"]);
     let plain = SaslHandshakeRequest { mechanism: "PLAIN".into(), ..Default::default() };
     // After version 0, tokens are bare frames.
     let mut old = Raw::plain(&node.sasl_plaintext);
