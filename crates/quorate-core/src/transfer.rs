@@ -221,6 +221,7 @@ impl Replica {
             0 => TransferError::NotResponding,
             lag => TransferError::NotCaughtUp { lag },
         });
+        self.cut_open_batch(turn);
     }
 
     fn resign_for(&mut self, turn: &mut Turn<'_>, target: ReplicaKey) {
