@@ -21,6 +21,7 @@ mod one_vote;
 mod outcomes;
 mod own_epoch;
 mod persist_before_act;
+mod reads;
 mod recovery;
 mod repair;
 mod retention;
@@ -77,6 +78,7 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(busy_loop::BusyLoop::default()),
         Box::new(outcomes::Outcomes::default()),
         Box::new(linearizability::Linearizability::default()),
+        Box::new(reads::Reads::default()),
         Box::new(state_machine::InOrderOnce::default()),
         Box::new(leader_order::LeaderOrder::default()),
         Box::new(retention::Retention::default()),

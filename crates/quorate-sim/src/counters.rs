@@ -131,6 +131,14 @@ counters! {
     SnapshotOvertaken "lag: snapshot overtaken by the leader's";
     Repaired "disk: repaired from a leader";
     ElectionStateLost "disk: election state lost";
+    ReadOnLeader "reads: on the leader";
+    ReadOnFollower "reads: on a follower";
+    ReadOnObserver "reads: on an observer";
+    ReadUnsupported "reads: unsupported by the leader";
+    ReadFailed "reads: timed out or stopped";
+    Transferred "reads: transfer completed";
+    TransferLost "reads: transfer won by another voter";
+    TransferFailed "reads: transfer given up";
     Rollback "controller: uncommitted records undone";
     HeldResponseFailed "controller: held response failed";
     BackPressure "controller: back-pressure";

@@ -435,6 +435,10 @@ pub(crate) enum Seen<'a> {
     /// A client learns what became of it. The disks are there to be looked at: none where the
     /// medium itself has gone wrong, or is gone.
     Outcome { proposal: u64, outcome: &'a Outcome, disks: &'a [Option<SimFs>] },
+    /// A client begins a linearizable read.
+    ReadBegan { read: u64 },
+    /// The read returns the state at this offset, or fails.
+    ReadEnded { node: usize, read: u64, value: Option<Offset> },
     /// A state machine gets a batch.
     Applied { node: usize, batch: &'a CommittedBatch },
     /// A state machine gets a snapshot instead of all that it had.

@@ -354,6 +354,42 @@ pub enum Action {
     RaiseVersion,
 }
 
+/// [`Action`] is exhaustive, so reads and transfers are proposals of no records with these sizes.
+/// The sizes from `TRANSFER` up to `READ` also carry the target.
+const TRANSFER: u64 = u64::MAX - 256;
+const READ: u64 = u64::MAX;
+
+/// A client's call that [`Action`] has no variant for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Call {
+    Read { pick: u64 },
+    Transfer { pick: u64, to: Target },
+}
+
+impl Action {
+    /// A linearizable read on the node that `pick` selects.
+    pub fn read(pick: u64) -> Action {
+        Action::Propose { pick, records: 0, size: READ }
+    }
+
+    /// A leadership transfer to the n-th voter that does not lead, asked of the node that `pick`
+    /// selects.
+    pub fn transfer(pick: u64, nth: u64) -> Action {
+        Action::Propose { pick, records: 0, size: TRANSFER + nth % (READ - TRANSFER) }
+    }
+
+    pub(crate) fn as_call(self) -> Option<Call> {
+        match self {
+            Action::Propose { pick, records: 0, size: READ } => Some(Call::Read { pick }),
+            Action::Propose { pick, records: 0, size: size @ TRANSFER.. } => {
+                let to = Target::Other(usize::try_from(size - TRANSFER).ok()?);
+                Some(Call::Transfer { pick, to })
+            }
+            _ => None,
+        }
+    }
+}
+
 impl Timeouts {
     /// Generates timeouts similar to those in Kafka's simulation. Shorter timeouts produce more
     /// events in the same time.

@@ -22,6 +22,7 @@ use quorate_storage::{StorageError, Store, StoreWrite};
 use crate::clock::Micros;
 use crate::disk::SimFs;
 use crate::machine::Asker;
+use crate::world::{CallInput, PendingCalls};
 
 pub(crate) struct Process<M> {
     /// The local time of the start.
@@ -67,6 +68,7 @@ pub(crate) struct Watch {
     pub(crate) held: Vec<Reply>,
     pub(crate) observer_reads: usize,
     pub(crate) snapshot_requests: usize,
+    pub(crate) calls: PendingCalls,
     /// The time of the last periodic retention check.
     pub(crate) retention_at: Instant,
     /// The replica's messages in the current turn.
@@ -156,6 +158,7 @@ pub(crate) enum Inbound {
     /// A request of the embedding program, whose state machine had reached this offset.
     SnapshotRequest(Offset),
     CreateSnapshot(SnapshotWish),
+    Call(CallInput),
     Service(Box<ServiceInput>),
     ServiceActions(Vec<ServiceAction>),
 }

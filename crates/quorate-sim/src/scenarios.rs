@@ -30,6 +30,7 @@ mod old_voters;
 mod overlapping_logs;
 mod own_epoch;
 mod power_cuts;
+mod reads;
 mod removed_leader;
 mod removed_on_purpose;
 mod removed_while_away;
@@ -119,6 +120,9 @@ pub const ALL: &[Scenario] = &[
     overlapping_logs::SCENARIO,
     own_epoch::SCENARIO,
     power_cuts::SCENARIO,
+    reads::UNDER_FAULTS,
+    reads::DEPOSED_LEADER,
+    reads::REMOVED_LEADER,
     removed_leader::SCENARIO,
     removed_on_purpose::SCENARIO,
     removed_while_away::SCENARIO,
@@ -136,6 +140,7 @@ pub const ALL: &[Scenario] = &[
     snapshot_faults::SCENARIO,
     snapshots::SCENARIO,
     timers::SCENARIO,
+    reads::TRANSFERS,
     unaware_voter::SCENARIO,
     uncommitted_limit::SCENARIO,
     unequal_logs::SCENARIO,

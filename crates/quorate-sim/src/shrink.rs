@@ -140,7 +140,9 @@ impl<W: Workload> Shrinker<'_, W> {
             Box::new(|plan| plan.joins.fill(false)),
             Box::new(|plan| {
                 for (_, action) in &mut plan.schedule {
-                    if let Action::Propose { records, size, .. } = action {
+                    if action.as_call().is_none()
+                        && let Action::Propose { records, size, .. } = action
+                    {
                         (*records, *size) = (1.min(*records), 0);
                     }
                 }

@@ -110,7 +110,7 @@ fn describe(plan: &Plan) -> String {
     );
     let is_proposal = |action: &Action| matches!(action, Action::Propose { .. });
     let proposals = plan.schedule.iter().filter(|(_, action)| is_proposal(action)).count();
-    let _ = writeln!(text, "# {proposals} proposals, and:");
+    let _ = writeln!(text, "# {proposals} proposals, reads and transfers, and:");
     for (at, action) in plan.schedule.iter().filter(|(_, action)| !is_proposal(action)) {
         let _ = writeln!(text, "# {:>4}.{:06} {action:?}", at / 1_000_000, at % 1_000_000);
     }

@@ -8,6 +8,7 @@ mod faults;
 mod members;
 mod network;
 mod quiet;
+mod reads;
 mod service;
 mod snapshots;
 mod starting;
@@ -39,6 +40,7 @@ use crate::workload::Workload;
 
 use network::Links;
 use quiet::Quiet;
+pub(crate) use reads::{CallInput, PendingCalls};
 
 /// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,6 +79,7 @@ pub(crate) struct World<'a, W: Workload> {
     pub(crate) failure: Option<Failure>,
     pub(crate) events: u64,
     proposals: u64,
+    calls: reads::Calls,
     /// What tools have asked for, and how often they did.
     wishes: BTreeMap<CorrelationId, members::Wish>,
     tools: u64,
@@ -113,6 +116,8 @@ enum Happening {
     Timer { node: usize, boot: u64 },
     /// A request arrives.
     Request { to: usize, frame: Bytes, from: Asker },
+    /// A request of an extension API arrives.
+    Call { to: usize, from: reads::Caller },
     /// An answer, or the news that there will be none.
     Answer { to: Asker, from: usize, frame: Result<Bytes, Unreachable> },
     /// Storage has had the time that a group of writes takes.
@@ -216,6 +221,7 @@ impl<'a, W: Workload> World<'a, W> {
             failure: None,
             events: 0,
             proposals: 0,
+            calls: reads::Calls::default(),
             wishes: BTreeMap::new(),
             tools: 0,
             last_loss: 0,
@@ -283,6 +289,7 @@ impl<'a, W: Workload> World<'a, W> {
             Happening::Lane { node, .. } => self.lane(node),
             Happening::Deliver { node, inbound, .. } => self.receive(node, *inbound),
             Happening::Request { to, frame, from } => self.on_request(to, frame, from),
+            Happening::Call { to, from } => self.on_call(to, from),
             Happening::Answer { to, from, frame } => self.on_answer(to, from, frame),
             Happening::RequestSnapshot => self.request_snapshot(),
             Happening::Start { node } => self.start(node),

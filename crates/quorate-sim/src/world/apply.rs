@@ -2,7 +2,7 @@
 
 use quorate_driver::apply::Report;
 
-use super::{Draw, Happening, World};
+use super::{CallInput, Draw, Happening, World};
 use crate::clock::Micros;
 use crate::counters::Extra;
 use crate::facts::Seen;
@@ -34,6 +34,7 @@ impl<W: Workload> World<'_, W> {
         let process = machine.process.take_if(|process| process.apply.wakes_at == Some(self.now));
         let Some(mut process) = process else { return };
         process.apply.wakes_at = None;
+        let position = process.applier.position();
         let paused_until = machine.paused_until.min(self.plan.quiet_at);
         let next = match self.tuning.pauses_applier && paused_until > self.now {
             true => Some(paused_until),
@@ -41,6 +42,9 @@ impl<W: Workload> World<'_, W> {
         };
         if let Some(at) = next {
             self.wake_applier_at(node, &mut process, at);
+        }
+        if process.driver.waits_for_applier() && process.applier.position() > position {
+            self.send_to_driver(node, Inbound::Call(CallInput::Applied));
         }
         self.machines[node].process = Some(process);
     }

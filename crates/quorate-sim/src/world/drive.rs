@@ -90,8 +90,10 @@ impl<W: Workload> World<'_, W> {
             self.pass_in(node, &mut process, inbound, now);
             self.check_steps(node, &mut process, None);
         }
+        process.driver.on_applied(process.applier.position());
         process.driver.flush(now);
         self.check_steps(node, &mut process, None);
+        let inputs = inputs + usize::from(self.dispatch_calls(node, &mut process));
         let has_written =
             !process.driver.actions().writes.is_empty() || !process.waiting.is_empty();
         self.dispatch(node, &mut process);
@@ -161,6 +163,7 @@ impl<W: Workload> World<'_, W> {
                     _ => {}
                 }
             }
+            Inbound::Call(input) => self.pass_call(process, input, now),
             Inbound::Service(input) => driver.on_service_input(*input),
             Inbound::ServiceActions(actions) => {
                 for action in actions {
@@ -303,6 +306,7 @@ impl<W: Workload> World<'_, W> {
     /// Ends a process whose driver has stopped, and schedules its restart.
     fn exit(&mut self, node: usize, mut process: Box<Process<W::Machine>>, reason: &StopReason) {
         process.driver.close();
+        self.dispatch_calls(node, &mut process);
         self.dispatch(node, &mut process);
         let down = process.down;
         self.machines[node].process = Some(process);

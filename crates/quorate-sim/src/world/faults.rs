@@ -11,7 +11,7 @@ use crate::clock::Micros;
 use crate::counters::Count;
 use crate::facts::Image;
 use crate::machine::{self, Doom, data_dir, directory_id};
-use crate::plan::{Action, Target};
+use crate::plan::{Action, Call, Target};
 use crate::process::Inbound;
 use crate::service::ClientEvent;
 use crate::workload::Workload;
@@ -33,6 +33,13 @@ impl<W: Workload> World<'_, W> {
     }
 
     pub(super) fn act(&mut self, action: Action) {
+        match action.as_call() {
+            Some(Call::Read { pick }) => return self.begin_read(pick),
+            Some(Call::Transfer { pick, to }) => {
+                return self.find(to).into_iter().for_each(|to| self.begin_transfer(pick, to));
+            }
+            None => {}
+        }
         match action {
             Action::Propose { pick, records: 0, .. } if self.service.is_some() => {
                 self.notify_clients(ClientEvent::Operation(pick));

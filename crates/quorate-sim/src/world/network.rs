@@ -68,20 +68,20 @@ impl Links {
 }
 
 /// What becomes of a message.
-enum Fate {
+pub(super) enum Fate {
     Arrives(Micros),
     Lost,
 }
 
 impl<W: Workload> World<'_, W> {
-    fn draw_message(&mut self, from: usize, to: usize) -> Random {
+    pub(super) fn draw_message(&mut self, from: usize, to: usize) -> Random {
         let link = self.links.of(from, to);
         link.messages += 1;
         let n = link.messages;
         self.draw(Draw::Message, from * 16 + to, n)
     }
 
-    fn fate(&mut self, from: usize, to: usize, random: &mut Random) -> Fate {
+    pub(super) fn fate(&mut self, from: usize, to: usize, random: &mut Random) -> Fate {
         if self.links.is_cut(from, to, self.now) {
             return Fate::Lost;
         }

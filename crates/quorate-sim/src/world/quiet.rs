@@ -150,6 +150,9 @@ impl<W: Workload> World<'_, W> {
         if let Some(why) = self.unsettled(leader).or_else(|| self.unsettled_service()) {
             return Some(why);
         }
+        if let Some(why) = self.unsettled_calls(&running) {
+            return Some(why);
+        }
         let quiet = self.quiet.as_ref()?;
         if quiet.proposal.is_none() {
             let token = self.machines[leader].process.as_ref().and_then(|p| p.token.clone());
