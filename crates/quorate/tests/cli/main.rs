@@ -7,6 +7,7 @@ mod config;
 mod connection_limits;
 mod container;
 mod disk_failure;
+mod embedded;
 mod format;
 mod generate;
 mod host;

@@ -80,6 +80,10 @@ enum Content {
         version: i16,
         bytes: String,
     },
+    /// A record of a program that embeds the library.
+    Foreign {
+        bytes: String,
+    },
     Undecoded {
         error: String,
     },
@@ -95,7 +99,7 @@ impl ShownBatch {
         let header = *batch.header();
         let has_horizon = header.attributes & DELETE_HORIZON != 0;
         let is_append_time = header.is_log_append_time();
-        let (records, error) = records(batch, secrets);
+        let (records, error) = records(batch, isvalid, secrets);
         ShownBatch {
             base_offset: header.base_offset,
             last_offset: header.last_offset(),
@@ -191,6 +195,7 @@ impl Content {
             Content::Unknown { unknown_type, version, bytes } => {
                 format!("payload: unknown type {unknown_type}, version {version}, {}", cut(bytes))
             }
+            Content::Foreign { bytes } => format!("payload: {}", cut(bytes)),
             Content::Undecoded { error } => {
                 format!("payload: Error at {offset}, skipping. {error}")
             }
@@ -216,8 +221,11 @@ fn hex(bytes: &[u8]) -> String {
 
 const LEADER_CHANGE: &str = "LeaderChange";
 
+/// The first byte of every metadata record.
+const METADATA_FRAME: u8 = 1;
+
 /// The records as far as they can be read, and why not further.
-fn records(batch: &Batch, secrets: bool) -> (Vec<ShownRecord>, Option<String>) {
+fn records(batch: &Batch, isvalid: bool, secrets: bool) -> (Vec<ShownRecord>, Option<String>) {
     let records = match batch.records() {
         Ok(records) => records,
         Err(error) => return (Vec::new(), Some(error.to_string())),
@@ -225,20 +233,24 @@ fn records(batch: &Batch, secrets: bool) -> (Vec<ShownRecord>, Option<String>) {
     let mut shown = Vec::new();
     for record in records {
         match record {
-            Ok(record) => shown.push(show(batch, &record, secrets)),
+            Ok(record) => shown.push(show(batch, &record, isvalid, secrets)),
             Err(error) => return (shown, Some(error.to_string())),
         }
     }
     (shown, None)
 }
 
-fn show(batch: &Batch, record: &RecordView<'_>, secrets: bool) -> ShownRecord {
+fn show(batch: &Batch, record: &RecordView<'_>, isvalid: bool, secrets: bool) -> ShownRecord {
     let size = |bytes: Option<&[u8]>| {
         bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX))
     };
     let value = batch.bytes().slice_ref(record.value.unwrap_or_default());
     let content = match batch.is_control() {
         true => control_content(record.key.unwrap_or_default(), value),
+        // A damaged batch can hold a metadata record with a password and a wrong first byte.
+        false if isvalid && value.first().is_some_and(|byte| *byte != METADATA_FRAME) => {
+            Content::Foreign { bytes: hex(&value) }
+        }
         false => metadata_content(value, secrets),
     };
     ShownRecord {
@@ -330,10 +342,10 @@ mod tests {
 
     #[test]
     fn what_does_not_decode_is_named_and_the_rest_goes_on() {
-        let values = [&b"\x01\x14\x00\x00"[..], b"\x01\xc8\x01\x00\x00", b"raw"];
+        let values = [&b"\x01\x14\x00\x00"[..], b"\x01\xc8\x01\x00\x00", b"\x01\x14\x7f", b"raw"];
         let batch = shown(encode_data(7, 1, 5, &values.map(Bytes::from_static)));
         let lines = batch.lines();
-        assert_eq!(lines.len(), 4);
+        assert_eq!(lines.len(), 5);
         assert!(lines[1].ends_with(r#"payload: {"type":"NO_OP_RECORD","version":0,"data":{}}"#));
         let unknown = "payload: unknown type 200, version 0, 1 bytes 00";
         assert!(lines[2].ends_with(unknown), "{}", lines[2]);
@@ -342,7 +354,9 @@ mod tests {
                 "valueSize: 3 sequence: -1 headerKeys: [] payload: Error at 9, skipping."
             )
         );
+        assert!(lines[4].ends_with("payload: 3 bytes 726177"), "{}", lines[4]);
         let json = serde_json::to_value(&batch).expect("JSON");
+        assert_eq!(json["records"][3]["bytes"], "726177");
         assert_eq!(json["records"][0]["type"], "NO_OP_RECORD");
         assert_eq!(json["records"][1]["unknownType"], 200);
         assert_eq!(json["records"][1]["bytes"], "00");

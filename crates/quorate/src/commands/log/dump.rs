@@ -19,13 +19,14 @@ use crate::say;
 Decodes control and metadata records in the format of kafka-dump-log --cluster-metadata-decoder.
 A batch with a bad CRC is printed with `isvalid: false`, and a record of an unknown type as
 `unknown type N` with its bytes. Neither changes the exit code: use `quorate log verify` or
-`quorate snapshot verify` to check for damage.
+`quorate snapshot verify` to check for damage. The records of a program that embeds the library
+are printed as bytes.
 
 The directory is not locked, so the last batch of a running node may appear truncated.
 
 With --json, each batch is an object with kafka-dump-log's fields, `file` and `records`. A
-record has `type`, `version` and `data`; or `control` and `value`; or `error`. Unreadable data
-is reported as an object with `file`, `position` and `damage`.
+record has `type`, `version` and `data`; or `control` and `value`; or `bytes`; or `error`.
+Unreadable data is reported as an object with `file`, `position` and `damage`.
 
 Examples:
   quorate log dump DIR/__cluster_metadata-0/00000000000000000000.log

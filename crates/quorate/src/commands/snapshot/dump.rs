@@ -14,11 +14,11 @@ Prints one line per batch and per record, including control records, in the form
 log dump` and kafka-dump-log --cluster-metadata-decoder. The file is streamed, so it can have
 any size. If it is damaged, everything readable is printed, and a batch with a bad CRC has
 `isvalid: false`. A record of an unknown type is not an error: it is printed as `unknown type N`
-with its bytes.
+with its bytes. The records of a program that embeds the library are printed as bytes.
 
 With --json, each batch is an object with `records`. A record has `type`, `version` and `data`;
-or `control` and `value`; or `unknownType` and `bytes`. For a damaged file, the last object has
-`position` and `damage`.
+or `control` and `value`; or `unknownType` and `bytes`; or only `bytes`. For a damaged file, the
+last object has `position` and `damage`.
 
 Examples:
   quorate snapshot dump DIR/__cluster_metadata-0/00000000000000000208-0000000001.checkpoint
