@@ -84,8 +84,9 @@ pub trait App: Send + Sync + 'static {
     /// For a state on disk: stores the changes since the last commit together with `progress`,
     /// **atomically**. Called after each batch of commands and after each load.
     ///
-    /// `progress` lists changes to a small table that belongs to the node: `Some` replaces an entry,
-    /// and `None` deletes it. The commit needs no fsync, because the log restores what a crash loses.
+    /// `progress` lists changes to a small table that belongs to the node: `Some` replaces an
+    /// entry, and `None` deletes it. The commit needs no fsync, because the log restores what a
+    /// crash loses.
     ///
     /// # Errors
     /// The changes cannot be stored.

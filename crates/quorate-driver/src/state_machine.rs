@@ -35,10 +35,11 @@ pub trait StateMachine: Send + 'static {
         let _ = end;
     }
 
-    /// For a state on disk: the end of the last batch or snapshot that it includes, or offset 0 if it
-    /// is new. Called once at startup. The node does not load or apply anything before that position,
-    /// and applies a batch only once it is durable locally, so that the state never overtakes the
-    /// log. Check the cluster id and [`Directory::has_position`](crate::Directory::has_position) first.
+    /// For a state on disk: the end of the last batch or snapshot that it includes, or offset 0 if
+    /// it is new. Called once at startup. The node does not load or apply anything before that
+    /// position, and applies a batch only once it is durable locally, so that the state never
+    /// overtakes the log. Check the cluster id and
+    /// [`Directory::has_position`](crate::Directory::has_position) first.
     ///
     /// The default, `None`, stands for a state in memory.
     fn resumes_at(&self) -> Option<OffsetAndEpoch> {

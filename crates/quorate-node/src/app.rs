@@ -26,4 +26,4 @@ pub use self::session::Session;
 pub use crate::{ReadError, TransferError, Transferred};
 
 /// The name of a node's listener. The `quorate` command assumes it too.
-const LISTENER: &str = "CONTROLLER";
+pub const LISTENER: &str = "CONTROLLER";

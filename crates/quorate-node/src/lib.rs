@@ -5,12 +5,12 @@
 //!
 //! # The log underneath
 //!
-//! [`Node`] is the layer below [`app`], for programs that define their own records, such as the Kafka
-//! controller. Open a formatted [`Directory`], and start a node with a [`NodeConfig`] and a
-//! [`StateMachine`]. While [`Handle::leadership`] has a token, [`Handle::append`] appends records and
-//! reports their [`Outcome`]. [`conformance::check`] verifies that a state machine meets its contract.
-//! To also serve requests on the node's listeners, implement [`service::Service`] and start it with
-//! [`Node::builder`].
+//! [`Node`] is the layer below [`app`], for programs that define their own records, such as the
+//! Kafka controller. Open a formatted [`Directory`], and start a node with a [`NodeConfig`] and a
+//! [`StateMachine`]. While [`Handle::leadership`] has a token, [`Handle::append`] appends records
+//! and reports their [`Outcome`]. [`conformance::check`] verifies that a state machine meets its
+//! contract. To also serve requests on the node's listeners, implement [`service::Service`] and
+//! start it with [`Node::builder`].
 //!
 //! With the cargo feature `security`, [`NodeBuilder::listener_security`] and
 //! [`NodeBuilder::connector`] add TLS and SASL.
@@ -39,12 +39,19 @@ mod service_link;
 mod snapshots;
 pub mod testing;
 
+pub use bytes::Bytes;
 pub use config::NodeConfig;
 pub use handle::{Handle, Pending};
 pub use node::{Node, NodeBuilder, StartError};
 pub use quorate_admin as admin;
-pub use quorate_core::message::ErrorCode;
+pub use quorate_core::config::Config;
+pub use quorate_core::io::Snapshot;
+pub use quorate_core::message::{ErrorCode, ReplicaDescription};
 pub use quorate_core::transfer::{TransferError, Transferred};
+pub use quorate_core::voters::VoterSet;
+pub use quorate_core::{
+    DirectoryId, Endpoint, Endpoints, Epoch, Instant, ListenerName, NodeId, Offset, OffsetAndEpoch,
+};
 pub use quorate_driver::apply::SnapshotTriggers;
 pub use quorate_driver::damage::StorageHealth;
 pub use quorate_driver::driver::{NotTaken, ReadError, StopReason};
@@ -52,8 +59,10 @@ pub use quorate_driver::{
     CommittedBatch, Directory, LeaderToken, Leadership, NotAppended, OpenError, Outcome, Retention,
     SnapshotReader, SnapshotRecords, StateMachine, conformance, random_directory_id, service,
 };
-pub use quorate_network::{Connector, ListenerSecurity, Resolver, SecurityProtocol};
+pub use quorate_network::{
+    Connector, Limits, ListenerConfig, ListenerSecurity, Resolver, SecurityProtocol,
+};
 #[cfg(feature = "security")]
 pub use quorate_network::{SecurityError, Settings, sasl};
 pub use quorate_rpc::ApiKey;
-pub use quorate_storage::StorageError;
+pub use quorate_storage::{FileSystem, Options, RealFs, RollLimits, StorageError};

@@ -31,8 +31,8 @@ pub struct Cluster<A: App> {
 }
 
 impl<A: App> Cluster<A> {
-    /// Starts this many voters and waits for a leader. `app` is called with the id of each node that
-    /// starts or restarts.
+    /// Starts this many voters and waits for a leader. `app` is called with the id of each node
+    /// that starts or restarts.
     ///
     /// # Errors
     /// A node cannot start, or no leader is elected.
@@ -152,7 +152,8 @@ impl<A: App> Cluster<A> {
     }
 
     /// Separates these nodes from all others, in both directions, and ends any earlier partition.
-    /// Administrative clients, including voter changes, still reach every node.
+    /// Administrative clients, including voter changes, still reach every node. So do nodes that
+    /// use TLS, because their requests cannot be told apart.
     pub fn partition(&self, side: &[i32]) {
         self.network.partition(side);
     }

@@ -1,7 +1,7 @@
 //! An `App` under crashes, partitions and disk faults.
 //!
-//! Run it with `cargo run -p quorate-sim --example counter --profile sim`. A program imports the same
-//! items from `quorate_node::app`, and calls `check` from a test.
+//! Run it with `cargo run -p quorate-sim --example counter --profile sim`. A program imports the
+//! same items from `quorate_node::app`, and calls `check` from a test.
 
 use quorate_driver::app::{App, Context, Result, Snapshot, SnapshotReader};
 

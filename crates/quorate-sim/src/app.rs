@@ -1,9 +1,9 @@
 //! An [`App`] under simulation.
 //!
 //! Every node runs the application with the production code for sessions and forwarding. Clients
-//! write on all nodes and retry across crashes and elections. In addition to the Raft checkers, a run
-//! fails if a command is applied twice, if a reply differs between replicas, if a snapshot does not
-//! restore the state, or if the application returns an error or panics.
+//! write on all nodes and retry across crashes and elections. In addition to the Raft checkers, a
+//! run fails if a command is applied twice, if a reply differs between replicas, if a snapshot does
+//! not restore the state, or if the application returns an error or panics.
 //!
 //! `examples/counter.rs` is a complete example.
 

@@ -1,9 +1,9 @@
 //! The private request with which a node forwards writes to the leader.
 //!
-//! It travels in an Envelope (KIP-590), whose data is: the key 31005 and the version 0 as `i16`, the
-//! cluster id, the leader's epoch `i32`, the writer `u64`, the number of the request `u64`, and the
-//! records. The response's data lists the rejected records: each has an index `u32` and a reason.
-//! Strings and records start with their length as a `u32`.
+//! It travels in an Envelope (KIP-590), whose data is: the key 31005 and the version 0 as `i16`,
+//! the cluster id, the leader's epoch `i32`, the writer `u64`, the number of the request `u64`, and
+//! the records. The response's data lists the rejected records: each has an index `u32` and a
+//! reason. Strings and records start with their length as a `u32`.
 
 use bytes::Bytes;
 use quorate_core::Epoch;

@@ -256,7 +256,8 @@ impl<T, R> Writer<T, R> {
         unknown.into_iter().for_each(|number| self.fail(number, WriteError::Unknown));
     }
 
-    /// Records that the leader of `epoch` did not append a write. Returns whether it was sent there.
+    /// Records that the leader of `epoch` did not append a write. Returns whether it was sent
+    /// there.
     fn recall(&mut self, number: u64, epoch: Epoch) -> bool {
         let write = self.writes.get_mut(&number);
         write.is_some_and(|write| write.sent.take_if(|sent| *sent == epoch).is_some())

@@ -10,7 +10,7 @@ use quorate_core::{Endpoint, Endpoints, ListenerName};
 use quorate_driver::app::{Machine, Proposal, Writer};
 use quorate_driver::service::Authorizer;
 use quorate_driver::{Directory, OpenError, random_directory_id};
-use quorate_network::Connector;
+use quorate_network::{Connector, ListenerSecurity};
 use quorate_storage::{Options, RealFs, RollLimits, meta_properties};
 
 use super::error::parse_address;
@@ -36,6 +36,7 @@ pub struct Builder<A> {
     snapshot_bytes: u64,
     max_sessions: u32,
     connector: Connector,
+    security: Option<ListenerSecurity>,
     authorizer: Option<Arc<dyn Authorizer>>,
     configure: Vec<Configure>,
     app: std::marker::PhantomData<fn(A)>,
@@ -52,6 +53,7 @@ impl<A: App> Builder<A> {
             snapshot_bytes: 32 << 20,
             max_sessions: 10_000,
             connector: Connector::default(),
+            security: None,
             authorizer: None,
             configure: Vec::new(),
             app: std::marker::PhantomData,
@@ -64,7 +66,8 @@ impl<A: App> Builder<A> {
     }
 
     /// Sets the `host:port` at which other nodes reach this one. The default is the listening
-    /// address, unless that is absent or `0.0.0.0`; then it is this node's address in the voter set.
+    /// address, unless that is absent or `0.0.0.0`; then it is this node's address in the voter
+    /// set.
     pub fn advertise(self, address: impl AsRef<str>) -> Self {
         Builder { advertise: Some(address.as_ref().to_owned()), ..self }
     }
@@ -81,14 +84,15 @@ impl<A: App> Builder<A> {
         Builder { timeout: timeout.min(MAX_TIMEOUT), ..self }
     }
 
-    /// Sets the amount of log between two snapshots. The default is 32 MiB. The log stays below about
-    /// 2.5 times this size. Raise it for a large state, because each snapshot writes all of it.
+    /// Sets the amount of log between two snapshots. The default is 32 MiB. The log stays below
+    /// about 2.5 times this size. Raise it for a large state, because each snapshot writes all of
+    /// it.
     pub fn snapshot_bytes(self, snapshot_bytes: u64) -> Self {
         Builder { snapshot_bytes, ..self }
     }
 
-    /// Sets the number of sessions that the cluster keeps. The default is 10,000. The setting of the
-    /// node that opens a session decides how many others that evicts.
+    /// Sets the number of sessions that the cluster keeps. The default is 10,000. The setting of
+    /// the node that opens a session decides how many others that evicts.
     pub fn max_sessions(self, max_sessions: u32) -> Self {
         Builder { max_sessions, ..self }
     }
@@ -96,6 +100,12 @@ impl<A: App> Builder<A> {
     /// Sets how this node connects to the others. The default is plaintext.
     pub fn connector(self, connector: Connector) -> Self {
         Builder { connector, ..self }
+    }
+
+    /// Makes this node's listener require TLS, SASL or both. Set a matching
+    /// [`connector`](Builder::connector) too.
+    pub fn listener_security(self, security: ListenerSecurity) -> Self {
+        Builder { security: Some(security), ..self }
     }
 
     /// Sets the authorizer of all requests to this node. Forwarded writes are
@@ -141,7 +151,10 @@ impl<A: App> Builder<A> {
             .with_authorizer(self.authorizer);
         link.set_resumed(crate::StateMachine::resumes_at(&machine));
         let (state, core) = (machine.state(), config.core.clone());
-        let builder = Node::builder(directory, config).connector(self.connector.clone());
+        let mut builder = Node::builder(directory, config).connector(self.connector.clone());
+        if let Some(security) = self.security {
+            builder = builder.listener_security(ListenerName::new(LISTENER), security);
+        }
         let node = Arc::new(builder.start_service(machine)?);
         let sender = Sender::new(&link, node.handle(), &core, &self.connector);
         node.runtime.spawn(sender.run());

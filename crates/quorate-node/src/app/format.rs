@@ -17,8 +17,8 @@ use super::error::parse_address;
 use super::{FormatError, LISTENER};
 use crate::clock::wall_ms;
 
-/// Prepares the directory of node `node` in the cluster named `cluster`. Call it once, when the node
-/// is created, and finish with a method of [`Format`].
+/// Prepares the directory of node `node` in the cluster named `cluster`. Call it once, when the
+/// node is created, and finish with a method of [`Format`].
 ///
 /// Never format a directory just because it is empty. After the loss of a disk, that would create a
 /// second cluster, or a voter that has forgotten its records. Use [`Format::joining`] then.
@@ -46,8 +46,8 @@ impl Format {
         self.write(id, voters)
     }
 
-    /// Creates a cluster with these voters, each an id and a `host:port`. Pass the same list on each
-    /// of them.
+    /// Creates a cluster with these voters, each an id and a `host:port`. Pass the same list on
+    /// each of them.
     ///
     /// # Errors
     /// See [`FormatError`].
@@ -135,8 +135,8 @@ fn invalid(reason: impl ToString) -> FormatError {
     FormatError::Invalid(reason.to_string())
 }
 
-/// The directory id of an initial voter. Every node derives the same one, so that the list of voters
-/// needs no ids. Nodes of different releases must agree on it.
+/// The directory id of an initial voter. Every node derives the same one, so that the list of
+/// voters needs no ids. Nodes of different releases must agree on it.
 fn initial_directory_id(node: NodeId) -> DirectoryId {
     let mut bytes = *b"Quorate init\0\0\0\0";
     bytes[12..].copy_from_slice(&node.0.to_be_bytes());

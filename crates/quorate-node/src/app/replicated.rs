@@ -51,8 +51,8 @@ impl<A: App> Replicated<A> {
     ///
     /// The write goes to the leader, follows it through elections, and is applied at most once.
     /// Concurrent writes share batches and have no defined order. The call waits while 32 MiB of
-    /// writes are unfinished, and then for up to the [timeout](Builder::timeout). Dropping the future
-    /// does not cancel the write.
+    /// writes are unfinished, and then for up to the [timeout](Builder::timeout). Dropping the
+    /// future does not cancel the write.
     ///
     /// # Errors
     /// See [`WriteError`].

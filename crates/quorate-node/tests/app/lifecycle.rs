@@ -77,12 +77,15 @@ async fn a_failed_load_stops_the_node_and_a_failed_snapshot_does_not() {
 #[tokio::test]
 async fn a_new_voter_starts_from_a_snapshot_and_an_unsafe_removal_is_refused() {
     let mut cluster = cluster_with(2, |builder| builder.snapshot_bytes(1)).await;
-    for _ in 0..5 {
-        write(&cluster.node(1), &"x".repeat(20_000)).await;
+    let first_segment = |id| cluster.dir(id).join(format!("__cluster_metadata-0/{:020}.log", 0));
+    let mut written = 0;
+    while cluster.ids().any(|id| first_segment(id).exists()) {
+        written = write(&cluster.node(1), &"x".repeat(20_000)).await;
+        assert!(written < 2000, "the log is never cleaned");
     }
     let third = cluster.join().await.unwrap();
     cluster.node(third).add_voter(third, cluster.address(third)).await.unwrap();
-    assert_eq!(list(&cluster.node(third)).await.len(), 5);
+    assert_eq!(list(&cluster.node(third)).await.len() as u64, written);
 
     cluster.kill(1).await;
     let node = cluster.node(2);
