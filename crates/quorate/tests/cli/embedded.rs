@@ -1,9 +1,15 @@
-//! The tools on a cluster of a program that embeds the library.
+//! A cluster of a program that embeds the library, with the tools and with TLS.
 
 use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
 
-use quorate_node::app::{App, Context, Result, Snapshot, SnapshotReader};
+use quorate_network::Settings;
+use quorate_network::sasl::NoCredentials;
+use quorate_node::app::{self, App, Builder, Context, Result, Snapshot, SnapshotReader};
 use quorate_node::testing::Cluster;
+use quorate_node::{Connector, ListenerName, ListenerSecurity, SecurityProtocol, admin};
+use quorate_testkit::pki::Authority;
 
 use crate::support::{quorate, text};
 
@@ -64,4 +70,28 @@ async fn describe_verify_and_dump_work() {
         );
         assert!(!dump.contains("Error"), "{dump}");
     }
+}
+
+#[tokio::test]
+async fn writes_reads_and_voter_changes_use_the_security_settings() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut pairs = Authority::new("test").unwrap().settings(dir.path(), "node").unwrap();
+    let more = [("security.protocol", "SSL"), ("ssl.client.auth", "required")];
+    pairs.extend(more.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let (settings, name) = (Settings::new(pairs), ListenerName::new(app::LISTENER));
+    let connector = Connector::new(&settings).unwrap();
+    let users = Arc::new(NoCredentials);
+    let security = ListenerSecurity::new(&settings, &name, SecurityProtocol::Ssl, users).unwrap();
+    let secure = move |builder: Builder<Last>| {
+        builder.listener_security(security.clone()).connector(connector.clone())
+    };
+    let mut cluster = Cluster::start_with(1, |_| Last(String::new()), secure).await.unwrap();
+    let id = cluster.join().await.unwrap();
+    let node = cluster.node(id);
+    node.write("forwarded".to_owned()).await.unwrap();
+    node.add_voter(id, cluster.address(id)).await.unwrap();
+    assert_eq!(node.read(|last| last.0.clone()).await.unwrap(), "forwarded");
+
+    let endpoint = admin::Endpoint::new("127.0.0.1", node.local_addresses()[0].port());
+    assert!(admin::Connection::open(&endpoint, Duration::from_secs(60)).await.is_err());
 }
