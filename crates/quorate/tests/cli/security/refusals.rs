@@ -134,13 +134,19 @@ fn by_hand() -> Vec<Probe> {
 fn served(node: &Secured, stranger: &Pairs) -> Vec<Probe> {
     let connection = connect(&node.ssl, stranger).unwrap();
     let open = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
+    // A denial can precede decoding, so only a super user can tell whether a request is well-formed.
+    let as_admin = || {
+        let mut client = Raw::plain(&node.sasl_plaintext);
+        client.log_in("PLAIN", &format!("\0admin\0{ADMIN_PASSWORD}"));
+        client
+    };
     let mut by_hand = by_hand();
     let keys = (0..=i16::MAX).filter(|key| !open.iter().any(|api| api.code() == *key));
     let probes = keys.filter_map(|key| {
         let (_, version) = connection.versions().of(key)?;
         Some(match by_hand.iter().position(|probe| probe.key == key) {
             Some(at) => by_hand.remove(at),
-            None => Probe::search(key, version, || Raw::plain(&node.plaintext)),
+            None => Probe::search(key, version, as_admin),
         })
     });
     probes.collect()
@@ -171,8 +177,8 @@ fn every_served_api_is_refused_without_a_login_or_a_permission() {
         let view = connect(&node.ssl, &admin).unwrap().describe_replica().unwrap();
         (view.epoch, view.voters, view.log_end_offset, view.latest_snapshot, node.metadata())
     };
-    let before = state();
     let probes = served(&node, &stranger);
+    let before = state();
     assert!(probes.len() >= 40 && probes.iter().any(|probe| probe.key == 31000));
 
     // The authority has the right name, so the client offers its certificate.
@@ -232,7 +238,8 @@ fn every_served_api_is_refused_without_a_login_or_a_permission() {
         let password = after("PLAIN", &format!("\0admin\0{ADMIN_PASSWORD}"), 0);
         let token = after("OAUTHBEARER", &bearer(3600), 0);
         for mut client in [Raw::tls(&node.ssl, &admin), password, token] {
-            let response = client.exchange(&probe.frame).unwrap();
+            let response =
+                client.exchange(&probe.frame).unwrap_or_else(|| panic!("API {}", probe.key));
             let is_denied = probe.denial.is_some_and(|code| probe.has(response, code));
             assert!(!is_denied, "API {} is denied to a super user", probe.key);
         }
