@@ -32,6 +32,7 @@ pub use self::notice::{Expiry, Notice, Severity};
 use self::options::{ClientAuth, Options};
 use self::reload::{Reloading, Stores};
 pub use self::rules::PrincipalRules;
+pub(crate) use self::store::private_key;
 use self::verifier::{ClientVerifier, ServerVerifier};
 use crate::{SecurityError, Settings};
 

@@ -170,6 +170,18 @@ impl Source {
     }
 }
 
+/// The one private key in the PEM `content` of the file that `file_key` names. The setting
+/// `password_key` decrypts it.
+pub(crate) fn private_key(
+    settings: &Settings,
+    file_key: &str,
+    password_key: &str,
+    content: &[u8],
+) -> Result<PrivateKeyDer<'static>, SecurityError> {
+    let keys = pem::keys(content, &Password::read(settings, password_key));
+    Ok(keys.map_err(|problem| problem.about(settings.full_key(file_key)))?.swap_remove(0).key)
+}
+
 fn read_file(path: &Path) -> io::Result<Content> {
     // Opening a named pipe could block forever.
     let metadata = fs::metadata(path)?;

@@ -12,7 +12,8 @@ use super::endpoint::WatchedFile;
 use super::jwt::{self, Object};
 use crate::sasl::config::Config;
 use crate::sasl::{LoginError, random};
-use crate::{Secret, SecurityError};
+use crate::tls::private_key;
+use crate::{Secret, SecurityError, Settings};
 
 fn key(name: &str) -> String {
     format!("sasl.oauthbearer.assertion.{name}")
@@ -43,7 +44,7 @@ pub(super) fn source(config: &Config) -> Result<Retrieve, SecurityError> {
         key: WatchedFile::named(config, &key_file)?.ok_or_else(|| {
             config.settings.error(&key_file, "not set", format!("set it, or {}", key("file")))
         })?,
-        passphrase: config.text(&key("private.key.passphrase")).map(Secret::new),
+        settings: config.settings.clone(),
         template: WatchedFile::named(config, &key("template.file"))?,
         claims: ["aud", "iss", "sub"].into_iter().filter_map(claim).collect(),
         lifetime: config.number(&key("claim.exp.seconds"), 300, 0..=86_400)?,
@@ -58,7 +59,7 @@ pub(super) fn source(config: &Config) -> Result<Retrieve, SecurityError> {
 struct Signer {
     algorithm: String,
     key: WatchedFile,
-    passphrase: Option<Secret>,
+    settings: Settings,
     template: Option<WatchedFile>,
     claims: Object,
     lifetime: u64,
@@ -87,24 +88,15 @@ impl Signer {
             claims["jti"] = json!(jwt::encode(random::<16>().map_err(LoginError::new)?));
         }
         let input = jwt::signing_input(&header, &claims);
-        let key = private_key(&self.key.read()?, self.passphrase.as_ref())?;
+        let (file, password) = (key("private.key.file"), key("private.key.passphrase"));
+        let key =
+            private_key(&self.settings, &file, &password, self.key.read()?.expose().as_bytes())
+                .map_err(|error| LoginError::new(error.to_string()))?;
         let signature = sign(&self.algorithm, &key, input.as_bytes()).ok_or_else(|| {
             LoginError::new(format!("the private key is not a PKCS #8 key for {}", self.algorithm))
         })?;
         Ok(Secret::new(format!("{input}.{}", jwt::encode(signature))))
     }
-}
-
-fn private_key(
-    pem: &Secret,
-    passphrase: Option<&Secret>,
-) -> Result<PrivateKeyDer<'static>, LoginError> {
-    use rustls::pki_types::pem::PemObject;
-    if passphrase.is_some() {
-        return Err(LoginError::new("an encrypted assertion key is not supported"));
-    }
-    PrivateKeyDer::from_pem_slice(pem.expose().as_bytes())
-        .map_err(|_| LoginError::new("the file has no private key in PEM format"))
 }
 
 fn sign(algorithm: &str, key: &PrivateKeyDer<'_>, message: &[u8]) -> Option<Vec<u8>> {

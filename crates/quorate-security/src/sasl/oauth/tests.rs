@@ -100,7 +100,7 @@ fn a_token_needs_the_providers_signature_and_the_expected_claims() {
 
 #[test]
 fn rsa_keys_verify_rsa_signatures_only() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/rsa-tokens.json");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testdata/sasl/rsa-tokens.json");
     let data: Value = serde_json::from_slice(&std::fs::read(path).expect("read")).expect("JSON");
     let url = format!("file://{path}");
     let server = server("OAUTHBEARER", &[VALIDATOR, (validator::JWKS_URL, &url)], "").expect("ok");
@@ -227,6 +227,18 @@ mod over_http {
             Ok((provider.requests("/token").len() > before).then_some(()))
         })
         .expect("refreshed");
+    }
+
+    #[test]
+    fn an_assertion_key_can_be_encrypted() {
+        let provider = IdentityProvider::start(None, HOUR).expect("started");
+        let key = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testdata/tls/key-aes.pem");
+        let settings = [
+            ("sasl.oauthbearer.assertion.claim.iss", "node"),
+            ("sasl.oauthbearer.assertion.private.key.file", key),
+            ("sasl.oauthbearer.assertion.private.key.passphrase", "key-secret"),
+        ];
+        client_of(&provider, "", &settings).start("").step(&[]).expect("a token");
     }
 
     #[test]
