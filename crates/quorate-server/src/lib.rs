@@ -24,7 +24,7 @@ mod workload;
 
 pub use config::listeners::split_host_port;
 pub use config::report::Setting;
-pub use config::security::load_connector;
+pub use config::security::{client_kerberos_environment, load_connector};
 pub use config::{Config, keys};
 pub use error::{Error, ErrorKind};
 pub use quorate_controller::Loggers;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_admin::{Admin, Connector, Endpoint, Progress};
-use quorate_server::{load_connector, split_host_port};
+use quorate_server::{client_kerberos_environment, load_connector, split_host_port};
 
 use crate::failure::Failure;
 use crate::terminal::note;
@@ -21,7 +21,8 @@ impl Security {
     /// Loads the file and its stores, and prints their warnings on stderr.
     pub(crate) fn connector(&self) -> Result<Connector, Failure> {
         let Some(file) = &self.command_config else { return Ok(Connector::plaintext()) };
-        let connector = load_connector(file)?;
+        let connector = load_connector(file)
+            .inspect_err(|_| crate::kerberos::restart_with(client_kerberos_environment(file)))?;
         connector.warnings().iter().for_each(|warning| note(&format!("warning: {warning}")));
         Ok(connector)
     }

@@ -8,6 +8,7 @@ mod commands;
 mod counts;
 mod directories;
 mod failure;
+mod kerberos;
 mod replay;
 mod secrets;
 mod terminal;

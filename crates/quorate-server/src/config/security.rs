@@ -6,7 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use quorate_controller::CredentialView;
 use quorate_core::ListenerName;
-use quorate_network::sasl::{CredentialSource, DelegationToken, ScramCredential, ScramMechanism};
+use quorate_network::sasl::{
+    self, CredentialSource, DelegationToken, ScramCredential, ScramMechanism,
+};
 use quorate_network::{Connector, ListenerSecurity, SecurityError, Settings};
 
 use super::keys::{self, Support};
@@ -30,6 +32,13 @@ pub fn load_connector(file: &Path) -> Result<Connector, Error> {
     Connector::new(&properties.settings()).map_err(|error| properties.security_error(&error))
 }
 
+/// Returns the environment variables that this process lacks for the Kerberos settings in a file of
+/// client properties. See [`Config::kerberos_environment`].
+pub fn client_kerberos_environment(file: &Path) -> Vec<(&'static str, String)> {
+    let properties = Properties::read(file, &[]);
+    properties.map(|it| sasl::kerberos_environment_for_tool(&it.settings())).unwrap_or_default()
+}
+
 impl Properties {
     fn settings(&self) -> Settings {
         Settings::new(self.values.iter().map(|(key, value)| (key, &value.text)))
@@ -51,6 +60,14 @@ impl Config {
         let name = self.default_listener();
         Connector::for_listener(&self.properties.settings(), name, self.listeners.protocols[name])
             .map_err(|error| self.properties.security_error(&error))
+    }
+
+    /// Returns the environment variables that this process lacks for its Kerberos settings. The
+    /// system library reads its keytab from them, so the program has to start again with them.
+    pub fn kerberos_environment(&self) -> Vec<(&'static str, String)> {
+        let listeners = self.listeners.protocols.iter().filter(|(_, protocol)| protocol.has_sasl());
+        let names = listeners.map(|(name, _)| name.as_str());
+        sasl::kerberos_environment_for_server(&self.properties.settings(), names)
     }
 
     /// Loads the security of each controller listener.

@@ -25,7 +25,9 @@ pub(crate) struct Source {
 
 impl Source {
     pub(crate) fn load(&self) -> Result<Config, Failure> {
-        Ok(Config::load_with_overrides(self.path(), &self.overrides()?)?)
+        let config = Config::load_with_overrides(self.path(), &self.overrides()?)?;
+        crate::kerberos::restart_with(config.kerberos_environment());
+        Ok(config)
     }
 
     /// Loads the configuration and prints its warnings on stderr.
@@ -38,6 +40,9 @@ impl Source {
     /// Lists all problems instead of failing at the first. See [`Config::check`].
     pub(crate) fn check(&self) -> Result<(Option<Config>, Vec<Problem>), Failure> {
         let (config, errors) = Config::check(self.path(), &self.overrides()?);
+        if let Some(config) = &config {
+            crate::kerberos::restart_with(config.kerberos_environment());
+        }
         Ok((config, errors.into_iter().map(Problem::from).collect()))
     }
 

@@ -62,6 +62,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let run_args = parse("quorate run", &args.final_config, &args.run_options)?;
     write_config(args)?;
     let config = Config::load(&args.final_config)?;
+    crate::kerberos::restart_with(config.kerberos_environment());
     config.check_can_run()?;
     if config.metadata_dir == Path::new("/tmp/kafka-logs") {
         note(
