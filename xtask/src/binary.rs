@@ -46,6 +46,12 @@ pub(crate) fn power_cut(check: &str) -> Result<PathBuf> {
     Ok(path)
 }
 
+/// Returns the build with Kerberos, which has its own target directory too.
+pub(crate) fn gssapi(check: &str) -> Result<PathBuf> {
+    let build = || build(check, None, &target().join("gssapi"), &["--features", "gssapi"]);
+    overridden(check)?.map_or_else(build, Ok)
+}
+
 /// Builds the power-cut binary of another source tree, regardless of [`OVERRIDE`].
 pub(crate) fn power_cut_of(check: &str, source: &Path, target: &Path) -> Result<PathBuf> {
     build(check, Some(source), target, POWER_CUT)

@@ -8,6 +8,7 @@
 //! - [`follow`]: Quorate votes and follows, and either side opens what the other wrote;
 //! - [`lead`]: Quorate leads Java followers, and leadership goes to and fro;
 //! - [`mutations`]: a quorum of Quorate alone, and frames that are almost right;
+//! - [`security`]: mutual TLS and each SASL mechanism, with the same settings on both sides;
 //! - [`slow_link`]: a Quorate voter catches up from a Java leader over a slow link;
 //! - [`snapshots`]: logs that begin later than at 0, and snapshots from either side for the other;
 //! - [`voters`]: nodes of either side become voters of the other's quorum, and leave it;
@@ -28,6 +29,7 @@ mod lead;
 pub(crate) mod logs;
 mod migrate;
 mod mutations;
+mod security;
 mod slow_link;
 mod snapshots;
 mod tools;
@@ -73,6 +75,8 @@ enum What {
     Follow(follow::Options),
     /// A Quorate leader with Java followers, and leader changes in both directions.
     Lead(lead::Options),
+    /// Mutual TLS with each store type, and each SASL mechanism, in a mixed quorum with a broker.
+    Security(security::Options),
     /// Snapshot transfers between Java and Quorate nodes, in both directions.
     Snapshots(snapshots::Options),
     /// Voter changes of each implementation under a leader of the other.
@@ -95,6 +99,7 @@ impl Options {
             What::Upgrade => "interop upgrade".to_owned(),
             What::Follow(_) => "interop follow".to_owned(),
             What::Lead(_) => "interop lead".to_owned(),
+            What::Security(_) => "interop security".to_owned(),
             What::Snapshots(_) => "interop snapshots".to_owned(),
             What::Voters(_) => "interop voters".to_owned(),
             What::Mutations(_) => "interop mutations".to_owned(),
@@ -114,6 +119,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         What::Upgrade => brokers::upgrade::run(binary, dir),
         What::Follow(options) => follow::run(options, binary, dir),
         What::Lead(options) => lead::run(options, binary, dir),
+        What::Security(options) => security::run(options, binary, dir),
         What::Snapshots(options) => snapshots::run(options, binary, dir),
         What::Voters(options) => voters::run(options, binary, dir),
         What::Mutations(options) => mutations::run(options, binary, dir),

@@ -31,6 +31,8 @@ pub struct ProcessCluster {
     /// The release whose features all directories are formatted with.
     release: Option<Release>,
     metadata_version: Option<String>,
+    /// More arguments for formatting controllers.
+    format_args: Vec<String>,
     /// Properties of all controllers.
     properties: String,
     /// The directory ids of the initial voters.

@@ -36,20 +36,24 @@ pub enum Implementation {
 pub struct NodeSpec {
     pub(crate) implementation: Implementation,
     properties: String,
+    host: &'static str,
+    kafka_opts: String,
 }
 
 impl NodeSpec {
     /// Specifies a Quorate node.
     pub fn quorate() -> NodeSpec {
-        NodeSpec { implementation: Implementation::Quorate(Vec::new()), properties: String::new() }
+        NodeSpec {
+            implementation: Implementation::Quorate(Vec::new()),
+            properties: String::new(),
+            host: "127.0.0.1",
+            kafka_opts: String::new(),
+        }
     }
 
     /// Specifies an Apache Kafka node.
     pub fn java(release: &Release) -> NodeSpec {
-        NodeSpec {
-            implementation: Implementation::Java(release.clone()),
-            properties: String::new(),
-        }
+        NodeSpec { implementation: Implementation::Java(release.clone()), ..NodeSpec::quorate() }
     }
 
     /// Adds arguments to `quorate run`.
@@ -61,6 +65,17 @@ impl NodeSpec {
             panic!("a Java node takes no arguments: {more:?}");
         };
         args.extend(more.iter().map(|arg| (*arg).to_owned()));
+        self
+    }
+
+    /// Sets the listener's host name, which must resolve to 127.0.0.1.
+    pub fn host(self, host: &'static str) -> NodeSpec {
+        NodeSpec { host, ..self }
+    }
+
+    /// Adds JVM options, which Quorate gets in `KAFKA_OPTS`.
+    pub fn kafka_opts(mut self, options: &str) -> NodeSpec {
+        self.kafka_opts.extend([options, " "]);
         self
     }
 
@@ -146,7 +161,7 @@ impl Node {
 
     /// Returns the listener's `host:port`.
     pub fn endpoint(&self) -> String {
-        format!("127.0.0.1:{}", self.port)
+        format!("{}:{}", self.spec.host, self.port)
     }
 
     /// Returns the directory in `log.dirs`.
@@ -174,13 +189,15 @@ impl Node {
         let mut command;
         match self.implementation() {
             Implementation::Java(release) => {
-                command = release.java(SERVER);
-                command.arg(self.config());
+                command = release.jvm();
+                command.args(self.spec.kafka_opts.split_whitespace());
+                command.arg(SERVER).arg(self.config());
             }
             Implementation::Quorate(args) => {
                 command = Command::new(&self.binary);
                 command
                     .env("NO_COLOR", "1")
+                    .env("KAFKA_OPTS", &self.spec.kafka_opts)
                     .args(["run", "--config"])
                     .arg(self.config())
                     .args(args);

@@ -28,19 +28,35 @@ pub struct Tools {
     release: Release,
     bootstrap: [String; 2],
     dir: PathBuf,
+    kafka_opts: String,
 }
 
 impl Tools {
     /// Uses `--bootstrap-server` with the brokers that are running now.
     pub fn via_brokers(release: &Release, cluster: &ProcessCluster) -> Tools {
         let bootstrap = ["--bootstrap-server".to_owned(), cluster.bootstrap_servers()];
-        Tools { release: release.clone(), bootstrap, dir: cluster.dir().to_owned() }
+        Tools {
+            release: release.clone(),
+            bootstrap,
+            dir: cluster.dir().to_owned(),
+            kafka_opts: String::new(),
+        }
     }
 
     /// Uses `--bootstrap-controller` with the controllers that are running now.
     pub fn via_controllers(release: &Release, cluster: &ProcessCluster) -> Tools {
         let bootstrap = ["--bootstrap-controller".to_owned(), cluster.bootstrap()];
-        Tools { release: release.clone(), bootstrap, dir: cluster.dir().to_owned() }
+        Tools {
+            release: release.clone(),
+            bootstrap,
+            dir: cluster.dir().to_owned(),
+            kafka_opts: String::new(),
+        }
+    }
+
+    /// Sets JVM options, as `KAFKA_OPTS` does for Kafka's scripts.
+    pub fn kafka_opts(self, options: &str) -> Tools {
+        Tools { kafka_opts: options.to_owned(), ..self }
     }
 
     /// Runs a tool that must succeed and print each of `expected`, with any run of white space
@@ -96,6 +112,7 @@ impl Tools {
         };
         let mut java = self.release.jvm();
         java.current_dir(&self.dir).arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
+        java.args(self.kafka_opts.split_whitespace());
         java.arg(format!("org.apache.kafka.tools.{class}"));
         // Only this tool takes the bootstrap flag after its subcommand.
         if script == "kafka-cluster" {

@@ -45,6 +45,12 @@ impl ClusterBuilder {
         self
     }
 
+    /// Adds arguments, such as `--add-scram`, to the command that formats each controller.
+    pub fn format_args(mut self, args: Vec<String>) -> ClusterBuilder {
+        self.cluster.format_args.extend(args);
+        self
+    }
+
     /// Lists the voters in `controller.quorum.voters` instead of in the log.
     pub fn static_voters(mut self, is_static: bool) -> ClusterBuilder {
         self.cluster.is_static = is_static;
@@ -109,6 +115,7 @@ impl ProcessCluster {
             is_static: false,
             release: None,
             metadata_version: None,
+            format_args: Vec::new(),
             properties: String::new(),
             initial_voters: BTreeMap::new(),
             nodes: Vec::new(),
@@ -184,6 +191,9 @@ impl ProcessCluster {
             Implementation::Quorate(_) => Command::new(&self.binary),
         };
         command.args(["format", "-t", &self.cluster_id, "-c"]).arg(node.config());
+        if !node.is_broker {
+            command.args(&self.format_args);
+        }
         let release = self.release.as_ref();
         if let Some(version) = self.metadata_version.as_deref().or(release.map(Release::family)) {
             command.args(["--release-version", version]);
