@@ -269,6 +269,8 @@ async fn accept(socket: TcpListener, server: Server) {
                         evictions = (evictions + 1) % EVICTIONS_PER_PAUSE.0;
                         if evictions == 0 {
                             tokio::time::sleep(EVICTIONS_PER_PAUSE.1).await;
+                            #[cfg(feature = "security")]
+                            crate::security::wait_for_queued_handshakes().await;
                         }
                     }
                     Err(limit) => {

@@ -12,6 +12,13 @@ use quorate_security::{rustls, tls};
 pub(crate) use self::inbound::{Inbound, Link, Session};
 pub(crate) use self::outbound::Outbound;
 
+/// Returns once each handshake that is ready has had its turn. A listener that accepted faster than
+/// that would evict every handshake, a voter's too, before the thread had reached it.
+pub(crate) async fn wait_for_queued_handshakes() {
+    // A thread that cannot start is reported by each handshake.
+    drop(lane::INBOUND.run(async {}).await);
+}
+
 /// Logs the warnings about the SASL settings, and returns them with those about the stores.
 fn warnings(reloader: Option<&reload::Reloader>, sasl: &[String]) -> Vec<String> {
     sasl.iter().for_each(|warning| tracing::warn!("{warning}"));
