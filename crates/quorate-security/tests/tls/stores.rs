@@ -1,5 +1,7 @@
 //! Every format of store, and the certificates of Kafka's tutorials.
 
+use std::os::unix::fs::FileExt;
+
 use quorate_testkit::pki::Authority;
 
 use super::*;
@@ -108,7 +110,8 @@ fn a_damaged_jks_store_never_panics() {
         let mut changed = content.clone();
         changed[at] = 0xff;
         for damaged in [&changed[..], &content[..at]] {
-            std::fs::write(path, damaged).unwrap();
+            file.as_file().write_all_at(damaged, 0).unwrap();
+            file.as_file().set_len(damaged.len() as u64).unwrap();
             ServerTls::new(&settings).unwrap_err();
         }
     }
