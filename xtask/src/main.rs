@@ -30,6 +30,7 @@ mod partitions;
 mod planted;
 mod properties;
 mod scratch;
+mod secure;
 mod sim;
 mod step;
 mod vectors;
@@ -84,6 +85,8 @@ enum Check {
     Partitions(partitions::Options),
     /// Adds and removes voters in real quorums under load.
     Voters(voters::Options),
+    /// Rotates certificates, moves a cluster to TLS and stalls handshakes, under load.
+    Secure(secure::Options),
     /// Simulates clusters with injected faults, checking invariants after every event.
     Sim(sim::Options),
     /// Runs benchmarks.
@@ -120,6 +123,7 @@ fn main() -> ExitCode {
         Check::Kafka(options) => ("kafka".to_owned(), kafka::run(&options)),
         Check::KafkaTests(options) => ("kafka-tests".to_owned(), kafka_tests::run(&options)),
         Check::Voters(options) => (options.name(), voters::run(&options)),
+        Check::Secure(options) => ("secure".to_owned(), secure::run(&options)),
         Check::Bench(options) => (options.name(), bench::run(&options)),
         Check::Planted(options) => ("planted".to_owned(), planted::run(&options)),
         Check::Fuzz(options) => ("fuzz".to_owned(), fuzz::run(&options)),
