@@ -41,11 +41,12 @@ use crate::step::{step, target};
 /// Flags of `cargo xtask bench commit`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Smoke test: one 1-second round of the floor and Quorate, with 1 and 64 records in flight.
+    /// Smoke test: one 1-second round of the floor and Quorate, without and with TLS, with 1 and 64
+    /// records in flight.
     #[arg(long)]
     quick: bool,
     /// What to measure.
-    #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["floor", "quorate", "kafka"])]
+    #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["floor", "quorate", "quorate-tls", "kafka"])]
     systems: Vec<System>,
     /// The numbers of records in flight for the closed-loop runs.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', default_values_t = [1, 16, 64, 256, 1024], value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -131,7 +132,7 @@ fn build(plan: &Plan, binary: Option<&Path>) -> Result<Systems> {
             Ok(String::new())
         })?;
     }
-    if plan.has(System::Quorate) {
+    if plan.has(System::Quorate) || plan.has(System::QuorateTls) {
         systems.quorate = Some(match binary {
             Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
             None => binary::release(CHECK)?,
@@ -237,8 +238,9 @@ impl Bench {
             (Who::Floor, Load::Closed(in_flight)) => {
                 floor::measure(floor.as_ref().with_context(missing)?, dir, in_flight, &window)
             }
-            (Who::Quorate, _) => {
-                quorate::measure(quorate.as_ref().with_context(missing)?, dir, load, &window)
+            (Who::Quorate | Who::QuorateTls, _) => {
+                let tls = who == Who::QuorateTls;
+                quorate::measure(quorate.as_ref().with_context(missing)?, dir, load, &window, tls)
             }
             (Who::Kafka, Load::Open(rate)) => of_kafka(rate, None),
             (Who::KafkaNoLinger, Load::Open(rate)) => of_kafka(rate, Some(0)),

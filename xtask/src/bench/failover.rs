@@ -51,12 +51,21 @@ pub(crate) struct Options {
 /// What is measured beside Quorate.
 const KAFKA: &str = "4.4.0";
 
-const SYSTEMS: [System; 7] = {
+/// The system whose nodes use mutual TLS.
+const TLS: &str = "quorate-tls";
+
+const SYSTEMS: [System; 8] = {
     use Side::{Java, Quorate};
     [
         System {
             name: "quorate",
             about: "three Quorate",
+            nodes: [Quorate, Quorate, Quorate],
+            hints: true,
+        },
+        System {
+            name: TLS,
+            about: "three Quorate, mutual TLS",
             nodes: [Quorate, Quorate, Quorate],
             hints: true,
         },
@@ -110,7 +119,7 @@ const WORSE: (u32, Duration) = (10, Duration::from_millis(20));
 /// Runs every system in turn, and prints the tables.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let check = "bench failover";
-    let quick = ["quorate", paused::NAME].map(str::to_owned);
+    let quick = ["quorate", TLS, paused::NAME].map(str::to_owned);
     let names: &[String] = if options.quick { &quick } else { &options.systems };
     let (pauses, names): (Vec<_>, Vec<_>) = names.iter().partition(|name| *name == paused::NAME);
     let systems: Vec<System> =
@@ -328,6 +337,16 @@ fn print_targets(rows: &[Row]) -> Vec<String> {
         say(&target, format!("{} ms", ms(median)), median < TERM_TARGET);
         let most = most_epochs(row);
         say("three Quorate, SIGTERM: always one epoch", format!("at most {most}"), most == 1);
+    }
+    for tls in rows.iter().filter(|row| row.system.name == TLS) {
+        let Some(plaintext) = row(rows, "quorate", tls.how, tls.ended) else { continue };
+        let (theirs, ours) = (plaintext.commit.median(), tls.commit.median());
+        let target = format!(
+            "{}, {}: median at most twice that of plaintext",
+            tls.system.about,
+            signal(tls.how)
+        );
+        say(&target, format!("{} ms, plaintext {} ms", ms(ours), ms(theirs)), ours <= theirs * 2);
     }
     for with in rows.iter().filter(|row| row.system.hints) {
         let name = format!("{}-no-hints", with.system.name);

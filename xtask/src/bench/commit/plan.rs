@@ -45,7 +45,7 @@ impl Plan {
         };
         let kafka_length = Duration::from_secs(options.kafka_seconds);
         if options.quick {
-            let systems = vec![System::Floor, System::Quorate];
+            let systems = vec![System::Floor, System::Quorate, System::QuorateTls];
             let rows = closed(&systems, &[1, 64], 1);
             let (warm_up, length) = (Duration::from_millis(300), Duration::from_secs(1));
             let window = Window { warm_up, length, ..window };
@@ -80,7 +80,7 @@ impl Plan {
     pub(super) fn length(&self, who: Who) -> Duration {
         match who {
             Who::Kafka | Who::KafkaNoLinger => self.kafka_length,
-            Who::Floor | Who::Quorate => self.window.length,
+            Who::Floor | Who::Quorate | Who::QuorateTls => self.window.length,
         }
     }
 }
@@ -89,7 +89,11 @@ fn closed(systems: &[System], in_flight: &[u32], rounds: u32) -> Vec<Row> {
     let has = |system| systems.contains(&system);
     let mut rows = Vec::new();
     for number in in_flight {
-        let all = [(Who::Floor, has(System::Floor)), (Who::Quorate, has(System::Quorate))];
+        let all = [
+            (Who::Floor, has(System::Floor)),
+            (Who::Quorate, has(System::Quorate)),
+            (Who::QuorateTls, has(System::QuorateTls)),
+        ];
         let load = Load::Closed(*number);
         let measured = all.into_iter().filter(|(_, is_measured)| *is_measured);
         rows.extend(measured.map(|(who, _)| Row { who, load, rounds }));
@@ -165,6 +169,6 @@ mod tests {
         assert_eq!(of(&alone, Load::Closed(64)).len(), 2);
         assert_eq!(alone.ceilings, [Who::Quorate]);
         assert!(alone.rows.iter().all(|row| matches!(row.load, Load::Closed(_))));
-        assert_eq!((plan("--quick").rows.len(), plan("--quick").rounds()), (4, 1));
+        assert_eq!((plan("--quick").rows.len(), plan("--quick").rounds()), (6, 1));
     }
 }

@@ -7,6 +7,7 @@ use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, Process, ProcessCluster};
 
 use super::generator::{Generators, Report};
 use super::sample::{LeadershipLost, Load, Sample, Window, count, number};
+use crate::secure::pki;
 
 /// The number of voters.
 pub(super) const NODES: usize = 3;
@@ -16,12 +17,19 @@ const LOST: &str = "leadership was lost";
 
 /// Formats three voters with the defaults, and measures once. The error is [`LeadershipLost`] where the leader did not
 /// stay the same.
-pub(super) fn measure(binary: &Path, dir: &Path, load: Load, window: &Window) -> Result<Sample> {
+pub(super) fn measure(
+    binary: &Path,
+    dir: &Path,
+    load: Load,
+    window: &Window,
+    tls: bool,
+) -> Result<Sample> {
     let spec = NodeSpec::quorate().args(&["--workload", &spec(load, window)]);
-    let cluster = ProcessCluster::builder(binary, dir)
-        .controllers(vec![spec; NODES])
-        .properties(NO_SNAPSHOTS)
-        .format()?;
+    let builder = ProcessCluster::builder(binary, dir).properties(NO_SNAPSHOTS);
+    let cluster = match tls {
+        true => pki::format(builder, dir, vec![spec; NODES])?.0,
+        false => builder.controllers(vec![spec; NODES]).format()?,
+    };
     let mut generators = Generators::new();
     for node in cluster.nodes() {
         let mut process = Process::start_piped(&node.name(), &mut node.command(), &node.log())?;

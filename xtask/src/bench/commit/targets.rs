@@ -41,10 +41,10 @@ impl Bound {
     }
 }
 
-fn targets() -> [Target; 6] {
+fn targets() -> [Target; 7] {
     use Bound::{AtLeast, AtMost};
     use Load::{Closed, Open};
-    use Who::{Floor, KafkaNoLinger, Quorate};
+    use Who::{Floor, KafkaNoLinger, Quorate, QuorateTls};
     let target =
         |who, what, figure, load, over, bound| Target { who, what, figure, load, over, bound };
     [
@@ -52,6 +52,7 @@ fn targets() -> [Target; 6] {
         target(Quorate, "commits/s", COMMITS, Closed(64), Floor, AtLeast(0.5)),
         target(Quorate, "commits/s", COMMITS, Closed(256), Floor, AtLeast(0.5)),
         target(Quorate, "p99", P99, Closed(64), Floor, AtMost(2.0)),
+        target(QuorateTls, "commits/s", COMMITS, Closed(64), Quorate, AtLeast(0.85)),
         target(Quorate, "p75", P75, Open(100), KafkaNoLinger, AtMost(0.2)),
         target(Quorate, "p99", P99, Open(20_000), KafkaNoLinger, AtMost(0.05)),
     ]

@@ -8,6 +8,8 @@ pub(super) enum System {
     /// A minimal model of replication, which gives a lower bound.
     Floor,
     Quorate,
+    /// Quorate with mutual TLS between the voters.
+    QuorateTls,
     Kafka,
 }
 
@@ -16,6 +18,7 @@ pub(super) enum System {
 pub(super) enum Who {
     Floor,
     Quorate,
+    QuorateTls,
     /// With its default linger.
     Kafka,
     KafkaNoLinger,
@@ -26,6 +29,7 @@ impl Who {
         match self {
             Who::Floor => "floor",
             Who::Quorate => "Quorate",
+            Who::QuorateTls => "Quorate, mutual TLS",
             Who::Kafka => "Kafka",
             Who::KafkaNoLinger => "Kafka, linger 0",
         }

@@ -9,9 +9,10 @@ use quorate_testkit::{
     Description, End, NodeSpec, ProcessCluster, Release, Signal, TIMEOUT, matching_lines, wait_for,
 };
 
-use super::KAFKA;
 use super::watch::{Left, Watch};
+use super::{KAFKA, TLS};
 use crate::interop::logs;
+use crate::secure::pki;
 
 /// Whose node it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +82,11 @@ impl Rounds {
             }
         };
         let controllers = system.nodes.into_iter().map(spec).collect::<Result<Vec<_>>>()?;
-        let mut quorum = ProcessCluster::builder(binary, dir).controllers(controllers).format()?;
+        let builder = ProcessCluster::builder(binary, dir);
+        let mut quorum = match system.name {
+            TLS => pki::format(builder, dir, controllers)?.0,
+            _ => builder.controllers(controllers).format()?,
+        };
         quorum.start_controllers()?;
         let mut rounds = Rounds { system, quorum, done: 0 };
         rounds.rest()?;
@@ -152,7 +157,7 @@ impl Rounds {
     fn left(&self, id: i32) -> Result<Left> {
         let node = self.quorum.node(id)?;
         let log = (!node.is_java()).then(|| node.log());
-        Ok(Left { id, port: self.quorum.port(id)?, log })
+        Ok(Left { id, probe: self.quorum.probe(id)?, log })
     }
 
     /// Waits until all three are level, and a while longer: what follows begins anywhere in the half second for which a leader

@@ -22,7 +22,7 @@ const PERIOD: Duration = Duration::from_millis(1);
 #[derive(Debug)]
 pub(super) struct Left {
     pub(super) id: i32,
-    pub(super) port: u16,
+    pub(super) probe: Probe,
     /// Where it says what was acknowledged; none for a node that says nothing of the kind.
     pub(super) log: Option<PathBuf>,
 }
@@ -61,7 +61,7 @@ impl Watch {
         let is_over = Arc::new(AtomicBool::new(false));
         let mut threads = Vec::new();
         for node in nodes {
-            let mut probe = Probe::new(node.port);
+            let mut probe = node.probe;
             if let Some(account) = probe.describe()? {
                 bail!("node {} leads epoch {} all at once", node.id, account.epoch);
             }
