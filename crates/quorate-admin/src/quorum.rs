@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     DescribeQuorumNode, DescribeQuorumResponsePartition, DescribeReplicaResponse, DescribedChanges,
-    ReplicaState,
+    Listener, ReplicaState,
 };
 
 use crate::{Endpoint, Error, ErrorKind, Result, Survey, Voters};
@@ -71,6 +71,15 @@ impl QuorumDescription {
         let Endpoint { host, port } = &self.endpoint;
         let contacted = listeners().find(|l| l.host == **host && l.port == *port);
         contacted.or(listeners().next()).map(|listener| listener.name.as_str())
+    }
+
+    /// Returns each voter's id, and its endpoint for the listener on which the leader responded.
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = (i32, Option<&Listener>)> {
+        let name = self.default_listener();
+        self.nodes.iter().map(move |node| {
+            let same = node.listeners.iter().find(|it| Some(it.name.as_str()) == name);
+            (node.node_id, same.or(node.listeners.first()))
+        })
     }
 
     /// Uses the leader's clock: the leader's own entry carries the time of the response.

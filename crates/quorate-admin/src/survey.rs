@@ -104,7 +104,7 @@ impl Survey {
         let mut description = survey.find_leader().await;
         if let Some(description) = &mut description {
             // A Java leader reports the voters only in its description.
-            let voters = description.nodes.iter().map(|n| (n.node_id, n.listeners.first()));
+            let voters = description.listeners();
             let new = survey.not_contacted(voters);
             survey.contact(new).await;
             description.impaired = survey.impaired_voters(description);
@@ -194,13 +194,25 @@ impl Survey {
         }
     }
 
+    /// Picks the listener on which nodes have responded, because another can have another security
+    /// protocol. Falls back to the first.
+    fn listener_among<'a>(&self, listeners: &'a [Listener]) -> Option<&'a Listener> {
+        let contacted = self
+            .views()
+            .find_map(|(at, view)| view.listeners.iter().find(|own| own.port == at.port));
+        let same = contacted.and_then(|own| listeners.iter().find(|it| it.name == own.name));
+        same.or(listeners.first())
+    }
+
     /// Returns the voters named in the views, and the observers that could become voters.
     fn reported(&self) -> impl Iterator<Item = (i32, Option<&Listener>)> {
         let voters = self.views().flat_map(|(_, view)| &view.voters);
-        let voters = voters.map(|voter| (voter.voter_id, voter.endpoints.first()));
+        let voters = voters.map(|voter| (voter.voter_id, self.listener_among(&voter.endpoints)));
         let changes = self.views().filter_map(|(_, view)| view.changes.as_ref());
         let observers = changes.flat_map(|changes| &changes.observers);
-        voters.chain(observers.map(|other| (other.observer_id, other.endpoints.first())))
+        voters.chain(
+            observers.map(|other| (other.observer_id, self.listener_among(&other.endpoints))),
+        )
     }
 
     fn not_contacted<'a>(
@@ -234,7 +246,7 @@ impl Survey {
             if view.leader_id == view.node_id {
                 candidates.insert(0, endpoint.clone());
             } else if let Some(voter) = view.voters.iter().find(|v| v.voter_id == view.leader_id)
-                && let Some(listener) = voter.endpoints.first()
+                && let Some(listener) = self.listener_among(&voter.endpoints)
             {
                 candidates.push(Endpoint::new(&listener.host, listener.port));
             } else if view.leader_id >= 0 {

@@ -50,7 +50,7 @@ impl Watch {
                 self.wait(survey.no_leader()).await?;
                 continue;
             };
-            for listener in description.nodes.iter().filter_map(|node| node.listeners.first()) {
+            for listener in description.listeners().filter_map(|(_, listener)| listener) {
                 let endpoint = Endpoint::new(&listener.host, listener.port);
                 if !self.known.contains(&endpoint) {
                     self.known.push(endpoint);
