@@ -32,7 +32,7 @@ impl Client {
         bytes.clear();
         loop {
             let mut chunk = [0; 1024];
-            let read = self.0.read(&mut chunk)?;
+            let read = self.0.read(&mut chunk).context("no response")?;
             ensure!(read > 0, "the connection was closed");
             bytes.extend(&chunk[..read]);
             if let Some((response, _)) = decode(&bytes)? {
