@@ -1,7 +1,10 @@
 //! The authorizer and the log levels of `quorate run`, over real connections.
 
-use quorate_admin::{BlockingConnection, Endpoint};
+use quorate_admin::{BlockingConnection, Connection, Endpoint, block_on};
+use quorate_core::NodeId;
+use quorate_core::message::ErrorCode;
 use quorate_rpc::api_versions::SERVED;
+use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 use quorate_wire::message::*;
 
 use crate::support::{Home, TIMEOUT, quorate, text, wait_until};
@@ -53,6 +56,33 @@ fn error_code(connection: &mut BlockingConnection, api: ApiKey) -> i16 {
         UpdateFeaturesRequest DescribeReplicaRequest CreateSnapshotRequest AlterQuorumRequest
     }
     panic!("add {api:?} to this test");
+}
+
+#[test]
+fn a_read_index_needs_cluster_action_and_a_transfer_needs_alter() {
+    let transfer = ExtensionRequest::TransferLeader { to: NodeId(1), timeout: TIMEOUT };
+    for (operation, allowed) in [(CLUSTER_ACTION, ExtensionRequest::ReadIndex), (ALTER, transfer)] {
+        let mut home = Home::formatted(PROPERTIES);
+        allow(&mut start(&mut home), operation);
+        let address = home.endpoint();
+        let (host, port) = quorate_server::split_host_port(&address).unwrap();
+        for request in [ExtensionRequest::ReadIndex, transfer] {
+            let response = block_on(async {
+                let mut connection = Connection::open(&Endpoint::new(host, port), TIMEOUT).await?;
+                connection.send_extension(&request).await
+            });
+            match response.unwrap() {
+                ExtensionResponse::ReadIndex(Ok(_)) | ExtensionResponse::TransferLeader(Ok(_)) => {
+                    assert_eq!(request, allowed);
+                }
+                response => {
+                    let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+                    assert_eq!(response, ExtensionResponse::rejection(request.api(), denied));
+                    assert_ne!(request, allowed);
+                }
+            }
+        }
+    }
 }
 
 #[test]

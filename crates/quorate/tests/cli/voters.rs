@@ -3,6 +3,7 @@
 mod joining;
 mod one_by_one;
 mod reassigning;
+mod transferring;
 mod upgrading;
 
 use serde_json::Value;
@@ -78,6 +79,7 @@ fn each_command_teaches() {
         ("add", "To add a new node"),
         ("remove", "After replacing a disk"),
         ("reassign", "--target 4,5,6 --dry-run"),
+        ("transfer", "the leader stays"),
         ("upgrade", "cannot be undone"),
         ("describe", ".membership.toleratedFailures"),
     ] {
