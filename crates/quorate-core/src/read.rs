@@ -60,7 +60,8 @@ struct VoterRounds {
 impl Rounds {
     /// Returns a round for which no request exists yet.
     pub(crate) fn join_next(&mut self) -> u64 {
-        self.wanted = self.sent + 1;
+        // A sole voter confirms a round without sending it.
+        self.wanted = self.sent.max(self.confirmed) + 1;
         self.wanted
     }
 
