@@ -17,6 +17,10 @@ mod alarms;
 mod divergence_tests;
 mod download;
 mod extension;
+#[cfg(test)]
+mod fixture;
+#[cfg(test)]
+mod forwarding_tests;
 mod healing;
 mod logging;
 mod observers;

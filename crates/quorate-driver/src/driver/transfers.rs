@@ -127,9 +127,9 @@ impl<R: Replies> Driver<R> {
         transfers.iter_mut().for_each(|transfer| self.watch_transfer(now, transfer));
         for index in 0..transfers.len() {
             // There is one connection for these requests.
-            let may_forward =
+            let is_connection_free =
                 !transfers.iter().any(|it| matches!(it.stage, Stage::Forwarded { .. }));
-            self.start_transfer(now, &mut transfers[index], may_forward);
+            self.start_transfer(now, &mut transfers[index], is_connection_free);
             self.watch_transfer(now, &mut transfers[index]);
         }
         for transfer in transfers {
@@ -140,10 +140,10 @@ impl<R: Replies> Driver<R> {
         }
     }
 
-    fn start_transfer(&mut self, now: Instant, transfer: &mut Transfer, may_forward: bool) {
+    fn start_transfer(&mut self, now: Instant, transfer: &mut Transfer, is_connection_free: bool) {
         let Stage::Queued { retry_at } = &mut transfer.stage else { return };
         retry_at.take_if(|at| *at <= now);
-        let may_forward = may_forward && retry_at.is_none();
+        let may_forward = is_connection_free && retry_at.is_none();
         let (to, timeout) = (transfer.to, transfer.deadline.since(now));
         let epoch = self.replica.epoch_and_leader().0;
         let is_leader = self.replica.leading_epoch().is_some();
@@ -160,8 +160,13 @@ impl<R: Replies> Driver<R> {
                 Err(error) => Stage::Done(Err(error)),
             }
         } else if transfer.is_remote || timeout.is_zero() {
-            let doubt = transfer.is_in_doubt.then_some(TransferError::Unknown);
-            Stage::Done(Err(doubt.unwrap_or(TransferError::NoLeader)))
+            Stage::Done(Err(if transfer.is_in_doubt {
+                TransferError::Unknown
+            } else if transfer.is_remote || is_connection_free {
+                TransferError::NoLeader
+            } else {
+                TransferError::Busy
+            }))
         } else if may_forward
             && let Some(call) =
                 self.call_extension(ExtensionRequest::TransferLeader { to, timeout }, wait)
@@ -191,16 +196,23 @@ impl<R: Replies> Driver<R> {
             {
                 success
             }
-            Stage::Electing { epoch: old, until } | Stage::Forwarded { epoch: old, until, .. } => {
-                // The request may have reached a leader of a later epoch, which is still at work.
-                let is_final = until <= now || matches!(transfer.stage, Stage::Electing { .. });
-                match winner(old) {
-                    Some(leader) if is_final => {
-                        Stage::Done(Err(TransferError::OtherLeader { leader, epoch }))
-                    }
-                    _ if until <= now => Stage::Done(Err(TransferError::Unknown)),
-                    _ => return,
+            Stage::Electing { epoch: old, until } => match winner(old) {
+                Some(leader) => Stage::Done(Err(TransferError::OtherLeader { leader, epoch })),
+                None if until <= now => Stage::Done(Err(TransferError::Unknown)),
+                None => return,
+            },
+            // The old leader has a moment to report its result. Then the new one gets the request.
+            Stage::Forwarded { call, epoch: old, until } if winner(old).is_some() => {
+                if now < until {
+                    let until = until.min(now + self.calls.request_timeout);
+                    Stage::Forwarded { call, epoch: old, until }
+                } else {
+                    transfer.is_in_doubt = true;
+                    Stage::Queued { retry_at: Some(now + self.calls.retry_backoff) }
                 }
+            }
+            Stage::Forwarded { until, .. } if until <= now => {
+                Stage::Done(Err(TransferError::Unknown))
             }
             _ => return,
         };

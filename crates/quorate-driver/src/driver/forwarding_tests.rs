@@ -1,0 +1,78 @@
+//! Reads and transfers that a replica forwards to its leader.
+
+use std::mem::take;
+use std::time::Duration;
+
+use quorate_core::io::CorrelationId;
+use quorate_core::message::{CurrentLeader, ErrorCode, FetchOutcome, FetchResponse, Response};
+use quorate_core::{Endpoint, Epoch, Instant, NodeId, Offset, OffsetAndEpoch};
+use quorate_rpc::extension::ExtensionResponse;
+
+use super::Driver;
+use super::fixture::{NoClients, observer};
+use super::reads::ReadKind;
+use crate::service::ReplyId;
+
+/// Responds to a Fetch with the name of the leader, which is node `epoch`.
+fn redirect(driver: &mut Driver<NoClients>, fetch: CorrelationId, from: NodeId, epoch: i32) {
+    let endpoint = Some(Endpoint::new(&format!("node{epoch}"), 9093));
+    let response = Response::Fetch(FetchResponse {
+        error: ErrorCode::FENCED_LEADER_EPOCH,
+        current: CurrentLeader { epoch: Epoch(epoch), leader: Some(NodeId(epoch)), endpoint },
+        high_watermark: None,
+        log_start: None,
+        outcome: FetchOutcome::Snapshot(OffsetAndEpoch::new(Offset(0), Epoch(0))),
+    });
+    driver.on_response(Instant::default(), from, fetch, Ok(response));
+}
+
+/// Completes all writes, and returns the hosts and ids of the new extension requests.
+fn calls(driver: &mut Driver<NoClients>, now: Instant) -> Vec<(String, CorrelationId)> {
+    driver.flush(now);
+    while let Some((through, _)) = take(&mut driver.actions().writes).pop() {
+        driver.on_durable(now, through);
+        driver.flush(now);
+    }
+    let requests = take(&mut driver.actions().extension_requests);
+    requests.into_iter().map(|(to, id, ..)| (to.host.to_string(), id)).collect()
+}
+
+fn follower_of_node_2() -> Driver<NoClients> {
+    let (mut driver, fetch) = observer();
+    redirect(&mut driver, fetch, NodeId(2), 2);
+    assert_eq!(calls(&mut driver, Instant::default()), []);
+    driver
+}
+
+#[test]
+fn only_a_request_that_was_created_after_a_read_confirms_it() {
+    let (mut driver, now) = (follower_of_node_2(), Instant::default());
+    let respond = |driver: &mut Driver<_>, id, index| {
+        let response = ExtensionResponse::ReadIndex(Ok((Epoch(2), Offset(index))));
+        driver.on_extension_response(now, id, Ok(response));
+        take(&mut driver.actions().read_results)
+    };
+    driver.on_linearizable_read(now, ReplyId::new(1), ReadKind::Index);
+    let first = calls(&mut driver, now)[0].1;
+    driver.on_linearizable_read(now, ReplyId::new(2), ReadKind::Index);
+    assert_eq!(calls(&mut driver, now), []);
+    assert_eq!(respond(&mut driver, first, 5), [(ReplyId::new(1), Ok(Offset(5)))]);
+
+    let second = calls(&mut driver, now)[0].1;
+    assert_eq!(respond(&mut driver, first, 5), [], "a repeated response confirms nothing");
+    assert_eq!(respond(&mut driver, second, 8), [(ReplyId::new(2), Ok(Offset(8)))]);
+}
+
+#[test]
+fn a_transfer_moves_from_a_silent_leader_to_its_successor() {
+    let (mut driver, start) = (follower_of_node_2(), Instant::default());
+    let (_, fetch, _) = driver.actions().requests.pop().expect("a Fetch to the leader");
+    driver.on_transfer(start, ReplyId::new(1), NodeId(4), Duration::from_secs(10));
+    assert_eq!(calls(&mut driver, start)[0].0, "node2");
+
+    redirect(&mut driver, fetch, NodeId(2), 3);
+    let mut times = (0..300).map(|step| start + Duration::from_millis(10 * step));
+    let next = times.find_map(|now| calls(&mut driver, now).pop());
+    assert_eq!(next.map(|(host, _)| host).as_deref(), Some("node3"));
+    assert_eq!(driver.actions().transfer_results, []);
+}
