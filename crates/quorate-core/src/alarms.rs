@@ -195,7 +195,8 @@ impl Replica {
                 "node {me} voted with an empty log for node {candidate}, whose log ends at \
                  {theirs}. This is harmless on its first start, but if it was reformatted, \
                  committed records may be lost. Format a replacement disk with \
-                 --no-initial-controllers (in a static quorum, with --repair)"
+                 --no-initial-controllers (in a static quorum, with --repair; in a program, with \
+                 Format::joining)"
             );
             self.raise(now, AlarmKind::EmptyLogVote, me, message);
         }

@@ -77,6 +77,7 @@ pub trait App: Send + Sync + 'static {
     ///
     /// # Errors
     /// The entries cannot be read. The node does not start.
+    #[expect(clippy::type_complexity, reason = "implementations spell out the plain type")]
     fn open(&mut self) -> Result<Option<Vec<(u64, Vec<u8>)>>> {
         Ok(None)
     }

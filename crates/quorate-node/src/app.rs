@@ -18,7 +18,7 @@ pub use quorate_driver::app::{
 };
 
 pub use self::builder::Builder;
-pub use self::error::{FormatError, InvalidAddress, StartError, Stopped};
+pub use self::error::{FormatError, InvalidAddress, StartError, Stopped, VoterError};
 pub use self::format::{Format, format};
 pub use self::link::Status;
 pub use self::replicated::{Replicated, Written};

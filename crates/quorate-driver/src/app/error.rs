@@ -49,17 +49,20 @@ pub enum WriteError {
         /// The last sequence number of the session.
         latest: u64,
     },
-    /// An earlier attempt was applied, but its reply was too large to keep.
-    #[error("the command was already applied, but its reply exceeded 1 MiB and was not kept")]
-    ReplyTooLarge,
+    /// An earlier attempt was applied, but its reply is not available.
+    #[error(
+        "the command was already applied, but its reply exceeded 1 MiB or cannot be encoded and \
+         decoded"
+    )]
+    ReplyNotKept,
 }
 
 impl WriteError {
     /// Whether the command may have taken effect, or may do so later. If not, this call had no
     /// effect and can be repeated.
     pub fn is_unknown(&self) -> bool {
-        use WriteError::{ReplyTooLarge, SessionExpired, Superseded, Unknown};
-        matches!(self, Unknown | SessionExpired(_) | Superseded { .. } | ReplyTooLarge)
+        use WriteError::{ReplyNotKept, SessionExpired, Superseded, Unknown};
+        matches!(self, Unknown | SessionExpired(_) | Superseded { .. } | ReplyNotKept)
     }
 }
 

@@ -69,14 +69,23 @@ impl Sessions {
         if sequence > session.sequence {
             Ok(None)
         } else if sequence == session.sequence {
-            session.reply.as_deref().map(Some).ok_or(WriteError::ReplyTooLarge)
+            session.reply.as_deref().map(Some).ok_or(WriteError::ReplyNotKept)
         } else {
             Err(WriteError::Superseded { latest: session.sequence })
         }
     }
 
-    pub(super) fn on_applied(&mut self, id: SessionId, sequence: u64, at: Offset, reply: &[u8]) {
-        let reply = (reply.len() <= MAX_REPLY_BYTES).then(|| Bytes::copy_from_slice(reply));
+    pub(super) fn on_applied(
+        &mut self,
+        id: SessionId,
+        sequence: u64,
+        at: Offset,
+        reply: &impl Codec,
+    ) {
+        // The command is committed, so a reply without an encoding must not stop the replicas.
+        let mut encoded = Vec::new();
+        let is_kept = reply.encode(&mut encoded).is_ok() && encoded.len() <= MAX_REPLY_BYTES;
+        let reply = is_kept.then(|| Bytes::copy_from_slice(&encoded));
         self.insert(id, Session { sequence, used: at, reply });
         self.evict(usize::MAX);
     }
@@ -128,5 +137,19 @@ impl Sessions {
         {
             self.remove(oldest);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sessions_that_a_snapshot_replaces_are_deleted_from_the_progress_table() {
+        let mut sessions = Sessions::default();
+        sessions.open(Offset(7), 10);
+        assert_eq!(sessions.take_changes().count(), 1);
+        sessions.clear();
+        assert_eq!(Vec::from_iter(sessions.take_changes()), [(7, None)]);
     }
 }

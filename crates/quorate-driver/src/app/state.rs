@@ -1,6 +1,6 @@
 //! The replicated state: the application, its sessions and its place in the log.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock, TryLockError};
 
 use bytes::Bytes;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
@@ -46,6 +46,18 @@ impl<A> SharedState<A> {
     /// Reads the application between two batches. Returns `None` once it has failed or stopped.
     pub fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Option<T> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(read)
+    }
+
+    /// Like [`read`](SharedState::read), but does not wait.
+    ///
+    /// # Errors
+    /// Returns the closure while a batch is applied or a snapshot is loaded.
+    pub fn try_read<T, F: FnOnce(&A) -> T>(&self, read: F) -> Result<Option<T>, F> {
+        match self.0.try_read() {
+            Ok(app) => Ok(app.as_ref().map(read)),
+            Err(TryLockError::Poisoned(app)) => Ok(app.into_inner().as_ref().map(read)),
+            Err(TryLockError::WouldBlock) => Err(read),
+        }
     }
 
     /// Changes the application. A failure drops it, because its state may be half changed.
@@ -136,12 +148,13 @@ impl<A: App> State<A> {
             Body::SessionCommand { session, sequence, command } => {
                 match self.sessions.check(session, sequence) {
                     Err(error) => return Ok(Err(error)),
-                    Ok(Some(reply)) => Codec::decode(reply)?,
+                    Ok(Some(reply)) => match Codec::decode(reply) {
+                        Ok(reply) => reply,
+                        Err(_) => return Ok(Err(WriteError::ReplyNotKept)),
+                    },
                     Ok(None) => {
                         let reply = app.apply(at, Codec::decode(command)?)?;
-                        let mut encoded = Vec::new();
-                        reply.encode(&mut encoded)?;
-                        self.sessions.on_applied(session, sequence, at.offset, &encoded);
+                        self.sessions.on_applied(session, sequence, at.offset, &reply);
                         reply
                     }
                 }

@@ -187,7 +187,7 @@ fn stored_replies_are_bounded() {
         assert_eq!(fixture.apply(in_session(session, 1, 0)), Err(expired));
     }
     fixture.apply(in_session(2, 2, 2 << 20)).unwrap();
-    assert_eq!(fixture.apply(in_session(2, 2, 0)), Err(WriteError::ReplyTooLarge));
+    assert_eq!(fixture.apply(in_session(2, 2, 0)), Err(WriteError::ReplyNotKept));
     assert_eq!(fixture.host.service().state().read(|app| app.0), Some(18));
 }
 
@@ -240,6 +240,21 @@ fn a_write_is_sent_again_only_when_the_log_proves_that_it_was_lost() {
     writer.on_not_appended(&batch);
     writer.expire(writer.deadline().unwrap());
     assert_eq!((records.len(), errors(&mut writer)), (1, vec![(1, WriteError::Unknown)]));
+}
+
+#[test]
+fn an_expired_request_does_not_hold_up_later_writes() {
+    let mut writer = writer([Proposal::command(&1_u32, None)]);
+    let (expired, now) = (writer.next_request(Epoch(1)).unwrap(), writer.deadline().unwrap());
+    writer.submit(Proposal::command(&2_u32, None).unwrap(), now + Duration::from_secs(1), 1);
+    writer.expire(now);
+    assert_eq!(errors(&mut writer), [(0, WriteError::Unknown)]);
+
+    let mut leader = Fixture::new();
+    leader.lead(Epoch(1));
+    let next = writer.next_request(Epoch(1)).unwrap();
+    assert_ne!(next, expired);
+    assert_eq!([leader.call(&next).1, leader.call(&expired).1], [1, 0]);
 }
 
 #[cfg(feature = "serde")]

@@ -16,6 +16,9 @@ use crate::service::Context;
 const BATCH_BYTES: usize = 1 << 20;
 const BATCH_HEADER_BYTES: usize = 61;
 
+/// The token of a write, with its offset and reply or its error.
+type Finished<T, R> = (T, Result<(Offset, Output<R>), WriteError>);
+
 /// Sends writes to the leader in batches, and never appends a command twice.
 ///
 /// Each write is sent to the leader of one epoch, which appends it in that epoch or not at all.
@@ -37,7 +40,7 @@ pub struct Writer<T, R> {
     last_request: u64,
     /// The forwarded request that has no response yet.
     request: Option<Request>,
-    finished: Vec<(T, Result<(Offset, Output<R>), WriteError>)>,
+    finished: Vec<Finished<T, R>>,
     is_stopped: bool,
 }
 
@@ -104,7 +107,7 @@ impl<T, R> Writer<T, R> {
     }
 
     /// Removes the writes that have ended, each with its offset and reply or its error.
-    pub fn take_finished(&mut self) -> Vec<(T, Result<(Offset, Output<R>), WriteError>)> {
+    pub fn take_finished(&mut self) -> Vec<Finished<T, R>> {
         mem::take(&mut self.finished)
     }
 
@@ -224,6 +227,12 @@ impl<T, R> Writer<T, R> {
             && write.deadline <= now
         {
             self.fail(number, WriteError::Unavailable);
+        }
+        // A request that nobody waits for must not hold up later writes. If it still arrives after
+        // the next one, the leader ignores it.
+        let is_over = |number| !self.writes.contains_key(number);
+        if self.request.as_ref().is_some_and(|request| request.batch.numbers.iter().all(is_over)) {
+            self.request = None;
         }
     }
 

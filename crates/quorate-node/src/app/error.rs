@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use quorate_admin::ErrorKind;
 use quorate_core::Endpoint;
 use quorate_driver::OpenError;
 use quorate_driver::app::StateError;
@@ -91,6 +92,25 @@ pub enum Stopped {
     /// A thread of the node panicked.
     #[error("a thread of the node panicked; its message is on stderr")]
     Died,
+}
+
+/// The reason why a voter was not added or removed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum VoterError {
+    /// The address is invalid.
+    #[error(transparent)]
+    Address(#[from] InvalidAddress),
+    /// The change is unsafe, was rejected or timed out.
+    #[error(transparent)]
+    Change(#[from] quorate_admin::Error),
+}
+
+impl VoterError {
+    /// Whether the change may still be committed.
+    pub fn is_unknown(&self) -> bool {
+        matches!(self, VoterError::Change(error) if error.kind() == ErrorKind::OutcomeUnknown)
+    }
 }
 
 /// An address that is not `host:port`.

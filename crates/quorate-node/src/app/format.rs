@@ -49,6 +49,9 @@ impl Format {
     /// Creates a cluster with these voters, each an id and a `host:port`. Pass the same list on
     /// each of them.
     ///
+    /// **Never repeat this on a wiped or replaced disk.** The node would vote without the records
+    /// that it has acknowledged, which can lose them. Use [`joining`](Format::joining).
+    ///
     /// # Errors
     /// See [`FormatError`].
     pub fn voters(

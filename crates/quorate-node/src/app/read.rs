@@ -1,6 +1,7 @@
 //! Reads, and the transfer of leadership.
 
 use quorate_core::{NodeId, Offset};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::{App, ReadError, Replicated, TransferError, Transferred};
@@ -15,20 +16,22 @@ impl<A: App> Replicated<A> {
     /// # Errors
     /// See [`ReadError`]. It is always safe to try again.
     pub async fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
-        let barrier = async {
+        let read = async {
             loop {
                 match self.0.node.handle().read_barrier().await {
+                    Ok(_) => break,
                     Err(ReadError::TimedOut) => {}
-                    result => return result,
+                    Err(error) => return Err(error),
                 }
             }
+            self.read_between_batches(read).await
         };
-        timeout(self.0.link.timeout, barrier).await.map_err(|_| ReadError::TimedOut)??;
-        self.read_local(read)
+        timeout(self.0.link.timeout, read).await.map_err(|_| ReadError::TimedOut)?
     }
 
     /// Reads this node's state once it includes the write at `offset`, without asking the leader.
-    /// Use it to read your own writes on another node.
+    /// Use it with [`Written::offset`](super::Written::offset) to read your own writes on another
+    /// node. [`Status::applied`](super::Status::applied) is an end offset, so subtract 1 from it.
     ///
     /// # Errors
     /// The node has stopped, or did not reach the offset before the timeout.
@@ -38,10 +41,33 @@ impl<A: App> Replicated<A> {
         read: impl FnOnce(&A) -> T,
     ) -> Result<T, ReadError> {
         let mut applied = self.0.node.handle().applied();
-        let reached = async { applied.wait_for(|end| *end > offset).await.map(drop) };
-        let reached = timeout(self.0.link.timeout, reached).await;
-        reached.map_err(|_| ReadError::TimedOut)?.map_err(|_| ReadError::Stopped)?;
-        self.read_local(read)
+        let read = async {
+            applied
+                .wait_for(|end| *end > offset)
+                .await
+                .map(drop)
+                .map_err(|_| ReadError::Stopped)?;
+            self.read_between_batches(read).await
+        };
+        timeout(self.0.link.timeout, read).await.map_err(|_| ReadError::TimedOut)?
+    }
+
+    /// Does not block the executor, because a commit or a load can hold the state for long.
+    async fn read_between_batches<T>(
+        &self,
+        mut read: impl FnOnce(&A) -> T,
+    ) -> Result<T, ReadError> {
+        let mut applied: Option<watch::Receiver<Offset>> = None;
+        loop {
+            read = match self.0.state.try_read(read) {
+                Ok(value) => return value.ok_or(ReadError::Stopped),
+                Err(read) => read,
+            };
+            match &mut applied {
+                Some(applied) => applied.changed().await.map_err(|_| ReadError::Stopped)?,
+                None => applied.insert(self.0.node.handle().applied()).mark_unchanged(),
+            }
+        }
     }
 
     /// Reads this node's state as it is. It can be stale, and after a start it can be older than

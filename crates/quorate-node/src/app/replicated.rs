@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::error::parse_address;
 use super::link::Link;
-use super::{App, Builder, Result, Status, Stopped, WriteError};
+use super::{App, Builder, Result, Status, Stopped, VoterError, WriteError};
 use crate::{Node, NotTaken};
 
 /// A running replica of an [`App`]. Cheap to clone. Dropping the last clone shuts the node down in
@@ -74,8 +74,8 @@ impl<A: App> Replicated<A> {
     /// committed. `address` is the node's advertised `host:port`.
     ///
     /// # Errors
-    /// The address is invalid, or the change fails with an [`admin::Error`](crate::admin::Error).
-    pub async fn add_voter(&self, id: i32, address: impl AsRef<str>) -> Result<()> {
+    /// See [`VoterError`].
+    pub async fn add_voter(&self, id: i32, address: impl AsRef<str>) -> Result<(), VoterError> {
         let endpoint = parse_address(address.as_ref())?;
         let listener =
             Listener { host: endpoint.host.to_string(), port: endpoint.port, ..Default::default() };
@@ -86,8 +86,8 @@ impl<A: App> Replicated<A> {
     /// running voters would not be a majority.
     ///
     /// # Errors
-    /// The change fails with an [`admin::Error`](crate::admin::Error).
-    pub async fn remove_voter(&self, id: i32) -> Result<()> {
+    /// See [`VoterError`].
+    pub async fn remove_voter(&self, id: i32) -> Result<(), VoterError> {
         Ok(self.0.admin.change_voter(VoterChange::remove(id)).await?)
     }
 

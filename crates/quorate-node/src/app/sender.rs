@@ -121,17 +121,19 @@ impl<R: Send + 'static> Sender<R> {
 
     /// Keeps one request in flight. The writes that arrive meanwhile share the next one.
     async fn forward(&self, epoch: Epoch, leader: NodeId) {
-        let (mut client, mut backoff) = (None, BACKOFF);
+        let (mut client, mut backoff, mut timeout) = (None, BACKOFF, self.request_timeout);
         loop {
             self.wait_for_work(epoch).await;
-            match self.send(epoch, leader, &mut client).await {
-                Ok(true) => backoff = BACKOFF,
+            match self.send(epoch, leader, timeout, &mut client).await {
+                Ok(true) => (backoff, timeout) = (BACKOFF, self.request_timeout),
                 Ok(false) => sleep(BACKOFF).await,
                 Err(error) => {
                     if backoff < MAX_BACKOFF && backoff * 2 >= MAX_BACKOFF {
                         tracing::warn!(%leader, ?error, "cannot forward writes to the leader");
                     }
                     client = None;
+                    // A large request on a slow link needs more time.
+                    timeout = timeout.max(self.link.timeout.min(timeout * 2));
                     sleep(backoff).await;
                     backoff = MAX_BACKOFF.min(backoff * 2);
                 }
@@ -144,26 +146,26 @@ impl<R: Send + 'static> Sender<R> {
         &self,
         epoch: Epoch,
         leader: NodeId,
+        timeout: Duration,
         client: &mut Option<Client>,
     ) -> Result<bool, String> {
         let client = match client {
             Some(client) => client,
-            None => client.insert(self.connect(leader).await?),
+            None => client.insert(self.connect(leader, timeout).await?),
         };
         let Some(request) = self.link.writer().next_request(epoch) else { return Ok(true) };
         let (response, _) = client.call(&request).await.map_err(|error| error.to_string())?;
         Ok(self.link.update(|writer| writer.on_response(&response)))
     }
 
-    async fn connect(&self, leader: NodeId) -> Result<Client, String> {
+    async fn connect(&self, leader: NodeId, timeout: Duration) -> Result<Client, String> {
         let description = self.handle.describe().await.ok_or("the node has stopped")?;
         // A leader that is removing itself is only in the committed set.
         let mut sets = std::iter::once(&description.voters).chain(&description.committed_voters);
         let endpoint = sets.find_map(|voters| voters.endpoint(leader, &self.listener));
         let endpoint = endpoint.ok_or("its address is not known yet")?;
         let client_id = format!("forward-client-{}", self.id);
-        let client =
-            Client::connect_with(&self.connector, endpoint, &client_id, self.request_timeout);
+        let client = Client::connect_with(&self.connector, endpoint, &client_id, timeout);
         client.await.map_err(|error| error.to_string())
     }
 }

@@ -10,8 +10,8 @@ use super::{App, Replicated, SessionId, WriteError, Written};
 /// A sequence of commands, each of which is applied once however often it is retried.
 ///
 /// The cluster remembers the last reply of each session, and evicts the least recently used ones
-/// beyond [`Builder::max_sessions`](super::Builder::max_sessions). A session keeps its node
-/// running.
+/// beyond [`Builder::max_sessions`](super::Builder::max_sessions) or 16 MiB of replies. A session
+/// keeps its node running.
 pub struct Session<A: App> {
     node: Replicated<A>,
     id: SessionId,

@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_node::app::{SessionId, WriteError};
+use quorate_node::app::{
+    App, Codec, Context, Result, SessionId, Snapshot, SnapshotReader, WriteError,
+};
 use quorate_node::service::{Authorizer, RequestContext};
+use quorate_node::testing::Cluster;
 use quorate_node::{ApiKey, ErrorCode};
 use tokio::task::JoinSet;
 
@@ -122,4 +125,57 @@ async fn the_authorizer_decides_on_forwarded_writes() {
     let error = cluster.node(observer).write("denied".to_owned()).await.unwrap_err();
     assert!(error.to_string().contains("CLUSTER_AUTHORIZATION_FAILED") && !error.is_unknown());
     assert_eq!(write(&cluster.node(1), "allowed").await, 1);
+}
+
+/// Cannot be encoded if it is 0, and cannot be decoded at all.
+struct Faulty(u64);
+
+impl Codec for Faulty {
+    fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
+        if self.0 == 0 { Err("cannot encode".into()) } else { self.0.encode(out) }
+    }
+
+    fn decode(_: &[u8]) -> Result<Faulty> {
+        Err("cannot decode".into())
+    }
+}
+
+struct Echo;
+
+impl App for Echo {
+    type Command = u64;
+    type Reply = Faulty;
+
+    fn apply(&mut self, _: &Context, number: u64) -> Result<Faulty> {
+        Ok(Faulty(number))
+    }
+
+    fn snapshot(&self) -> Result<Snapshot> {
+        Ok(Snapshot::new([0_u64]))
+    }
+
+    fn load(&mut self, from: &mut SnapshotReader<'_>) -> Result<()> {
+        from.read::<u64>().map(drop)
+    }
+}
+
+#[tokio::test]
+async fn a_reply_that_cannot_be_stored_stops_no_replica() {
+    let cluster = Cluster::start_with(1, |_| Echo, |it| it.timeout(crate::LONG)).await.unwrap();
+    let mut session = cluster.node(1).session().await.unwrap();
+    for number in [0, 1] {
+        assert_eq!(session.write(number).await.unwrap().reply.0, number);
+        assert_eq!(session.retry().await.err(), Some(WriteError::ReplyNotKept));
+    }
+    cluster.node(1).shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_retry_that_is_not_appended_leaves_the_outcome_unknown() {
+    let cluster = cluster(1).await;
+    let mut session = cluster.node(1).session().await.unwrap();
+    session.write("first".to_owned()).await.unwrap();
+    cluster.node(1).shutdown().await.unwrap();
+    assert_eq!(session.retry().await, Err(WriteError::Unknown));
+    assert_eq!(session.write("second".to_owned()).await, Err(WriteError::Stopped));
 }
