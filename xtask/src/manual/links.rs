@@ -12,7 +12,7 @@ pub(super) fn check(root: &Path, pages: &[PathBuf]) -> Result<usize> {
     let mut count = 0;
     let mut broken = Vec::new();
     for page in pages {
-        for link in Page::read(page)?.links.iter().filter(|link| !link.contains("://")) {
+        for link in Page::read(page)?.links.iter().filter(|link| !is_checked_elsewhere(link)) {
             count += 1;
             if let Err(error) = follow(&root, page, link) {
                 let name = page.strip_prefix(&root).unwrap_or(page).display();
@@ -22,6 +22,11 @@ pub(super) fn check(root: &Path, pages: &[PathBuf]) -> Result<usize> {
     }
     ensure!(broken.is_empty(), "{}", broken.join("; "));
     Ok(count)
+}
+
+/// Whether the link is a URL, or a path to a Rust item, which rustdoc checks.
+fn is_checked_elsewhere(link: &str) -> bool {
+    link.contains("://") || link.contains("::")
 }
 
 fn follow(root: &Path, page: &Path, link: &str) -> Result<()> {
