@@ -91,7 +91,9 @@ async fn a_new_voter_starts_from_a_snapshot_and_an_unsafe_removal_is_refused() {
     let node = cluster.node(2);
     write(&node, "two of three").await;
     let error = node.remove_voter(third).await.unwrap_err();
-    assert_eq!(error.downcast_ref::<admin::Error>().unwrap().kind(), admin::ErrorKind::Unsafe);
+    assert!(
+        matches!(error, quorate_node::app::VoterError::Change(it) if it.kind() == admin::ErrorKind::Unsafe)
+    );
     node.remove_voter(1).await.unwrap();
     node.watch().wait_for(|status| status.voters == [2, 3]).await.unwrap();
 }
