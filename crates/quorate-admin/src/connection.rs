@@ -14,7 +14,7 @@ use quorate_wire::message::{
     Request,
 };
 
-use crate::{ErrorKind, QuorumDescription, Result};
+use crate::{Error, ErrorKind, QuorumDescription, Result};
 
 pub(crate) const CLIENT_ID: &str = "quorate-admin";
 /// The timeout of a request that a node serves from memory.
@@ -81,7 +81,7 @@ impl Connection {
         match self.0.call(request).await {
             Ok((response, _)) => Ok(response),
             Err(error) if self.0.is_denied() => Err(ErrorKind::Denied.error(error.to_string())),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(Error::from(error).of_running_node()),
         }
     }
 
@@ -90,7 +90,7 @@ impl Connection {
         &mut self,
         request: &ExtensionRequest,
     ) -> Result<ExtensionResponse> {
-        Ok(self.0.call_extension(request).await?)
+        self.0.call_extension(request).await.map_err(|error| Error::from(error).of_running_node())
     }
 
     /// Returns the node's own view of the quorum. Only Quorate nodes support this request.

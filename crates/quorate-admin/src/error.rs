@@ -42,6 +42,7 @@ pub struct Error {
     message: String,
     next_step: Option<String>,
     snapshot: Option<Box<SnapshotAnswer>>,
+    may_be_running: bool,
 }
 
 impl Error {
@@ -65,6 +66,16 @@ impl Error {
         self.snapshot.as_deref()
     }
 
+    /// Returns whether the node began TLS or SASL, or responded, before the failure. It must not be
+    /// treated as absent then, even if the kind is [`ErrorKind::Unreachable`].
+    pub fn may_be_running(&self) -> bool {
+        self.may_be_running || matches!(self.kind, ErrorKind::Denied | ErrorKind::Protocol)
+    }
+
+    pub(crate) fn of_running_node(self) -> Error {
+        Error { may_be_running: true, ..self }
+    }
+
     pub(crate) fn first_line(&self) -> &str {
         self.message.lines().next().unwrap_or_default()
     }
@@ -80,7 +91,13 @@ impl Error {
 
 impl ErrorKind {
     pub(crate) fn error(self, message: impl Into<String>) -> Error {
-        Error { kind: self, message: message.into(), next_step: None, snapshot: None }
+        Error {
+            kind: self,
+            message: message.into(),
+            next_step: None,
+            snapshot: None,
+            may_be_running: false,
+        }
     }
 }
 
@@ -103,10 +120,12 @@ impl From<ClientError> for Error {
 
 impl From<ConnectError> for Error {
     fn from(error: ConnectError) -> Error {
-        match error.is_authentication() {
+        let may_be_running = error.may_be_running();
+        let error = match error.is_authentication() {
             true => ErrorKind::Denied.error(error.to_string()),
             false => ClientError::from(error).into(),
-        }
+        };
+        Error { may_be_running, ..error }
     }
 }
 

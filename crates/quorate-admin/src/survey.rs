@@ -26,6 +26,8 @@ pub struct Survey {
     pub(crate) connector: Connector,
     /// The first failure to authenticate, or to be authorized.
     denial: Option<Error>,
+    /// The first other failure of a node that may be running.
+    failure: Option<Error>,
     /// The id of each known node that has refused this client, with the reason.
     pub(crate) refusing: Vec<(i32, String)>,
 }
@@ -73,6 +75,12 @@ impl Survey {
     /// unreachable, but it is running.
     pub fn denial(&self) -> Option<&Error> {
         self.denial.as_ref()
+    }
+
+    /// Returns the error of a node that is listed as unreachable, but
+    /// [may be running](Error::may_be_running). A [denial](Survey::denial) comes first.
+    pub fn failure_of_running_node(&self) -> Option<&Error> {
+        self.denial.as_ref().or(self.failure.as_ref())
     }
 
     /// Records a node that responded.
@@ -137,6 +145,12 @@ impl Survey {
             let step = "check the settings in --command-config, and the principal's ACLs";
             return denial.clone().next(step);
         }
+        if let Some(failure) = &self.failure {
+            return ErrorKind::Unreachable
+                .error(format!("cannot reach any controller: {}", failure.message()))
+                .next("that address accepts connections; see the controller's log, and try again")
+                .of_running_node();
+        }
         let first = self.unreachable.first().map(|n| format!(": {}: {}", n.endpoint, n.reason));
         ErrorKind::Unreachable
             .error(format!("cannot reach any controller{}", first.unwrap_or_default()))
@@ -187,6 +201,8 @@ impl Survey {
                     if error.kind() == ErrorKind::Denied {
                         self.refusing.extend(node.map(|id| (id, error.message().to_owned())));
                         self.denial.get_or_insert(error);
+                    } else if error.may_be_running() || error.kind() == ErrorKind::Rejected {
+                        self.failure.get_or_insert(error);
                     }
                 }
                 view => self.add_reachable(endpoint, view.ok()),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::ids::Endpoint;
+use quorate_core::message::Unreachable;
 use quorate_rpc::api_versions::Versions;
 use quorate_rpc::client::decode_answer;
 use quorate_rpc::extension::{self, ExtensionRequest, ExtensionResponse};
@@ -12,6 +13,7 @@ use quorate_wire::message::{ApiKey, Request, RequestHeader, request_header_versi
 use quorate_wire::{DecodeError, EncodeError, Message};
 use tokio::time::{Instant, timeout_at};
 
+use crate::SecurityProtocol;
 use crate::connection::{Connection, Failure};
 use crate::connector::{ConnectError, Connector};
 use crate::dial::Dialer;
@@ -97,12 +99,19 @@ impl Client {
         timeout: Duration,
     ) -> Result<Client, ConnectError> {
         let resolver = Resolver::default();
-        let opened = dialer(connector, &resolver, endpoint, client_id, timeout).open().await;
-        let connection = opened.map_err(|failure| ConnectError {
+        let dialer = dialer(connector, &resolver, endpoint, client_id, timeout);
+        let error = |failure: Failure, in_handshake: bool| ConnectError {
             endpoint: endpoint.clone(),
             is_authentication: failure.is_denial(),
+            // A refusal at this point comes from a second connection: the node has stopped.
+            may_be_running: failure.is_denial()
+                || (in_handshake && failure.kind != Unreachable::Refused),
             reason: failure.reason,
-        })?;
+        };
+        let tcp = dialer.connect().await.map_err(|failure| error(failure, false))?;
+        let is_secure = connector.protocol != SecurityProtocol::Plaintext;
+        let connection =
+            dialer.establish(tcp).await.map_err(|failure| error(failure, is_secure))?;
         Ok(Client {
             connector: connector.clone(),
             resolver,

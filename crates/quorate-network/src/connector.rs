@@ -33,6 +33,7 @@ pub struct ConnectError {
     pub(crate) endpoint: Endpoint,
     pub(crate) reason: String,
     pub(crate) is_authentication: bool,
+    pub(crate) may_be_running: bool,
 }
 
 impl ConnectError {
@@ -40,6 +41,12 @@ impl ConnectError {
     /// retry with the same settings will fail again.
     pub fn is_authentication(&self) -> bool {
         self.is_authentication
+    }
+
+    /// Whether the node accepted the connection, and TLS or SASL then failed for any reason, even a
+    /// temporary one such as an outage of the identity provider. Do not treat the node as absent.
+    pub fn may_be_running(&self) -> bool {
+        self.may_be_running
     }
 }
 

@@ -30,7 +30,11 @@ pub(crate) struct Dialer<'a> {
 impl Dialer<'_> {
     /// Resolves, connects, agrees on versions and authenticates.
     pub(crate) async fn open(self) -> Result<Connection, Failure> {
-        let tcp = self.connect().await?;
+        self.establish(self.connect().await?).await
+    }
+
+    /// Agrees on versions and authenticates on a connection that the peer has accepted.
+    pub(crate) async fn establish(self, tcp: TcpStream) -> Result<Connection, Failure> {
         #[cfg(feature = "security")]
         if let Some(outbound) = &self.connector.outbound {
             return Box::pin(outbound.open(self, tcp)).await;

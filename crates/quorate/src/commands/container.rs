@@ -141,17 +141,20 @@ fn cluster_exists(config: &Config, voters: &str) -> Result<bool, Failure> {
     }
     let admin =
         Admin::new(endpoints).with_connector(config.connector()?).with_timeout(Duration::ZERO);
+    let undecided = |error: &quorate_admin::Error| {
+        Failure::new(format!("cannot tell whether the cluster exists: {}", error.message())).next(
+            "that controller may be running and have records; correct the cause, and start again",
+        )
+    };
     match block_on(admin.describe()) {
         Ok((survey, leader)) => {
             let mut views = survey.nodes.iter().map(|node| node.view.as_ref());
             let exists =
                 leader.is_some() || views.any(|view| view.is_none_or(|it| it.log_end_offset > 0));
-            // A controller that refuses this node may have the cluster's records.
-            survey
-                .denial()
-                .filter(|_| !exists)
-                .map_or(Ok(exists), |error| Err(error.clone().into()))
+            let failure = survey.failure_of_running_node().filter(|_| !exists);
+            failure.map_or(Ok(exists), |error| Err(undecided(error)))
         }
+        Err(error) if error.may_be_running() => Err(undecided(&error)),
         Err(error) if error.kind() == ErrorKind::Unreachable => Ok(false),
         Err(error) => Err(error.into()),
     }

@@ -49,13 +49,19 @@ impl Peers {
         configured.retain(|endpoint| !own.iter().any(|own| is_own(endpoint, own)));
         let admin = Admin::new(known.values().flatten().chain(&configured).cloned())
             .with_connector(config.connector()?);
+        let not_lost = |error: &quorate_admin::Error| {
+            Failure::new(error.message()).next(
+                "that node may be running, so it does not count as lost; check this node's TLS and \
+                 SASL settings and their provider, and try again",
+            )
+        };
         let (survey, quorum) = match block_on(admin.with_timeout(Duration::ZERO).describe()) {
+            Err(error) if error.may_be_running() => return Err(not_lost(&error)),
             Err(error) if error.kind() == ErrorKind::Unreachable => (Survey::default(), None),
             result => result?,
         };
-        if let Some(denial) = survey.denial() {
-            return Err(Failure::from(denial.clone())
-                .next("that node is running, so it is not lost; correct this node's TLS and SASL settings"));
+        if let Some(error) = survey.failure_of_running_node() {
+            return Err(not_lost(error));
         }
         for voter in survey.views().flat_map(|(_, view)| &view.voters) {
             let endpoints = voter.endpoints.iter().map(|at| Endpoint::new(&at.host, at.port));
