@@ -54,6 +54,16 @@ openssl req -x509 -key ca.key -subj /CN=constrained -days $days -out constrained
     -addext 'nameConstraints=critical,permitted;DNS:example.com'
 leaf constrained-v1.pem -CA constrained.crt
 leaf constrained-cn.pem -CA constrained.crt -extfile <(echo basicConstraints=CA:FALSE)
+openssl req -x509 -key ca.key -subj /CN=root -days $days -out root.pem
+openssl req -new -key ca.key -subj /CN=intermediate | sign -CA root.pem -out intermediate.crt \
+    -extfile <(printf 'basicConstraints=CA:TRUE\nnameConstraints=critical,permitted;DNS:example.com')
+leaf constrained-intermediate.pem -CA intermediate.crt -extfile <(echo basicConstraints=CA:FALSE)
+cat intermediate.crt >>constrained-intermediate.pem
+# webpki parses this critical extension, so the certificate reaches the one-step check.
+leaf ca-true-critical.pem -CA root.pem \
+    -extfile <(printf 'basicConstraints=CA:TRUE\ncrlDistributionPoints=critical,URI:file:/crl')
+leaf openssl-trusted.pem -CA root.pem -addtrust serverAuth
+openssl x509 -in openssl-trusted.pem | grep -q 'BEGIN CERTIFICATE'
 
 # The commands that error messages suggest.
 store fixed-key.p12 -genkeypair -keyalg RSA -keysize 2048 -alias node -dname CN=localhost \

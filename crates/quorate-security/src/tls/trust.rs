@@ -7,10 +7,11 @@
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
 use rustls::{CertificateError, DistinguishedName};
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
-use x509_parser::asn1_rs::{Any, FromDer};
+use x509_parser::asn1_rs::{Any, FromDer, Oid};
+use x509_parser::objects::{oid_registry, oid2sn};
 
 use super::certificate::{Certificate, Purpose};
-use super::explain::{Problem, REISSUE};
+use super::explain::{NEW_KEY, Problem, REISSUE};
 use super::options::provider;
 
 /// The list of CA names in a handshake has a 16-bit length, and Java accepts only 32 KiB.
@@ -144,7 +145,10 @@ impl Trust {
                 algorithms.iter().filter(|known| *known.signature_alg_id() == *algorithm);
             match verify_signature(&key, candidates.copied(), signed, signature) {
                 Ok(()) => return Ok(()),
-                Err(failure) => error = failure,
+                Err(failure @ (CertificateError::BadSignature | CertificateError::BadEncoding)) => {
+                    error = failure;
+                }
+                Err(_) => error = unsupported_signature(algorithm),
             }
         }
         Err(error)
@@ -173,11 +177,21 @@ pub(super) fn verify_signature<'a>(
             Err(_) => return Err(CertificateError::BadSignature),
         }
     }
-    Err(unsupported_signature())
+    Err(Problem::new("has a key that does not suit the signature's algorithm", NEW_KEY).into())
 }
 
-fn unsupported_signature() -> CertificateError {
-    let cause = "is signed with an unsupported algorithm, such as SHA-1, DSA or P-521";
+/// `algorithm` is the content of a DER AlgorithmIdentifier.
+fn unsupported_signature(algorithm: &[u8]) -> CertificateError {
+    let name = match Oid::from_der(algorithm) {
+        Ok((_, oid)) => {
+            oid2sn(&oid, oid_registry()).map_or_else(|_| oid.to_id_string(), str::to_owned)
+        }
+        Err(_) => "a malformed algorithm".to_owned(),
+    };
+    let cause = format!(
+        "or an intermediate CA is signed with {name}, which is not supported, or not with that \
+         issuer's key"
+    );
     Problem::new(cause, format!("with an RSA, P-256 or P-384 CA, {REISSUE}")).into()
 }
 
@@ -188,8 +202,12 @@ fn convert(error: webpki::Error, purpose: Purpose) -> CertificateError {
         E::CertExpired { .. } => CertificateError::Expired,
         E::CertNotValidYet { .. } => CertificateError::NotValidYet,
         E::InvalidSignatureForPublicKey => CertificateError::BadSignature,
-        E::UnsupportedSignatureAlgorithmContext(_)
-        | E::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => unsupported_signature(),
+        E::UnsupportedSignatureAlgorithmContext(context) => {
+            unsupported_signature(&context.signature_algorithm_id)
+        }
+        E::UnsupportedSignatureAlgorithmForPublicKeyContext(context) => {
+            unsupported_signature(&context.signature_algorithm_id)
+        }
         E::RequiredEkuNotFoundContext(_) => purpose.usage_error().after("has a CA that").into(),
         other => Problem::new(format!("has an invalid chain ({other})"), REISSUE).into(),
     }

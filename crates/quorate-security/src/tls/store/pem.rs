@@ -4,6 +4,7 @@ use pem::Pem;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::{KeyEntry, Password, pkcs12};
+use crate::tls::certificate::Certificate;
 use crate::tls::explain::{CONVERT_KEY, Problem};
 
 pub(super) fn count_blocks(content: &[u8]) -> usize {
@@ -21,13 +22,22 @@ fn blocks(content: &[u8]) -> Result<Vec<Pem>, Problem> {
     })
 }
 
-fn certificates(blocks: &[Pem]) -> Vec<CertificateDer<'static>> {
+fn certificates(blocks: &[Pem]) -> Result<Vec<CertificateDer<'static>>, Problem> {
+    let has_trust_settings = |block: &Pem| {
+        block.tag() == "TRUSTED CERTIFICATE" && Certificate::parse(block.contents()).is_err()
+    };
+    if blocks.iter().any(has_trust_settings) {
+        return Err(Problem::new(
+            "OpenSSL's TRUSTED CERTIFICATE format is not supported",
+            "convert each such certificate with `openssl x509 -in OLD.pem -out NEW.pem`",
+        ));
+    }
     let certificates = blocks.iter().filter(|block| block.tag().ends_with("CERTIFICATE"));
-    certificates.map(|block| block.contents().to_vec().into()).collect()
+    Ok(certificates.map(|block| block.contents().to_vec().into()).collect())
 }
 
 pub(super) fn trusted(content: &[u8]) -> Result<Vec<CertificateDer<'static>>, Problem> {
-    Ok(certificates(&blocks(content)?))
+    certificates(&blocks(content)?)
 }
 
 pub(super) fn keys(content: &[u8], password: &Password) -> Result<Vec<KeyEntry>, Problem> {
@@ -48,5 +58,5 @@ pub(super) fn keys(content: &[u8], password: &Password) -> Result<Vec<KeyEntry>,
         "EC PRIVATE KEY" => PrivateKeyDer::Sec1(der.to_vec().into()),
         _ => PrivateKeyDer::Pkcs8(der.to_vec().into()),
     };
-    Ok(vec![KeyEntry { key, chain: certificates(&blocks) }])
+    Ok(vec![KeyEntry { key, chain: certificates(&blocks)? }])
 }
