@@ -111,7 +111,8 @@ impl<'a> Run<'a> {
             .format_args(setup.format_args());
         let mut cluster = builder.format()?;
         cluster.add_broker(BROKER, broker.apply(NodeSpec::quorate()))?;
-        let logging = "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.common.network.Selector=debug";
+        let logging = "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.common.network.Selector=debug \
+                       -Dorg.slf4j.simpleLogger.log.kafka.network.Processor=debug";
         let java = NodeSpec::java(release).properties(SMALL_JVM).kafka_opts(logging);
         cluster.replace(JAVA, controller.apply(java))?;
         cluster.replace(BROKER, broker.apply(NodeSpec::broker(release, 1)))?;
@@ -154,7 +155,10 @@ impl<'a> Run<'a> {
         say_errors(CHECK, &self.cluster)?;
         for node in self.cluster.nodes() {
             audit::check_faults(node)?;
-            let failures = matching_lines(&node.log(), |line| line.contains("expired session"))?;
+            let failures = matching_lines(&node.log(), |line| {
+                (line.contains("the SASL session of") && line.contains("has expired"))
+                    || line.contains("Disconnecting expired channel")
+            })?;
             ensure!(failures.is_empty(), "{}: {}", node.name(), failures[0]);
         }
         Ok(String::new())
