@@ -177,6 +177,10 @@ impl Listener {
         socket2::SockRef::from(&socket).listen(BACKLOG)?;
         let address = socket.local_addr()?;
         info!(listener = %config.name, %address, protocol = %security.protocol, "listening");
+        #[cfg(feature = "security")]
+        if let Some(inbound) = &security.inbound {
+            inbound.prefetch();
+        }
         let mut apis = service.as_ref().map_or_else(Vec::new, |route| route.apis.to_vec());
         if security.protocol.has_sasl() {
             apis.extend([ApiKey::SaslHandshake, ApiKey::SaslAuthenticate].map(ApiSpec::new));

@@ -163,6 +163,10 @@ impl Peers {
         resolver: Resolver,
         connector: Connector,
     ) -> (Peers, mpsc::Receiver<PeerEvent>) {
+        #[cfg(feature = "security")]
+        if let Some(outbound) = &connector.outbound {
+            outbound.prefetch();
+        }
         let (events, receiver) = mpsc::channel(EVENTS);
         let peers = Peers {
             config: Arc::new(config),

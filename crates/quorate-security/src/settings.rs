@@ -38,8 +38,8 @@ impl Settings {
         Self { listener: Some(name.to_lowercase()), ..self.clone() }
     }
 
-    /// The view in which `<mechanism>.<key>`, with or without the listener's prefix, overrides
-    /// `<key>`. The name has any case.
+    /// The view in which `listener.name.<name>.<mechanism>.<key>` overrides the listener's `<key>`.
+    /// The name has any case.
     #[must_use]
     pub fn for_mechanism(&self, mechanism: &str) -> Self {
         Self { mechanism: Some(mechanism.to_lowercase()), ..self.clone() }
@@ -62,7 +62,7 @@ impl Settings {
 
     /// Like [`get`](Self::get), but only a key with the mechanism's prefix counts.
     pub fn get_with_mechanism_prefix(&self, key: &str) -> Option<&str> {
-        self.find(self.mechanism_prefixes(), key).map(|(_, value)| value)
+        self.find(self.mechanism_prefix(), key).map(|(_, value)| value)
     }
 
     /// Like [`get`](Self::get), for a value that must not be printed.
@@ -99,14 +99,12 @@ impl Settings {
         self.listener.as_ref().map(|name| format!("listener.name.{name}."))
     }
 
-    fn mechanism_prefixes(&self) -> Vec<String> {
-        let Some(mechanism) = &self.mechanism else { return Vec::new() };
-        let outer = self.listener_prefix().into_iter().chain([String::new()]);
-        outer.map(|prefix| format!("{prefix}{mechanism}.")).collect()
+    fn mechanism_prefix(&self) -> Option<String> {
+        Some(format!("{}{}.", self.listener_prefix()?, self.mechanism.as_ref()?))
     }
 
     fn prefixes(&self) -> impl Iterator<Item = String> {
-        self.mechanism_prefixes().into_iter().chain(self.listener_prefix()).chain([String::new()])
+        self.mechanism_prefix().into_iter().chain(self.listener_prefix()).chain([String::new()])
     }
 
     fn find(&self, prefixes: impl IntoIterator<Item = String>, key: &str) -> Option<(&str, &str)> {
@@ -136,6 +134,7 @@ mod tests {
         let all = Settings::new([
             ("a", " plain "),
             ("b", "plain"),
+            ("scram-sha-256.b", "ignored without the listener"),
             ("listener.name.one.a", "listener"),
             ("listener.name.one.scram-sha-256.a", "mechanism"),
         ]);

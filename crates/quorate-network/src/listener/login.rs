@@ -81,3 +81,53 @@ impl Server {
         inbound.log_in(Link { stream, reader, caller, api_versions }, first).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use quorate_core::ListenerName;
+    use quorate_core::ids::Endpoints;
+    use quorate_core::message::KRaftVersion;
+    use quorate_rpc::server::ServerContext;
+    use tokio::io::AsyncReadExt;
+    use tokio::sync::{mpsc, watch};
+
+    use super::*;
+    use crate::sasl::NoCredentials;
+    use crate::{Limits, Listener, ListenerConfig, ListenerSecurity, SecurityProtocol, Settings};
+
+    #[tokio::test]
+    async fn a_client_that_does_not_log_in_is_disconnected() {
+        let name = ListenerName::new("C");
+        let jaas = "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=b;";
+        let settings = Settings::new([
+            ("sasl.enabled.mechanisms", "PLAIN"),
+            ("listener.name.c.plain.sasl.jaas.config", jaas),
+        ]);
+        let protocol = SecurityProtocol::SaslPlaintext;
+        let security =
+            ListenerSecurity::new(&settings, &name, protocol, Arc::new(NoCredentials)).unwrap();
+        let config = ListenerConfig {
+            name,
+            host: "127.0.0.1".to_owned(),
+            port: 0,
+            idle: Duration::from_secs(3600),
+            patience: Duration::from_millis(100),
+            request_max_bytes: 1 << 20,
+        };
+        let (_sender, context) = watch::channel(ServerContext {
+            cluster_id: "cluster".to_owned(),
+            kraft_version: KRaftVersion(1),
+            listeners: Endpoints::new(),
+        });
+        let ((inbox, _requests), (snapshots, _wanted)) = (mpsc::channel(1), mpsc::channel(1));
+        let limits = Limits::new(100, 100, 1 << 20, 1 << 20);
+        let listener =
+            Listener::bind_with_security(config, limits, context, inbox, snapshots, None, security);
+        let listener = listener.await.unwrap();
+        let mut client = TcpStream::connect(listener.address()).await.unwrap();
+        let read = timeout(Duration::from_secs(60), client.read(&mut [0])).await;
+        assert_eq!(read.expect("the connection stays open").unwrap(), 0);
+    }
+}

@@ -172,6 +172,13 @@ fn number(settings: &Settings, key: &str) -> Result<Option<u64>, SecurityError> 
 }
 
 impl Inbound {
+    /// Fetches what logins need from an identity provider, which may be down by the first election.
+    pub(crate) fn prefetch(&self) {
+        if let Some(sasl) = &self.sasl {
+            sasl.prefetch();
+        }
+    }
+
     /// Runs the TLS handshake, if there is one. Logs a failure and returns `None`.
     pub(crate) async fn encrypt(&self, tcp: TcpStream, caller: &mut Caller) -> Option<Stream> {
         let Some((tls, _)) = &self.tls else { return Some(Stream::Plain(tcp)) };

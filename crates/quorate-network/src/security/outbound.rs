@@ -104,6 +104,13 @@ impl Connector {
 }
 
 impl Outbound {
+    /// Fetches what logins need from an identity provider, which may be down by the first election.
+    pub(crate) fn prefetch(&self) {
+        if let Some(sasl) = &self.sasl {
+            sasl.prefetch();
+        }
+    }
+
     /// Encrypts a new connection, agrees on versions and logs in.
     pub(crate) async fn open(
         &self,

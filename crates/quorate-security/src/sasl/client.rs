@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::config::Config;
+use super::config::{Config, Prefetch};
 use super::jvm::JvmOptions;
 use super::{Mechanism, kerberos, oauth, plain, scram};
 use crate::{SecurityError, Settings};
@@ -18,6 +18,7 @@ pub(super) type Initiator = Arc<dyn Fn(&str) -> Steps + Send + Sync>;
 pub struct ClientSasl {
     mechanism: Mechanism,
     initiator: Initiator,
+    prefetch: Option<Prefetch>,
     warnings: Arc<[String]>,
 }
 
@@ -56,7 +57,15 @@ impl ClientSasl {
             Mechanism::OAuthBearer => oauth::initiator(&config)?,
             Mechanism::Gssapi => kerberos::initiator(&config)?,
         };
-        Ok(Self { mechanism, initiator, warnings: config.into_warnings().into() })
+        let prefetch = config.prefetch.take();
+        Ok(Self { mechanism, initiator, prefetch, warnings: config.into_warnings().into() })
+    }
+
+    /// Starts to fetch and refresh the OAuth token, if any, before the first login. Does not block.
+    pub fn prefetch(&self) {
+        if let Some(start) = &self.prefetch {
+            start();
+        }
     }
 
     /// Settings that are unsafe or have no effect. The caller should log them.

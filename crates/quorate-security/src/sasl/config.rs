@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use super::jaas::{Entry, Jaas, Module};
 use super::jvm::JvmOptions;
@@ -49,11 +50,15 @@ fn built_in(key: &str, mechanism: Mechanism) -> &'static [&'static str] {
     }
 }
 
+/// Starts to fetch keys or a token in the background.
+pub(super) type Prefetch = Arc<dyn Fn() + Send + Sync>;
+
 /// The settings and JAAS entries of one mechanism, for a listener or a tool.
 pub(super) struct Config {
     pub(super) settings: Settings,
     pub(super) jvm: JvmOptions,
     pub(super) jaas: Jaas,
+    pub(super) prefetch: RefCell<Option<Prefetch>>,
     mechanism: Mechanism,
     warnings: RefCell<Vec<String>>,
 }
@@ -74,8 +79,14 @@ impl Config {
             None => settings.clone(),
         };
         let jaas = Jaas::load(&settings, jvm)?;
-        let config =
-            Self { settings, jvm: jvm.clone(), jaas, mechanism, warnings: RefCell::default() };
+        let config = Self {
+            settings,
+            jvm: jvm.clone(),
+            jaas,
+            prefetch: RefCell::default(),
+            mechanism,
+            warnings: RefCell::default(),
+        };
         for key in [SERVER_HANDLER, LOGIN_HANDLER, CLIENT_HANDLER, LOGIN_CLASS] {
             config.handler(key)?;
         }

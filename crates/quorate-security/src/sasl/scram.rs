@@ -73,11 +73,15 @@ impl Server {
     fn first(&self, message: &[u8]) -> Result<(String, Challenged), Refusal> {
         let first = ClientFirst::parse(message).ok_or_else(|| self.refuse(MALFORMED))?;
         let refuse = |cause| self.refuse(cause).of(&first.user);
+        let not_found = |cause| match self.source.is_loaded() {
+            true => refuse(cause),
+            false => refuse("no metadata is loaded yet, so no SCRAM user or token is known"),
+        };
         let (login, credential) = if first.by_token {
-            self.token(&first.user).map_err(refuse)?
+            self.token(&first.user).map_err(not_found)?
         } else {
             let credential = self.source.scram_credential(self.hash, &first.user);
-            (Login::new(&first.user), credential.ok_or_else(|| refuse("unknown user"))?)
+            (Login::new(&first.user), credential.ok_or_else(|| not_found("unknown user"))?)
         };
         if first.identity.as_ref().is_some_and(|identity| *identity != first.user) {
             return Err(Refusal::other_identity().of(&first.user));

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use super::config::Config;
+use super::config::{Config, Prefetch};
 use super::jvm::JvmOptions;
 use super::{CredentialSource, Mechanism, bounded, kerberos, oauth, plain, scram};
 use crate::{SecurityError, Settings};
@@ -18,6 +18,7 @@ pub(super) type Acceptor = Arc<dyn Fn() -> Steps + Send + Sync>;
 #[derive(Clone)]
 pub struct ServerSasl {
     mechanisms: Arc<[(Mechanism, Acceptor)]>,
+    prefetch: Option<Prefetch>,
     warnings: Arc<[String]>,
 }
 
@@ -45,7 +46,7 @@ impl ServerSasl {
             return Err(settings.error(KEY, "no mechanism is enabled", next_step));
         }
         let mut mechanisms: Vec<(Mechanism, Acceptor)> = Vec::new();
-        let mut warnings = Vec::new();
+        let (mut warnings, mut prefetch) = (Vec::new(), None);
         for name in names {
             let mechanism = Mechanism::parse(name, settings.full_key(KEY))?;
             if mechanisms.iter().any(|(known, _)| *known == mechanism) {
@@ -59,9 +60,17 @@ impl ServerSasl {
                 Mechanism::Gssapi => kerberos::acceptor(&config)?,
             };
             mechanisms.push((mechanism, acceptor));
+            prefetch = prefetch.or(config.prefetch.take());
             warnings.extend(config.into_warnings());
         }
-        Ok(Self { mechanisms: mechanisms.into(), warnings: warnings.into() })
+        Ok(Self { mechanisms: mechanisms.into(), prefetch, warnings: warnings.into() })
+    }
+
+    /// Starts to fetch and refresh the OAuth key set, if any, before the first login. Does not block.
+    pub fn prefetch(&self) {
+        if let Some(start) = &self.prefetch {
+            start();
+        }
     }
 
     /// Settings that are unsafe or have no effect. The caller should log them.

@@ -4,6 +4,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::sasl::LoginError;
+use crate::sasl::config::Prefetch;
 
 /// Fetches the value, and tells how long to keep it.
 type Fetch<T> = Box<dyn Fn() -> Result<(T, Duration), LoginError> + Send>;
@@ -18,7 +19,7 @@ pub(super) struct Timing {
     pub(super) wait: Duration,
 }
 
-/// The thread starts on first use and ends after this value is dropped.
+/// The thread starts on first use or by a prefetch, and ends after this value is dropped.
 pub(super) struct Refreshed<T>(Arc<Shared<T>>);
 
 struct Shared<T> {
@@ -54,6 +55,12 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
         Self(Arc::new(Shared { timing, state, changed: Condvar::new() }))
     }
 
+    /// A function that starts the thread ahead of the first use.
+    pub(super) fn prefetch(&self) -> Prefetch {
+        let shared = self.0.clone();
+        Arc::new(move || shared.start(&mut shared.lock()))
+    }
+
     /// The current value. If it is not `suitable`, tries to fetch a newer one first, which may not
     /// be suitable either.
     pub(super) fn get(&self, suitable: impl Fn(&T) -> bool) -> Result<Arc<T>, LoginError> {
@@ -62,16 +69,8 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
         if let Some(value) = state.value.as_ref().filter(|value| suitable(value)) {
             return Ok(value.clone());
         }
-        if let Some(fetch) = state.fetch.take() {
-            let shared = self.0.clone();
-            let thread = std::thread::Builder::new().name("quorate-oauth".to_owned());
-            match thread.spawn(move || shared.run(&fetch)) {
-                Ok(_) => state.fetching_since = Some(Instant::now()),
-                Err(error) => {
-                    state.error = Some(LoginError::new(format!("cannot start a thread: {error}")));
-                }
-            }
-        } else if state.fetching_since.is_none()
+        self.0.start(&mut state);
+        if state.fetching_since.is_none()
             && state.error.is_none()
             && state.last_demand.is_none_or(|last| last.elapsed() >= timing.max_backoff)
         {
@@ -89,6 +88,21 @@ impl<T: Send + Sync + 'static> Refreshed<T> {
             (Some(value), None) => Ok(value.clone()),
             (_, Some(error)) => Err(error.clone()),
             (None, None) => Err(LoginError::retriable("the identity provider has not responded")),
+        }
+    }
+}
+
+impl<T: Send + Sync + 'static> Shared<T> {
+    /// Starts the thread, the first time.
+    fn start(self: &Arc<Self>, state: &mut State<T>) {
+        let Some(fetch) = state.fetch.take() else { return };
+        let shared = self.clone();
+        let thread = std::thread::Builder::new().name("quorate-oauth".to_owned());
+        match thread.spawn(move || shared.run(&fetch)) {
+            Ok(_) => state.fetching_since = Some(Instant::now()),
+            Err(error) => {
+                state.error = Some(LoginError::new(format!("cannot start a thread: {error}")));
+            }
         }
     }
 }

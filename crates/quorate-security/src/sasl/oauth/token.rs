@@ -50,6 +50,7 @@ pub(super) fn retriever(config: &Config) -> Result<Retrieve, SecurityError> {
                 let keep = schedule.keep(token.expiry - jwt::now(), jitter);
                 Ok((token, keep))
             });
+            config.prefetch.replace(Some(token.prefetch()));
             Ok(Arc::new(move || token.get(|token| token.expiry > jwt::now())?.unexpired()))
         }
         (class, _) => {

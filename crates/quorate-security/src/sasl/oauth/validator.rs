@@ -47,6 +47,7 @@ pub(super) fn validator(config: &Config) -> Result<Validate, SecurityError> {
         subject_claim: claim("sasl.oauthbearer.sub.claim.name", "sub"),
         scope_claim: claim("sasl.oauthbearer.scope.claim.name", "scope"),
     };
+    config.prefetch.replace(Some(validator.keys.prefetch()));
     Ok(Arc::new(move |token| {
         validator.check(token).map_err(|cause| match token.name(&validator.subject_claim) {
             Ok(claimed) => invalid_token(cause).of(claimed),

@@ -131,6 +131,11 @@ pub trait CredentialSource: Send + Sync {
     fn delegation_token(&self, _token_id: &str) -> Option<DelegationToken> {
         None
     }
+
+    /// Whether the users and tokens are known yet. This only changes the logged cause of a refusal.
+    fn is_loaded(&self) -> bool {
+        true
+    }
 }
 
 /// A source without users or tokens.
