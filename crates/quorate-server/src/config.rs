@@ -133,6 +133,7 @@ impl Config {
         let quorum = quorum_settings(properties)?;
         check_other_numbers(properties)?;
         let mut warnings = report::warnings(properties, &listeners.names);
+        warnings.extend(security::warnings(properties, &listeners));
         warnings.extend(odd_values(&quorum));
         let directories = directories::select(properties, &mut warnings)?;
         Ok(Config {

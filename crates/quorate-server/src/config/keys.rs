@@ -64,6 +64,13 @@ pub(super) static TABLE: LazyLock<BTreeMap<&str, Key>> = LazyLock::new(|| {
 const LISTENER_PREFIX: &str = "listener.name.";
 /// The honoured keys that Kafka also reads for each listener.
 const PER_LISTENER: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
+/// The TLS and SASL keys that take no prefix.
+const PER_NODE: [&str; 2] = [CONTROLLER_MECHANISM, "connection.failed.authentication.delay.ms"];
+pub(super) const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
+pub(super) const ENABLED_MECHANISMS: &str = "sasl.enabled.mechanisms";
+/// The SASL mechanisms, as prefixes spell them.
+pub(super) const MECHANISMS: [&str; 5] =
+    ["plain", "scram-sha-256", "scram-sha-512", "oauthbearer", "gssapi"];
 /// The prefixes of keys that Kafka passes on to broker and metrics plug-ins.
 const PLUGIN_PREFIXES: [&str; 4] =
     ["metrics.context.", "remote.log.metadata.manager.impl.prefix.", "rlmm.config.", "rsm.config."];
@@ -117,8 +124,7 @@ pub(super) fn support(key: &str, listeners: &[ListenerName]) -> Support {
         else {
             return Support::Irrelevant;
         };
-        let applies =
-            is_security(key) || PER_LISTENER.iter().any(|base| key == for_listener(name, base));
+        let applies = spelling(key, name).is_some_and(|right| right == key);
         if support == Support::Honoured && !applies { Support::Unknown } else { support }
     } else if key.starts_with("config.providers.") {
         Support::Honoured
@@ -127,6 +133,23 @@ pub(super) fn support(key: &str, listeners: &[ListenerName]) -> Support {
     } else {
         support
     }
+}
+
+/// Returns the spelling in which a key with the prefix of `listener` has an effect, if there is one.
+pub(super) fn spelling(key: &str, listener: &ListenerName) -> Option<String> {
+    let base = base_name(key).filter(|base| is_security(base) || PER_LISTENER.contains(base))?;
+    let lower = key.to_lowercase();
+    let mechanism = lower.strip_prefix(&for_listener(listener, ""))?.strip_suffix(base)?;
+    if PER_NODE.contains(&base) {
+        return Some(base.to_owned());
+    }
+    let takes_mechanism = (base.starts_with("sasl.") || base == "connections.max.reauth.ms")
+        && ![ENABLED_MECHANISMS, "sasl.server.max.receive.size"].contains(&base);
+    let Some(mechanism) = mechanism.strip_suffix('.').filter(|_| takes_mechanism) else {
+        return Some(for_listener(listener, base));
+    };
+    let nearest = MECHANISMS.iter().min_by_key(|known| strsim::osa_distance(mechanism, known))?;
+    Some(for_listener(listener, &format!("{nearest}.{base}")))
 }
 
 /// Returns the known key that is closest to a misspelt one.

@@ -189,7 +189,12 @@ pub(super) fn warnings(properties: &Properties, listeners: &[ListenerName]) -> V
             _ => {}
         }
     }
-    let describe = |&(key, value): &(&String, &Value)| match keys::nearest(key) {
+    let suggest = |key: &str, value: &Value| {
+        let respelt = listeners.iter().find_map(|name| keys::spelling(key, name));
+        let respelt = respelt.filter(|_| is_printable(key, value));
+        respelt.or_else(|| keys::nearest(key).map(str::to_owned))
+    };
+    let describe = |&(key, value): &(&String, &Value)| match suggest(key, value) {
         Some(near) => format!("{key} (did you mean {near}?)"),
         None if is_printable(key, value) => key.clone(),
         None => format!("the key from {}", origin(value)),

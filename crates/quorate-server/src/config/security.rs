@@ -9,12 +9,24 @@ use quorate_core::ListenerName;
 use quorate_network::sasl::{
     self, CredentialSource, DelegationToken, ScramCredential, ScramMechanism,
 };
-use quorate_network::{Connector, ListenerSecurity, SecurityError, Settings};
+use quorate_network::{Connector, ListenerSecurity, SecurityError, SecurityProtocol, Settings};
 
 use super::keys::{self, Support};
+use super::listeners::Listeners;
 use super::properties::Properties;
 use crate::text::escape;
 use crate::{Config, Error};
+
+const CLIENT_AUTH: &str = "ssl.client.auth";
+/// Kafka's default for the enabled mechanisms, and for the one between controllers.
+const DEFAULT_MECHANISM: &str = "GSSAPI";
+/// The keys that a listener reads only with a mechanism's prefix.
+const PER_MECHANISM: [&str; 4] = [
+    "sasl.jaas.config",
+    "sasl.login.callback.handler.class",
+    "sasl.login.class",
+    "sasl.server.callback.handler.class",
+];
 
 /// Reads a file of Kafka's client properties, as `--command-config` does, and loads the stores
 /// that it names. Config providers apply.
@@ -37,6 +49,56 @@ pub fn load_connector(file: &Path) -> Result<Connector, Error> {
 pub fn client_kerberos_environment(file: &Path) -> Vec<(&'static str, String)> {
     let properties = Properties::read(file, &[]);
     properties.map(|it| sasl::kerberos_environment_for_tool(&it.settings())).unwrap_or_default()
+}
+
+/// Returns warnings about valid TLS and SASL settings that do not have the intended effect.
+pub(super) fn warnings(properties: &Properties, listeners: &Listeners) -> Vec<String> {
+    let (settings, mut warnings) = (properties.settings(), Vec::new());
+    let asks = settings.get(CLIENT_AUTH).is_some_and(|value| !value.eq_ignore_ascii_case("none"));
+    for (name, protocol) in &listeners.protocols {
+        let prefixed = keys::for_listener(name, CLIENT_AUTH);
+        if asks && *protocol == SecurityProtocol::SaslSsl && settings.get(&prefixed).is_none() {
+            warnings.push(format!(
+                "{CLIENT_AUTH} is ignored for the SASL_SSL listener {name}, as in Kafka; write it \
+                 as {prefixed}"
+            ));
+        }
+    }
+    let has_sasl =
+        |name: &&ListenerName| listeners.protocols.get(*name).is_some_and(|p| p.has_sasl());
+    let mechanism = controller_mechanism(&settings);
+    // An unknown mechanism is an error elsewhere.
+    if let Some(name) = listeners.names.first().filter(has_sasl)
+        && keys::MECHANISMS.contains(&mechanism.to_lowercase().as_str())
+    {
+        let key = keys::CONTROLLER_MECHANISM;
+        if mechanism.starts_with("SCRAM") {
+            warnings.push(format!(
+                "{key} is {mechanism}, so several controllers cannot form a quorum: SCRAM users \
+                 are known only once there is one; use PLAIN, OAUTHBEARER or GSSAPI"
+            ));
+        }
+        if !is_enabled(&settings, name, mechanism) {
+            let own = settings.for_listener(name.as_str());
+            warnings.push(format!(
+                "{key} is {mechanism}, which is not in {}, so this node refuses controllers with \
+                 the same settings; add it there",
+                own.full_key(keys::ENABLED_MECHANISMS)
+            ));
+        }
+    }
+    let file = properties.file.display();
+    warnings.iter().map(|warning| escape(&format!("{file}: {warning}")).into_owned()).collect()
+}
+
+fn controller_mechanism(settings: &Settings) -> &str {
+    settings.get(keys::CONTROLLER_MECHANISM).unwrap_or(DEFAULT_MECHANISM)
+}
+
+fn is_enabled(settings: &Settings, listener: &ListenerName, mechanism: &str) -> bool {
+    let own = settings.for_listener(listener.as_str());
+    let enabled = own.list(keys::ENABLED_MECHANISMS).unwrap_or_else(|| vec![DEFAULT_MECHANISM]);
+    enabled.iter().any(|name| name.eq_ignore_ascii_case(mechanism))
 }
 
 impl Properties {
@@ -129,26 +191,43 @@ impl Config {
         errors
     }
 
-    /// Whether the protocol of a controller listener needs this TLS or SASL key.
+    /// Whether a controller listener reads this TLS or SASL key.
     pub(super) fn uses_security_key(&self, key: &str) -> bool {
-        let Some(base) = keys::base_name(key).filter(|_| keys::is_security(key)) else {
-            return false;
-        };
-        self.listeners.protocols.iter().any(|(name, protocol)| {
-            keys::support(key, std::slice::from_ref(name)) == Support::Honoured
+        let Some(base) = keys::base_name(key) else { return false };
+        let settings = self.properties.settings();
+        self.listeners_for(key).any(|(name, protocol)| {
+            let mechanism = key
+                .strip_prefix(&keys::for_listener(name, ""))
+                .and_then(|rest| rest.strip_suffix(base)?.strip_suffix('.'));
+            let is_used = |mechanism: &str| {
+                is_enabled(&settings, name, mechanism)
+                    || controller_mechanism(&settings).eq_ignore_ascii_case(mechanism)
+            };
+            mechanism.map_or(!PER_MECHANISM.contains(&base), is_used)
+                && (key != CLIENT_AUTH || *protocol == SecurityProtocol::Ssl)
+        })
+    }
+
+    /// The controller listeners whose name and protocol suit this TLS or SASL key.
+    fn listeners_for(&self, key: &str) -> impl Iterator<Item = (&ListenerName, &SecurityProtocol)> {
+        let base = keys::base_name(key).filter(|_| keys::is_security(key));
+        self.listeners.protocols.iter().filter(move |(name, protocol)| {
+            keys::support(key, std::slice::from_ref(*name)) == Support::Honoured
                 && match base {
-                    "connection.failed.authentication.delay.ms" => {
+                    None => false,
+                    Some("connection.failed.authentication.delay.ms") => {
                         protocol.has_tls() || protocol.has_sasl()
                     }
-                    _ if base.starts_with("ssl.") => protocol.has_tls(),
-                    _ => protocol.has_sasl(),
+                    Some(base) if base.starts_with("ssl.") => protocol.has_tls(),
+                    Some(_) => protocol.has_sasl(),
                 }
         })
     }
 
     /// A variable that was not replaced must not become a password.
     pub(super) fn unresolved_security_keys(&self) -> impl Iterator<Item = Error> {
-        let used = self.properties.values.keys().filter(|key| self.uses_security_key(key));
+        let used =
+            self.properties.values.keys().filter(|key| self.listeners_for(key).next().is_some());
         used.filter_map(|key| self.properties.check_resolved(key).err())
     }
 }
@@ -157,6 +236,10 @@ impl Config {
 struct MetadataCredentials(CredentialView);
 
 impl CredentialSource for MetadataCredentials {
+    fn is_loaded(&self) -> bool {
+        self.0.current().is_some()
+    }
+
     fn scram_credential(&self, mechanism: ScramMechanism, user: &str) -> Option<ScramCredential> {
         let record = self.0.current()?.scram(mechanism.code(), user)?;
         let [salt, stored_key, server_key] =

@@ -1,3 +1,4 @@
+mod security;
 mod table;
 mod values;
 

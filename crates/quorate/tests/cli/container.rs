@@ -9,7 +9,7 @@ use quorate_testkit::{End, Process, ProcessCluster, run};
 use crate::support::{BINARY, TIMEOUT, quorate, text, three_controllers, wait_until};
 
 /// Builds the entry point's command, with the node's whole configuration in variables.
-fn entry_point(cluster: &ProcessCluster, id: i32, new_cluster: &str) -> Command {
+pub(crate) fn entry_point(cluster: &ProcessCluster, id: i32, new_cluster: &str) -> Command {
     let config = cluster.node(id).unwrap().config();
     let mut command = Command::new(BINARY);
     command.env_clear().arg("container");

@@ -1,6 +1,7 @@
 //! TLS and SASL in `quorate run` and in the commands that connect.
 
 mod commands;
+mod outage;
 mod raw;
 mod refusals;
 mod sessions;

@@ -1,10 +1,10 @@
 //! SASL sessions, credentials from the metadata, and connections that never authenticate.
 
 use std::io::{Read, Write};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use quorate_admin::ErrorKind;
 use quorate_wire::message::*;
 
@@ -38,6 +38,20 @@ fn a_session_ends_unless_the_same_principal_renews_it() {
         node.home.log().matches("is_renewal=true").count() >= 2
     });
     assert!(!is_served(&mut idle));
+}
+
+#[test]
+fn a_session_ends_when_its_token_expires() {
+    let node = Secured::start("", &[]);
+    let expiry = UNIX_EPOCH.elapsed().unwrap().as_secs_f64() + 2.0;
+    let [header, claims] = [r#"{"alg":"none"}"#, &format!(r#"{{"sub":"admin","exp":{expiry}}}"#)]
+        .map(|json| URL_SAFE_NO_PAD.encode(json));
+    let mut client = Raw::plain(&node.sasl_plaintext);
+    let response =
+        client.log_in("OAUTHBEARER", &format!("n,,\x01auth=Bearer {header}.{claims}.\x01\x01"));
+    assert!((1..=2000).contains(&response.session_lifetime_ms), "{response:?}");
+    wait_until("the session has ended", || !is_served(&mut client));
+    node.home.wait_for("the SASL session of User:admin has expired");
 }
 
 #[test]
