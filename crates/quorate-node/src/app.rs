@@ -1,5 +1,6 @@
 #![doc = include_str!("app/guide.md")]
 
+mod barrier;
 mod builder;
 mod error;
 mod format;

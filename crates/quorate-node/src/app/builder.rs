@@ -161,7 +161,8 @@ impl<A: App> Builder<A> {
         let admin =
             quorate_admin::Admin::new(core.endpoints.into_values().chain(core.bootstrap_servers))
                 .with_connector(self.connector);
-        Ok(Replicated(Arc::new(Inner { node, link, state, admin, open_session })))
+        let barriers = Default::default();
+        Ok(Replicated(Arc::new(Inner { node, link, state, barriers, admin, open_session })))
     }
 
     fn open(&self) -> Result<Directory<RealFs>, StartError> {

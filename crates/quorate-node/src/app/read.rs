@@ -17,13 +17,7 @@ impl<A: App> Replicated<A> {
     /// See [`ReadError`]. It is always safe to try again.
     pub async fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Result<T, ReadError> {
         let read = async {
-            loop {
-                match self.0.node.handle().read_barrier().await {
-                    Ok(_) => break,
-                    Err(ReadError::TimedOut) => {}
-                    Err(error) => return Err(error),
-                }
-            }
+            self.0.barriers.wait(self.0.node.handle()).await?;
             self.read_between_batches(read).await
         };
         timeout(self.0.link.timeout, read).await.map_err(|_| ReadError::TimedOut)?

@@ -12,6 +12,7 @@ use quorate_driver::app::{Output, Proposal, SharedState};
 use quorate_wire::message::Listener;
 use tokio::sync::watch;
 
+use super::barrier::Barriers;
 use super::error::parse_address;
 use super::link::Link;
 use super::{App, Builder, Result, Status, Stopped, VoterError, WriteError};
@@ -27,6 +28,7 @@ pub(super) struct Inner<A: App> {
     pub(super) node: Arc<Node>,
     pub(super) link: Arc<Link<A::Reply>>,
     pub(super) state: SharedState<A>,
+    pub(super) barriers: Barriers,
     pub(super) admin: Admin,
     pub(super) open_session: Proposal,
 }
