@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -24,14 +24,16 @@ pub struct Authority {
 impl Authority {
     /// A self-signed authority with the subject `CN=<name>`.
     pub fn new(name: &str) -> Result<Self> {
-        let (params, key) = (authority_params(name)?, KeyPair::generate()?);
+        let (params, key) =
+            (authority_params(name)?, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?);
         let certificate = params.self_signed(&key)?.pem();
         Ok(Self { issuer: Issuer::new(params, key), certificate, intermediates: String::new() })
     }
 
     /// An authority below this one.
     pub fn intermediate(&self, name: &str) -> Result<Self> {
-        let (params, key) = (authority_params(name)?, KeyPair::generate()?);
+        let (params, key) =
+            (authority_params(name)?, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?);
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
         let intermediates = format!("{certificate}{}", self.intermediates);
         Ok(Self { issuer: Issuer::new(params, key), certificate, intermediates })
@@ -49,7 +51,7 @@ impl Authority {
 
     /// Issues a certificate with a new key.
     pub fn sign(&self, leaf: &Leaf) -> Result<Identity> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let certificate = leaf.params()?.signed_by(&key, &self.issuer)?.pem();
         Ok(Identity { chain: certificate + &self.intermediates, key: key.serialize_pem() })
     }

@@ -56,7 +56,12 @@ const OBSOLETE_PROTOCOLS: [&str; 4] = ["TLSv1.1", "TLSv1", "SSLv3", "SSLv2Hello"
 
 pub(super) fn provider() -> &'static CryptoProvider {
     #[expect(deprecated, reason = "ring lacks post-quantum key exchange, as Java 17 to 25 do")]
-    static RING: LazyLock<CryptoProvider> = LazyLock::new(rustls::crypto::ring::default_provider);
+    static RING: LazyLock<CryptoProvider> = LazyLock::new(|| {
+        use rustls::crypto::ring::{default_provider, kx_group};
+        // Java's order. rustls prefers P-384, which adds milliseconds to each step of a failover.
+        let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+        CryptoProvider { kx_groups, ..default_provider() }
+    });
     &RING
 }
 
