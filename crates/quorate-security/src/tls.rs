@@ -59,7 +59,7 @@ impl ServerTls {
     fn build(settings: &Settings, auth: ClientAuth) -> Result<Self, SecurityError> {
         let rules = Arc::new(PrincipalRules::new(settings)?);
         let options = Options::read(settings, Purpose::Server)?;
-        let builder = options.builder(ServerConfig::builder_with_provider)?;
+        let builder = options.builder(ServerConfig::builder_with_provider, Purpose::Server)?;
         let stores = Stores::open(settings, options, auth)?;
         let shared = Reloading::new(stores, move |identities, trust| {
             let verifier = ClientVerifier { trust, auth };
@@ -123,7 +123,7 @@ impl ClientTls {
     pub fn new(settings: &Settings) -> Result<Self, SecurityError> {
         let options = Options::read(settings, Purpose::Client)?;
         let verify_host = options.verify_host;
-        let builder = options.builder(ClientConfig::builder_with_provider)?;
+        let builder = options.builder(ClientConfig::builder_with_provider, Purpose::Client)?;
         let stores = Stores::open(settings, options, ClientAuth::of_peers(settings)?)?;
         let shared = Reloading::new(stores, move |identities, trust| {
             let verifier = Arc::new(ServerVerifier { trust, verify_host });

@@ -56,12 +56,7 @@ const OBSOLETE_PROTOCOLS: [&str; 4] = ["TLSv1.1", "TLSv1", "SSLv3", "SSLv2Hello"
 
 pub(super) fn provider() -> &'static CryptoProvider {
     #[expect(deprecated, reason = "ring lacks post-quantum key exchange, as Java 17 to 25 do")]
-    static RING: LazyLock<CryptoProvider> = LazyLock::new(|| {
-        use rustls::crypto::ring::{default_provider, kx_group};
-        // Java's order. rustls prefers P-384, which adds milliseconds to each step of a failover.
-        let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
-        CryptoProvider { kx_groups, ..default_provider() }
-    });
+    static RING: LazyLock<CryptoProvider> = LazyLock::new(rustls::crypto::ring::default_provider);
     &RING
 }
 
@@ -149,8 +144,17 @@ impl Options {
     pub(super) fn builder<S: ConfigSide>(
         &self,
         start: fn(Arc<CryptoProvider>) -> ConfigBuilder<S, WantsVersions>,
+        purpose: Purpose,
     ) -> Result<ConfigBuilder<S, WantsVerifier>, SecurityError> {
-        start(Arc::new(CryptoProvider { cipher_suites: self.suites.clone(), ..provider().clone() }))
+        use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+        // A rustls server selects P-384 whenever it can, whatever the order. That adds milliseconds
+        // to each step of a failover.
+        let kx_groups = match purpose {
+            Purpose::Server => vec![X25519, SECP256R1],
+            Purpose::Client => vec![X25519, SECP256R1, SECP384R1],
+        };
+        let cipher_suites = self.suites.clone();
+        start(Arc::new(CryptoProvider { cipher_suites, kx_groups, ..provider().clone() }))
             .with_protocol_versions(&self.versions)
             .map_err(|error| SecurityError::new(CIPHER_SUITES, error, "remove the key"))
     }

@@ -90,6 +90,12 @@ fn exchange(
 /// The client's principal.
 fn connect(client: &ClientTls, server: &ServerTls) -> Result<String, String> {
     let connection = handshake(client, server, "localhost")?;
+    let group = connection.negotiated_key_exchange_group().unwrap().name();
+    assert_eq!(
+        group,
+        quorate_security::rustls::NamedGroup::X25519,
+        "P-384 is several times slower"
+    );
     server.principal(connection.peer_certificates()).map_err(|error| error.to_string())
 }
 
