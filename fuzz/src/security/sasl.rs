@@ -25,16 +25,12 @@ impl CredentialSource for Everyone {
 
 fn server(listener: &str) -> ServerSasl {
     let jwks = concat!("file:", env!("CARGO_MANIFEST_DIR"), "/../testdata/sasl/rsa-tokens.json");
+    let jaas = |mechanism| format!("listener.name.{listener}.{mechanism}.sasl.jaas.config");
+    let (plain, oauth) = (jaas("plain"), jaas("oauthbearer"));
     let settings = Settings::new([
         ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,OAUTHBEARER".to_owned()),
-        (
-            "plain.sasl.jaas.config",
-            format!("{PACKAGE}.plain.PlainLoginModule required user_a={PASSWORD};"),
-        ),
-        (
-            "oauthbearer.sasl.jaas.config",
-            format!("{PACKAGE}.oauthbearer.OAuthBearerLoginModule required;"),
-        ),
+        (plain.as_str(), format!("{PACKAGE}.plain.PlainLoginModule required user_a={PASSWORD};")),
+        (oauth.as_str(), format!("{PACKAGE}.oauthbearer.OAuthBearerLoginModule required;")),
         (
             "listener.name.signed.oauthbearer.sasl.server.callback.handler.class",
             format!("{PACKAGE}.oauthbearer.OAuthBearerValidatorCallbackHandler"),
