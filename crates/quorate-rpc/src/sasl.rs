@@ -58,7 +58,7 @@ enum State {
     Ended,
 }
 
-/// What to do with a frame. Frames to send include their size prefix.
+/// The action for a frame. Frames to send include their size prefix.
 #[non_exhaustive]
 pub enum Step {
     /// Respond to the frame as to any ApiVersions request.

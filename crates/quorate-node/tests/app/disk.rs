@@ -8,7 +8,7 @@ use quorate_node::app::{
     self, App, Context, Replicated, Result, Snapshot, SnapshotReader, StartError, StateError,
 };
 
-/// What a database would have committed.
+/// The state that a database would have committed.
 #[derive(Clone, Default)]
 struct Stored {
     sum: u64,

@@ -1,4 +1,4 @@
-//! What a reload reports, including warnings of expiry.
+//! The results of a reload, including warnings of expiry.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};

@@ -85,7 +85,7 @@ impl ClientAuth {
         }
     }
 
-    /// What the same listener on other nodes presumably demands. A tool cannot know.
+    /// The presumed setting of the same listener on other nodes. A tool cannot know.
     pub(super) fn of_peers(settings: &Settings) -> Result<Self, SecurityError> {
         let Some(listener) = settings.listener() else { return Ok(Self::None) };
         let map = settings.list("listener.security.protocol.map").unwrap_or_default();

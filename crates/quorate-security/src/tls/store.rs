@@ -122,7 +122,7 @@ impl Source {
         Ok(Some(Self { label, origin, password, key_password }))
     }
 
-    /// Opens the path anew, so a replaced file or symbolic link is noticed.
+    /// Opens the path again, so a replaced file or symbolic link is noticed.
     pub(super) fn read(&self) -> Result<Content, Problem> {
         match &self.origin {
             Origin::Inline(content) => Ok(content.clone()),

@@ -28,7 +28,7 @@ enum Material {
 
 impl KeySet {
     /// Skips keys for encryption and of unknown types, as RFC 7517 requires. Symmetric keys are
-    /// skipped too: whoever can read the set could sign with them.
+    /// skipped too: any reader of the set could sign with them.
     pub(super) fn parse(json: &str) -> Result<Self, &'static str> {
         let set: Value = serde_json::from_str(json).map_err(|_| "the key set is not JSON")?;
         let keys = set["keys"].as_array().ok_or("the key set has no \"keys\" list")?;

@@ -65,7 +65,7 @@ impl ScramMechanism {
     }
 }
 
-/// What a server stores in place of a user's password.
+/// The values that a server stores in place of a user's password.
 #[derive(Clone)]
 pub struct ScramCredential {
     pub(super) salt: Vec<u8>,
