@@ -21,7 +21,7 @@ use crate::step::{step, target};
 
 const CHECK: &str = "secure";
 
-/// What the leader appends.
+/// The leader's workload.
 const WORKLOAD: [&str; 2] = ["--workload", "inflight=16,size=100,rate=500"];
 
 /// Flags of `cargo xtask secure`.

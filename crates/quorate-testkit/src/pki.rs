@@ -17,7 +17,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
-    /// What a leaf sends after its own certificate; empty for a root.
+    /// The chain that a leaf sends after its own certificate; empty for a root.
     intermediates: String,
 }
 

@@ -63,7 +63,7 @@ pub(super) fn run(case: &Case) -> Result<String> {
     let failed = failed_appends(&cluster)? - failed_before;
     ensure!(failed == 0, "{failed} appends failed");
 
-    // Open connections outlive a rotation. These elections make the nodes connect anew, and end
+    // Open connections outlive a rotation. These elections make the nodes reconnect, and end
     // with one that was never restarted fetching from one that has only seen the new CA.
     cluster.fail_over(&before, None, || Ok(()))?;
     cluster.elect(before.leader)?;

@@ -85,7 +85,7 @@ fn deposed_leader(random: &mut Random) -> Plan {
         let (who, lasts) = (Target::Leader, random.within(600 * MS, 1200 * MS));
         let deaf = Action::Isolate { who, sends: true, hears: false, observers: false, lasts };
         match random.below(5) {
-            // Whatever the voters send arrives after they have elected a successor.
+            // The voters' messages arrive after they have elected a successor.
             0 | 1 => {
                 let by = random.within(480 * MS, 580 * MS);
                 for n in 0..voters - 1 {

@@ -43,7 +43,7 @@ pub(crate) enum CallInput {
     Applied,
 }
 
-/// What a process has yet to respond to.
+/// The requests that a process has yet to respond to.
 pub(crate) enum Pending {
     Read(u64, ReadKind),
     Transfer(usize),

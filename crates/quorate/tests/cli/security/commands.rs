@@ -1,4 +1,4 @@
-//! What an operator sees when the settings are right, and when they are wrong.
+//! The output of commands with correct and incorrect settings.
 
 use std::fs;
 use std::path::Path;
