@@ -1,5 +1,6 @@
 //! One module a subcommand.
 
+pub(crate) mod backup;
 pub(crate) mod config;
 pub(crate) mod container;
 pub(crate) mod dev;

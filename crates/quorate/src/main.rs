@@ -46,6 +46,8 @@ struct Arguments {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
+    /// Saves the committed metadata of a running quorum to a file, or verifies such a file.
+    Backup(commands::backup::Args),
     /// Checks a configuration file and shows its effective values.
     #[command(subcommand)]
     Config(config::Command),
@@ -96,6 +98,7 @@ fn main() -> ExitCode {
     let out = &mut io::stdout();
     let done = match &arguments.command {
         Command::Run(args) => run::run(args),
+        Command::Backup(args) => commands::backup::run(args, out),
         Command::Config(command) => config::run(command, out),
         Command::Container(args) => commands::container::run(args),
         Command::Dev(args) => dev::run(args, out),

@@ -1,6 +1,7 @@
 //! Rebuilds the cluster metadata from a directory, a snapshot or a running quorum. Nothing is
 //! locked or changed.
 
+pub(crate) mod backup;
 pub(crate) mod files;
 pub(crate) mod quorum;
 

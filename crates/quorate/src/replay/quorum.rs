@@ -12,8 +12,8 @@ use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_wire::Uuid;
 use quorate_wire::batch::{self, Batch, BatchError, BatchHeader};
 use quorate_wire::message::{
-    FetchPartition, FetchPartitionData, FetchRequest, FetchSnapshotId, FetchSnapshotRequest,
-    FetchSnapshotRequestPartition, FetchSnapshotRequestTopic, FetchTopic,
+    DescribeClusterRequest, FetchPartition, FetchPartitionData, FetchRequest, FetchSnapshotId,
+    FetchSnapshotRequest, FetchSnapshotRequestPartition, FetchSnapshotRequestTopic, FetchTopic,
 };
 
 use super::{Replay, failure};
@@ -23,36 +23,62 @@ use crate::terminal::note;
 const TOPIC: &str = "__cluster_metadata";
 const CHUNK_BYTES: i32 = 1 << 20;
 /// Twice the size of Kafka's largest batch.
-const MAX_BATCH_BYTES: usize = 16 << 20;
+pub(super) const MAX_BATCH_BYTES: usize = 16 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Reads everything that was committed when the leader was found. After an election or a lost
-/// connection, this starts again until `timeout` has passed.
+/// Reads everything that was committed when the leader was found. After an election, a lost
+/// connection or the deletion of a snapshot, this starts again, for `timeout` from the first failure.
 pub(crate) fn read(admin: &Admin, timeout: Duration) -> Result<Replay, Failure> {
-    let started = Instant::now();
+    Ok(with_leader(admin, timeout, |reader, leader| reader.read(leader.partition.high_watermark))?
+        .1)
+}
+
+/// Like [`read`], and also returns the cluster id and the leader that sent the metadata.
+pub(crate) fn read_with_origin(
+    admin: &Admin,
+    timeout: Duration,
+) -> Result<(String, QuorumDescription, Replay), Failure> {
+    let (leader, (cluster_id, replay)) = with_leader(admin, timeout, |reader, leader| {
+        Ok((reader.cluster_id()?, reader.read(leader.partition.high_watermark)?))
+    })?;
+    Ok((cluster_id, leader, replay))
+}
+
+fn with_leader<T>(
+    admin: &Admin,
+    timeout: Duration,
+    read: impl Fn(&mut Reader<'_>, &QuorumDescription) -> Result<T, Failure>,
+) -> Result<(QuorumDescription, T), Failure> {
+    let mut first_failure = None;
     loop {
         let leader = block_on(admin.leader())?;
         let mut is_transient = true;
-        match attempt(admin, &leader, &mut is_transient) {
-            Err(_) if is_transient && started.elapsed() < timeout => {
+        let result = connect(admin, &leader, &mut is_transient)
+            .and_then(|mut reader| read(&mut reader, &leader));
+        match result {
+            Ok(value) => return Ok((leader, value)),
+            Err(failure) => {
+                let since = first_failure.get_or_insert_with(Instant::now);
+                if !is_transient || since.elapsed() >= timeout {
+                    return Err(failure);
+                }
                 std::thread::sleep(RETRY_INTERVAL);
             }
-            result => return result,
         }
     }
 }
 
-fn attempt(
+fn connect<'a>(
     admin: &Admin,
     leader: &QuorumDescription,
-    is_transient: &mut bool,
-) -> Result<Replay, Failure> {
+    is_transient: &'a mut bool,
+) -> Result<Reader<'a>, Failure> {
     if leader.partition.high_watermark <= 0 {
         return Err(failure("the leader has not committed anything in its epoch yet")
             .next("`quorate quorum describe` shows whether a majority is running"));
     }
-    let mut reader = Reader {
+    Ok(Reader {
         connection: BlockingConnection::open_with(
             admin.connector(),
             &leader.endpoint,
@@ -61,8 +87,7 @@ fn attempt(
         epoch: leader.partition.leader_epoch,
         is_transient,
         reported: Instant::now(),
-    };
-    reader.read(leader.partition.high_watermark)
+    })
 }
 
 struct Reader<'a> {
@@ -74,6 +99,20 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    fn cluster_id(&mut self) -> Result<String, Failure> {
+        const CONTROLLERS: i8 = 2;
+        let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
+        let response = self.connection.send(&request)?;
+        match ErrorCode(response.error_code) {
+            ErrorCode::NONE => Ok(response.cluster_id),
+            code => {
+                *self.is_transient = false;
+                Err(failure(format!("the leader refused to send its cluster id: {code}"))
+                    .next("this needs Alter on the cluster, and metadata.version 3.7-IV0 or later"))
+            }
+        }
+    }
+
     fn read(&mut self, high_watermark: i64) -> Result<Replay, Failure> {
         let mut replay = Replay::new();
         while replay.end.offset.0 < high_watermark {
@@ -173,7 +212,7 @@ impl Reader<'_> {
         *self.is_transient = code != 0 && !is_denied;
         let step = match code {
             0 => return Ok(()),
-            _ if is_denied => "this needs ClusterAction on the cluster; or use --directory",
+            _ if is_denied => "this needs ClusterAction on the cluster",
             _ => "try again, or raise --timeout",
         };
         Err(failure(format!("the leader refused to send its log: {}", ErrorCode(code))).next(step))

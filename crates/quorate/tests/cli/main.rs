@@ -3,6 +3,7 @@
 mod admin;
 mod alarms;
 mod authorization;
+mod backup;
 mod config;
 mod connection_limits;
 mod container;

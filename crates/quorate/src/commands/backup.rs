@@ -1,0 +1,160 @@
+//! `quorate backup`: saves the committed metadata of a running quorum to a file, or verifies one.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::failure::Failure;
+use crate::replay::Replay;
+use crate::replay::backup::{self, Backup, FORMAT_VERSION, Header};
+use crate::terminal::{note, say};
+use crate::{client, clock, replay, units};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    override_usage = "\
+quorate backup [OPTIONS] --bootstrap-controller <HOST:PORT> --output <FILE>
+       quorate backup [--json] --verify <FILE>",
+    after_help = "\
+Examples:
+  quorate backup --bootstrap-controller localhost:9093 --output metadata.backup
+  quorate backup --verify metadata.backup
+
+The leader can be Quorate or Apache Kafka. The file has the cluster metadata, and no
+messages. It includes passwords and SCRAM credentials, so only its owner can read it. It
+gets its name once it is complete, synced and verified. `quorate restore` reads it.
+
+Exit codes: 0 success; 1 no backup was written, or the file is not a valid backup."
+)]
+pub(crate) struct Args {
+    /// The controllers through which to find the leader.
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(required_unless_present = "verify")]
+    bootstrap_controller: Vec<String>,
+    /// The file to create.
+    #[arg(short, long, value_name = "FILE", required_unless_present = "verify")]
+    output: Option<PathBuf>,
+    /// Replace the file if it exists.
+    #[arg(long)]
+    force: bool,
+    /// Check the checksum and every record of a backup, and describe it. Needs no quorum.
+    #[arg(long, value_name = "FILE")]
+    #[arg(conflicts_with_all = ["bootstrap_controller", "output", "force"])]
+    verify: Option<PathBuf>,
+    #[command(flatten)]
+    security: client::Security,
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
+    /// How long to wait for a leader, and to retry after a failover, in seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    timeout: u16,
+}
+
+pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
+    let (verb, path, backup) = match (&args.verify, &args.output) {
+        (Some(path), _) => ("Verified", path, backup::read(path)?),
+        (None, Some(path)) => ("Wrote and verified", path, take(args, path)?),
+        (None, None) => return Err(Failure::new("--output or --verify is required")),
+    };
+    let Backup { header, replay, bytes, sha256 } = &backup;
+    let metadata = replay.metadata();
+    let version = metadata.metadata_version().map(|version| version.name());
+    let (topics, partitions) = (metadata.topic_count(), metadata.partition_count());
+    let brokers = metadata.brokers().count();
+    if args.json {
+        let report = json!({
+            "file": path.to_string_lossy(),
+            "formatVersion": FORMAT_VERSION,
+            "bytes": bytes,
+            "sha256": sha256,
+            "clusterId": header.cluster_id,
+            "endOffset": header.end_offset,
+            "epoch": header.epoch,
+            "leaderEpoch": header.leader_epoch,
+            "createdMs": header.created_ms,
+            "kraftVersion": header.kraft_version,
+            "metadataVersion": version,
+            "voters": header.voters,
+            "brokers": brokers,
+            "topics": topics,
+            "partitions": partitions,
+        });
+        return say(out, &report.to_string());
+    }
+    let voters: Vec<_> = header.voters.iter().map(i32::to_string).collect();
+    let contents = [(brokers, "broker"), (topics, "topic"), (partitions, "partition")];
+    let contents = contents.map(|(count, noun)| units::count(count as u64, noun));
+    let lines = [
+        format!("{verb} {} ({})", path.display(), units::bytes(*bytes)),
+        format!("  Cluster id:  {}", header.cluster_id),
+        format!("  Taken:       {}", clock::utc(header.created_ms)),
+        format!("  Position:    offset {}, epoch {}", header.end_offset, header.epoch),
+        format!("  Voters:      {} (kraft.version {})", voters.join(", "), header.kraft_version),
+        format!("  Metadata:    {} ({})", contents.join(", "), version.unwrap_or("no version")),
+    ];
+    lines.iter().try_for_each(|line| say(out, line))
+}
+
+fn take(args: &Args, path: &Path) -> Result<Backup, Failure> {
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let unwritable = |error: io::Error| match error.kind() {
+        io::ErrorKind::AlreadyExists => Failure::new(format!("{} already exists", path.display()))
+            .next("choose another name, or replace the file with --force"),
+        _ => Failure::new(format!("cannot write {}: {error}", path.display()))
+            .next(format!("check that {} exists, is writable and has free space", dir.display())),
+    };
+    // These checks only save a download. The rename decides whether a file is replaced.
+    let existing = path.symlink_metadata().ok();
+    if path == Path::new("-") || existing.as_ref().is_some_and(|file| !file.is_file()) {
+        return Err(Failure::new(format!("--output {} is not a regular file", path.display()))
+            .next("give the name of the file to create"));
+    }
+    if existing.is_some() && !args.force {
+        return Err(unwritable(io::ErrorKind::AlreadyExists.into()));
+    }
+    tempfile::tempfile_in(dir).map_err(unwritable)?;
+
+    let (header, replay) = download(args)?;
+    note(&format!("writing the metadata up to offset {}", header.end_offset));
+    // A temporary file has mode 0600, and is deleted on any error.
+    let file = tempfile::Builder::new().prefix(".quorate-backup-").tempfile_in(dir);
+    let file = file.map_err(unwritable)?;
+    backup::write(file.as_file(), &header, &replay).map_err(unwritable)?;
+    file.as_file().sync_all().map_err(unwritable)?;
+    drop(replay);
+    let backup = backup::read(file.path())?;
+    let renamed = if args.force { file.persist(path) } else { file.persist_noclobber(path) };
+    renamed.map_err(|error| unwritable(error.error))?;
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(unwritable)?;
+    Ok(backup)
+}
+
+fn download(args: &Args) -> Result<(Header, Replay), Failure> {
+    let (controllers, security) = (&args.bootstrap_controller[..], &args.security);
+    let admin = client::admin(client::Bootstrap { controllers, security }, args.timeout.into())?;
+    let timeout = Duration::from_secs(args.timeout.into());
+    let (cluster_id, leader, replay) = replay::quorum::read_with_origin(&admin, timeout)?;
+    if replay.metadata().metadata_version().is_none() {
+        return Err(Failure::new("the quorum has not committed its initial metadata yet")
+            .next("try again in a few seconds"));
+    }
+    let mut voters: Vec<_> = replay.quorum.voters.iter().map(|voter| voter.voter_id).collect();
+    if voters.is_empty() {
+        voters.extend(leader.partition.current_voters.iter().map(|voter| voter.replica_id));
+    }
+    voters.sort_unstable();
+    let header = Header {
+        cluster_id,
+        end_offset: replay.end.offset.0,
+        epoch: replay.end.epoch.0,
+        leader_epoch: leader.partition.leader_epoch,
+        created_ms: clock::now_ms(),
+        kraft_version: replay.quorum.kraft_version,
+        voters,
+    };
+    Ok((header, replay))
+}
