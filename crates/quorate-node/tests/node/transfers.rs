@@ -49,6 +49,8 @@ fn the_leader_stays_if_the_target_cannot_take_over() {
             .configure(|config| config.core.request_timeout = Duration::from_millis(700))
             .started();
         let (leader, token) = cluster.leader().await;
+        // The observer's only bootstrap server may be the node that is stopped.
+        cluster.node(4).handle().read_barrier().await.expect("the observer finds the leader");
         let stopped = leader % 3 + 1;
         cluster.stop(stopped).await;
         let observer = cluster.node(4).handle();
