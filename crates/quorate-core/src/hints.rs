@@ -46,6 +46,10 @@ impl Replica {
         kind: RequestKind,
         why: Unreachable,
     ) {
+        if kind == RequestKind::IdentityProbe {
+            return self.on_identity_probe(peer, None);
+        }
+        self.forget_discovered(peer);
         if why == Unreachable::TopLevel(ErrorCode::INCONSISTENT_CLUSTER_ID) {
             self.raise_cluster_id_mismatch(turn.now, peer);
         }

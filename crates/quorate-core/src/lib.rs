@@ -16,6 +16,7 @@ pub mod alarms;
 mod append;
 mod chance;
 pub mod config;
+mod discovery;
 mod hints;
 mod identity;
 pub mod ids;

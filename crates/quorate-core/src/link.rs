@@ -30,7 +30,8 @@ impl Replica {
             && response.error == ErrorCode::NONE
             && let Role::Follower(role) = &mut self.role
             && (response.current.epoch, response.current.leader) == (self.epoch, Some(role.leader))
-            && self.unreachable.contains_key(&role.leader)
+            // After a restart, the recorded address may lead to another node.
+            && (self.unreachable.contains_key(&role.leader) || role.is_resumed)
         {
             // Bootstrap servers have the ids -2, -3 and so on.
             let index = usize::try_from(-2 - from.0).ok();

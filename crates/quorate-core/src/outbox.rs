@@ -87,6 +87,7 @@ pub(crate) enum RequestKind {
     ApiVersions,
     UpdateVoter,
     RepairProbe,
+    IdentityProbe,
     /// AddRaftVoter or RemoveRaftVoter, of a replica that joins by itself.
     Join,
 }
@@ -186,6 +187,9 @@ impl Outbox {
         let (kind, after) = match &request {
             Request::Fetch(fetch) if fetch.offset == PROBE_OFFSET => {
                 (RequestKind::RepairProbe, self.last_election)
+            }
+            Request::Vote(vote) if crate::discovery::is_probe(vote) => {
+                (RequestKind::IdentityProbe, self.last_election)
             }
             Request::Vote(_) => (RequestKind::Vote, self.last_election),
             Request::BeginQuorumEpoch(_) => (RequestKind::BeginQuorumEpoch, self.last_election),
@@ -343,10 +347,11 @@ impl Outbox {
         matches!(self.slots.get(&to), Some(Slot::BackingOff { .. }))
     }
 
-    /// Whether an answer is awaited from anyone, but for what the leader is told beside the Fetches.
+    /// Whether a response is awaited, other than to a probe or to a request beside the Fetches.
     pub(crate) fn is_awaiting(&self) -> bool {
         let awaited = |(to, slot): (&NodeId, &Slot)| {
-            *to != Destination::LEADER && matches!(slot, Slot::Awaiting { .. })
+            *to != Destination::LEADER
+                && matches!(slot, Slot::Awaiting { kind, .. } if *kind != RequestKind::IdentityProbe)
         };
         self.slots.iter().any(awaited)
     }

@@ -10,6 +10,7 @@ use core::time::Duration;
 use crate::alarms::Incidents;
 use crate::chance::Chance;
 use crate::config::{Config, Recovered};
+use crate::discovery::Discovery;
 use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use crate::io::{
     CorrelationId, ElectionState, Event, Input, IntegrityFault, Output, Snapshot, StorageTrouble,
@@ -63,6 +64,7 @@ pub struct Replica {
     pub(crate) needs_bootstrap_response: bool,
     pub(crate) unreachable: BTreeMap<NodeId, (Unreachable, Instant)>,
     pub(crate) leaderless_since: Option<Instant>,
+    pub(crate) discovery: Discovery,
     /// What the quorum-state file holds once all writes are done.
     persisted: Option<ElectionState>,
     announced_leader: Option<(Epoch, Option<NodeId>)>,
@@ -146,6 +148,7 @@ impl Hash for Replica {
             needs_bootstrap_response: _,
             unreachable: _,
             leaderless_since: _,
+            discovery,
             persisted,
             announced_leader,
             storage_failed,
@@ -154,7 +157,7 @@ impl Hash for Replica {
         } = self;
         // The configuration never changes: it is enough to say whose it is.
         (config.node, epoch, voted, role, log, voters, repair).hash(state);
-        self.awaits_bootstrap().hash(state);
+        (self.awaits_bootstrap(), discovery).hash(state);
         (high_watermark, committed, outbox, chance, integrity_fault).hash(state);
         (persisted, announced_leader, storage_failed, shutdown).hash(state);
         (was_voter, removed_at, finishing, slice_bytes, spoiled).hash(state);
@@ -307,6 +310,7 @@ impl Replica {
             last_round: None,
             unreachable: BTreeMap::new(),
             leaderless_since: None,
+            discovery: Discovery::default(),
             persisted: recovered.election.clone(),
             announced_leader: None,
             storage_failed: false,

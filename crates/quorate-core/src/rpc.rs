@@ -45,6 +45,7 @@ impl Replica {
             return;
         }
         self.send_repair_probes(turn);
+        self.send_identity_probes(turn);
         self.send_own_voter(turn);
         match &self.role {
             Role::Prospective(_) | Role::Candidate(_) => self.send_votes(turn),
@@ -112,6 +113,9 @@ impl Replica {
                     }
                     (RequestKind::RepairProbe, Response::Fetch(response)) => {
                         return self.on_repair_probe_response(turn, from, &response);
+                    }
+                    (RequestKind::IdentityProbe, Response::Vote(response)) => {
+                        return self.on_identity_probe(from, Some(&response));
                     }
                     (RequestKind::ApiVersions, Response::ApiVersions(supported)) => {
                         self.on_api_versions_response(turn, from, supported)
@@ -329,6 +333,9 @@ impl Replica {
         error: ErrorCode,
         current: &CurrentLeader,
     ) -> Handled {
+        if error == ErrorCode::INVALID_VOTER_KEY {
+            self.forget_discovered(from);
+        }
         if current.epoch < self.epoch || error == ErrorCode::UNKNOWN_LEADER_EPOCH {
             return Handled::BackOff;
         }
@@ -428,8 +435,7 @@ impl Replica {
 
     /// A voter as a destination, under the default listener.
     fn voter_destination(&self, id: NodeId) -> Option<Destination> {
-        let endpoint = self.voters.voters().endpoint(id, &self.config.default_listener)?;
-        Some(Destination { id, endpoint: endpoint.clone() })
+        Some(Destination { id, endpoint: self.voter_endpoint(id)?.clone() })
     }
 }
 

@@ -111,6 +111,9 @@ impl Replica {
 
     /// A pre-vote without success: back to the leader that is known, or on without one.
     pub(crate) fn give_up_pre_vote(&mut self, turn: &mut Turn<'_>, reason: &'static str) {
+        if matches!(&self.role, Role::Prospective(role) if role.early.is_none()) {
+            self.search_for_voters();
+        }
         let Role::Prospective(role) = &self.role else {
             return;
         };

@@ -467,7 +467,7 @@ impl<R: Replies> Driver<R> {
     }
 
     fn on_event(&mut self, now: Instant, event: Event) {
-        logging::log_event(self.replica.id(), &event);
+        logging::log_event(&self.replica, &event);
         self.alarms.on_event(now, &event);
         self.notify_service(&event);
         match event {

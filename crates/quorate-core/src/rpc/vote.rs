@@ -48,6 +48,13 @@ impl Replica {
         request: VoteRequest,
     ) {
         let from = request.replica.id;
+        if crate::discovery::is_probe(&request) {
+            let error = match self.is_addressed(request.voter) {
+                true => ErrorCode::NONE,
+                false => ErrorCode::INVALID_VOTER_KEY,
+            };
+            return self.answer_vote(turn, id, (from, via), error, false);
+        }
         self.audit_recipient(turn.now, request.voter);
         match self.check_vote(&request) {
             Ok(()) => {}

@@ -12,7 +12,7 @@ use quorate_core::read::{ReadState, ReadTicket};
 use quorate_core::{Epoch, Instant, NodeId, Offset, Replica};
 
 use super::language::{Words, parse, time};
-use super::replica::{Description, description, listener, snapshot, snapshot_control};
+use super::replica::{Description, description, endpoint, listener, snapshot, snapshot_control};
 use super::{peers, print};
 
 /// What a script speaks to.
@@ -316,7 +316,10 @@ impl Harness {
                 if searches {
                     self.somebody = Some(to.id);
                 }
-                self.line(format!("-> {name:<3} {}", print::request(&request)));
+                let is_elsewhere = matches!(request, Request::Vote(_))
+                    && (!to.id.is_replica() || to.endpoint != endpoint(to.id.0));
+                let at = if is_elsewhere { format!(" at {}", to.endpoint) } else { String::new() };
+                self.line(format!("-> {name:<3} {}{at}", print::request(&request)));
                 self.asked.push((to.id, id, request));
             }
             Message::Response { id, response } => {

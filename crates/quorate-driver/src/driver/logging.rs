@@ -1,13 +1,14 @@
 //! Log lines for the replica's events.
 
-use quorate_core::NodeId;
+use quorate_core::Replica;
 use quorate_core::io::Event;
 use quorate_core::message::{ElectionRound, ErrorCode, Unreachable, VoterAnswer};
 
 /// The event loop logs under the node's name, which operators' log filters select.
 pub(super) const TARGET: &str = "quorate_node::driver";
 
-pub(super) fn log_event(local: NodeId, event: &Event) {
+pub(super) fn log_event(replica: &Replica, event: &Event) {
+    let local = replica.id();
     match event {
         Event::Leader { epoch, leader: Some(leader) } if *leader == local => {
             tracing::info!(target: TARGET, epoch = epoch.0, "leader");
@@ -30,7 +31,7 @@ pub(super) fn log_event(local: NodeId, event: &Event) {
         Event::Role { role, epoch, reason } => {
             tracing::info!(target: TARGET, role, %epoch, reason, "role");
         }
-        Event::Round(round) => log_round(round),
+        Event::Round(round) => log_round(replica, round),
         Event::IntegrityFault(fault) => tracing::error!(target: TARGET, %fault, "integrity fault"),
         // Rejections are rate-limited in `alarms.rs`.
         Event::Refused { .. }
@@ -42,7 +43,7 @@ pub(super) fn log_event(local: NodeId, event: &Event) {
 }
 
 /// Logs an election round with each voter's response.
-fn log_round(round: &ElectionRound) {
+fn log_round(replica: &Replica, round: &ElectionRound) {
     let kind = if round.pre_vote { "pre-vote" } else { "vote" };
     let outcome = match round.won {
         Some(true) => "won",
@@ -52,7 +53,10 @@ fn log_round(round: &ElectionRound) {
     let answers: Vec<String> = round
         .answers
         .iter()
-        .map(|(voter, answer)| format!("{voter}: {}", describe_answer(answer)))
+        .map(|(voter, answer)| match replica.discovered_endpoint(*voter) {
+            Some(endpoint) => format!("{voter}, found at {endpoint}: {}", describe_answer(answer)),
+            None => format!("{voter}: {}", describe_answer(answer)),
+        })
         .collect();
     tracing::info!(
         target: TARGET, epoch = %round.epoch, log_end = %round.log_end, outcome,

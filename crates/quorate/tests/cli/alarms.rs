@@ -248,13 +248,17 @@ fn exchanged_addresses_are_listed_and_the_advice_works() {
     quorum.cluster.kill_all();
     let alarms = [(1, 2), (2, 3), (3, 1)].map(|(id, owner)| {
         let address = quorum.address(owner);
-        quorum.restart(id, &format!("listeners=CONTROLLER://{address}"));
+        // Without the other bootstrap servers, the voters cannot find each other.
+        let servers = format!("controller.quorum.bootstrap.servers={address}");
+        quorum.restart(id, &format!("listeners=CONTROLLER://{address}\n{servers}"));
         format!("node {id} responds at {address}, the recorded address of voter {owner}")
     });
     assert_eq!(shows(&quorum.address(1), &alarms.each_ref().map(String::as_str)), 1);
     quorum.wait_for_log(1, "node 1 receives requests for voter 2");
     quorum.cluster.kill_all();
-    (1..=3).for_each(|id| quorum.restart(id, ""));
+    for (id, owner) in [(1, 2), (2, 3), (3, 1)] {
+        quorum.restart(id, &format!("listeners=CONTROLLER://{}", quorum.address(owner)));
+    }
     shows(&quorum.address(1), &["Tolerated:      1"]);
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the `quorate` command. They share one binary, which is faster to build than several.
 
+mod addresses;
 mod admin;
 mod alarms;
 mod authorization;

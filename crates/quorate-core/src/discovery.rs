@@ -1,0 +1,160 @@
+//! The search for voters that no longer listen at their recorded addresses.
+//!
+//! Only a leader can change the voter set, so a quorum whose majority has moved cannot repair it
+//! without first electing one. After a failed pre-vote, a voter therefore asks each bootstrap server
+//! whether it is one of the voters that did not respond. It then requests votes at the addresses
+//! that it has found, and UpdateRaftVoter repairs the voter set as after any other move.
+//!
+//! The question is a pre-vote request, which every KRaft node checks against its cluster id, node id
+//! and directory id. The request omits the sender's directory id, which marks it as a probe, and its
+//! result never counts as a vote. A found address cannot affect safety, because the receiver of
+//! each later request checks the same three ids.
+//!
+//! Differs from Kafka, which requests votes only at the recorded addresses.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use crate::ids::{Endpoint, NodeId, ReplicaKey};
+use crate::io::Destination;
+use crate::message::{ErrorCode, Request, VoteRequest, VoteResponse, VoterAnswer};
+use crate::outbox::Turn;
+use crate::replica::Replica;
+
+/// The state of the search. Servers are indexes into the configured bootstrap servers.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
+pub(crate) struct Discovery {
+    /// The questions that remain. The first one for a server is the one in flight, if any is.
+    questions: BTreeSet<(usize, ReplicaKey)>,
+    found: BTreeMap<NodeId, Found>,
+}
+
+/// A voter that has responded at a bootstrap server.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Found {
+    voter: ReplicaKey,
+    server: usize,
+    /// The recorded address at that time. A newer record replaces the result of the search.
+    recorded: Option<Endpoint>,
+}
+
+/// Whether a Vote request only asks for the receiver's identity.
+pub(crate) fn is_probe(request: &VoteRequest) -> bool {
+    let names_directory = request.voter.is_some_and(|voter| voter.directory.is_some());
+    request.pre_vote && names_directory && request.replica.directory.is_none()
+}
+
+impl Replica {
+    /// Returns the address at which this replica has found a voter, if that differs from the
+    /// address in the voter set.
+    pub fn discovered_endpoint(&self, id: NodeId) -> Option<&Endpoint> {
+        let found = self.discovery.found.get(&id)?;
+        let is_current = self.voters().key(id) == Some(found.voter)
+            && self.recorded_endpoint(id) == found.recorded.as_ref();
+        self.config.bootstrap_servers.get(found.server).filter(|_| is_current)
+    }
+
+    /// Returns the address for requests to a voter.
+    pub(crate) fn voter_endpoint(&self, id: NodeId) -> Option<&Endpoint> {
+        self.discovered_endpoint(id).or_else(|| self.recorded_endpoint(id))
+    }
+
+    fn recorded_endpoint(&self, id: NodeId) -> Option<&Endpoint> {
+        self.voters().endpoint(id, &self.config.default_listener)
+    }
+
+    /// Starts a search for the voters that did not respond in the pre-vote that is ending. Static
+    /// voters have no directory id to verify, and their addresses are configured.
+    pub(crate) fn search_for_voters(&mut self) {
+        let Some(round) = &self.last_round else { return };
+        let (missing, present): (Vec<_>, Vec<_>) =
+            round.answers.iter().partition(|(_, answer)| is_missing(answer));
+        let own = self.config.endpoints.get(&self.config.default_listener);
+        let taken: Vec<_> = present.iter().map(|(id, _)| self.voter_endpoint(**id)).collect();
+        let mut questions = BTreeSet::new();
+        for voter in missing.iter().filter_map(|(id, _)| self.voters().key(**id)) {
+            let servers = self.config.bootstrap_servers.iter().map(Some).enumerate();
+            let untried = servers.filter(|(_, server)| {
+                *server != own
+                    && *server != self.recorded_endpoint(voter.id)
+                    && !taken.contains(server)
+            });
+            if voter.directory.is_some() {
+                questions.extend(untried.map(|(index, _)| (index, voter)));
+            }
+        }
+        // The role is about to change, which cancels the probes in flight.
+        self.discovery.questions = questions;
+    }
+
+    /// Asks each idle server its next question.
+    pub(crate) fn send_identity_probes(&mut self, turn: &mut Turn<'_>) {
+        if self.discovery.questions.is_empty() {
+            return;
+        }
+        if self.leading_epoch().is_some() || self.responding_leader().is_some() {
+            // The remaining voters find the leader through their own bootstrap servers.
+            return self.discovery.questions.clear();
+        }
+        for (server, endpoint) in self.config.bootstrap_servers.iter().enumerate() {
+            let id = self.probe_id(server);
+            let Some(voter) = self.next_question(server).filter(|_| self.outbox.is_ready(id))
+            else {
+                continue;
+            };
+            let probe = Request::Vote(VoteRequest {
+                voter: Some(voter),
+                replica: ReplicaKey::new(self.config.node, None),
+                epoch: self.epoch,
+                log_end: self.log.end_and_epoch(),
+                pre_vote: true,
+            });
+            let to = Destination { id, endpoint: endpoint.clone() };
+            self.outbox.request(turn, to, probe, self.config.request_timeout);
+        }
+    }
+
+    /// Handles the outcome of a probe; `None` if there is no usable response.
+    pub(crate) fn on_identity_probe(&mut self, from: NodeId, response: Option<&VoteResponse>) {
+        let mut servers = 0..self.config.bootstrap_servers.len();
+        let Some(server) = servers.find(|server| self.probe_id(*server) == from) else { return };
+        let Some(voter) = self.next_question(server) else { return };
+        let error = response.map(|response| response.error);
+        if error == Some(ErrorCode::INVALID_VOTER_KEY) {
+            self.discovery.questions.remove(&(server, voter));
+            return;
+        }
+        self.discovery.questions.retain(|(asked, _)| *asked != server);
+        if error == Some(ErrorCode::NONE) {
+            let recorded = self.recorded_endpoint(voter.id).cloned();
+            let (found, voters) = (&mut self.discovery.found, self.voters.voters());
+            found.retain(|id, other| other.server != server && voters.find(*id).is_some());
+            found.insert(voter.id, Found { voter, server, recorded });
+        }
+    }
+
+    /// Returns to a voter's recorded address, because a request did not reach the voter.
+    pub(crate) fn forget_discovered(&mut self, id: NodeId) {
+        self.discovery.found.remove(&id);
+    }
+
+    fn next_question(&self, server: usize) -> Option<ReplicaKey> {
+        let mut questions = self.discovery.questions.iter();
+        questions.find(|(asked, _)| *asked == server).map(|(_, voter)| *voter)
+    }
+
+    /// Probes use the ids after those of the bootstrap servers, so that a silent server does not
+    /// delay the search for a leader.
+    fn probe_id(&self, server: usize) -> NodeId {
+        let index = self.config.bootstrap_servers.len() + server;
+        NodeId(i32::try_from(index).map_or(i32::MIN, |index| (-2i32).saturating_sub(index)))
+    }
+}
+
+fn is_missing(answer: &VoterAnswer) -> bool {
+    match answer {
+        VoterAnswer::None | VoterAnswer::Unreachable(_) => true,
+        VoterAnswer::Refused { error, .. } => *error != ErrorCode::NONE,
+        VoterAnswer::Granted => false,
+    }
+}
