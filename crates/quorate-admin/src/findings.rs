@@ -1,13 +1,28 @@
 //! Diagnosis of a quorum: the nodes' own alarms, and the faults that only a comparison reveals.
 
+mod availability;
+mod causes;
+mod client;
+mod links;
+mod registrations;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
 pub use quorate_core::alarms::AlarmKind as FindingKind;
 use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedVoter};
 
+pub use self::causes::diagnose_node;
+use self::links::Links;
+pub use self::registrations::Upgrades;
 use crate::error::printable;
 use crate::{Endpoint, QuorumDescription, Survey};
+
+/// The age at which an unfinished write counts as stalled. With the default timeouts, a leader has
+/// resigned by then.
+const STALLED_MS: i64 = 5000;
 
 /// A problem with a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,10 +30,12 @@ use crate::{Endpoint, QuorumDescription, Survey};
 pub struct Finding {
     /// The class of the problem.
     pub kind: FindingKind,
-    /// The id of the affected node.
+    /// The id of the affected node, or -1 if there is no single one.
     pub node: i32,
     /// The evidence and the next step, on one line and safe to print.
     pub message: String,
+    cause: String,
+    step: String,
 }
 
 /// The urgency of a [`Finding`].
@@ -34,41 +51,90 @@ pub enum Severity {
 impl Finding {
     /// Returns the urgency.
     pub fn severity(&self) -> Severity {
-        use FindingKind::{EmptyLogVote, NeverCampaigns, UnderRepair};
+        use FindingKind::*;
         match self.kind {
-            EmptyLogVote | NeverCampaigns | UnderRepair => Severity::Warning,
+            EmptyLogVote | NeverCampaigns | UnderRepair | VoterDown | NotExamined
+            | StaleRegistration => Severity::Warning,
             _ => Severity::Alarm,
         }
     }
 
-    fn new(kind: FindingKind, node: i32, message: &str) -> Finding {
-        Finding { kind, node, message: printable(message) }
+    /// Returns the evidence, without the next step.
+    pub fn cause(&self) -> &str {
+        &self.cause
     }
+
+    /// Returns the next step for an operator.
+    pub fn next_step(&self) -> &str {
+        &self.step
+    }
+
+    pub(crate) fn new(kind: FindingKind, node: i32, cause: &str, step: &str) -> Finding {
+        let (cause, step) = (printable(cause), printable(step));
+        Finding { kind, node, message: format!("{cause}. {step}"), cause, step }
+    }
+
+    /// Converts a node's alarm. The sentences after the first are its advice.
+    fn reported(kind: FindingKind, node: i32, message: &str) -> Finding {
+        let (cause, step) = match (kind, message.split_once(". ")) {
+            (FindingKind::UnderRepair, _) => (
+                message,
+                "Keep this node running, and start any voter that is stopped. See \
+                 docs/operating/disks.md",
+            ),
+            (FindingKind::IntegrityFault, _) => (
+                message,
+                "Back up the directories of all voters before any restart, and compare them with \
+                 `quorate log dump`",
+            ),
+            (_, Some(parts)) => parts,
+            (_, None) => (message, "See that node's log, and docs/operating/troubleshooting.md"),
+        };
+        Finding { message: printable(message), ..Finding::new(kind, node, cause, step) }
+    }
+}
+
+/// Puts the most serious first, and keeps the first finding of each kind and node.
+fn sorted(mut findings: Vec<Finding>) -> Vec<Finding> {
+    findings.sort_by_key(|f| (std::cmp::Reverse(f.severity()), f.kind, f.node));
+    findings.dedup_by_key(|finding| (finding.kind, finding.node));
+    findings
 }
 
 impl Survey {
     /// Diagnoses the quorum. Returns at most one finding per kind and node, the most serious first.
     ///
-    /// Kafka nodes report no alarms, so stuck voters and copies go unnoticed under a Kafka leader.
+    /// A minority of stopped voters is no finding, and neither is a node that only this client
+    /// cannot reach; [`Survey::causes`] reports both. Kafka nodes report no alarms, so stuck voters
+    /// and copies go unnoticed under a Kafka leader.
     pub fn findings(&self, leader: Option<&QuorumDescription>) -> Vec<Finding> {
-        let voters = leader.map_or_else(|| self.latest_voters().to_vec(), voters_of);
+        let links = Links::new(self, leader);
+        let mut findings = self.faults(&links);
+        for (node, reason) in &self.refusing {
+            let cause = format!("node {node} has refused this client: {reason}");
+            findings.push(Finding::reported(FindingKind::AuthenticationFailed, *node, &cause));
+        }
+        availability::add(&links, &mut findings);
+        findings.retain(|finding| finding.kind != FindingKind::VoterDown);
+        sorted(findings)
+    }
+
+    /// Returns the faults of running nodes, and of the network between them.
+    fn faults(&self, links: &Links<'_>) -> Vec<Finding> {
         let mut findings = Vec::from_iter(self.two_leaders_of_an_epoch());
         for (index, first) in self.views().enumerate() {
             findings.extend(self.views().skip(index + 1).filter_map(|other| compare(first, other)));
-            findings.extend(wrong_address(first, &voters));
+            findings.extend(wrong_address(first, &links.voters).filter(|_| !self.is_local));
+            findings.extend(stalled_disk(first.1));
         }
-        findings.extend(voters.iter().filter_map(|voter| self.replaced_directory(voter, leader)));
+        findings.extend(links.voters.iter().filter_map(|v| self.replaced_directory(v, links)));
         for (node, reason) in &self.foreign {
-            let message = format!("{reason}. Check the address and that node's configuration");
-            findings.push(Finding::new(FindingKind::ClusterIdMismatch, *node, &message));
+            let step = "Check the address, and run `quorate info` on that node. Do not edit \
+                        meta.properties";
+            findings.push(Finding::new(FindingKind::ClusterIdMismatch, *node, reason, step));
         }
         findings.extend(self.views().flat_map(|(_, view)| reported(view)));
-        for (node, reason) in &self.refusing {
-            let message = format!("node {node} has refused this client: {reason}");
-            findings.push(Finding::new(FindingKind::AuthenticationFailed, *node, &message));
-        }
-        findings.sort_by_key(|f| (std::cmp::Reverse(f.severity()), f.kind, f.node));
-        findings.dedup_by_key(|finding| (finding.kind, finding.node));
+        links.add_faults(&mut findings);
         findings
     }
 
@@ -115,27 +181,25 @@ impl Survey {
         None
     }
 
-    fn replaced_directory(
-        &self,
-        voter: &DescribedVoter,
-        leader: Option<&QuorumDescription>,
-    ) -> Option<Finding> {
-        let id = voter.voter_id;
+    fn replaced_directory(&self, voter: &DescribedVoter, links: &Links<'_>) -> Option<Finding> {
+        let (id, leader) = (voter.voter_id, links.leader);
         let (_, view) = self.views().find(|(_, view)| view.node_id == id)?;
         let is_fetching = leader.is_some_and(|l| l.voter(id).is_some_and(|v| l.is_live(v)));
         if is_fetching || self.has_reached(voter) {
             return None;
         }
-        let step = match leader {
-            Some(_) => &format!("Run `quorate quorum remove {id}`, then `quorate quorum add {id}`"),
-            None => "Start it on its original directory if that still exists",
+        let step = match links.has_leader() {
+            true => &format!(
+                "If the old disk is gone, run `quorate quorum remove {id}`, then `quorate quorum add {id}`"
+            ),
+            false => "Start it on its original directory if that still exists",
         };
         let message = format!(
             "node {id} runs with directory {}, but voter {id} has directory {}, so the node does \
-             not count as a voter. {step}",
+             not count as a voter",
             view.directory_id, voter.voter_directory_id
         );
-        Some(Finding::new(FindingKind::ReplacedDirectory, id, &message))
+        Some(Finding::new(FindingKind::ReplacedDirectory, id, &message, step))
     }
 }
 
@@ -147,19 +211,39 @@ fn reported(view: &DescribeReplicaResponse) -> Vec<Finding> {
         // Older releases report only an integrity fault.
         let id = view.node_id;
         let faults = view.integrity_fault.iter().map(|fault| format!("node {id}: {fault}"));
-        return faults.map(|text| Finding::new(FindingKind::IntegrityFault, id, &text)).collect();
+        return faults
+            .map(|text| Finding::reported(FindingKind::IntegrityFault, id, &text))
+            .collect();
     };
     let alarms = diagnostics.alarms.iter();
-    alarms.map(|a| Finding::new(FindingKind::from_code(&a.code), a.node_id, &a.message)).collect()
+    alarms
+        .map(|a| Finding::reported(FindingKind::from_code(&a.code), a.node_id, &a.message))
+        .collect()
+}
+
+fn stalled_disk(view: &DescribeReplicaResponse) -> Option<Finding> {
+    let (id, ms) = (view.node_id, view.oldest_unfinished_write_ms);
+    (ms >= STALLED_MS).then(|| {
+        let cause = format!("node {id} has waited {} s for a write or sync to finish", ms / 1000);
+        let step = "Check that node's disk with `iostat -x 1` and `dmesg`. The node continues when \
+                    the disk does; keep its directory";
+        Finding::new(FindingKind::StalledDisk, id, &cause, step)
+    })
+}
+
+pub(crate) fn shares_a_voter(
+    first: &DescribeReplicaResponse,
+    second: &DescribeReplicaResponse,
+) -> bool {
+    let key = |voter: &DescribedVoter| (voter.voter_id, voter.voter_directory_id);
+    first.voters.iter().any(|voter| second.voters.iter().any(|other| key(other) == key(voter)))
 }
 
 /// Looks for a contradiction between two running processes.
 fn compare((here, first): View<'_>, (there, second): View<'_>) -> Option<Finding> {
     let id = second.node_id;
-    let key = |voter: &DescribedVoter| (voter.voter_id, voter.voter_directory_id);
     // A deposed leader may not know it yet, but it shares voters with its successor.
-    let is_shared = |voter| second.voters.iter().any(|other| key(other) == key(voter));
-    if first.role == "leader" && second.role == "leader" && !first.voters.iter().any(is_shared) {
+    if first.role == "leader" && second.role == "leader" && !shares_a_voter(first, second) {
         let evidence = format!(
             "node {} at {here} and node {id} at {there} lead different voters",
             first.node_id
@@ -174,29 +258,33 @@ fn compare((here, first): View<'_>, (there, second): View<'_>) -> Option<Finding
         false => (FindingKind::DuplicateNodeId, "node id", "Give the new node an unused node.id"),
     };
     let message =
-        format!("two processes use one {shared}: node {id} runs at {here} and at {there}. {step}");
-    Some(Finding::new(kind, id, &message))
+        format!("two processes use one {shared}: node {id} runs at {here} and at {there}");
+    Some(Finding::new(kind, id, &message, step))
 }
 
 /// Checks whether a node responded at the recorded address of another voter.
 pub(crate) fn wrong_address((at, view): View<'_>, voters: &[DescribedVoter]) -> Option<Finding> {
     let mut others = voters.iter().filter(|voter| voter.voter_id != view.node_id);
-    let owner =
-        others.find(|v| v.endpoints.iter().any(|l| l.host == *at.host && l.port == at.port))?;
+    let owner = others.find(|voter| is_at(voter, &at.host, at.port))?;
     let message = format!(
-        "node {} responds at {at}, the recorded address of voter {}. Restart the voters at their \
-         recorded addresses, then move one at a time",
+        "node {} responds at {at}, the recorded address of voter {}",
         view.node_id, owner.voter_id
     );
-    Some(Finding::new(FindingKind::WrongAddress, owner.voter_id, &message))
+    Some(Finding::new(FindingKind::WrongAddress, owner.voter_id, &message, ADDRESS_STEP))
+}
+
+const ADDRESS_STEP: &str = "Restart the voters at their recorded addresses, or list the new ones \
+                            on every node as in docs/operating/addresses.md";
+
+fn is_at(voter: &DescribedVoter, host: &str, port: u16) -> bool {
+    voter.endpoints.iter().any(|listener| listener.host == host && listener.port == port)
 }
 
 fn two_histories(node: i32, evidence: &str) -> Finding {
-    let message = format!(
-        "two leaders with one cluster id: {evidence}. Stop the quorum that was created by \
-         mistake, and keep its directories: they may hold records that the other one lacks"
-    );
-    Finding::new(FindingKind::TwoHistories, node, &message)
+    let cause = format!("two leaders with one cluster id: {evidence}");
+    let step = "Stop the quorum that was created by mistake, and keep its directories: they may \
+                hold records that the other one lacks";
+    Finding::new(FindingKind::TwoHistories, node, &cause, step)
 }
 
 fn is_voter(view: &DescribeReplicaResponse, voter: &DescribedVoter) -> bool {
@@ -215,34 +303,4 @@ fn voters_of(leader: &QuorumDescription) -> Vec<DescribedVoter> {
         }
     });
     voters.collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Diagnoses two leaders, each given as its id, epoch and voters.
-    fn kinds(leaders: [(i32, i32, &[i32]); 2]) -> Vec<FindingKind> {
-        let mut survey = Survey::default();
-        for (node_id, epoch, voters) in leaders {
-            let voter = |id: &i32| DescribedVoter { voter_id: *id, ..Default::default() };
-            let view = DescribeReplicaResponse {
-                node_id,
-                epoch,
-                leader_id: node_id,
-                role: "leader".to_owned(),
-                voters: voters.iter().map(voter).collect(),
-                ..Default::default()
-            };
-            survey.add_reachable(Endpoint::new("c", 9093), Some(view));
-        }
-        survey.findings(None).iter().map(|finding| finding.kind).collect()
-    }
-
-    #[test]
-    fn a_deposed_leader_is_no_second_history() {
-        assert_eq!(kinds([(1, 4, &[1, 2, 3]), (2, 5, &[1, 2, 3])]), []);
-        assert_eq!(kinds([(1, 4, &[1, 2, 3]), (2, 4, &[1, 2, 3])]), [FindingKind::TwoHistories]);
-        assert_eq!(kinds([(1, 4, &[1]), (2, 5, &[2])]), [FindingKind::TwoHistories]);
-    }
 }

@@ -3,7 +3,8 @@
 //! [`Admin`] works with a whole quorum: it finds the leader, retries across elections, and changes
 //! the voters after checking that the quorum will survive. [`Connection`] sends requests to one
 //! node. The library prints nothing; [`Admin::with_progress`] reports what an operation waits for.
-//! [`Survey::findings`] diagnoses the result of [`Admin::describe`].
+//! [`Survey::findings`] diagnoses the result of [`Admin::describe`], and [`Admin::diagnose`] looks
+//! for root causes.
 //!
 //! The API is asynchronous and runs on tokio. Synchronous code uses [`block_on`] and
 //! [`BlockingConnection`].
@@ -22,6 +23,7 @@ mod blocking;
 mod change;
 mod connection;
 mod controller;
+mod diagnose;
 mod error;
 mod findings;
 mod quorum;
@@ -30,6 +32,7 @@ mod snapshot;
 mod survey;
 mod transfer;
 mod upgrade;
+mod verify;
 mod voters;
 mod watch;
 
@@ -38,8 +41,9 @@ pub use blocking::{BlockingConnection, block_on};
 pub use change::{Proposal, VoterChange, VoterPlan};
 pub use connection::{Connection, send};
 pub use controller::ControllerResponse;
+pub use diagnose::Diagnosis;
 pub use error::{Error, ErrorKind, Result};
-pub use findings::{Finding, FindingKind, Severity};
+pub use findings::{Finding, FindingKind, Severity, Upgrades, diagnose_node};
 pub use quorate_core::Endpoint;
 pub use quorate_network::Connector;
 pub use quorum::QuorumDescription;
@@ -48,4 +52,5 @@ pub use snapshot::{CreatedSnapshot, create_snapshot, create_snapshot_with};
 pub use survey::{ReachableNode, Survey, UnreachableNode};
 pub use transfer::Transfer;
 pub use upgrade::Upgrade;
+pub use verify::{ComparedLog, LogComparison};
 pub use voters::{Voters, join_ids};

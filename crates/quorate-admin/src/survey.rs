@@ -1,12 +1,14 @@
 //! Discovery of a quorum's nodes and its leader.
 
 use quorate_core::message::ErrorCode;
-use quorate_wire::message::{DescribeReplicaRequest, DescribeReplicaResponse, Listener};
+use quorate_wire::message::{
+    DescribeReplicaRequest, DescribeReplicaResponse, DescribedLink, Listener,
+};
 use tokio::task::JoinSet;
 
 use crate::connection::{READ_TIMEOUT, send_with};
 use crate::error::printable;
-use crate::findings::wrong_address;
+use crate::findings::{shares_a_voter, wrong_address};
 use crate::{Connection, Connector, Endpoint, Error, ErrorKind, QuorumDescription};
 
 /// The most nodes contacted in one round, however many the responses name.
@@ -30,6 +32,10 @@ pub struct Survey {
     failure: Option<Error>,
     /// The id of each known node that has refused this client, with the reason.
     pub(crate) refusing: Vec<(i32, String)>,
+    /// The results of ProbePeers, by the address of the node that probed.
+    pub(crate) probes: Vec<(Endpoint, Vec<DescribedLink>)>,
+    /// Whether this is one node's own view, so that no other node was contacted.
+    pub(crate) is_local: bool,
 }
 
 /// A node that responded.
@@ -52,6 +58,17 @@ pub struct UnreachableNode {
     pub endpoint: Endpoint,
     /// The error, without the address.
     pub reason: String,
+    pub(crate) absence: Absence,
+}
+
+/// The reason why a node is listed as unreachable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Absence {
+    Silent,
+    /// It has refused this client.
+    Denied,
+    /// It belongs to another cluster.
+    Foreign,
 }
 
 /// A response with an error, such as the authorizer's, describes no replica.
@@ -90,8 +107,18 @@ impl Survey {
 
     /// Records a node that did not respond.
     pub fn add_unreachable(&mut self, node: Option<i32>, endpoint: Endpoint, reason: &str) {
+        self.add_absent(node, endpoint, reason, Absence::Silent);
+    }
+
+    fn add_absent(
+        &mut self,
+        node: Option<i32>,
+        endpoint: Endpoint,
+        reason: &str,
+        absence: Absence,
+    ) {
         let reason = reason.trim_start_matches(&format!("{endpoint}: ")).to_owned();
-        self.unreachable.push(UnreachableNode { node, endpoint, reason });
+        self.unreachable.push(UnreachableNode { node, endpoint, reason, absence });
     }
 
     /// Contacts the bootstrap nodes, the nodes that they report, and then the leader.
@@ -193,12 +220,14 @@ impl Survey {
                          not {ours}",
                         view.cluster_id
                     ));
-                    self.add_unreachable(node, endpoint, &reason);
+                    self.add_absent(node, endpoint, &reason, Absence::Foreign);
                     self.foreign.push((node.unwrap_or(view.node_id), reason));
                 }
                 Err(error) if error.kind() != ErrorKind::Unsupported => {
-                    self.add_unreachable(node, endpoint, error.message());
-                    if error.kind() == ErrorKind::Denied {
+                    let is_denied = error.kind() == ErrorKind::Denied;
+                    let absence = if is_denied { Absence::Denied } else { Absence::Silent };
+                    self.add_absent(node, endpoint, error.message(), absence);
+                    if is_denied {
                         self.refusing.extend(node.map(|id| (id, error.message().to_owned())));
                         self.denial.get_or_insert(error);
                     } else if error.may_be_running() || error.kind() == ErrorKind::Rejected {
@@ -236,8 +265,10 @@ impl Survey {
         reported: impl Iterator<Item = (i32, Option<&'a Listener>)>,
     ) -> Vec<(Option<i32>, Endpoint)> {
         let mut new: Vec<(Option<i32>, Endpoint)> = Vec::new();
-        // If addresses are mixed up, a known node's address may lead to an unknown node.
-        let is_mixed_up = self.views().any(|at| wrong_address(at, &at.1.voters).is_some());
+        // If addresses or quorums are mixed up, a known id's address may lead to an unknown node.
+        let informed = || self.views().map(|(_, view)| view).filter(|it| !it.voters.is_empty());
+        let is_mixed_up = self.views().any(|at| wrong_address(at, &at.1.voters).is_some())
+            || informed().any(|first| informed().any(|second| !shares_a_voter(first, second)));
         for (id, listener) in reported {
             let Some(listener) = listener else { continue };
             let endpoint = Endpoint::new(&listener.host, listener.port);
@@ -286,7 +317,7 @@ impl Survey {
                     // This is the first request that a Java node gets.
                     Err(error) if error.kind() == ErrorKind::Denied => {
                         self.nodes.retain(|node| node.endpoint != endpoint);
-                        self.add_unreachable(None, endpoint.clone(), error.message());
+                        self.add_absent(None, endpoint.clone(), error.message(), Absence::Denied);
                         self.denial.get_or_insert(error);
                     }
                     _ => {}

@@ -36,8 +36,6 @@ macro_rules! kinds {
         #[non_exhaustive]
         pub enum AlarmKind {
             $($(#[$doc])* $kind,)*
-            /// A kind from a newer release.
-            Unknown,
         }
 
         impl AlarmKind {
@@ -45,7 +43,6 @@ macro_rules! kinds {
             pub fn code(self) -> &'static str {
                 match self {
                     $(AlarmKind::$kind => $code,)*
-                    AlarmKind::Unknown => "unknown",
                 }
             }
 
@@ -93,6 +90,32 @@ kinds! {
     NeverCampaigns = "never-campaigns",
     /// TLS or SASL fails between a node and a peer or tool, or their security protocols differ.
     AuthenticationFailed = "authentication-failed",
+    /// A kind from a newer release.
+    Unknown = "unknown",
+    /// Committed records differ between nodes.
+    LogsDiffer = "logs-differ",
+    /// A node's authorizer denies the requests of a peer or tool.
+    AuthorizationFailed = "authorization-failed",
+    /// A node or tool cannot resolve a host name.
+    UnresolvableName = "unresolvable-name",
+    /// A write or sync has been outstanding for too long.
+    StalledDisk = "stalled-disk",
+    /// A node cannot connect to a peer that can connect to it.
+    OneWayPartition = "one-way-partition",
+    /// Running nodes cannot connect to each other.
+    NetworkPartition = "network-partition",
+    /// Too few voters are running to elect a leader.
+    MajorityDown = "majority-down",
+    /// A voter is down, but a majority is not.
+    VoterDown = "voter-down",
+    /// There is no leader, and no other kind explains why.
+    NoLeader = "no-leader",
+    /// No controller responds to a tool.
+    NoController = "no-controller",
+    /// A tool cannot examine a node or an address.
+    NotExamined = "not-examined",
+    /// The registration of a node that is not running prevents a feature upgrade.
+    StaleRegistration = "stale-registration",
 }
 
 /// Recent incidents, each with its expiry time and message.

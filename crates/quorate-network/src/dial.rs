@@ -16,6 +16,9 @@ use crate::connector::Connector;
 use crate::resolver::Resolver;
 use crate::stream::{Stream, configure};
 
+/// The start of the reason for a failed lookup.
+pub(crate) const UNRESOLVED: &str = "cannot resolve";
+
 /// Everything that is needed to open a connection.
 #[derive(Clone, Copy)]
 pub(crate) struct Dialer<'a> {
@@ -110,7 +113,7 @@ async fn connect(
 ) -> Result<TcpStream, Failure> {
     let unresolved = |reason: String| {
         let host = &endpoint.host;
-        Failure::new(Unreachable::TimedOut, format!("cannot resolve {host}: {reason}"))
+        Failure::new(Unreachable::TimedOut, format!("{UNRESOLVED} {host}: {reason}"))
     };
     let addresses = resolver.resolve(endpoint, deadline).await.map_err(unresolved)?;
     let mut failure = unresolved("no addresses".to_owned());

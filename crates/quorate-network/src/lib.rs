@@ -16,6 +16,7 @@ mod dial;
 mod extension;
 mod frame;
 mod limits;
+mod links;
 mod listener;
 mod peer;
 mod peers;

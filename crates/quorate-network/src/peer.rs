@@ -18,6 +18,7 @@ use crate::clock::now_ms;
 use crate::connection::{Connection, Failure};
 use crate::connector::Connector;
 use crate::dial::Dialer;
+use crate::links::Links;
 use crate::peers::{Denials, PeerEvent, PeersConfig};
 use crate::resolver::Resolver;
 use crate::transfer::Transfer;
@@ -52,6 +53,7 @@ pub(crate) struct Peer {
     resolver: Resolver,
     connector: Connector,
     denials: Denials,
+    links: Links,
     progress: watch::Sender<Option<CorrelationId>>,
     transfer: Transfer,
     /// The number of the last request that was begun.
@@ -109,7 +111,7 @@ impl Peer {
         events: mpsc::Sender<PeerEvent>,
         newest: Newest,
         (resolver, connector): (Resolver, Connector),
-        denials: Denials,
+        (denials, links): (Denials, Links),
         progress: watch::Sender<Option<CorrelationId>>,
     ) -> Peer {
         // Only to spread reconnects: a number that differs between processes and peers.
@@ -119,6 +121,7 @@ impl Peer {
             resolver,
             connector,
             denials,
+            links,
             progress,
             transfer: Transfer::new(config.request_timeout),
             config,
@@ -303,6 +306,13 @@ impl Peer {
             return End::Failed(Failure::new(Unreachable::Malformed, reason));
         }
         link.proven = true;
+        let rejection = match response {
+            Err(Unreachable::TopLevel(error)) | Ok(Response::TopLevel(error)) => {
+                Some(Failure::new(Unreachable::TopLevel(error), error))
+            }
+            _ => None,
+        };
+        self.links.record(self.to, &outgoing.endpoint, rejection);
         if let Some(trouble) = self.trouble.take() {
             self.denials.clear(self.to);
             let after = trouble.since.elapsed();
@@ -331,6 +341,7 @@ impl Peer {
         if (proven && failure.kind != Unreachable::Malformed) || (may_reconnect && is_reset) {
             return;
         }
+        self.links.record(self.to, endpoint, Some(failure.clone()));
         let now = Instant::now();
         let config = &self.config;
         let trouble = self.trouble.get_or_insert_with(|| Trouble {

@@ -9,13 +9,16 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use quorate_core::ids::NodeId;
+use quorate_core::ids::{Endpoint, NodeId};
 use quorate_core::io::{CorrelationId, Destination};
 use quorate_core::message::{Received, Request, Response, Unreachable};
+use quorate_wire::message::DescribedLink;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
 use crate::connector::Connector;
+use crate::dial::Dialer;
+use crate::links::{self, Links};
 use crate::peer::{Outgoing, Peer};
 use crate::resolver::Resolver;
 
@@ -23,9 +26,11 @@ use crate::resolver::Resolver;
 pub const MAX_BATCH_BYTES: usize = 8 << 20;
 /// How many destinations are kept; the one that was used longest ago makes room for another. Ids come
 /// from the network, so their number needs a bound.
-const MAX_PEERS: usize = 128;
+pub(crate) const MAX_PEERS: usize = 128;
 /// How many events wait for the driver before connections wait for it too.
 const EVENTS: usize = 256;
+/// The time that a probe has to connect and authenticate.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The settings of outbound connections.
 #[derive(Clone, Debug)]
@@ -106,6 +111,7 @@ pub struct Peers {
     resolver: Resolver,
     connector: Connector,
     denials: Denials,
+    links: Links,
     progress: watch::Sender<Option<CorrelationId>>,
     sends: u64,
 }
@@ -175,6 +181,7 @@ impl Peers {
             resolver,
             connector,
             denials: Denials::default(),
+            links: Links::default(),
             progress: watch::Sender::new(None),
             sends: 0,
         };
@@ -191,6 +198,45 @@ impl Peers {
     /// each with its endpoint, the cause and the next step.
     pub fn authentication_failures(&self) -> Vec<(NodeId, String)> {
         self.denials.recent().iter().map(|(id, (_, reason))| (*id, reason.clone())).collect()
+    }
+
+    /// Describes the latest attempt to reach each destination that was contacted recently.
+    pub fn links(&self) -> Vec<DescribedLink> {
+        self.links.describe()
+    }
+
+    /// Notes an incoming request, so that [`Peers::links`] can tell which peers reach this node.
+    pub fn on_request(&self, request: &Request) {
+        self.links.on_request(request);
+    }
+
+    /// Opens and closes one new connection to each of these nodes, and describes the results. The
+    /// connections for requests are not affected.
+    pub fn probe(
+        &self,
+        nodes: Vec<(NodeId, Endpoint)>,
+    ) -> impl Future<Output = Vec<DescribedLink>> + use<> {
+        let settings = (self.config.clone(), self.connector.clone(), self.resolver.clone());
+        async move {
+            let mut probes = JoinSet::new();
+            for (node, endpoint) in nodes.into_iter().take(MAX_PEERS) {
+                let (config, connector, resolver) = settings.clone();
+                probes.spawn(async move {
+                    let dialer = Dialer {
+                        connector: &connector,
+                        resolver: &resolver,
+                        endpoint: &endpoint,
+                        client_id: &config.client_id,
+                        response_max_bytes: config.response_max_bytes,
+                        deadline: tokio::time::Instant::now() + PROBE_TIMEOUT,
+                    };
+                    links::describe(node, &endpoint, dialer.open().await.err().as_ref())
+                });
+            }
+            let mut links = probes.join_all().await;
+            links.sort_by_key(|link| link.node_id);
+            links
+        }
     }
 
     /// Sends a request, replacing any unfinished request to the same destination. Returns
@@ -212,7 +258,7 @@ impl Peers {
                     self.events.clone(),
                     receiver,
                     (self.resolver.clone(), self.connector.clone()),
-                    self.denials.clone(),
+                    (self.denials.clone(), self.links.clone()),
                     self.progress.clone(),
                 );
                 let task = tokio::spawn(peer.run());

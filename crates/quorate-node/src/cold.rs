@@ -1,20 +1,26 @@
 //! The thread of the [`ColdReader`].
 
+use std::ops::Range;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
+use quorate_core::Offset;
 use quorate_driver::cold::{ColdRead, ColdReader};
 use quorate_driver::damage::{ScrubJob, Scrubbed};
 use quorate_network::Reply;
+use quorate_storage::LogReader;
 use quorate_storage::fs::FileSystem;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::oneshot;
 
+use crate::checksum::{self, Checksum};
 use crate::clock::Clock;
 
 pub(crate) enum ReadJob {
     Read(Box<ColdRead<Reply>>),
     Scrub(ScrubJob),
+    Checksum(Range<Offset>, oneshot::Sender<Result<Checksum, String>>),
 }
 
 pub(crate) enum FinishedRead {
@@ -29,6 +35,7 @@ pub(crate) type FinishedReads = UnboundedReceiver<FinishedRead>;
 /// Starts the thread, which ends when a channel is dropped. The driver bounds the reads in flight.
 pub(crate) fn start<F: FileSystem>(
     mut reader: ColdReader<F>,
+    log: LogReader<F>,
     clock: Clock,
 ) -> std::io::Result<(Reads, FinishedReads)> {
     let (reads, inbox) = mpsc::channel();
@@ -46,6 +53,10 @@ pub(crate) fn start<F: FileSystem>(
                     }
                 }
                 Ok(ReadJob::Scrub(job)) => drop(done.send(FinishedRead::Scrub(reader.scrub(job)))),
+                Ok(ReadJob::Checksum(range, reply)) => {
+                    let read = |from| log.read(from, Offset(i64::MAX), checksum::READ_BYTES);
+                    drop(reply.send(checksum::of(range, read)));
+                }
                 Err(RecvTimeoutError::Timeout) => reader.close_idle(clock.now()),
                 Err(RecvTimeoutError::Disconnected) => return,
             }

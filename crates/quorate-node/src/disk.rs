@@ -57,6 +57,10 @@ impl DiskThreads {
         }
     }
 
+    pub(crate) fn reads(&self) -> Reads {
+        self.reads.clone()
+    }
+
     pub(crate) fn set_committing(&self, is_committing: bool) {
         if let Some((_, snapshots)) = &self.writers {
             snapshots.set_committing(is_committing);
@@ -110,8 +114,11 @@ impl<F: FileSystem> Disk<F> {
                 }
             });
         })?;
-        let (reads, finished_reads) =
-            cold::start(ColdReader::new(reader.clone(), snapshots.clone()), self.clock)?;
+        let (reads, finished_reads) = cold::start(
+            ColdReader::new(reader.clone(), snapshots.clone()),
+            reader.clone(),
+            self.clock,
+        )?;
         let (snapshot_thread, snapshot_events) =
             SnapshotThread::start(SnapshotWorker::new(reader, snapshots, self.retention))?;
         let writers = Some((submitter, snapshot_thread));

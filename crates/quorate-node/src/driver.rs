@@ -9,12 +9,14 @@ use quorate_driver::snapshot_worker::SnapshotEvent;
 use quorate_driver::{NotAppended, Outcome};
 use quorate_network::{Incoming, Listener, PeerEvent, Peers, Reply, SnapshotWanted};
 use quorate_rpc::create_snapshot::SnapshotAnswer;
+use quorate_rpc::extension::ExtensionRequest;
 use quorate_rpc::server::ServerContext;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::apply::ApplyThread;
 use crate::clock::{Clock, wall_ms};
 use crate::cold::FinishedRead;
+use crate::diagnosis::Diagnosis;
 use crate::disk::{DiskThreads, Reopen, StoreState};
 use crate::extension_link::{ExtensionLink, LinkInput};
 use crate::handle::Command;
@@ -62,6 +64,7 @@ pub(crate) struct DriverThread {
     pub(crate) reports: mpsc::UnboundedReceiver<Report>,
     pub(crate) service: ServiceLink,
     pub(crate) extensions: ExtensionLink,
+    pub(crate) diagnosis: Diagnosis,
     pub(crate) context: watch::Sender<ServerContext>,
     pub(crate) listeners: Vec<Listener>,
 }
@@ -154,6 +157,7 @@ impl DriverThread {
 
     fn on_request(&mut self, incoming: Incoming) {
         let Incoming { via, request, reply, .. } = incoming;
+        self.peers.on_request(&request);
         self.driver.on_request(self.clock.now(), via, request, reply);
     }
 
@@ -196,7 +200,16 @@ impl DriverThread {
     }
 
     fn on_extension(&mut self, input: LinkInput) {
-        self.extensions.pass_in(self.clock.now(), input, &mut self.driver);
+        match input {
+            LinkInput::Request(ExtensionRequest::ProbePeers, reply) => {
+                self.diagnosis.probe(self.driver.replica(), &self.peers, reply);
+            }
+            LinkInput::Request(ExtensionRequest::ChecksumLog { start, end }, reply) => {
+                let view = self.driver.describe(self.clock.now());
+                self.diagnosis.checksum(&view, start..end, self.disk.reads(), reply);
+            }
+            input => self.extensions.pass_in(self.clock.now(), input, &mut self.driver),
+        }
     }
 
     fn on_read(&mut self, finished: FinishedRead) {

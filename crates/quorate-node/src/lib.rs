@@ -24,9 +24,11 @@
 
 pub mod app;
 mod apply;
+mod checksum;
 mod clock;
 mod cold;
 mod config;
+mod diagnosis;
 mod disk;
 mod driver;
 mod extension_link;

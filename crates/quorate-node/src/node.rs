@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use crate::apply::ApplyThread;
 use crate::clock::{Clock, wall_ms};
 use crate::config::NodeConfig;
+use crate::diagnosis::Diagnosis;
 use crate::disk::Disk;
 use crate::driver::DriverThread;
 use crate::extension_link::{self, ExtensionLink, LinkChannels};
@@ -348,6 +349,7 @@ async fn build<F: FileSystem>(
         reports,
         service: link,
         extensions,
+        diagnosis: Diagnosis::new(config.core.default_listener.clone()),
         context,
         listeners,
     })

@@ -54,11 +54,12 @@ impl<F: FileSystem> NodeBuilder<F> {
     }
 }
 
-/// Adds an alarm to the diagnostics of a DescribeReplica response if a peer rejects this node.
+/// Adds the links to the diagnostics of a DescribeReplica response, and an alarm if a peer rejects
+/// this node.
 pub(crate) fn add_alarm(encoded: &mut [Bytes], node: NodeId, peers: &Peers) {
-    if let [encoded] = encoded
-        && let Some((_, reason)) = peers.authentication_failures().first()
-    {
+    let [encoded] = encoded else { return };
+    diagnostics::add_links(encoded, peers.links());
+    if let Some((_, reason)) = peers.authentication_failures().first() {
         let message = format!("node {node} cannot authenticate with {reason}");
         diagnostics::add_alarm(encoded, AlarmKind::AuthenticationFailed, node, message);
     }

@@ -6,14 +6,23 @@ use bytes::{Bytes, BytesMut};
 use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::{Epoch, NodeId};
 use quorate_wire::Message;
-use quorate_wire::message::{DescribedAlarm, DescribedLeader, ReplicaDiagnostics};
+use quorate_wire::message::{DescribedAlarm, DescribedLeader, DescribedLink, ReplicaDiagnostics};
 
 /// Adds an alarm to the result of [`encode`]. Does nothing if the message is too long.
 pub fn add_alarm(encoded: &mut Bytes, kind: AlarmKind, node: NodeId, message: String) {
-    let Ok(mut diagnostics) = ReplicaDiagnostics::decode(0, &mut encoded.clone()) else { return };
     let mut alarm = DescribedAlarm::default();
     (alarm.code, alarm.node_id, alarm.message) = (kind.code().to_owned(), node.0, message);
-    diagnostics.alarms.push(alarm);
+    amend(encoded, |diagnostics| diagnostics.alarms.push(alarm));
+}
+
+/// Adds the node's links to the result of [`encode`]. Does nothing if a string is too long.
+pub fn add_links(encoded: &mut Bytes, links: Vec<DescribedLink>) {
+    amend(encoded, |diagnostics| diagnostics.links = Some(links));
+}
+
+fn amend(encoded: &mut Bytes, change: impl FnOnce(&mut ReplicaDiagnostics)) {
+    let Ok(mut diagnostics) = ReplicaDiagnostics::decode(0, &mut encoded.clone()) else { return };
+    change(&mut diagnostics);
     let mut bytes = BytesMut::new();
     if diagnostics.encode(0, &mut bytes).is_ok() {
         *encoded = bytes.freeze();

@@ -1,4 +1,4 @@
-//! ReadIndex and TransferLeader, the private APIs that the driver serves beside the replica.
+//! The private APIs that a node serves beside the replica.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use quorate_core::transfer::{TransferError, Transferred};
 use quorate_core::{Epoch, NodeId, Offset};
 pub use quorate_wire::message::ExtensionApi;
 use quorate_wire::message::{
-    ApiKey, ReadIndexRequest, ReadIndexResponse, RequestHeader, ResponseHeader,
+    ApiKey, ChecksumLogRequest, ChecksumLogResponse, DescribedLink, ProbePeersRequest,
+    ProbePeersResponse, ReadIndexRequest, ReadIndexResponse, RequestHeader, ResponseHeader,
     TransferLeaderRequest, TransferLeaderResponse,
 };
 use quorate_wire::{DecodeError, EncodeError, Message};
@@ -45,6 +46,15 @@ pub enum ExtensionRequest {
         /// The time that the target has to catch up.
         timeout: Duration,
     },
+    /// Requests the checksum of the committed records in a half-open range.
+    ChecksumLog {
+        /// The first offset.
+        start: Offset,
+        /// The offset after the last one.
+        end: Offset,
+    },
+    /// Makes the node try to connect to each other voter.
+    ProbePeers,
 }
 
 /// The response to an [`ExtensionRequest`].
@@ -55,6 +65,10 @@ pub enum ExtensionResponse {
     ReadIndex(Result<(Epoch, Offset), ErrorCode>),
     /// The result of the transfer.
     TransferLeader(Result<Transferred, TransferError>),
+    /// The checksum of a prefix of the range.
+    ChecksumLog(Result<ChecksumLogResponse, ErrorCode>),
+    /// The result for each other voter.
+    ProbePeers(Result<Vec<DescribedLink>, ErrorCode>),
 }
 
 /// The API of a request frame without its size prefix, if it is a supported extension API.
@@ -72,7 +86,9 @@ pub fn is_supported(peer: &Versions, api: ExtensionApi) -> bool {
 /// The API under whose name an [`Authorizer`](crate::service::Authorizer) checks a request.
 pub fn authorized_as(api: ExtensionApi) -> ApiKey {
     match api {
-        ExtensionApi::ReadIndex => ApiKey::Fetch,
+        // The checksum of a single record can reveal a secret in it.
+        ExtensionApi::ReadIndex | ExtensionApi::ChecksumLog => ApiKey::Fetch,
+        ExtensionApi::ProbePeers => ApiKey::DescribeReplica,
         _ => ApiKey::AlterQuorum,
     }
 }
@@ -83,6 +99,8 @@ impl ExtensionRequest {
         match self {
             ExtensionRequest::ReadIndex => ExtensionApi::ReadIndex,
             ExtensionRequest::TransferLeader { .. } => ExtensionApi::TransferLeader,
+            ExtensionRequest::ChecksumLog { .. } => ExtensionApi::ChecksumLog,
+            ExtensionRequest::ProbePeers => ExtensionApi::ProbePeers,
         }
     }
 
@@ -116,6 +134,17 @@ impl ExtensionRequest {
                 body.timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
                 frame(REQUEST_HEADER_VERSION, &header, &body)
             }
+            ExtensionRequest::ChecksumLog { start, end } => {
+                let mut body = ChecksumLogRequest::default();
+                (body.cluster_id, body.start_offset, body.end_offset) =
+                    (cluster_id, start.0, end.0);
+                frame(REQUEST_HEADER_VERSION, &header, &body)
+            }
+            ExtensionRequest::ProbePeers => {
+                let mut body = ProbePeersRequest::default();
+                body.cluster_id = cluster_id;
+                frame(REQUEST_HEADER_VERSION, &header, &body)
+            }
         }
     }
 
@@ -143,6 +172,17 @@ impl ExtensionRequest {
                 });
                 (body.cluster_id, request.map_err(|_| ErrorCode::INVALID_REQUEST))
             }
+            ExtensionApi::ChecksumLog => {
+                let body = ChecksumLogRequest::decode_exact(VERSION, frame)?;
+                let (start, end) = (Offset(body.start_offset), Offset(body.end_offset));
+                let request = (Offset::ZERO <= start && start <= end)
+                    .then_some(ExtensionRequest::ChecksumLog { start, end });
+                (body.cluster_id, request.ok_or(ErrorCode::INVALID_REQUEST))
+            }
+            ExtensionApi::ProbePeers => {
+                let body = ProbePeersRequest::decode_exact(VERSION, frame)?;
+                (body.cluster_id, Ok(ExtensionRequest::ProbePeers))
+            }
             _ => (None, Err(ErrorCode::UNSUPPORTED_VERSION)),
         };
         Ok((header.correlation_id, check_cluster(theirs.as_deref(), cluster_id).and(request)))
@@ -167,6 +207,20 @@ impl ExtensionRequest {
                 let body = TransferLeaderResponse::decode_exact(VERSION, frame)?;
                 ExtensionResponse::TransferLeader(transfer_in(&body))
             }
+            ExtensionRequest::ChecksumLog { .. } => {
+                let body = ChecksumLogResponse::decode_exact(VERSION, frame)?;
+                ExtensionResponse::ChecksumLog(match ErrorCode(body.error_code) {
+                    ErrorCode::NONE => Ok(body),
+                    error => Err(error),
+                })
+            }
+            ExtensionRequest::ProbePeers => {
+                let body = ProbePeersResponse::decode_exact(VERSION, frame)?;
+                ExtensionResponse::ProbePeers(match ErrorCode(body.error_code) {
+                    ErrorCode::NONE => Ok(body.links),
+                    error => Err(error),
+                })
+            }
         })
     }
 }
@@ -178,6 +232,8 @@ impl ExtensionResponse {
             ExtensionApi::TransferLeader => {
                 ExtensionResponse::TransferLeader(Err(TransferError::Rejected(error)))
             }
+            ExtensionApi::ChecksumLog => ExtensionResponse::ChecksumLog(Err(error)),
+            ExtensionApi::ProbePeers => ExtensionResponse::ProbePeers(Err(error)),
             _ => ExtensionResponse::ReadIndex(Err(error)),
         }
     }
@@ -185,7 +241,7 @@ impl ExtensionResponse {
     /// Encodes a response frame, including its size prefix.
     ///
     /// # Errors
-    /// None with the fields of this release.
+    /// A string is too long.
     pub fn encode(&self, correlation_id: i32) -> Result<Vec<Bytes>, EncodeError> {
         let header = ResponseHeader { correlation_id, ..ResponseHeader::default() };
         match self {
@@ -199,6 +255,19 @@ impl ExtensionResponse {
             }
             ExtensionResponse::TransferLeader(result) => {
                 frame(RESPONSE_HEADER_VERSION, &header, &transfer_out(result))
+            }
+            ExtensionResponse::ChecksumLog(result) => {
+                let mut body = result.clone().unwrap_or_default();
+                body.error_code = result.as_ref().err().map_or(0, |error| error.0);
+                frame(RESPONSE_HEADER_VERSION, &header, &body)
+            }
+            ExtensionResponse::ProbePeers(result) => {
+                let mut body = ProbePeersResponse::default();
+                match result {
+                    Ok(links) => body.links.clone_from(links),
+                    Err(error) => body.error_code = error.0,
+                }
+                frame(RESPONSE_HEADER_VERSION, &header, &body)
             }
         }
     }
@@ -254,7 +323,7 @@ fn frame<H: Message, M: Message>(
 ) -> Result<Vec<Bytes>, EncodeError> {
     let len = header.encoded_len(header_version)? + body.encoded_len(VERSION)?;
     let mut frame = BytesMut::with_capacity(quorate_wire::frame::SIZE_LEN + len);
-    frame.put_i32(i32::try_from(len).expect("two strings and a few numbers fit a frame"));
+    frame.put_i32(i32::try_from(len).expect("these messages are small"));
     header.encode(header_version, &mut frame)?;
     body.encode(VERSION, &mut frame)?;
     Ok(vec![frame.freeze()])
@@ -273,7 +342,16 @@ mod tests {
 
     #[test]
     fn requests_round_trip_and_are_checked() {
-        for request in [ExtensionRequest::ReadIndex, TRANSFER] {
+        let checksum =
+            |start, end| ExtensionRequest::ChecksumLog { start: Offset(start), end: Offset(end) };
+        for invalid in [checksum(-1, 4), checksum(5, 4)] {
+            let frame = unframed(invalid.encode(7, "client", None));
+            let decoded = ExtensionRequest::decode(invalid.api(), frame, "ours");
+            assert_eq!(decoded, Ok((7, Err(ErrorCode::INVALID_REQUEST))));
+        }
+        for request in
+            [ExtensionRequest::ReadIndex, TRANSFER, checksum(3, 9), ExtensionRequest::ProbePeers]
+        {
             let frame = unframed(request.encode(7, "client", Some("ours")));
             let api = api_of(&frame).unwrap();
             let decode = |frame: Bytes, cluster| ExtensionRequest::decode(api, frame, cluster);

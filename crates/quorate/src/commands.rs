@@ -4,6 +4,7 @@ pub(crate) mod backup;
 pub(crate) mod config;
 pub(crate) mod container;
 pub(crate) mod dev;
+pub(crate) mod doctor;
 pub(crate) mod format;
 pub(crate) mod generate;
 pub(crate) mod info;

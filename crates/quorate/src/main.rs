@@ -55,6 +55,8 @@ enum Command {
     Container(commands::container::Args),
     /// Runs three local controllers and shows how to attach a Kafka broker.
     Dev(dev::Args),
+    /// Finds out what is wrong with a running quorum, and what to do next.
+    Doctor(commands::doctor::Args),
     /// Formats the directories of a node, as kafka-storage does.
     Format(format::Args),
     /// Shows the configured directories and their meta.properties.
@@ -102,6 +104,7 @@ fn main() -> ExitCode {
         Command::Config(command) => config::run(command, out),
         Command::Container(args) => commands::container::run(args),
         Command::Dev(args) => dev::run(args, out),
+        Command::Doctor(args) => commands::doctor::run(args, out),
         Command::Format(args) => format::run(args, out),
         Command::Info(args) => info::run(args, out),
         Command::Log(command) => log::run(command, out),

@@ -121,6 +121,9 @@ pub struct ReplicaDiagnostics {
     pub alarms: Vec<DescribedAlarm>,
     /// The latest leaders that the node has known since it started.
     pub leaders: Vec<DescribedLeader>,
+    /// The peers that the node has contacted recently. Older releases do not report them.
+    #[wire(tag = 0)]
+    pub links: Option<Vec<DescribedLink>>,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
@@ -144,6 +147,49 @@ pub struct DescribedAlarm {
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
+}
+
+/// The result of a node's latest attempt to reach a peer.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[non_exhaustive]
+pub struct DescribedLink {
+    /// The peer. Bootstrap servers have negative ids.
+    pub node_id: i32,
+    /// The host that the node contacted.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+    /// One of this type's constants.
+    pub outcome: String,
+    /// The error; empty after a success.
+    pub reason: String,
+    /// The age of the attempt.
+    pub age_ms: i64,
+    /// The time from the first to the last of the consecutive failures.
+    pub failing_ms: i64,
+    /// The age of the peer's latest request to this node.
+    #[wire(default = -1)]
+    pub heard_ms: i64,
+    /// Whether the peer's requests have kept arriving between the failures.
+    pub is_one_way: bool,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+impl DescribedLink {
+    /// The peer responded.
+    pub const OK: &str = "ok";
+    /// The host name could not be resolved.
+    pub const UNRESOLVED: &str = "unresolved";
+    /// The connection was refused, was reset or timed out.
+    pub const UNREACHABLE: &str = "unreachable";
+    /// TLS or SASL failed.
+    pub const UNAUTHENTICATED: &str = "unauthenticated";
+    /// The peer's authorizer denied the request.
+    pub const UNAUTHORIZED: &str = "unauthorized";
+    /// The peer rejected the request with another error.
+    pub const REJECTED: &str = "rejected";
 }
 
 /// An epoch and its leader.

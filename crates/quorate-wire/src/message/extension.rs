@@ -1,5 +1,6 @@
-//! ReadIndex, key 31003, and TransferLeader, key 31004. Private to Quorate.
+//! The extension APIs, with keys from 31003. Private to Quorate.
 
+use super::DescribedLink;
 use crate::codec::{UnknownTags, Wire};
 
 /// A private API that is not an [`ApiKey`](super::ApiKey), because that enum is exhaustive. Each
@@ -11,11 +12,20 @@ pub enum ExtensionApi {
     ReadIndex = 31003,
     /// Transfers the leadership to a chosen voter.
     TransferLeader = 31004,
+    /// Requests the checksum of a range of committed records.
+    ChecksumLog = 31005,
+    /// Makes a node try to connect to each other voter.
+    ProbePeers = 31006,
 }
 
 impl ExtensionApi {
     /// All extension APIs, in key order.
-    pub const ALL: &[ExtensionApi] = &[ExtensionApi::ReadIndex, ExtensionApi::TransferLeader];
+    pub const ALL: &[ExtensionApi] = &[
+        ExtensionApi::ReadIndex,
+        ExtensionApi::TransferLeader,
+        ExtensionApi::ChecksumLog,
+        ExtensionApi::ProbePeers,
+    ];
 
     /// Returns the API with this key.
     pub fn from_code(key: i16) -> Option<ExtensionApi> {
@@ -32,6 +42,8 @@ impl ExtensionApi {
         match self {
             ExtensionApi::ReadIndex => "ReadIndex",
             ExtensionApi::TransferLeader => "TransferLeader",
+            ExtensionApi::ChecksumLog => "ChecksumLog",
+            ExtensionApi::ProbePeers => "ProbePeers",
         }
     }
 }
@@ -97,6 +109,68 @@ pub struct TransferLeaderResponse {
     pub leader_epoch: i32,
     /// The number of records that the target lacked when the leader gave up.
     pub lag: i64,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+/// Requests the checksum of the committed records in a range of offsets.
+#[derive(Clone, Debug, PartialEq, Wire)]
+#[wire(key = 31005, versions = 0..=0, flexible = 0..)]
+#[non_exhaustive]
+pub struct ChecksumLogRequest {
+    /// The expected cluster id; null skips the check.
+    pub cluster_id: Option<String>,
+    /// The first offset.
+    pub start_offset: i64,
+    /// The offset after the last one. With an empty range, the node only reports what it has.
+    pub end_offset: i64,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+/// The checksum of a prefix of the requested range.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[wire(key = 31005, versions = 0..=0, flexible = 0..)]
+#[non_exhaustive]
+pub struct ChecksumLogResponse {
+    /// The error code, or 0 on success.
+    pub error_code: i16,
+    /// The first offset in the node's log.
+    pub log_start_offset: i64,
+    /// The end of the records that the node has on disk and knows to be committed.
+    pub committed_offset: i64,
+    /// The end of the prefix. It equals the requested start if the node lacks that offset.
+    pub end_offset: i64,
+    /// The CRC-32C of the records in the prefix. It does not depend on how they are batched.
+    pub checksum: i64,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+/// Asks a node to connect to each other voter at its recorded address.
+#[derive(Clone, Debug, PartialEq, Wire)]
+#[wire(key = 31006, versions = 0..=0, flexible = 0..)]
+#[non_exhaustive]
+pub struct ProbePeersRequest {
+    /// The expected cluster id; null skips the check.
+    pub cluster_id: Option<String>,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+/// The results of the connection attempts.
+#[derive(Clone, Debug, PartialEq, Wire)]
+#[wire(key = 31006, versions = 0..=0, flexible = 0..)]
+#[non_exhaustive]
+pub struct ProbePeersResponse {
+    /// The error code, or 0 on success.
+    pub error_code: i16,
+    /// One entry for each other voter.
+    pub links: Vec<DescribedLink>,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

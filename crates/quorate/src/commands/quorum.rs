@@ -4,7 +4,7 @@ mod add;
 mod balance;
 mod change;
 mod describe;
-mod findings;
+pub(super) mod findings;
 mod membership;
 mod reassign;
 mod remove;

@@ -15,12 +15,14 @@ pub(super) fn print(findings: &[Finding], out: &mut dyn Write) -> Result<(), Fai
     })
 }
 
-pub(super) fn as_json(finding: &Finding) -> Value {
+pub(crate) fn as_json(finding: &Finding) -> Value {
     json!({
         "kind": finding.kind.code(),
         "severity": severity(finding).to_lowercase(),
         "nodeId": finding.node,
         "message": finding.message,
+        "cause": finding.cause(),
+        "nextStep": finding.next_step(),
     })
 }
 
@@ -38,6 +40,6 @@ pub(super) fn check(findings: &[Finding], leader: &QuorumDescription) -> Result<
     Ok(())
 }
 
-fn severity(finding: &Finding) -> &'static str {
+pub(crate) fn severity(finding: &Finding) -> &'static str {
     if finding.severity() == Severity::Warning { "Warning" } else { "Alarm" }
 }

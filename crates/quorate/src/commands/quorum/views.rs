@@ -69,6 +69,11 @@ fn summary(survey: &Survey, findings: &[Finding]) -> String {
         (FindingKind::UnderRepair, "a voter under repair cannot vote"),
         (FindingKind::IntegrityFault, "a node with an integrity fault cannot vote"),
         (FindingKind::AwaitingBootstrap, "new voters are waiting for a bootstrap server"),
+        (FindingKind::AuthorizationFailed, "they deny each other's requests"),
+        (FindingKind::UnresolvableName, "they cannot resolve each other's host names"),
+        (FindingKind::StalledDisk, "a voter with a stalled disk cannot vote"),
+        (FindingKind::OneWayPartition, "connections between them work in one direction only"),
+        (FindingKind::NetworkPartition, "they cannot connect to each other"),
     ];
     let kafka = survey.nodes.iter().filter(|node| node.view.is_none()).count();
     let reached = all.min(kafka + voters.iter().filter(|voter| survey.has_reached(voter)).count());

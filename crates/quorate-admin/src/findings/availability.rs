@@ -1,0 +1,108 @@
+//! Voters that are down, and a missing leader, where no other finding explains them.
+
+use quorate_wire::message::DescribedVoter;
+
+use super::links::Links;
+use super::{Finding, FindingKind, Severity};
+use crate::{Endpoint, join_ids};
+
+pub(super) fn add(links: &Links<'_>, findings: &mut Vec<Finding>) {
+    use FindingKind::*;
+    let has = |id, kinds: &[FindingKind]| {
+        findings.iter().any(|finding| finding.node == id && kinds.contains(&finding.kind))
+    };
+    let (mut down, mut replaced) = (Vec::new(), Vec::new());
+    for voter in &links.voters {
+        let id = voter.voter_id;
+        if has(id, &[ReplacedDirectory]) {
+            replaced.push(id);
+        } else if !links.is_running(voter)
+            && !links.is_unresolved(id)
+            && !has(id, &[WrongAddress, ClusterIdMismatch, OneWayPartition])
+        {
+            down.extend(evidence(links, voter).map(|reason| (id, reason)));
+        }
+    }
+    let (all, has_leader) = (links.voters.len(), links.has_leader());
+    let left = all - down.len() - replaced.len();
+    if !has_leader && all > 0 && left <= all / 2 {
+        findings.push(majority_down(links, left, &down, &replaced));
+        return;
+    }
+    for (id, reason) in down {
+        let cause = format!("voter {id} is down or cut off: {reason}");
+        let step = format!(
+            "Start node {id}, or read its log. If its disk is lost, see docs/operating/disks.md"
+        );
+        findings.push(Finding::new(VoterDown, id, &cause, &step));
+    }
+    let explains = |it: &Finding| it.severity() == Severity::Alarm || it.kind == UnderRepair;
+    if !has_leader && !findings.iter().any(explains) {
+        findings.push(no_leader(links));
+    }
+}
+
+/// Returns the evidence that a voter is down. A follower normally knows nothing about the others.
+fn evidence(links: &Links<'_>, voter: &DescribedVoter) -> Option<String> {
+    let own = links.absent(voter).map(|node| node.reason.as_str());
+    let reason = match links.failure(voter.voter_id) {
+        Some(reason) => reason,
+        None if links.leader.is_some() => own.unwrap_or("it does not fetch from the leader"),
+        None if links.has_leader() => return None,
+        None => own?,
+    };
+    Some(reason.to_owned())
+}
+
+fn majority_down(
+    links: &Links<'_>,
+    left: usize,
+    down: &[(i32, String)],
+    replaced: &[i32],
+) -> Finding {
+    let mut missing: Vec<_> = down.iter().map(|(id, why)| format!("voter {id}: {why}")).collect();
+    missing.extend(replaced.iter().map(|id| format!("voter {id}: runs on another directory")));
+    let (all, missing) = (links.voters.len(), missing.join("; "));
+    let cause = format!(
+        "there is no leader, because {left} of {all} voters can be reached and {} are needed \
+         ({missing})",
+        all / 2 + 1
+    );
+    let ids = join_ids(down.iter().map(|(id, _)| *id).chain(replaced.iter().copied()));
+    let step = format!(
+        "Start the missing voters ({ids}) on their original directories, or restore the network \
+         to them. Only if their data is gone for good, use `quorate recover`: see \
+         docs/operating/recover.md"
+    );
+    Finding::new(FindingKind::MajorityDown, -1, &cause, &step)
+}
+
+fn no_leader(links: &Links<'_>) -> Finding {
+    let survey = links.survey;
+    let (cause, step) = if survey.views().next().is_none() {
+        let list = |all: Vec<&Endpoint>| {
+            all.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+        };
+        let silent = list(survey.unreachable.iter().map(|node| &node.endpoint).collect());
+        let silent =
+            if silent.is_empty() { silent } else { format!("; no response from {silent}") };
+        (
+            format!(
+                "there is no leader, and the Kafka controllers at {} cannot report why{silent}",
+                list(survey.without_view().collect())
+            ),
+            "Start the voters that are stopped, and read the logs of the others",
+        )
+    } else if links.voters.is_empty() {
+        (
+            "no leader was found, and the voters are not known yet".to_owned(),
+            "Check that controller.quorum.bootstrap.servers lists running voters",
+        )
+    } else {
+        (
+            "there is no leader, and no fault is known; an election may be in progress".to_owned(),
+            "If this lasts, `quorate quorum describe` shows each node's last election",
+        )
+    };
+    Finding::new(FindingKind::NoLeader, -1, &cause, step)
+}

@@ -1,0 +1,101 @@
+//! Root causes: the findings without those that are symptoms of others.
+
+use quorate_wire::message::DescribeReplicaResponse;
+
+use super::links::Links;
+use super::{Finding, FindingKind, Severity, availability, client, sorted};
+use crate::{Endpoint, QuorumDescription, Survey};
+
+/// Diagnoses a quorum from one node's own view, as far as that node can tell. The root cause comes
+/// first. A view without a leader always has a finding that says why.
+pub fn diagnose_node(view: &DescribeReplicaResponse) -> Vec<Finding> {
+    let own = view.listeners.first();
+    let at = own.map_or(Endpoint::new("", 0), |own| Endpoint::new(&own.host, own.port));
+    let mut survey = Survey::default();
+    survey.is_local = true;
+    survey.add_reachable(at, Some(view.clone()));
+    survey.causes(None)
+}
+
+impl Survey {
+    /// Like [`Survey::findings`], without the findings that follow from others. It also reports
+    /// voters that are down, and nodes that this client could not examine.
+    pub fn causes(&self, leader: Option<&QuorumDescription>) -> Vec<Finding> {
+        use FindingKind::*;
+        let links = Links::new(self, leader);
+        let mut causes = self.faults(&links);
+        if causes.iter().any(|cause| cause.kind == TwoHistories) {
+            // The other findings assume that all nodes belong to one quorum.
+            causes.retain(|cause| cause.kind == TwoHistories);
+            causes.truncate(1);
+            causes[0].node = -1;
+            return causes;
+        }
+        // Each side of a failed handshake raises an alarm. The links show which node is at fault.
+        let has_links = |id| {
+            let mut views = self.views().filter(|(_, view)| view.node_id == id);
+            views.any(|(_, view)| view.diagnostics().is_some_and(|it| it.links.is_some()))
+        };
+        causes.retain(|cause| cause.kind != AuthenticationFailed || !has_links(cause.node));
+        causes.extend(links.authentication_failures());
+        causes.extend(client::refusals(&links, &causes));
+        if !self.nodes.is_empty() {
+            availability::add(&links, &mut causes);
+        }
+        causes.extend(client::silences(&links, &causes));
+        if causes.iter().all(|cause| cause.severity() == Severity::Warning) {
+            causes.extend(idle_voters(&links));
+        }
+        let all = sorted(causes);
+        let mut causes: Vec<_> =
+            all.iter().filter(|it| !self.is_symptom(it, &all)).cloned().collect();
+        // Exchanged addresses are one mistake.
+        causes.dedup_by(|next, first| {
+            let is_same = (first.kind, next.kind) == (WrongAddress, WrongAddress);
+            if is_same {
+                let cause = format!("{}; {}", first.cause, next.cause);
+                *first = Finding::new(first.kind, first.node, &cause, &first.step);
+            }
+            is_same
+        });
+        causes
+    }
+
+    fn is_symptom(&self, finding: &Finding, all: &[Finding]) -> bool {
+        use FindingKind::*;
+        let any = |kinds: &[FindingKind]| all.iter().any(|other| kinds.contains(&other.kind));
+        let own = |kinds: &[FindingKind]| {
+            all.iter().any(|other| other.node == finding.node && kinds.contains(&other.kind))
+        };
+        match finding.kind {
+            // Both sides report it, but only the survey can tell which one is the exception.
+            ClusterIdMismatch => {
+                !self.foreign.is_empty() && self.foreign.iter().all(|(id, _)| *id != finding.node)
+            }
+            StuckVoter => own(&[StalledDisk, IntegrityFault, UnderRepair, OneWayPartition]),
+            DuplicateNodeId => own(&[ReplacedDirectory]),
+            NeverCampaigns => own(&[ElectionBlocked]),
+            AwaitingBootstrap => any(&[
+                AuthenticationFailed,
+                AuthorizationFailed,
+                UnresolvableName,
+                ClusterIdMismatch,
+            ]),
+            _ => false,
+        }
+    }
+}
+
+/// Reports the voters that are running but do not fetch.
+fn idle_voters(links: &Links<'_>) -> Vec<Finding> {
+    let running = links.voters.iter().filter(|it| links.leader.is_some() && links.is_seen(it));
+    let idle = running.map(|voter| voter.voter_id).filter(|id| !links.is_fetching(*id));
+    let is_downloading =
+        |id| links.survey.views().any(|(_, view)| view.node_id == id && view.download.is_some());
+    let findings = idle.filter(|id| !is_downloading(*id)).map(|id| {
+        let cause = format!("voter {id} is running, but does not fetch from the leader");
+        let step = format!("Read the log of node {id}, and check its disk and its network");
+        Finding::new(FindingKind::StuckVoter, id, &cause, &step)
+    });
+    findings.collect()
+}

@@ -1,0 +1,96 @@
+//! The reasons why this client could not examine a node.
+
+use super::links::Links;
+use super::{Finding, FindingKind, is_at};
+use crate::survey::{Absence, UnreachableNode};
+
+/// Returns one finding for each way in which nodes have refused this client. A node that fails
+/// to authenticate with its peers too is left out.
+pub(super) fn refusals(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> {
+    let is_explained = |UnreachableNode { endpoint: at, .. }: &UnreachableNode| {
+        let voter = links.voters.iter().find(|voter| is_at(voter, &at.host, at.port));
+        let subject = voter.map(|voter| (FindingKind::AuthenticationFailed, voter.voter_id));
+        findings.iter().any(|finding| Some((finding.kind, finding.node)) == subject)
+    };
+    let denied = links.survey.unreachable.iter().filter(|node| node.absence == Absence::Denied);
+    let denied = denied.filter(|node| !is_explained(node));
+    let (unauthorized, unauthenticated): (Vec<_>, Vec<_>) =
+        denied.partition(|node| node.reason.contains("CLUSTER_AUTHORIZATION_FAILED"));
+    let findings = [
+        summarize(
+            FindingKind::AuthorizationFailed,
+            "this command is denied by",
+            &unauthorized,
+            "Pass --command-config for a principal that has DESCRIBE on the cluster",
+        ),
+        summarize(
+            FindingKind::AuthenticationFailed,
+            "this command cannot authenticate with",
+            &unauthenticated,
+            "Pass --command-config with the listener's security.protocol, trust store and \
+             credentials",
+        ),
+    ];
+    findings.into_iter().flatten().collect()
+}
+
+/// Reports the addresses that do not respond, unless `findings` says why.
+pub(super) fn silences(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> {
+    use FindingKind::*;
+    let is_explained = |node: &UnreachableNode| {
+        let at = &node.endpoint;
+        let voter = links.voters.iter().find(|voter| is_at(voter, &at.host, at.port));
+        let Some(id) = voter.map(|voter| voter.voter_id) else {
+            // The leader lists an observer for a while after it has stopped.
+            return node.node.is_some();
+        };
+        findings.iter().any(|finding| match finding.kind {
+            MajorityDown => !is_unresolved(node),
+            UnresolvableName => links.is_unresolved(id),
+            VoterDown | WrongAddress | OneWayPartition => finding.node == id,
+            _ => false,
+        })
+    };
+    let silent = links.survey.unreachable.iter().filter(|node| node.absence == Absence::Silent);
+    let (unresolved, silent): (Vec<_>, Vec<_>) =
+        silent.filter(|node| !is_explained(node)).partition(|node| is_unresolved(node));
+    let (kind, step) = match links.survey.nodes.is_empty() && findings.is_empty() {
+        true => (
+            NoController,
+            "Check --bootstrap-controller and the network, and start the controllers that are stopped",
+        ),
+        false => (
+            NotExamined,
+            "Check --bootstrap-controller, or run this command on a host that reaches every controller",
+        ),
+    };
+    let lookup = unresolved.first().map(|node| {
+        format!("Check the name with `getent hosts {}` on this host", node.endpoint.host)
+    });
+    let findings = [
+        summarize(
+            UnresolvableName,
+            "this command cannot reach",
+            &unresolved,
+            &lookup.unwrap_or_default(),
+        ),
+        summarize(kind, "this command gets no response from", &silent, step),
+    ];
+    findings.into_iter().flatten().collect()
+}
+
+fn is_unresolved(node: &UnreachableNode) -> bool {
+    node.reason.starts_with("cannot resolve")
+}
+
+/// Names all addresses, and the reason for the first.
+fn summarize(
+    kind: FindingKind,
+    subject: &str,
+    nodes: &[&UnreachableNode],
+    step: &str,
+) -> Option<Finding> {
+    let addresses: Vec<_> = nodes.iter().map(|node| node.endpoint.to_string()).collect();
+    let cause = format!("{subject} {}: {}", addresses.join(", "), nodes.first()?.reason);
+    Some(Finding::new(kind, -1, &cause, step))
+}

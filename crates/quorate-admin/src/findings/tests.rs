@@ -1,0 +1,84 @@
+use quorate_rpc::diagnostics;
+use quorate_wire::message::{DescribedLink, Listener, ReplicaDiagnostics};
+
+use super::FindingKind::*;
+use super::*;
+
+fn host(id: i32) -> String {
+    format!("c{id}")
+}
+
+fn voter(id: &i32) -> DescribedVoter {
+    let endpoints = vec![Listener { host: host(*id), port: 9093, ..Default::default() }];
+    DescribedVoter { voter_id: *id, endpoints, ..Default::default() }
+}
+
+/// Diagnoses two leaders, each given as its id, epoch and voters.
+fn kinds(leaders: [(i32, i32, &[i32]); 2]) -> Vec<FindingKind> {
+    let mut survey = Survey::default();
+    for (node_id, epoch, voters) in leaders {
+        let view = DescribeReplicaResponse {
+            node_id,
+            epoch,
+            leader_id: node_id,
+            role: "leader".to_owned(),
+            voters: voters.iter().map(voter).collect(),
+            ..Default::default()
+        };
+        survey.add_reachable(Endpoint::new("c", 9093), Some(view));
+    }
+    survey.findings(None).iter().map(|finding| finding.kind).collect()
+}
+
+#[test]
+fn a_deposed_leader_is_no_second_history() {
+    assert_eq!(kinds([(1, 4, &[1, 2, 3]), (2, 5, &[1, 2, 3])]), []);
+    assert_eq!(kinds([(1, 4, &[1, 2, 3]), (2, 4, &[1, 2, 3])]), [TwoHistories]);
+    assert_eq!(kinds([(1, 4, &[1]), (2, 5, &[2])]), [TwoHistories]);
+}
+
+fn link(to: i32, outcome: &str) -> DescribedLink {
+    let mut link = DescribedLink::default();
+    (link.node_id, link.host, link.port, link.outcome) = (to, host(to), 9093, outcome.to_owned());
+    link.reason = "a\nreason".to_owned();
+    link
+}
+
+/// Diagnoses the view of voter 1 of three.
+fn own(leader_id: i32, links: &[DescribedLink]) -> Vec<(FindingKind, i32)> {
+    let voters = [1, 2, 3].iter().map(voter).collect();
+    let mut view = DescribeReplicaResponse { node_id: 1, leader_id, voters, ..Default::default() };
+    let mut encoded = diagnostics::encode(Vec::new(), []).unwrap();
+    diagnostics::add_links(&mut encoded, links.to_vec());
+    view.unknown.push(ReplicaDiagnostics::TAG, encoded);
+    let findings = diagnose_node(&view);
+    assert!(findings.iter().all(|it| !it.message.contains('\n') && !it.next_step().is_empty()));
+    findings.iter().map(|finding| (finding.kind, finding.node)).collect()
+}
+
+#[test]
+fn one_node_tells_why_it_has_no_leader() {
+    let both = |outcome| [link(2, outcome), link(3, outcome)];
+    assert_eq!(own(-1, &both(DescribedLink::OK)), [(NoLeader, -1)]);
+    assert_eq!(own(-1, &both(DescribedLink::UNREACHABLE)), [(MajorityDown, -1)]);
+    assert_eq!(own(-1, &both(DescribedLink::UNAUTHENTICATED)), [(AuthenticationFailed, 1)]);
+    assert_eq!(own(-1, &both(DescribedLink::UNAUTHORIZED)), [(AuthorizationFailed, 1)]);
+    assert_eq!(own(-1, &both(DescribedLink::UNRESOLVED)), [(UnresolvableName, 1)]);
+    let mut one_way = both(DescribedLink::UNREACHABLE);
+    one_way.iter_mut().for_each(|link| link.is_one_way = true);
+    assert_eq!(own(-1, &one_way), [(OneWayPartition, 1)]);
+}
+
+#[test]
+fn outdated_failures_are_ignored() {
+    assert_eq!(own(2, &[link(2, DescribedLink::OK)]), []);
+    let down = link(3, DescribedLink::UNREACHABLE);
+    assert_eq!(own(1, std::slice::from_ref(&down)), [(VoterDown, 3)]);
+    let [mut returned, mut moved, mut old] = [down.clone(), down.clone(), down];
+    (returned.age_ms, returned.heard_ms) = (500, 100);
+    moved.port = 1;
+    old.age_ms = 9000;
+    for link in [returned, moved, old] {
+        assert_eq!(own(1, &[link]), []);
+    }
+}
