@@ -1,15 +1,16 @@
 //! Moving a quorum to a target voter set, one change at a time.
 //!
-//! A Quorate leader takes the steps itself. It keeps the target only in memory, so the client sends
-//! it to each new leader. With a Java leader the client takes each step. It also adds Java
-//! observers, which do not tell the leader their address.
+//! A Quorate leader commits the target and takes the steps itself, and its successors continue. An
+//! older release keeps the target in memory, so the client sends it again to such a leader and to
+//! its successor. With a Java leader the client takes each step. It also adds Java observers, which
+//! do not tell the leader their address.
 
 use std::collections::BTreeSet;
 
 use quorate_core::NodeId;
 use quorate_core::message::{Changed, ErrorCode};
 use quorate_core::reassignment::{Step, plan};
-use quorate_rpc::alter_quorum::{request_out, response_in};
+use quorate_rpc::alter_quorum::{replicates_target, request_out, response_in};
 
 use crate::connection::{WRITE_TIMEOUT, send_with};
 use crate::error::printable;
@@ -39,6 +40,29 @@ pub struct Cancellation {
     pub voters: Voters,
 }
 
+/// A leader that has accepted the target.
+#[derive(Clone, Copy, Debug)]
+struct Accepted {
+    epoch: i32,
+    is_replicated: bool,
+}
+
+impl Accepted {
+    fn by(quorum: &Quorum) -> Accepted {
+        Accepted {
+            epoch: quorum.description.partition.leader_epoch,
+            is_replicated: quorum.changes().is_some_and(replicates_target),
+        }
+    }
+
+    /// Returns whether the current leader has the target unless it was cancelled. Sending the
+    /// target to that leader again could undo the cancellation.
+    fn covers(self, quorum: &Quorum) -> bool {
+        let current = Accepted::by(quorum);
+        current.epoch == self.epoch || current.is_replicated && self.is_replicated
+    }
+}
+
 impl Admin {
     /// Plans a reassignment: additions first, the leader's removal last. Changes nothing.
     pub async fn plan_reassignment(&self, target: BTreeSet<i32>) -> Result<ReassignmentPlan> {
@@ -58,8 +82,12 @@ impl Admin {
     }
 
     /// Cancels the leader's reassignment. Its target must equal `expected`, unless that is empty.
+    ///
+    /// Returns once the cancellation is committed.
     pub async fn cancel_reassignment(&self, expected: &BTreeSet<i32>) -> Result<Cancellation> {
         let mut watch = Watch::new(self);
+        // The target of a cancellation that was sent, but not acknowledged.
+        let mut sent = None;
         let target = loop {
             let quorum = watch.poll().await?;
             if quorum.leader_view().is_none() {
@@ -73,7 +101,17 @@ impl Admin {
                 watch.wait(not_yet(NEW_LEADER)).await?;
                 continue;
             }
-            let Some(target) = quorum.target().cloned() else { break None };
+            let Some(target) = quorum.target().cloned() else {
+                // The target returns if the record that ended it is truncated.
+                if quorum.leader_view().is_some_and(|it| it.high_watermark > it.voters_offset) {
+                    break sent;
+                }
+                let reason = ErrorKind::OutcomeUnknown
+                    .error("the leader has no target, but its voter set is not committed yet")
+                    .next("check that a majority of the voters is running, then cancel again");
+                watch.wait(reason).await?;
+                continue;
+            };
             if !expected.is_empty() && target.iter().ne(expected) {
                 return Err(ErrorKind::Rejected
                     .error(format!(
@@ -85,6 +123,7 @@ impl Admin {
             if set_target(None, &quorum, &mut watch).await? {
                 break Some(target);
             }
+            sent = Some(target);
         };
         // A step that was in flight may still be committed.
         Ok(Cancellation { target, voters: watch.poll().await?.description.voters() })
@@ -104,12 +143,11 @@ impl ReassignmentPlan {
 
     /// Runs until the target is committed. The timeout restarts after each step.
     ///
-    /// A Quorate leader continues the reassignment if this call times out or is dropped.
+    /// Quorate leaders continue the reassignment if this call times out or is dropped.
     pub async fn run(self) -> Result<()> {
         let ReassignmentPlan { target, mut before, mut watch, .. } = self;
         let mut commit = CommitCheck::default();
-        // The epoch of the leader that has accepted the target.
-        let mut accepted: Option<i32> = None;
+        let mut accepted: Option<Accepted> = None;
         loop {
             let quorum = watch.poll().await?;
             let voters = quorum.description.voters();
@@ -118,7 +156,11 @@ impl ReassignmentPlan {
             }
             before = voters;
             let steps = remaining_steps(&quorum, &target);
-            let epoch = Some(quorum.description.partition.leader_epoch);
+            if accepted.is_some_and(|it| it.epoch > quorum.description.partition.leader_epoch) {
+                watch.wait(not_yet(NEW_LEADER)).await?;
+                continue;
+            }
+            let is_accepted = accepted.is_some_and(|it| it.covers(&quorum));
             let Some(first) = steps.first() else {
                 // An older target would move the voters away again.
                 let has_target = quorum.target().is_some();
@@ -126,16 +168,18 @@ impl ReassignmentPlan {
                     return Ok(());
                 }
                 if has_target
-                    && accepted != epoch
+                    && !is_accepted
                     && set_target(Some(&target), &quorum, &mut watch).await?
                 {
-                    accepted = epoch;
+                    accepted = Some(Accepted::by(&quorum));
                 }
                 watch.wait(not_yet("the last step is not committed yet")).await?;
                 continue;
             };
             commit = CommitCheck::default();
             if quorum.leader_view().is_none() {
+                // A Java leader has cancelled the replicated target.
+                accepted = None;
                 // Add new voters in the order in which they start.
                 let is_ready = |s: &&Step| matches!(s, Step::Add(id) if is_observing(&quorum, *id));
                 let change = match steps.iter().find(is_ready).unwrap_or(first) {
@@ -150,7 +194,7 @@ impl ReassignmentPlan {
                 watch.wait(not_yet(NEW_LEADER)).await?;
                 continue;
             };
-            if accepted == epoch {
+            if is_accepted {
                 check_same_target(&quorum, &target)?;
                 let lacks_address = |id: NodeId| {
                     is_observing(&quorum, id)
@@ -170,7 +214,7 @@ impl ReassignmentPlan {
                 let reason = changes.waits_for.as_deref().or(changes.under_way.as_deref());
                 watch.wait(not_yet(reason.unwrap_or("the next step is about to start"))).await?;
             } else if set_target(Some(&target), &quorum, &mut watch).await? {
-                accepted = epoch;
+                accepted = Some(Accepted::by(&quorum));
             }
         }
     }
@@ -187,13 +231,18 @@ fn is_observing(quorum: &Quorum, id: NodeId) -> bool {
 }
 
 fn check_same_target(quorum: &Quorum, target: &BTreeSet<i32>) -> Result<()> {
+    // The leader's view can be newer than its description of the quorum.
+    let is_reached = quorum.leader_view().is_some_and(|view| {
+        view.voters.iter().map(|voter| voter.voter_id).collect::<BTreeSet<_>>() == *target
+    });
     match quorum.target().cloned().map(BTreeSet::from_iter) {
+        None if is_reached => Ok(()),
         Some(current) if current == *target => Ok(()),
         Some(other) => Err(ErrorKind::Rejected
             .error(format!("another client changed the target to {}", join_ids(other)))
             .next("agree on one target, then retry")),
         None => Err(ErrorKind::Rejected
-            .error("another client cancelled the reassignment")
+            .error("another client cancelled the reassignment, or a leader did not continue it")
             .next(format!("the voters are {}; retry to continue", quorum.description.voters()))),
     }
 }
@@ -206,7 +255,7 @@ fn not_yet(reason: &str) -> Error {
     )
 }
 
-/// Sets or clears a Quorate leader's target. Returns false if the node is no longer the leader.
+/// Sets or clears a Quorate leader's target. Returns false if the request must be repeated.
 async fn set_target(
     target: Option<&BTreeSet<i32>>,
     quorum: &Quorum,
@@ -232,8 +281,14 @@ async fn set_target(
     let message = printable(&outcome.message.unwrap_or_default());
     match outcome.error {
         ErrorCode::NONE => Ok(true),
-        ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::BROKER_NOT_AVAILABLE => {
-            watch.wait(not_yet(&message)).await.map(|()| false)
+        ErrorCode::NOT_LEADER_OR_FOLLOWER
+        | ErrorCode::BROKER_NOT_AVAILABLE
+        | ErrorCode::REQUEST_TIMED_OUT => {
+            let what = if target.is_some() { "target" } else { "cancellation" };
+            let reason = ErrorKind::TimedOut
+                .error(format!("the {what} is not known to be committed: {message}"))
+                .next("`quorate quorum describe` shows the current target; retry if it is wrong");
+            watch.wait(reason).await.map(|()| false)
         }
         _ => Err(quorum.rejection(&message).next("`quorate quorum describe` shows the voters")),
     }

@@ -72,9 +72,15 @@ fn control_record_len(offset_delta: usize, record: &ControlRecord) -> usize {
                     .sum();
                 4 + 16 + compact(voter.endpoints.len()) + endpoints + 2 + 2 + 1 + 1
             };
+            // A tag of three bytes, the size, the epoch and the ids.
+            let target_len = voters.target().map_or(0, |target| {
+                let len = 4 + 4 * target.voters().len();
+                3 + compact(len - 1) + len
+            });
             2 + compact(voters.len())
                 + voters.iter().map(|(_, voter)| voter_len(voter)).sum::<usize>()
                 + 1
+                + target_len
         }
         ControlRecord::SnapshotHeader { .. } => 2 + 8 + 1,
         ControlRecord::SnapshotFooter => 2 + 1,
@@ -189,7 +195,7 @@ impl Replica {
     }
 
     /// The first batch of an epoch: the leader change and, where the log does not say it yet, who votes
-    /// (KIP-595, KIP-853).
+    /// (KIP-595, KIP-853). The batch also restates a reassignment target, which would otherwise end.
     pub(crate) fn append_start_of_epoch(&mut self, turn: &mut Turn<'_>, granting: Vec<NodeId>) {
         let voters = self.voters.voters().clone();
         let mut records = vec![ControlRecord::LeaderChange {
@@ -199,9 +205,9 @@ impl Replica {
         }];
         let mine = self.config.voter();
         let is_new = self.voters.voters_offset() == Some(BOOTSTRAP_OFFSET);
-        if self.voters.kraft_version().is_reconfigurable()
-            && (is_new || voters.find(self.config.node).is_some_and(|stored| *stored != mine))
-        {
+        let has_moved = voters.find(self.config.node).is_some_and(|stored| *stored != mine);
+        let has_target = self.inherit_target(turn.now);
+        if self.voters.kraft_version().is_reconfigurable() && (is_new || has_moved || has_target) {
             records.push(ControlRecord::KRaftVersion(self.voters.kraft_version()));
             records.push(ControlRecord::Voters(voters.with_updated(self.config.node, mine)));
         }
@@ -214,6 +220,11 @@ impl Replica {
         turn: &mut Turn<'_>,
         records: Vec<ControlRecord>,
     ) -> Offset {
+        let stamp = |record| match record {
+            ControlRecord::Voters(voters) => ControlRecord::Voters(self.stamp_target(voters)),
+            other => other,
+        };
+        let records: Vec<ControlRecord> = records.into_iter().map(stamp).collect();
         let encoded_len = BATCH_HEADER_LEN
             + records
                 .iter()

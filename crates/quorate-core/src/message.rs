@@ -128,7 +128,7 @@ pub enum Response<R: Payload> {
     ApiVersions(Option<(KRaftVersion, KRaftVersion)>),
     /// An UpdateFeatures response.
     UpdateKRaftVersion(Changed),
-    /// An AlterQuorum response: whether the leader accepted the target. The leader's description
+    /// An AlterQuorum response: whether the target is committed. The leader's description
     /// reports the progress.
     AlterQuorum(Changed),
     /// A DescribeQuorum response: the replicas' progress, or an error.

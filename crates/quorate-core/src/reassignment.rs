@@ -7,7 +7,40 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use crate::ids::NodeId;
+use crate::ids::{Epoch, NodeId};
+
+/// The maximum size of a target. Each attempt at a step looks for every new voter among all
+/// observers.
+pub(crate) const MAX_TARGET: usize = 64;
+
+/// The target of a reassignment, as a Voters record stores it.
+///
+/// The target is in effect only while the log ends in the epoch that recorded it. A leader that
+/// does not restate it therefore cancels it, even in a log that a snapshot has replaced.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Target {
+    epoch: Epoch,
+    voters: BTreeSet<NodeId>,
+}
+
+impl Target {
+    /// Creates a target. Returns `None` unless there are 1 to 64 voters, none with a negative id.
+    pub fn new(epoch: Epoch, voters: BTreeSet<NodeId>) -> Option<Target> {
+        let is_valid =
+            (1..=MAX_TARGET).contains(&voters.len()) && voters.iter().all(|id| id.is_replica());
+        is_valid.then_some(Target { epoch, voters })
+    }
+
+    /// The epoch of the leader that recorded the target.
+    pub fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
+    /// The ids of the target voters.
+    pub fn voters(&self) -> &BTreeSet<NodeId> {
+        &self.voters
+    }
+}
 
 /// One change of the voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

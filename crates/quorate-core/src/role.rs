@@ -23,7 +23,9 @@ mod unattached;
 pub(crate) use candidate::Candidate;
 pub(crate) use download::{Download, Misfit, Spoiled};
 pub(crate) use follower::Follower;
-pub(crate) use leader::{Change, ChangeKind, Late, Leader, Parked, Reassignment, Stage};
+pub(crate) use leader::{
+    Change, ChangeKind, Late, Leader, Parked, Reassignment, Stage, TargetRequest,
+};
 pub(crate) use prospective::{Early, Prospective, Tally};
 pub(crate) use resigned::Resigned;
 pub(crate) use unattached::Unattached;
@@ -266,6 +268,7 @@ impl Replica {
             self.refuse_fetch(turn, &parked);
         }
         self.fail_change(turn, leader.change);
+        self.fail_target_request(turn, leader.target_request);
         let reason = NotAppended::NotLeader { epoch: self.epoch, leader: self.other_leader() };
         for (id, _) in leader.open.proposals {
             turn.output.events.push(Event::NotAppended { id, reason: reason.clone() });

@@ -18,6 +18,7 @@ impl Replica {
         }
         self.expire_parked(turn);
         self.expire_change(turn);
+        self.expire_target_request(turn);
         // One timeout may lead to another that is due at once: Resigned, Unattached, Prospective.
         for _ in 0..4 {
             if !self.expire_role(turn) {
@@ -227,7 +228,9 @@ impl Replica {
         let change = match &self.role {
             Role::Leader(role) => {
                 let under_way = role.change.as_ref().map(|change| change.deadline);
-                let change = under_way.or(self.reassignment_deadline());
+                let request = role.target_request.as_ref().map(|request| request.deadline);
+                let change =
+                    under_way.into_iter().chain(request).min().or(self.reassignment_deadline());
                 let at = match &role.transfer {
                     Some(it) => Some(change.map_or(it.deadline, |at| at.min(it.deadline))),
                     None => change,

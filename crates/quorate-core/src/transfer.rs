@@ -158,9 +158,8 @@ impl Replica {
         let target = target.ok_or(TransferError::NotAVoter)?;
         match &leader.transfer {
             Some(transfer) if transfer.target == target => return Ok(()),
-            // The target of a reassignment is only in this leader's memory.
-            None if leader.reassignment.is_none() => {}
-            _ => return Err(TransferError::Busy),
+            Some(_) => return Err(TransferError::Busy),
+            None => {}
         }
         // Only a new Fetch shows what the target holds now.
         for parked in leader.parked.iter_mut().filter(|it| it.request.replica.id == to) {

@@ -2,16 +2,20 @@
 //!
 //! The latest voter set applies to every decision, committed or not. Truncation reverts it.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::fmt;
 
 use crate::ids::{DirectoryId, Endpoints, ListenerName, NodeId, Offset, ReplicaKey};
 use crate::message::{ControlRecord, KRaftVersion};
+use crate::reassignment::Target;
 
 /// A set of voters, with at most one entry for each node id.
+///
+/// A set that comes from a Voters record also has the record's reassignment [`Target`], if any.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
-pub struct VoterSet(BTreeMap<NodeId, Voter>);
+pub struct VoterSet(BTreeMap<NodeId, Voter>, Option<Box<Target>>);
 
 /// An entry of a voter set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -33,7 +37,20 @@ impl VoterSet {
                 return None;
             }
         }
-        Some(VoterSet(set))
+        Some(VoterSet(set, None))
+    }
+
+    /// The reassignment target that was recorded with this set. A later leader may have cancelled
+    /// it: [`Replica::target`](crate::Replica::target) returns the target in effect.
+    pub fn target(&self) -> Option<&Target> {
+        self.1.as_deref()
+    }
+
+    /// Replaces or removes the recorded reassignment target.
+    #[must_use]
+    pub fn with_target(mut self, target: Option<Target>) -> VoterSet {
+        self.1 = target.map(Box::new);
+        self
     }
 
     /// The number of voters.

@@ -431,7 +431,11 @@ impl<R: Replies> Driver<R> {
         let offset = self.replica.voters_offset();
         if mem::replace(&mut self.logged_voters, offset) != offset {
             let (voters, offset) = (self.replica.voters(), offset.map(|offset| offset.0));
-            tracing::info!(target: TARGET, %voters, offset, "the voter set changed");
+            let reassigning_to = self
+                .replica
+                .target()
+                .map(|ids| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+            tracing::info!(target: TARGET, %voters, offset, reassigning_to, "the voter set changed");
         }
     }
 

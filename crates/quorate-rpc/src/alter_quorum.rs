@@ -2,12 +2,50 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::ids::NodeId;
+use bytes::Bytes;
+use quorate_core::ids::{Epoch, NodeId};
 use quorate_core::message::{Changed, ErrorCode};
-use quorate_wire::message as wire;
+use quorate_core::reassignment::Target;
+use quorate_wire::{UnknownTags, message as wire};
 
 use crate::common::{changed, check_cluster};
 use crate::server::error_message;
+
+/// The tagged field of a VotersRecord that holds the target: the leader's epoch and then the voter
+/// ids, each an int32. Kafka skips the field, and omits it from the records that it writes.
+const TARGET_TAG: u32 = 31000;
+
+/// The empty tagged field of `DescribedChanges` that marks a leader which replicates its target.
+const REPLICATES_TARGET_TAG: u32 = 31000;
+
+/// Reads the target of a VotersRecord. A malformed field counts as none, because a Java replica
+/// accepts the record.
+pub(crate) fn target_in(tags: &UnknownTags) -> Option<Target> {
+    let ([epoch, ids @ ..], []) = tags.get(TARGET_TAG)?.as_chunks::<4>() else { return None };
+    let voters = ids.iter().map(|id| NodeId(i32::from_be_bytes(*id))).collect();
+    Target::new(Epoch(i32::from_be_bytes(*epoch)), voters)
+}
+
+pub(crate) fn target_out(target: Option<&Target>) -> UnknownTags {
+    let mut tags = UnknownTags::default();
+    if let Some(target) = target {
+        let numbers = [target.epoch().0].into_iter().chain(target.voters().iter().map(|id| id.0));
+        tags.push(TARGET_TAG, numbers.flat_map(i32::to_be_bytes).collect());
+    }
+    tags
+}
+
+pub(crate) fn changes_tags() -> UnknownTags {
+    let mut tags = UnknownTags::default();
+    tags.push(REPLICATES_TARGET_TAG, Bytes::new());
+    tags
+}
+
+/// Returns whether the described leader stores its target in the log, and continues that of the
+/// previous leader. Older releases keep the target in memory.
+pub fn replicates_target(changes: &wire::DescribedChanges) -> bool {
+    changes.unknown.get(REPLICATES_TARGET_TAG).is_some()
+}
 
 pub(crate) fn request_in(
     request: wire::AlterQuorumRequest,

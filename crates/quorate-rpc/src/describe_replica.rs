@@ -147,7 +147,7 @@ fn changes_out(changes: &VoterChanges) -> wire::DescribedChanges {
         target_voters: changes.target.as_ref().map(|ids| ids.iter().map(|id| id.0).collect()),
         waits_for: changes.waits_for.clone(),
         observers: observers.collect(),
-        ..Default::default()
+        unknown: crate::alter_quorum::changes_tags(),
     }
 }
 

@@ -8,6 +8,7 @@ use quorate_core::voters::{Voter, VoterSet};
 use quorate_wire::batch::{BatchError, batches, control_records, encode_control, encode_data};
 use quorate_wire::{EncodeError, batch, control as wire};
 
+use crate::alter_quorum::{target_in, target_out};
 use crate::common::{directory_out, endpoints_in, endpoints_out, key_in};
 
 /// An error validating or encoding a record batch.
@@ -173,7 +174,8 @@ fn voters_in(record: wire::VotersRecord) -> Result<VoterSet, String> {
         };
         (key.id, voter)
     });
-    VoterSet::new(voters).ok_or_else(|| "a voter is listed twice".to_owned())
+    let set = VoterSet::new(voters).ok_or_else(|| "a voter is listed twice".to_owned())?;
+    Ok(set.with_target(target_in(&record.unknown)))
 }
 
 /// Converts one of the core's control records to its wire type.
@@ -198,6 +200,7 @@ pub fn control_out(record: &ControlRecord) -> wire::ControlRecord {
         }
         ControlRecord::Voters(set) => wire::ControlRecord::Voters(wire::VotersRecord {
             voters: set.iter().map(|(id, voter)| voter_out(id, voter)).collect(),
+            unknown: target_out(set.target()),
             ..Default::default()
         }),
         ControlRecord::SnapshotHeader { last_contained_log_timestamp } => {

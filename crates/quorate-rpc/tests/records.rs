@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 use quorate_core::ids::{DirectoryId, Endpoint, Endpoints, Epoch, ListenerName, NodeId, Offset};
 use quorate_core::io::{Batch, Content};
 use quorate_core::message::{ControlRecord, KRaftVersion};
+use quorate_core::reassignment::Target;
 use quorate_core::voters::{Voter, VoterSet};
 use quorate_rpc::records::{RecordsError, check, control_in, control_out, encode};
 use quorate_wire::batch::{control_batch_len, data_batch_len};
@@ -126,6 +127,39 @@ fn control_records_that_cannot_be_are_refused() {
         let received = check(bytes.unwrap());
         assert!(received.batches.is_empty());
         assert!(received.rejected.unwrap().contains("control record at offset 0"));
+    }
+}
+
+#[test]
+fn a_target_of_any_size_comes_back_from_its_batch() {
+    // The size of the field needs a second byte from 31 voters on.
+    for count in [1, 30, 31, 64] {
+        let target = Target::new(Epoch(7), (0..count).map(NodeId).collect());
+        assert!(target.is_some());
+        let record = ControlRecord::Voters(voters(&[1, 2, 3]).with_target(target));
+        let received = check(encode(&control_batch(0, vec![record.clone()]), 0).unwrap());
+        assert_eq!(received.batches[0].control, [(Offset(0), record)]);
+    }
+}
+
+#[test]
+fn a_malformed_target_is_ignored() {
+    let plain = ControlRecord::Voters(voters(&[1]));
+    let read = |field: &[u8]| {
+        let mut record = control_out(&plain);
+        if let control::ControlRecord::Voters(record) = &mut record {
+            record.unknown.push(31000, Bytes::copy_from_slice(field));
+        }
+        control_in(record).unwrap()
+    };
+    let target = Target::new(Epoch(7), [NodeId(4)].into());
+    assert_eq!(
+        read(&[0, 0, 0, 7, 0, 0, 0, 4]),
+        ControlRecord::Voters(voters(&[1]).with_target(target))
+    );
+    let too_many: Vec<u8> = (0..66).flat_map(i32::to_be_bytes).collect();
+    for field in [&[][..], &[0, 0, 0, 7], &[0, 0, 0, 7, 0, 0, 4], &[255; 8], &too_many] {
+        assert_eq!(read(field), plain, "{field:?}");
     }
 }
 

@@ -206,7 +206,10 @@ fn key(key: &ReplicaKey) -> String {
 
 fn voters(set: &VoterSet) -> String {
     let keys = set.ids().filter_map(|id| set.key(id));
-    keys.map(|voter| key(&voter)).collect::<Vec<_>>().join(",")
+    let text = keys.map(|voter| key(&voter)).collect::<Vec<_>>().join(",");
+    let Some(target) = set.target() else { return text };
+    let ids: Vec<String> = target.voters().iter().map(ToString::to_string).collect();
+    format!("{text}>{}@{}", ids.join(","), target.epoch())
 }
 
 fn control<'a>(records: impl Iterator<Item = &'a (Offset, ControlRecord)>) -> String {

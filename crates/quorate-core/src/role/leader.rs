@@ -41,8 +41,10 @@ pub(crate) struct Leader {
     ends: Vec<Option<Offset>>,
     /// The change of the voters that is under way: one at a time.
     pub(crate) change: Option<Change>,
-    /// The voters that somebody wants in the end. Differs from KIP-595, where they stand in the log: see ADR 12.
+    /// The progress towards the target in the latest Voters record; see ADR 12.
     pub(crate) reassignment: Option<Reassignment>,
+    /// An AlterQuorum request that waits for the previous voter change.
+    pub(crate) target_request: Option<TargetRequest>,
     /// Below kraft.version 1, what static voters have said of themselves: their entries in the first set of the log.
     pub(crate) introduced: Option<VoterSet>,
     pub(crate) identities: Identities,
@@ -68,6 +70,7 @@ pub(crate) enum ChangeKind {
     Add,
     Remove,
     KRaftVersion,
+    Target,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -87,6 +90,21 @@ pub(crate) struct Reassignment {
     /// When the next step is tried, and what it waited for last time.
     pub(crate) next_at: Instant,
     pub(crate) waits_for: Option<String>,
+}
+
+impl Reassignment {
+    pub(crate) fn new(target: BTreeSet<NodeId>, now: Instant) -> Reassignment {
+        Reassignment { target, since: now, next_at: now, waits_for: None }
+    }
+}
+
+/// An AlterQuorum request whose record is not in the log yet.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct TargetRequest {
+    pub(crate) id: RequestId,
+    /// `None` cancels the reassignment.
+    pub(crate) target: Option<BTreeSet<NodeId>>,
+    pub(crate) deadline: Instant,
 }
 
 /// How far a replica has come.
@@ -150,6 +168,7 @@ impl Leader {
             ends: Vec::new(),
             change: None,
             reassignment: None,
+            target_request: None,
             introduced: None,
             identities: Identities::default(),
             committed_at: now,

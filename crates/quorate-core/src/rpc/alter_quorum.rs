@@ -1,7 +1,8 @@
-//! AlterQuorum: the leader leads its quorum to other voters, one at a time (KIP-595, which sketched it; private to Quorate).
+//! AlterQuorum: the leader moves the quorum to a target voter set, one voter at a time. KIP-595
+//! sketched the API, which is private to Quorate.
 //!
-//! The target lives in the leader's memory. Whoever wants it asks the next leader again, which goes on from where the voters
-//! stand. Why it is not in the log: `docs/adr/0012-a-target-in-memory.md`.
+//! Every Voters record that the leader appends carries the target, until one reaches or cancels
+//! it. A new leader restates it in its first batch. See `docs/adr/0012-a-replicated-target.md`.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -11,45 +12,112 @@ use core::time::Duration;
 
 use crate::ids::{Instant, NodeId, ReplicaKey};
 use crate::io::RequestId;
-use crate::message::{AddVoterRequest, Changed, ErrorCode, Response};
+use crate::message::{AddVoterRequest, Changed, ErrorCode};
 use crate::outbox::Turn;
-use crate::reassignment::{Step, plan};
+use crate::reassignment::{MAX_TARGET, Step, Target, plan};
 use crate::replica::Replica;
-use crate::role::{Reassignment, Role, Stage};
+use crate::role::{ChangeKind, Reassignment, Role, Stage, TargetRequest};
+use crate::voters::VoterSet;
 
 /// How long a step waits that cannot be done yet.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Each try looks for each new voter among all observers.
-const MAX_TARGET: usize = 64;
-
 impl Replica {
-    /// Takes up a target, in place of an older one, or gives it up. The answer says only that.
+    /// The target of the reassignment in progress, according to this replica's log. Like the voter
+    /// set, it may not be committed yet.
+    pub fn target(&self) -> Option<&BTreeSet<NodeId>> {
+        let recorded = self.voters.voters().target()?;
+        (recorded.epoch() == self.log.last_epoch()).then(|| recorded.voters())
+    }
+
+    /// Continues the previous leader's reassignment, and returns whether there is one. Must run
+    /// before the first append of the epoch.
+    pub(crate) fn inherit_target(&mut self, now: Instant) -> bool {
+        let target = self.target().filter(|_| self.voters.kraft_version().is_reconfigurable());
+        let inherited = target.map(|target| Reassignment::new(target.clone(), now));
+        let Role::Leader(leader) = &mut self.role else { return false };
+        leader.reassignment = inherited;
+        leader.reassignment.is_some()
+    }
+
+    /// Adds the target to a voter set that this leader is about to append. The set that reaches
+    /// the target carries none, so the last step and the end of the reassignment commit together.
+    pub(crate) fn stamp_target(&mut self, voters: VoterSet) -> VoterSet {
+        let Role::Leader(leader) = &mut self.role else { return voters };
+        leader.reassignment.take_if(|it| it.target.iter().copied().eq(voters.ids()));
+        let target = leader.reassignment.as_ref().map(|it| it.target.clone());
+        voters.with_target(target.and_then(|target| Target::new(self.epoch, target)))
+    }
+
+    /// Sets, replaces or cancels the target. The response follows the commit of its record.
     pub(crate) fn on_alter_quorum(
         &mut self,
         turn: &mut Turn<'_>,
         id: RequestId,
         target: Option<BTreeSet<NodeId>>,
     ) {
-        let outcome = self.check_leads().and_then(|()| self.check_target(target.as_ref()));
-        if let (Ok(()), Role::Leader(leader)) = (&outcome, &mut self.role) {
-            let same = leader.reassignment.take().filter(|it| Some(&it.target) == target.as_ref());
-            let since = same.map_or(turn.now, |same| same.since);
-            // Who is only being asked yet, and wanted no more, is not added.
-            let is_wanted = |id| target.as_ref().is_some_and(|target| target.contains(&id));
-            leader.change.take_if(|change| {
-                change.asker.is_none()
-                    && matches!(&change.stage, Stage::Probe(add) if !is_wanted(add.voter.id))
-            });
-            leader.reassignment = target.map(|target| Reassignment {
-                target,
-                since,
-                next_at: turn.now,
-                waits_for: None,
-            });
+        let checked = self.check_leads().and_then(|()| self.check_target(target.as_ref()));
+        let outcome = match (checked, &mut self.role) {
+            (Err(refused), _) => refused,
+            (Ok(()), Role::Leader(leader)) if leader.target_request.is_some() => Changed::refused(
+                ErrorCode::REQUEST_TIMED_OUT,
+                "another request to change the target is in progress: retry after it",
+            ),
+            (Ok(()), Role::Leader(leader)) if self.voters.kraft_version().is_reconfigurable() => {
+                // Abandon a step of the old target that has not reached the log.
+                leader
+                    .change
+                    .take_if(|it| it.asker.is_none() && matches!(it.stage, Stage::Probe(_)));
+                let deadline = turn.now + self.config.request_timeout;
+                leader.target_request = Some(TargetRequest { id, target, deadline });
+                return;
+            }
+            // A static quorum has no target to cancel.
+            (Ok(()), _) => Changed::DONE,
+        };
+        self.answer_change(turn, Some((id, ChangeKind::Target)), outcome);
+    }
+
+    /// Appends the requested target, as soon as a voter change would be allowed.
+    ///
+    /// A request that changes nothing gets a record too. Only its commit proves that no newer
+    /// leader has another target.
+    fn record_target(&mut self, turn: &mut Turn<'_>) {
+        let is_requested = matches!(&self.role, Role::Leader(it) if it.target_request.is_some());
+        if !is_requested || self.check_change(true).is_err() {
+            return;
         }
-        let outcome = outcome.err().unwrap_or(Changed::DONE);
-        self.outbox.answer_tool(turn, id, Response::AlterQuorum(outcome));
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(TargetRequest { id, target, .. }) = leader.target_request.take() else { return };
+        let same = leader.reassignment.take().filter(|it| Some(&it.target) == target.as_ref());
+        leader.reassignment = same.or(target.map(|target| Reassignment::new(target, turn.now)));
+        let voters = self.voters.voters().clone();
+        self.append_voters(turn, Some((id, ChangeKind::Target)), voters);
+    }
+
+    /// Rejects a request that has waited too long for the previous change.
+    pub(crate) fn expire_target_request(&mut self, turn: &mut Turn<'_>) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(request) = leader.target_request.take_if(|it| it.deadline <= turn.now) else {
+            return;
+        };
+        let reason = self.check_change(true).err().and_then(|refused| refused.message);
+        let reason = reason.as_deref().unwrap_or("the request timed out");
+        let message = format!("the target was not changed: {reason}");
+        let outcome = Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message);
+        self.answer_change(turn, Some((request.id, ChangeKind::Target)), outcome);
+    }
+
+    /// Rejects the waiting request of a replica that no longer leads.
+    pub(crate) fn fail_target_request(
+        &mut self,
+        turn: &mut Turn<'_>,
+        request: Option<TargetRequest>,
+    ) {
+        let Some(request) = request else { return };
+        let message = "this node stopped leading the quorum before it changed the target";
+        let outcome = Changed::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER, message);
+        self.answer_change(turn, Some((request.id, ChangeKind::Target)), outcome);
     }
 
     fn check_target(&self, target: Option<&BTreeSet<NodeId>>) -> Result<(), Changed> {
@@ -75,6 +143,7 @@ impl Replica {
 
     /// Takes the next step towards the target, once the last one is committed.
     pub(super) fn go_on_reassigning(&mut self, turn: &mut Turn<'_>) {
+        self.record_target(turn);
         if self.reassignment_deadline().is_none_or(|at| at > turn.now) {
             return;
         }
@@ -83,10 +152,6 @@ impl Replica {
         reassignment.next_at = turn.now + PAUSE;
         let voters: BTreeSet<NodeId> = self.voters.voters().ids().collect();
         let steps = plan(&voters, &reassignment.target, Some(self.config.node));
-        if steps.is_empty() {
-            leader.reassignment = None;
-            return;
-        }
         let outcome = self.take_one(turn, &steps).err().unwrap_or(Changed::DONE);
         self.note_reassignment(turn.now, outcome);
     }
@@ -94,7 +159,8 @@ impl Replica {
     /// When the next step is due; not as long as one is under way.
     pub(crate) fn reassignment_deadline(&self) -> Option<Instant> {
         let Role::Leader(leader) = &self.role else { return None };
-        let is_free = leader.change.is_none() && !self.is_shutting_down();
+        let is_free =
+            leader.change.is_none() && leader.target_request.is_none() && !self.is_shutting_down();
         leader.reassignment.as_ref().filter(|_| is_free).map(|reassignment| reassignment.next_at)
     }
 
@@ -151,7 +217,7 @@ impl Replica {
             let taken = match *step {
                 Step::Add(id) => self.add_by_id(turn, id),
                 Step::Remove(_) if somebody_comes => break,
-                // Without this leader nobody knows of the others.
+                // The leader goes last, so that the reassignment causes at most one election.
                 Step::Remove(id) if id == self.config.node && steps.len() > 1 => continue,
                 Step::Remove(id) => self.remove_by_id(turn, id),
             };

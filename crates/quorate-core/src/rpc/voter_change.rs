@@ -169,6 +169,7 @@ impl Replica {
             ChangeKind::Add => Response::AddVoter(outcome),
             ChangeKind::Remove => Response::RemoveVoter(outcome),
             ChangeKind::KRaftVersion => Response::UpdateKRaftVersion(outcome),
+            ChangeKind::Target => Response::AlterQuorum(outcome),
         };
         self.outbox.answer_tool(turn, id, response);
     }
@@ -208,7 +209,9 @@ impl Replica {
     /// The voters that a majority has, where later ones are not committed yet; unknown as long as the high watermark is.
     pub(crate) fn committed_voters(&self) -> Option<VoterSet> {
         let (at, committed) = (self.voters.voters_offset()?, self.high_watermark?);
-        (at >= committed).then(|| self.voters.voters_at(committed).clone())
+        let before = self.voters.voters_at(committed);
+        // A record that only sets, restates or cancels a target changes no voter.
+        (at >= committed && before.iter().ne(self.voters.voters().iter())).then(|| before.clone())
     }
 
     /// What this leader knows of changes.

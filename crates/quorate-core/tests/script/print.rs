@@ -128,7 +128,11 @@ fn control(record: &ControlRecord) -> String {
                 let who = key(&ReplicaKey::new(id, voter.directory));
                 format!("{who}:{}", ids(&ports).replace(',', "+"))
             });
-            format!("voters {}", of.collect::<Vec<_>>().join(","))
+            let target = set.target().map_or(String::new(), |target| {
+                let voters: Vec<_> = target.voters().iter().copied().collect();
+                format!(" target={}@{}", ids(&voters), target.epoch())
+            });
+            format!("voters {}{target}", of.collect::<Vec<_>>().join(","))
         }
         ControlRecord::SnapshotHeader { .. } => "snapshot-header".into(),
         ControlRecord::SnapshotFooter => "snapshot-footer".into(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_core::config::{Config, Recovered};
 use quorate_core::io::{ElectionState, Snapshot};
 use quorate_core::message::{ControlRecord, KRaftVersion};
+use quorate_core::reassignment::Target;
 use quorate_core::repair::Loss;
 use quorate_core::voters::{Voter, VoterSet};
 use quorate_core::{
@@ -44,6 +45,11 @@ pub(crate) fn endpoint(id: i32) -> Endpoint {
 
 /// `1,2,3` as static voters, or `1/A,2/B` as voters of the log.
 pub(crate) fn voters(text: &str) -> Result<VoterSet, String> {
+    if let Some((set, target)) = text.split_once('>') {
+        let (ids, epoch) = target.split_once('@').ok_or("VOTERS>TARGET@EPOCH")?;
+        let target = Target::new(Epoch(parse(epoch)?), voters(ids)?.ids().collect());
+        return Ok(voters(set)?.with_target(Some(target.ok_or("invalid target")?)));
+    }
     let keys = text.split(',').map(key).collect::<Result<Vec<_>, String>>()?;
     let voters = keys.iter().map(|key| {
         let kraft_versions = match key.directory {

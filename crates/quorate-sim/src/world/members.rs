@@ -195,16 +195,8 @@ impl<W: Workload> World<'_, W> {
     /// Whether the quorum can do without this disk, whichever of the voter sets that are in a log comes to count, and also if
     /// its node has just become a voter.
     pub(super) fn can_do_without(&mut self, node: usize) -> bool {
-        let has_target = |view: &quorate_core::message::ReplicaDescription| {
-            view.changes.as_ref().is_some_and(|changes| changes.target.is_some())
-        };
-        let is_altered = self
-            .facts
-            .nodes
-            .iter()
-            .any(|node| node.is_up && node.described.as_ref().is_some_and(has_target));
         let is_last = self.machines[node].past_disks + 1 >= MAX_DISKS;
-        if is_altered || is_last || !self.is_undisturbed() {
+        if is_last || !self.is_undisturbed() {
             return false;
         }
         let (id, entry) = (node_id(node), self.entry(node));
@@ -212,6 +204,10 @@ impl<W: Workload> World<'_, W> {
         let images = self.facts.nodes.iter().flat_map(|node| [&node.view, &node.durable]);
         let in_play = images.flat_map(|image| image.voters_from(committed));
         in_play.chain([&self.facts.voters]).all(|voters| {
+            // Any leader may continue a reassignment that needs this disk.
+            if voters.target().is_some() {
+                return false;
+            }
             let with_it = voters.without(id).with(id, entry.clone());
             [voters, &with_it].into_iter().all(|voters| {
                 let is_named = voters.contains(&self.machines[node].key(node));

@@ -1,7 +1,7 @@
 //! AlterQuorum, key 31002: sets a target voter set. Private to Quorate.
 //!
-//! KIP-595 sketched this API, but Kafka never implemented it. The leader responds immediately, then
-//! changes one voter at a time. Progress is reported in
+//! KIP-595 sketched this API, but Kafka never implemented it. The leader responds once the target
+//! is committed, then changes one voter at a time. Progress is reported in
 //! [`DescribeReplicaResponse`](super::DescribeReplicaResponse). Only Quorate's clients see the API
 //! in ApiVersions.
 
@@ -20,7 +20,7 @@ pub struct AlterQuorumRequest {
     pub unknown: UnknownTags,
 }
 
-/// Reports whether the leader accepted the target.
+/// Reports whether the target is committed. Older releases respond without a commit.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31002, versions = 0..=0, flexible = 0..)]
 pub struct AlterQuorumResponse {

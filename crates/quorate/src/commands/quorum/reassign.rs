@@ -25,8 +25,9 @@ Examples:
 
 Start the new nodes as observers first: see `quorate quorum add --help`.
 
-After Ctrl-C, a Quorate leader continues the reassignment until it loses its leadership. With a
-Kafka leader, Ctrl-C stops the reassignment. In both cases, run the command again to resume.
+The target is stored in the log, so the reassignment continues after Ctrl-C and leader changes.
+A Kafka leader cancels the stored target, and only this command takes the steps: if it is no longer
+running, run it again to resume.
 
 Exit codes: 0 the target was reached; 1 the reassignment failed or is incomplete (see stderr).")]
 pub(crate) struct Args {

@@ -64,7 +64,7 @@ dry run: nothing was changed
     let said = done("reassign --cancel", &all);
     assert_eq!(said, "cancelled the reassignment to 4, 5, 6: the voters are 1, 2, 3, 4, 5\n");
 
-    // A new leader knows nothing of the target until the command tells it.
+    // The command follows the reassignment through a leader change.
     let command = started("reassign --json --target 4,5,6", &all);
     wait_until("it waits for node 6 again", waits);
     one.kill();
