@@ -30,6 +30,7 @@ mod single_step;
 mod snapshots;
 mod state_machine;
 mod stays_out;
+mod targets;
 mod transitions;
 mod truncation;
 mod voter_set;
@@ -71,6 +72,7 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(transitions::Transitions),
         Box::new(voter_set::EffectiveVoters),
         Box::new(changes_done::ChangesDone),
+        Box::new(targets::Targets::default()),
         Box::new(stays_out::StaysOut::default()),
         Box::new(one_fetch::OneFetch::default()),
         Box::new(epoch_index::EpochIndex),

@@ -31,6 +31,7 @@ mod overlapping_logs;
 mod own_epoch;
 mod power_cuts;
 mod reads;
+mod reassignment;
 mod removed_leader;
 mod removed_on_purpose;
 mod removed_while_away;
@@ -123,6 +124,8 @@ pub const ALL: &[Scenario] = &[
     reads::UNDER_FAULTS,
     reads::DEPOSED_LEADER,
     reads::REMOVED_LEADER,
+    reassignment::OUTLIVES_ITS_LEADER,
+    reassignment::CHANGING_TARGETS,
     removed_leader::SCENARIO,
     removed_on_purpose::SCENARIO,
     removed_while_away::SCENARIO,
