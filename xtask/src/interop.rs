@@ -11,6 +11,7 @@
 //! - [`security`]: mutual TLS and each SASL mechanism, with the same settings on both sides;
 //! - [`slow_link`]: a Quorate voter catches up from a Java leader over a slow link;
 //! - [`snapshots`]: logs that begin later than at 0, and snapshots from either side for the other;
+//! - [`target`](mod@target): Java follows a log with a reassignment target, and cancels it as leader;
 //! - [`voters`]: nodes of either side become voters of the other's quorum, and leave it;
 //! - [`admin`]: one admin client that makes and deletes topics;
 //! - [`logs`] and [`checkpoints`]: what the directories must have in common.
@@ -32,6 +33,7 @@ mod mutations;
 mod security;
 mod slow_link;
 mod snapshots;
+mod target;
 mod tools;
 mod voters;
 
@@ -79,6 +81,8 @@ enum What {
     Security(security::Options),
     /// Snapshot transfers between Java and Quorate nodes, in both directions.
     Snapshots(snapshots::Options),
+    /// A reassignment target in a log and a snapshot for Java, and its end under a Java leader.
+    Target(target::Options),
     /// Voter changes of each implementation under a leader of the other.
     Voters(voters::Options),
     /// Mutated frames against a quorum of Quorate nodes.
@@ -101,6 +105,7 @@ impl Options {
             What::Lead(_) => "interop lead".to_owned(),
             What::Security(_) => "interop security".to_owned(),
             What::Snapshots(_) => "interop snapshots".to_owned(),
+            What::Target(_) => "interop target".to_owned(),
             What::Voters(_) => "interop voters".to_owned(),
             What::Mutations(_) => "interop mutations".to_owned(),
             What::SlowLink(_) => "interop slow-link".to_owned(),
@@ -121,6 +126,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         What::Lead(options) => lead::run(options, binary, dir),
         What::Security(options) => security::run(options, binary, dir),
         What::Snapshots(options) => snapshots::run(options, binary, dir),
+        What::Target(options) => target::run(options, binary, dir),
         What::Voters(options) => voters::run(options, binary, dir),
         What::Mutations(options) => mutations::run(options, binary, dir),
         What::SlowLink(options) => slow_link::run(options, binary, dir),

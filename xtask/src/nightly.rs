@@ -51,6 +51,7 @@ const CHECKS: &[&str] = &[
     "interop lead",
     "interop snapshots",
     "interop voters",
+    "interop target",
     "interop mutations",
     "interop slow-link",
     "interop inspect --version 4.0.0",

@@ -2,7 +2,8 @@
 //!
 //! - `grow`: from one voter to three and five, and back to one, by commands and by nodes that join by themselves;
 //! - `join`: the second voter of a quorum, which must not cost it its leader;
-//! - `replace`: three voters for three others, with the leader killed half way, and cancelled half way back;
+//! - `replace`: three voters for three others, with the command and the leader killed half way, and
+//!   cancelled half way back;
 //! - `transfer`: the leadership goes to chosen voters, each time in one epoch.
 //!
 //! No acknowledged record may be missing in the end, and no leader may change but one that is removed, killed or told to.
@@ -15,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
-use quorate_testkit::{End, NodeSpec, Process, ProcessCluster, TIMEOUT, wait_for};
+use quorate_testkit::{End, NodeSpec, Process, ProcessCluster, Signal, TIMEOUT, wait_for};
 
 use self::leaders::Leaders;
 use crate::binary;
@@ -292,15 +293,18 @@ fn replace(round: &Round) -> Result<Figures> {
     let mut cluster = Cluster::start(round, 6, 3, "")?;
     (4..=5).try_for_each(|id| cluster.quorum.start(id))?;
 
-    // The command goes on by itself when the leader that it spoke to is gone. That one cannot have come to the end without 6.
-    let (leader, _) = cluster.leader()?;
+    // The reassignment waits for node 6, so the kills come half way.
     let mut command = reassign(&cluster.quorum, "4,5,6")?;
     cluster.wait_for_voters(&[1, 2, 3, 4, 5])?;
+    command.signal(Signal::KILL)?;
+    command.wait(TIMEOUT)?;
+    let (leader, epoch) = cluster.leader()?;
     cluster.quorum.end(leader, End::Kill)?;
+    cluster.quorum.wait_for_leader(epoch)?;
+    wait_for_target(&mut cluster.quorum, Some(&[4, 5, 6]))?;
     cluster.quorum.start(6)?;
-    let status = command.wait(TIMEOUT)?;
-    ensure!(status.success(), "quorum reassign ended with {status}");
     cluster.wait_for_voters(&[4, 5, 6])?;
+    wait_for_target(&mut cluster.quorum, None)?;
     cluster.quorum.start(leader)?;
 
     // Half way back, and no further: one of them is down, and the leader waits for it.
@@ -311,18 +315,37 @@ fn replace(round: &Round) -> Result<Figures> {
     cluster.wait_for_voters(&half)?;
     cluster.quorum.run_quorum_command(&["reassign", "--target", "1,2,3", "--cancel"])?;
     drop(command);
+    // The next leader must not resume it.
+    let (leader, epoch) = cluster.leader()?;
+    cluster.quorum.end(leader, End::Kill)?;
+    cluster.quorum.wait_for_leader(epoch)?;
+    cluster.quorum.start(leader)?;
     cluster.quorum.start(away)?;
     std::thread::sleep(Duration::from_secs(1));
     let now = cluster.leaders.voters().context("voters")?;
     ensure!(now == half, "the voters were {half:?} when it was cancelled, and are {now:?}");
+    wait_for_target(&mut cluster.quorum, None)?;
     cluster.change(&[4, 5, 6], |quorum| {
         quorum.run_quorum_command(&["reassign", "--target", "4,5,6"]).map(drop)
     })?;
     cluster.finish(&[4, 5, 6])
 }
 
+/// Waits until `quorate quorum describe` shows this target, or none.
+pub(crate) fn wait_for_target(quorum: &mut ProcessCluster, target: Option<&[i32]>) -> Result<()> {
+    wait_for(&format!("the target {target:?}"), TIMEOUT, || {
+        quorum.check()?;
+        let Ok(described) = quorum.run_quorum_command(&["describe", "--json"]) else {
+            return Ok(None);
+        };
+        let json: serde_json::Value = serde_json::from_str(&described)?;
+        let shown = &json["membership"]["reassignment"]["targetVoters"];
+        Ok((*shown == serde_json::json!(target)).then_some(()))
+    })
+}
+
 /// Starts `quorate quorum reassign` in the background.
-fn reassign(quorum: &ProcessCluster, target: &str) -> Result<Process> {
+pub(crate) fn reassign(quorum: &ProcessCluster, target: &str) -> Result<Process> {
     let mut command = quorum.quorum_command(&["reassign", "--target", target]);
     Process::start("quorum reassign", &mut command, &quorum.dir().join("reassign.log"))
 }
