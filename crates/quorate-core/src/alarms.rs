@@ -116,6 +116,8 @@ kinds! {
     NotExamined = "not-examined",
     /// The registration of a node that is not running prevents a feature upgrade.
     StaleRegistration = "stale-registration",
+    /// A node has a log from before the quorum was recovered or restored.
+    RetiredVoter = "retired-voter",
 }
 
 /// Recent incidents, each with its expiry time and message.

@@ -30,6 +30,7 @@ pub mod read;
 pub mod reassignment;
 pub mod repair;
 mod replica;
+pub mod retired;
 mod role;
 mod rpc;
 mod start;

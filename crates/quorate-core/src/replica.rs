@@ -22,6 +22,7 @@ use crate::message::{
 };
 use crate::outbox::{Outbox, Turn};
 use crate::repair::{Loss, Repair};
+use crate::retired::{REJECTION, Retirement};
 use crate::role::{Role, Spoiled, Unattached};
 use crate::voters::{BOOTSTRAP_OFFSET, VoterHistory, VoterSet};
 
@@ -53,6 +54,7 @@ pub struct Replica {
     /// The last snapshot that came in vain.
     pub(crate) spoiled: Option<Spoiled>,
     pub(crate) repair: Option<Repair>,
+    pub(crate) retirement: Retirement,
     pub(crate) outbox: Outbox,
     pub(crate) chance: Chance,
     pub(crate) integrity_fault: Option<IntegrityFault>,
@@ -139,6 +141,7 @@ impl Hash for Replica {
             slice_bytes,
             spoiled,
             repair,
+            retirement,
             outbox,
             chance,
             integrity_fault,
@@ -157,7 +160,7 @@ impl Hash for Replica {
         } = self;
         // The configuration never changes: it is enough to say whose it is.
         (config.node, epoch, voted, role, log, voters, repair).hash(state);
-        (self.awaits_bootstrap(), discovery).hash(state);
+        (self.awaits_bootstrap(), discovery, retirement).hash(state);
         (high_watermark, committed, outbox, chance, integrity_fault).hash(state);
         (persisted, announced_leader, storage_failed, shutdown).hash(state);
         (was_voter, removed_at, finishing, slice_bytes, spoiled).hash(state);
@@ -302,6 +305,7 @@ impl Replica {
             slice_bytes: config.fetch_snapshot_max_bytes,
             spoiled: None,
             repair: loss.map(Repair::new),
+            retirement: Retirement::default(),
             outbox,
             integrity_fault: None,
             incidents: Incidents::default(),
@@ -446,6 +450,9 @@ impl Replica {
                 _ if self.storage_failed => {
                     let response = Response::TopLevel(ErrorCode::BROKER_NOT_AVAILABLE);
                     self.outbox.answer_tool(turn, id, response);
+                }
+                _ if self.crosses_recovery(now, &request) => {
+                    self.outbox.answer_tool(turn, id, Response::TopLevel(REJECTION));
                 }
                 Request::Vote(request) => self.on_vote_request(turn, id, &via, request),
                 Request::BeginQuorumEpoch(request) => {
@@ -648,6 +655,7 @@ impl Replica {
     /// Whether a voter may campaign now: not with a disk on which a write has been stuck.
     pub(crate) fn can_campaign(&self, now: Instant) -> bool {
         self.config.campaigns
+            && self.retirement.rejected_by.is_none()
             && !self.is_under_repair()
             && self.takes_part()
             && self.may_stand()

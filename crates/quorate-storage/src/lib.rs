@@ -84,6 +84,7 @@ mod real_fs;
 mod recovery;
 mod removed;
 pub mod repair;
+pub mod reseed;
 mod scan;
 mod scrub;
 mod segment;

@@ -87,6 +87,8 @@ pub struct CrashReport {
 struct Disk {
     inodes: Vec<Inode>,
     dirs: BTreeMap<PathBuf, Dir>,
+    /// The previous path of each renamed directory, which a crash can bring back.
+    renamed: BTreeMap<PathBuf, PathBuf>,
     locks: BTreeSet<PathBuf>,
     operations: usize,
     /// Numbers the changes over all files and directories.
@@ -171,6 +173,8 @@ impl MemFs {
         let mut left = Disk { inodes, changes: disk.changes, ..Disk::default() };
         // Parents come before their children.
         for (n, (path, dir)) in disk.dirs.iter().enumerate() {
+            let path =
+                disk.renamed.get(path).filter(|_| left.entry(path).is_none()).unwrap_or(path);
             if path.parent().is_none_or(|parent| parent == Path::new(""))
                 || left.entry(path) == Some(Entry::Dir)
             {
@@ -190,7 +194,8 @@ impl MemFs {
     pub fn kill(&self) -> MemFs {
         let disk = self.lock_disk();
         let (inodes, dirs, changes) = (disk.inodes.clone(), disk.dirs.clone(), disk.changes);
-        MemFs { disk: Arc::new(Mutex::new(Disk { inodes, dirs, changes, ..Disk::default() })) }
+        let left = Disk { inodes, dirs, changes, renamed: disk.renamed.clone(), ..Disk::default() };
+        MemFs { disk: Arc::new(Mutex::new(left)) }
     }
 
     /// Reports the effect on unsynced changes of the crash that produced this disk.
@@ -317,12 +322,18 @@ impl FileSystem for MemFs {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut disk = self.lock_disk();
         let failed = disk.begin(OperationKind::Rename, to);
+        let (old, new) = (from, to);
         let ((dir, from), (to_dir, to)) = (split(from), split(to));
         if dir != to_dir {
             return Err(ErrorKind::CrossesDevices.into());
         }
         let entry = disk.dir(&dir)?.current.get(&from).copied().ok_or(ErrorKind::NotFound)?;
         disk.change_dir(&dir, DirChange::Rename { from, to, entry })?;
+        // Subdirectories of a renamed directory are not modelled.
+        if let Some(moved) = disk.dirs.remove(old) {
+            disk.dirs.insert(new.to_owned(), moved);
+            disk.renamed.insert(new.to_owned(), old.to_owned());
+        }
         failed
     }
 

@@ -208,7 +208,7 @@ pub(crate) fn last_epoch(
 
 pub(crate) const LOCK_FILE: &str = ".lock";
 
-fn lock<F: FileSystem>(fs: &F, dir: &Path) -> Result<F::Lock, StorageError> {
+pub(crate) fn lock<F: FileSystem>(fs: &F, dir: &Path) -> Result<F::Lock, StorageError> {
     let path = dir.join(LOCK_FILE);
     let lock = fs.lock(&path).map_err(StorageError::io("lock", &path))?;
     lock.ok_or(StorageError::Locked { path })

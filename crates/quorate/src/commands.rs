@@ -12,5 +12,6 @@ pub(crate) mod log;
 pub(crate) mod metadata;
 pub(crate) mod migrate;
 pub(crate) mod quorum;
+pub(crate) mod recover;
 pub(crate) mod run;
 pub(crate) mod snapshot;

@@ -9,6 +9,7 @@ mod counts;
 mod directories;
 mod failure;
 mod kerberos;
+mod recovery;
 mod replay;
 mod secrets;
 mod terminal;
@@ -71,6 +72,10 @@ enum Command {
     Migrate(migrate::Command),
     /// Prints a random UUID to use as a cluster id or a directory id.
     RandomUuid,
+    /// Rebuilds a quorum whose majority is lost for good, from the surviving directories.
+    Recover(commands::recover::Args),
+    /// Plans a new quorum from a backup.
+    Restore(commands::recover::RestoreArgs),
     /// Runs a Kafka controller until SIGTERM, SIGINT or SIGHUP.
     Run(run::Args),
     /// Describes a running quorum and changes its voters.
@@ -113,6 +118,8 @@ fn main() -> ExitCode {
         Command::RandomUuid => {
             uuid::random().map_err(Failure::from).and_then(|id| say(out, &id.to_string()))
         }
+        Command::Recover(args) => commands::recover::run(args, out),
+        Command::Restore(args) => commands::recover::restore(args, out),
         Command::Quorum(command) => quorum::run(command, out),
         Command::Snapshot(command) => snapshot::run(command, out),
         Command::Generate(command) => commands::generate::run(command, out),

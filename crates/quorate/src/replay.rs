@@ -20,7 +20,7 @@ use crate::secrets;
 
 /// The state after a snapshot and the batches that follow it.
 pub(crate) struct Replay {
-    image: MetadataImage,
+    pub(crate) image: MetadataImage,
     /// The end of the last batch.
     pub(crate) end: OffsetAndEpoch,
     pub(crate) quorum: Quorum,
@@ -65,7 +65,7 @@ impl Quorum {
 }
 
 impl Replay {
-    fn new() -> Replay {
+    pub(crate) fn new() -> Replay {
         Replay { image: MetadataImage::default(), end: BOOTSTRAP, quorum: Quorum::default() }
     }
 
@@ -85,7 +85,7 @@ impl Replay {
     }
 
     /// Applies the next batch of the log. Batches that the snapshot covers are skipped.
-    fn apply(&mut self, batch: &Batch) -> Result<(), Failure> {
+    pub(crate) fn apply(&mut self, batch: &Batch) -> Result<(), Failure> {
         let end = OffsetAndEpoch::new(Offset(batch.end_offset()), Epoch(batch.leader_epoch()));
         if end.offset <= self.end.offset {
             return Ok(());
@@ -102,7 +102,7 @@ impl Replay {
     }
 
     /// Discards a transaction that is still open, as a new leader would.
-    fn finish(mut self) -> Result<Replay, Failure> {
+    pub(crate) fn finish(mut self) -> Result<Replay, Failure> {
         if self.image.transaction_start().is_some() {
             let abort = MetadataRecord::AbortTransaction(Default::default());
             let abort = abort.encode(0).map_err(failure)?;

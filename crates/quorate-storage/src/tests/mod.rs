@@ -9,6 +9,7 @@ mod ownership;
 mod power_cut;
 mod reading;
 mod repair;
+mod reseed;
 mod room;
 mod running;
 mod small_files;

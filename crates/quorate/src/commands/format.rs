@@ -4,9 +4,9 @@
 //! where formatting was cut off can be formatted again.
 
 mod bootstrap;
-mod checkpoint;
+pub(crate) mod checkpoint;
 mod scram;
-pub(super) mod voters;
+pub(crate) mod voters;
 
 use std::io::Write;
 use std::path::Path;
@@ -298,7 +298,7 @@ fn write_directory(plan: &Plan<'_>, dir: &Path, id: DirectoryId) -> Result<(), F
 }
 
 /// Creates a directory and its parents, each durable in the one above.
-fn create_dirs(dir: &Path) -> Result<(), Failure> {
+pub(crate) fn create_dirs(dir: &Path) -> Result<(), Failure> {
     if dir.is_dir() {
         return Ok(());
     }

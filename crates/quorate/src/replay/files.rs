@@ -80,7 +80,7 @@ fn read(dir: &Path) -> Result<Replay, Failure> {
     replay.finish()
 }
 
-fn load(replay: &mut Replay, path: &Path, meter: &mut Meter) -> Result<(), Failure> {
+pub(crate) fn load(replay: &mut Replay, path: &Path, meter: &mut Meter) -> Result<(), Failure> {
     let missing = || {
         failure(format!("{} is not a snapshot file", path.display()))
             .next("`quorate snapshot list DIR` shows the snapshots of a directory")

@@ -133,7 +133,7 @@ fn encode(plan: &Plan<'_>, data: Data, now_ms: i64) -> Result<Vec<Bytes>, Encode
     Ok(batches)
 }
 
-fn voters_record(set: &VoterSet) -> VotersRecord {
+pub(crate) fn voters_record(set: &VoterSet) -> VotersRecord {
     let voters = set.iter().map(|(id, voter)| VotersRecordVoter {
         voter_id: id.0,
         voter_directory_id: voter.directory.map_or(Uuid::ZERO, |id| Uuid(*id.as_bytes())),

@@ -1,0 +1,181 @@
+//! Keeps the nodes from before a recovery apart from the recovered quorum.
+//!
+//! `quorate recover` advances the offset by more than any log can grow. The gap identifies an
+//! older log without any stored list, so the knowledge survives restarts, snapshots, Java leaders
+//! and voter changes. ADR 19 has the reasons.
+//!
+//! The rejection is a top-level error. It carries no epoch, so the retired voters do not learn one
+//! with which they could outbid the new leader.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+
+use crate::alarms::AlarmKind;
+use crate::ids::{Epoch, Instant, NodeId, Offset, ReplicaKey};
+use crate::message::{ErrorCode, Received, Request, Response, Unreachable};
+use crate::replica::Replica;
+
+/// The least amount by which a recovery advances the log end offset.
+pub const RECOVERY_OFFSET_MARGIN: i64 = 1 << 48;
+
+/// The least amount by which a recovery advances the epoch.
+pub const RECOVERY_EPOCH_MARGIN: i32 = 1_000_000;
+
+/// The top-level error for a node from before a recovery.
+pub(crate) const REJECTION: ErrorCode = ErrorCode::INVALID_VOTER_KEY;
+
+/// What a replica has learned since it started.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Retirement {
+    /// The node of a recovered quorum that has rejected this replica. The replica does not
+    /// campaign until that node responds normally, or a leader serves it.
+    pub(crate) rejected_by: Option<NodeId>,
+    /// Voters at whose address another directory responds. A retired Java voter adopts the epoch
+    /// of any request, and can later report a higher one.
+    displaced: BTreeSet<NodeId>,
+}
+
+/// The retired voters may have gone on for half of the margin. An empty log has no history.
+fn is_offset_gap(old: Offset, new: Offset) -> bool {
+    old > Offset::ZERO && new.0.saturating_sub(old.0) >= RECOVERY_OFFSET_MARGIN / 2
+}
+
+fn is_epoch_gap(old: Epoch, new: Epoch) -> bool {
+    new.0.saturating_sub(old.0) >= RECOVERY_EPOCH_MARGIN / 2
+}
+
+impl Replica {
+    fn is_recovered(&self) -> bool {
+        self.log.end().0 >= RECOVERY_OFFSET_MARGIN
+    }
+
+    /// Whether a request comes from the other side of a recovery. If so, raises an alarm.
+    #[inline]
+    pub(crate) fn crosses_recovery(&mut self, now: Instant, request: &Request) -> bool {
+        if self.is_from_recovered_quorum(request) {
+            self.raise_own_retirement(now);
+            return true;
+        }
+        self.is_recovered() && self.audit_sender(now, request)
+    }
+
+    fn audit_sender(&mut self, now: Instant, request: &Request) -> bool {
+        let is_old_log = |end| is_offset_gap(end, self.log.end());
+        let is_old_epoch = |epoch| is_epoch_gap(epoch, self.log.last_epoch());
+        let (sender, is_retired) = match request {
+            Request::Vote(vote) => (vote.replica, is_old_log(vote.log_end.offset)),
+            Request::Fetch(fetch) => (fetch.replica, is_old_log(fetch.offset)),
+            Request::FetchSnapshot(fetch) => (fetch.replica, is_old_log(fetch.snapshot.offset)),
+            Request::UpdateVoter(update) => (update.voter, is_old_epoch(update.epoch)),
+            Request::BeginQuorumEpoch(begin) => (
+                ReplicaKey::new(begin.leader, None),
+                is_old_epoch(begin.epoch) || self.is_foreign(begin.voter),
+            ),
+            Request::EndQuorumEpoch(end) => {
+                let successors = &end.preferred_candidates;
+                let are_foreign = !successors.is_empty()
+                    && successors.iter().all(|key| self.is_foreign(Some(*key)));
+                (ReplicaKey::new(end.leader, None), is_old_epoch(end.epoch) || are_foreign)
+            }
+            _ => return false,
+        };
+        if is_retired {
+            let message = format!(
+                "node {} rejects node {sender}, whose metadata log is from before the quorum was \
+                 recovered. Stop that node. Wipe it if it is a retired voter; if it is a broker, \
+                 run `quorate recover install` on it",
+                self.config.node
+            );
+            self.raise(now, AlarmKind::RetiredVoter, sender.id, message);
+        } else if self.voters.voters().contains(&sender) {
+            self.retirement.displaced.remove(&sender.id);
+        }
+        is_retired
+    }
+
+    /// Whether a peer takes `key` for a voter, although this voter has another directory, or no
+    /// entry, for it.
+    fn is_foreign(&self, key: Option<ReplicaKey>) -> bool {
+        let is_dynamic = self.voters.kraft_version_offset().is_some_and(|at| at < self.committed);
+        is_dynamic && self.is_voter() && key.is_some_and(|key| !self.voters.voters().contains(&key))
+    }
+
+    /// Whether the recovered quorum has reached this replica at the address of a new voter.
+    fn is_from_recovered_quorum(&self, request: &Request) -> bool {
+        let (epoch, is_foreign) = match request {
+            Request::Vote(vote) => (vote.epoch, is_offset_gap(self.log.end(), vote.log_end.offset)),
+            Request::BeginQuorumEpoch(begin) => {
+                let has_history = self.log.end() > Offset::ZERO;
+                (begin.epoch, has_history && self.is_foreign(begin.voter))
+            }
+            _ => return false,
+        };
+        is_foreign && is_epoch_gap(self.log.last_epoch(), epoch)
+    }
+
+    /// Replaces the response of a possibly retired voter with an error, so that neither its epoch
+    /// nor its leader is adopted.
+    #[inline]
+    pub(crate) fn screen_response(
+        &mut self,
+        now: Instant,
+        from: NodeId,
+        response: Result<Response<Received>, Unreachable>,
+    ) -> Result<Response<Received>, Unreachable> {
+        let rejection = Unreachable::TopLevel(REJECTION);
+        let error = match &response {
+            Ok(Response::Vote(response)) => Some(response.error),
+            Ok(Response::BeginQuorumEpoch(response)) => Some(response.error),
+            Ok(Response::TopLevel(REJECTION)) | Err(Unreachable::TopLevel(REJECTION)) => {
+                self.on_rejected(now, from);
+                return response;
+            }
+            Ok(_) => None,
+            Err(_) => return response,
+        };
+        if !self.is_recovered() {
+            let is_served =
+                matches!(&response, Ok(Response::Fetch(fetch)) if fetch.error == ErrorCode::NONE);
+            self.retirement.rejected_by.take_if(|by| *by == from || is_served);
+            return response;
+        }
+        let (voters, displaced) = (self.voters.voters(), &mut self.retirement.displaced);
+        displaced.retain(|id| voters.find(*id).is_some());
+        match error {
+            Some(ErrorCode::NONE) => _ = displaced.remove(&from),
+            Some(ErrorCode::INVALID_VOTER_KEY) if voters.find(from).is_some() => {
+                displaced.insert(from);
+                return Err(rejection);
+            }
+            _ => {}
+        }
+        // Following a leader overrides the suspicion, because its announcement was verified.
+        let is_displaced = displaced.contains(&from) && self.leader() != Some(from);
+        if is_displaced { Err(rejection) } else { response }
+    }
+
+    /// Either side of a recovery rejects the other. The older one has the lower offsets.
+    fn on_rejected(&mut self, now: Instant, from: NodeId) {
+        if self.is_recovered() {
+            let message = format!(
+                "node {} and the node at the address of voter {from} are from different sides of \
+                 a recovery. Stop and wipe the one with the lower log end offset",
+                self.config.node
+            );
+            let node = if from.is_replica() { from } else { self.config.node };
+            self.raise(now, AlarmKind::RetiredVoter, node, message);
+        } else if self.log.end() > Offset::ZERO {
+            self.retirement.rejected_by = Some(from);
+            self.raise_own_retirement(now);
+        }
+    }
+
+    fn raise_own_retirement(&mut self, now: Instant) {
+        let me = self.config.node;
+        let message = format!(
+            "node {me} is retired: its quorum has been replaced with `quorate recover` or `quorate \
+             restore`. Stop this node and wipe its metadata log directory"
+        );
+        self.raise(now, AlarmKind::RetiredVoter, me, message);
+    }
+}

@@ -1,0 +1,213 @@
+//! The text and JSON output of `quorate recover` and `quorate restore`.
+
+use std::io::Write;
+use std::path::Path;
+
+use quorate_server::Config;
+use quorate_storage::reseed;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::clock;
+use crate::failure::Failure;
+use crate::recovery::file::Manifest;
+use crate::recovery::install::Action;
+use crate::recovery::inventory::Inventory;
+use crate::recovery::plan::{Margins, Plan};
+use crate::recovery::sources::{Comparison, State};
+use crate::terminal::{say, say_lines};
+use crate::units::count;
+
+/// The text shows this many items of a list.
+const MAX_ITEMS: usize = 20;
+
+/// Where the metadata comes from.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Origin {
+    Comparison(Comparison),
+    BackupCreatedMs(i64),
+}
+
+pub(super) struct Report<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) origin: Origin,
+    pub(super) margins: Margins,
+    /// The file, if it was written.
+    pub(super) output: Option<&'a Path>,
+}
+
+impl Report<'_> {
+    pub(super) fn print(&self, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
+        let Plan { file, base, risks, changes, topics, partitions } = self.plan;
+        if !is_json {
+            return self.lines().iter().try_for_each(|line| say(out, line));
+        }
+        let listed = risks.0.iter().map(|(kind, items)| {
+            json!({"kind": kind, "consequence": kind.consequence(), "items": items})
+        });
+        let report = json!({
+            "origin": self.origin,
+            "base": base,
+            "plan": file.manifest,
+            "topics": topics,
+            "partitions": partitions,
+            "margins": self.margins,
+            "changes": changes,
+            "risks": listed.collect::<Vec<_>>(),
+            "accept": risks.names(),
+            "output": self.output.map(Path::to_string_lossy),
+        });
+        say_lines(out, &to_json(&report)?)
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let Plan { file, base, risks, changes, topics, partitions } = self.plan;
+        let (manifest, margins) = (&file.manifest, self.margins);
+        let mut lines = match &self.origin {
+            Origin::Comparison(comparison) => compared(comparison, base.offset),
+            Origin::BackupCreatedMs(time) => vec![
+                format!("This backup is from {}. For topics changed since:", clock::utc(*time)),
+                "  Created topics and partitions are not served, unless --broker-data has them."
+                    .into(),
+                "  Moved leaders and replicas lose messages, unless --broker-data has them.".into(),
+                "  Deleted topics return, empty.".into(),
+                "  Old configs return. A shorter retention then deletes messages.".into(),
+            ],
+        };
+        let (topics, partitions) =
+            (count(*topics as u64, "topic"), count(*partitions as u64, "partition"));
+        lines.extend([
+            String::new(),
+            format!("Cluster {}: {topics}, {partitions}, as of {base}.", manifest.cluster_id),
+            format!(
+                "The new quorum starts at {}, with kraft.version {}.",
+                manifest.start, manifest.kraft_version
+            ),
+        ]);
+        for voter in &manifest.voters {
+            // A dry run's directory ids are never used.
+            let directory = self.output.map(|_| format!(", directory id {}", voter.directory_id));
+            let directory = directory.unwrap_or_default();
+            lines.push(format!("  voter {} at {}{directory}", voter.id, voter.address));
+        }
+        lines.push(format!(
+            "Margins: offset {}, epoch {}, leader and partition epochs {}, producer ids {}.",
+            margins.offset, margins.epoch, margins.partition_epochs, margins.producer_ids
+        ));
+        if !changes.is_empty() {
+            lines.extend([String::new(), "Changes that protect messages:".to_owned()]);
+            lines.extend(items(changes));
+        }
+        for (kind, affected) in &risks.0 {
+            lines.extend([String::new(), format!("Risk {}: {}", kind.name(), kind.consequence())]);
+            lines.extend(items(affected));
+        }
+        lines.push(String::new());
+        if risks.0.is_empty() {
+            lines.push("No committed metadata is lost, if the sources are current.".to_owned());
+        }
+        let accept = if risks.0.is_empty() { "" } else { " --accept " };
+        lines.push(match self.output.map(Path::display) {
+            Some(path) => format!(
+                "Wrote {path}. On every controller and broker, run `quorate recover install --plan \
+                 {path} --config FILE --execute`."
+            ),
+            None => format!(
+                "Nothing was written. To write the plan, use --output FILE{accept}{}",
+                risks.names()
+            ),
+        });
+        lines
+    }
+}
+
+fn compared(comparison: &Comparison, end: i64) -> Vec<String> {
+    let mut lines = vec!["Sources:".to_owned()];
+    for source in &comparison.sources {
+        let role = if source.is_voter { "voter" } else { "observer" };
+        let state = match source.state {
+            State::Chosen => "chosen",
+            State::Continues => "supplies the records after its damage",
+            State::Equal => "equal",
+            State::Behind => "behind",
+            State::Diverged => "diverged; its last records were never committed",
+        };
+        let (path, id, end) = (&source.path, source.node_id, source.end);
+        lines.push(format!("  {path}: {role} {id}, {end}: {state}"));
+        lines.extend(source.damage.iter().map(|damage| format!("    damage: {damage}")));
+    }
+    let committed = comparison.committed_offset;
+    if committed < end {
+        lines.push(format!(
+            "The records from offset {committed} on may be uncommitted. They are kept."
+        ));
+    }
+    if let Some(offset) = comparison.aborted_transaction {
+        lines.push(format!("The unfinished metadata transaction at offset {offset} is discarded."));
+    }
+    lines
+}
+
+fn items(all: &[String]) -> impl Iterator<Item = String> {
+    let rest = all.len().checked_sub(MAX_ITEMS).filter(|rest| *rest > 0);
+    let shown = all.iter().take(MAX_ITEMS).map(|item| format!("  {item}"));
+    shown.chain(rest.map(|rest| format!("  and {rest} more, which --json lists")))
+}
+
+pub(super) fn inventory(
+    inventory: &Inventory,
+    output: &Path,
+    is_json: bool,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let replicas: usize = inventory.directories.iter().map(|dir| dir.replicas.len()).sum();
+    let output = output.to_string_lossy();
+    match is_json {
+        true => say_lines(out, &to_json(&json!({"output": output, "replicas": replicas}))?),
+        false => say(out, &format!("Wrote {output}: {}.", count(replicas as u64, "replica"))),
+    }
+}
+
+pub(super) fn install(
+    manifest: &Manifest,
+    config: &Config,
+    action: Action,
+    is_executed: bool,
+    is_json: bool,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let (node, dir) = (config.node.0, config.metadata_dir.to_string_lossy());
+    let old_log = Some(reseed::old_log_path(&config.metadata_dir, &manifest.id));
+    let old_log = old_log.filter(|path| path.exists()).map(|path| path.display().to_string());
+    if is_json {
+        let report = json!({
+            "planId": manifest.id,
+            "nodeId": node,
+            "directory": dir,
+            "action": action,
+            "executed": is_executed,
+            "oldLog": old_log,
+        });
+        return say_lines(out, &to_json(&report)?);
+    }
+    let what = match (action, is_executed) {
+        (Action::Nothing, _) => "already has the plan",
+        (Action::InstallSnapshot, true) => "has the new snapshot and directory id",
+        (Action::InstallSnapshot, false) => "would get the new snapshot and directory id",
+        (Action::MoveLogAside, true) => "will fetch the new metadata when it starts",
+        (Action::MoveLogAside, false) => "would have its metadata log moved aside",
+    };
+    say(out, &format!("Plan {}: node {node} in {dir} {what}.", manifest.id))?;
+    if let Some(path) = old_log {
+        say(out, &format!("The old log is kept in {path}."))?;
+    }
+    match is_executed || action == Action::Nothing {
+        true => Ok(()),
+        false => say(out, "This was a dry run. Add --execute to change the directory."),
+    }
+}
+
+pub(super) fn to_json(value: &impl Serialize) -> Result<String, Failure> {
+    serde_json::to_string_pretty(value).map_err(|error| Failure::new(error.to_string()))
+}

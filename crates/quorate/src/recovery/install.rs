@@ -1,0 +1,132 @@
+//! Applies a plan to the metadata log directory of one controller or broker.
+
+use std::collections::BTreeSet;
+
+use quorate_core::message::KRaftVersion;
+use quorate_core::retired::RECOVERY_OFFSET_MARGIN;
+use quorate_core::{DirectoryId, Endpoint};
+use quorate_server::{Config, split_host_port};
+use quorate_storage::meta_properties::{self, MetaProperties};
+use quorate_storage::reseed::{self, Seed};
+use quorate_storage::{LOG_DIR, RealFs};
+use serde::Serialize;
+
+use super::file::{Manifest, NewVoter, PlanFile};
+use super::sources::Source;
+use super::{failure, probe, unusable};
+use crate::commands::format::create_dirs;
+use crate::failure::{Exit, Failure};
+use crate::{clock, directories};
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Action {
+    /// A new voter gets the snapshot and its directory id.
+    InstallSnapshot,
+    /// Any other node fetches the snapshot when it starts.
+    MoveLogAside,
+    Nothing,
+}
+
+/// Checks everything, and changes the directory only if `execute` is set.
+pub(crate) fn run(plan: &PlanFile, config: &Config, execute: bool) -> Result<Action, Failure> {
+    let (manifest, dir) = (&plan.manifest, &config.metadata_dir);
+    let found = directories::survey(&config.directories);
+    directories::check_identity(&found, &manifest.cluster_id, config.node)
+        .map_err(|failure| failure.exit(Exit::Directory))?;
+    config.check_log_location(&RealFs)?;
+    let current = meta_properties::read(&RealFs, dir).map_err(unusable)?;
+    let voter = manifest.voters.iter().find(|voter| voter.id == config.node.0);
+    let wanted = voter.map(|voter| identity(manifest, voter, config)).transpose()?;
+    if wanted.is_some() && wanted == current {
+        return Ok(Action::Nothing);
+    }
+    for (dir, _) in &found {
+        reseed::check_unlocked(&RealFs, dir).map_err(unusable)?;
+    }
+    if current.is_some() && dir.join(LOG_DIR).exists() {
+        let end = Source::read(dir)?.end;
+        if wanted.is_none() && end.offset >= manifest.start.offset {
+            return Ok(Action::Nothing);
+        }
+        check_not_newer(manifest, config, end)?;
+    }
+    let Some(wanted) = wanted else {
+        if config.controller {
+            return Err(failure(format!("controller {} is not a voter of this plan", config.node))
+                .next("it is retired: wipe it, and add it later with `quorate quorum add`"));
+        }
+        if current.is_none() {
+            return Err(failure(format!("{} has no meta.properties", dir.display()))
+                .next("check --config; a newly formatted broker needs no plan")
+                .exit(Exit::Directory));
+        }
+        if execute {
+            reseed::move_log_aside(&RealFs, dir, &manifest.id).map_err(unusable)?;
+        }
+        return Ok(Action::MoveLogAside);
+    };
+    // This directory id may have voted since, on a disk that was lost again.
+    let addresses = manifest.voters.iter().filter_map(|voter| split_host_port(&voter.address));
+    let mut endpoints = config.quorum_endpoints();
+    endpoints.extend(addresses.map(|(host, port)| Endpoint::new(host, port)));
+    let step = "stop the old quorum; if the new one is running, add this node as a replaced disk";
+    probe::check_no_leader(endpoints, config.connector()?, step)?;
+    if execute {
+        create_dirs(dir)?;
+        let version = KRaftVersion(manifest.kraft_version);
+        let seed = Seed::new(wanted, manifest.start.into(), plan.snapshot.clone(), version);
+        reseed::install(&RealFs, dir, &manifest.id, &seed, clock::now_ms())
+            .map_err(|error| unusable(error).next("correct the cause, and repeat this command"))?;
+    }
+    Ok(Action::InstallSnapshot)
+}
+
+/// The new meta.properties of a voter whose configuration fits the plan.
+fn identity(
+    manifest: &Manifest,
+    voter: &NewVoter,
+    config: &Config,
+) -> Result<MetaProperties, Failure> {
+    let (file, node) = (config.file.display(), config.node);
+    if !config.controller {
+        return Err(failure(format!("node {node} is a voter of this plan, but not a controller"))
+            .next(format!("check process.roles in {file}, or make a plan with other --voters")));
+    }
+    let (ours, planned) = (config.default_listener(), &manifest.listener);
+    if manifest.kraft_version > 0 && ours.as_str() != planned {
+        return Err(failure(format!("{file} uses the listener {ours}, but the plan {planned}"))
+            .next(format!("make a plan with --listener {ours}")));
+    }
+    let configured: BTreeSet<i32> = config.static_voters.iter().map(|(id, _)| id.0).collect();
+    if manifest.kraft_version == 0 && configured != manifest.voters.iter().map(|it| it.id).collect()
+    {
+        let list = manifest.voters.iter().map(|it| format!("{}@{}", it.id, it.address));
+        let list = list.collect::<Vec<_>>().join(",");
+        return Err(failure(format!("the quorum is static, and {file} lacks the planned voters"))
+            .next(format!("set controller.quorum.voters={list} on all controllers and brokers")));
+    }
+    let directory = meta_properties::parse_uuid(&voter.directory_id);
+    let directory = directory.and_then(DirectoryId::from_bytes);
+    let directory = directory.ok_or_else(|| failure("the plan has an invalid directory id"))?;
+    Ok(MetaProperties { cluster: manifest.cluster_id.clone(), node, directory: Some(directory) })
+}
+
+/// Refuses to move aside metadata that the plan has not considered.
+fn check_not_newer(
+    manifest: &Manifest,
+    config: &Config,
+    end: super::Position,
+) -> Result<(), Failure> {
+    // A restore goes back on purpose, but must not reuse the offsets of an earlier recovery.
+    let is_newer = match manifest.newest_log {
+        Some(newest) => end > newest,
+        None => manifest.start.offset.saturating_sub(end.offset) < RECOVERY_OFFSET_MARGIN / 2,
+    };
+    if !is_newer {
+        return Ok(());
+    }
+    let dir = config.metadata_dir.display();
+    Err(failure(format!("{dir} has metadata up to {end}, which is newer than the plan's sources"))
+        .next("make a new plan that includes this directory, with --source or --broker-data"))
+}

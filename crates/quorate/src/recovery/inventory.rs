@@ -1,0 +1,235 @@
+//! Lists the replicas in a stopped broker's data directories. The list is small enough to copy to
+//! the host that plans the recovery.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read as _};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use quorate_storage::{
+    BatchFile, FileSystem as _, LOG_DIR, RealFs, StorageError, meta_properties, reseed,
+};
+use quorate_wire::Uuid;
+use serde::{Deserialize, Serialize};
+
+use super::sources::{Source, segment_base};
+use super::{Position, failure, unusable};
+use crate::failure::{Exit, Failure};
+
+const VERSION: u32 = 1;
+const MAX_TEXT_BYTES: u64 = 64 << 20;
+
+/// The contents of an inventory file.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Inventory {
+    inventory_version: u32,
+    pub(crate) directories: Vec<Directory>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Directory {
+    pub(crate) path: String,
+    pub(crate) cluster_id: String,
+    pub(crate) node_id: i32,
+    pub(crate) directory_id: Option<String>,
+    /// The end of the metadata log, if this directory has one.
+    pub(crate) metadata_end: Option<Position>,
+    pub(crate) replicas: Vec<Replica>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Replica {
+    pub(crate) topic: String,
+    pub(crate) topic_id: String,
+    pub(crate) partition: i32,
+    pub(crate) end_offset: i64,
+    /// Each leader epoch with its first offset, in ascending order.
+    pub(crate) epochs: Vec<(i32, i64)>,
+    /// The time of the last write to the log, in milliseconds since 1970.
+    pub(crate) modified_ms: i64,
+}
+
+impl Replica {
+    /// Orders the replicas of a partition. The greatest has every committed message: it has led or
+    /// followed the latest epoch, and has the longest log of that epoch.
+    pub(super) fn rank(&self) -> (i32, i64) {
+        // Kafka drops the epochs beyond the log end when it recovers a log.
+        let kept = self.epochs.iter().filter(|(_, start)| *start <= self.end_offset);
+        (kept.map(|(epoch, _)| *epoch).max().unwrap_or(-1), self.end_offset)
+    }
+
+    /// The offset to which this replica truncates when it follows `leader`, if it does.
+    pub(super) fn truncation(&self, leader: &Replica) -> Option<i64> {
+        let (last, _) = self.epochs.iter().rfind(|(_, start)| *start < self.end_offset)?;
+        let common =
+            leader.epochs.iter().rfind(|(epoch, _)| epoch <= last).map_or(*last, |it| it.0);
+        let end = self.end_of_epoch(common).min(leader.end_of_epoch(common));
+        (end < self.end_offset).then_some(end)
+    }
+
+    fn end_of_epoch(&self, epoch: i32) -> i64 {
+        let next = self.epochs.iter().find(|(later, _)| *later > epoch);
+        next.map_or(self.end_offset, |(_, start)| self.end_offset.min(*start))
+    }
+}
+
+impl Inventory {
+    /// Reads data directories and inventory files. `progress` receives a line every second.
+    pub(crate) fn read(paths: &[PathBuf], progress: fn(&str)) -> Result<Inventory, Failure> {
+        let mut directories = Vec::new();
+        for path in paths {
+            match path.is_file() {
+                true => directories.extend(read_file(path)?),
+                false => directories.push(read_directory(path, progress)?),
+            }
+        }
+        let mut seen = BTreeSet::new();
+        for dir in &directories {
+            if !seen.insert((dir.node_id, dir.directory_id.as_ref().unwrap_or(&dir.path))) {
+                let (path, node) = (&dir.path, dir.node_id);
+                return Err(failure(format!(
+                    "the directory {path} of broker {node} is given twice"
+                ))
+                .next("give each data directory once, or its latest inventory"));
+            }
+        }
+        Ok(Inventory { inventory_version: VERSION, directories })
+    }
+}
+
+fn read_file(path: &Path) -> Result<Vec<Directory>, Failure> {
+    let invalid = |reason: String| {
+        failure(format!("{} is not a valid inventory: {reason}", path.display()))
+            .next("create it with `quorate recover inventory`")
+    };
+    let file = File::open(path).map_err(|error| cannot_read(path, &error))?;
+    let inventory: Inventory =
+        serde_json::from_reader(BufReader::new(file)).map_err(|it| invalid(it.to_string()))?;
+    if inventory.inventory_version != VERSION {
+        return Err(invalid(format!("version {} is not supported", inventory.inventory_version)));
+    }
+    for dir in &inventory.directories {
+        let is_invalid = |it: &&Replica| {
+            let has_id = it.topic_id.parse::<Uuid>().is_ok();
+            !has_id || !is_topic(&it.topic) || it.partition < 0 || dir.node_id < 0
+        };
+        if let Some(Replica { topic, partition, .. }) = dir.replicas.iter().find(is_invalid) {
+            return Err(invalid(format!("the entry of {topic}-{partition} is malformed")));
+        }
+    }
+    Ok(inventory.directories)
+}
+
+fn read_directory(dir: &Path, progress: fn(&str)) -> Result<Directory, Failure> {
+    let mut names = RealFs.list(dir).map_err(|error| cannot_read(dir, &error))?;
+    names.sort_unstable();
+    let meta = meta_properties::read(&RealFs, dir).map_err(unusable)?.ok_or_else(|| {
+        failure(format!("{} has no meta.properties", dir.display()))
+            .next("use a directory from the broker's log.dirs")
+            .exit(Exit::Directory)
+    })?;
+    reseed::check_unlocked(&RealFs, dir).map_err(unusable)?;
+    let mut directory = Directory {
+        path: dir.display().to_string(),
+        cluster_id: meta.cluster,
+        node_id: meta.node.0,
+        directory_id: meta.directory.map(|id| id.to_string()),
+        ..Directory::default()
+    };
+    let mut reported = Instant::now();
+    for (index, name) in names.iter().enumerate() {
+        if name == LOG_DIR {
+            directory.metadata_end = Some(Source::read(dir)?.end);
+        } else if let Some((topic, partition)) = parse_name(name)
+            && dir.join(name).is_dir()
+        {
+            directory.replicas.extend(read_replica(&dir.join(name), topic, partition)?);
+        }
+        if reported.elapsed().as_secs() > 0 {
+            reported = Instant::now();
+            progress(&format!("{}: read {index} of {} entries", dir.display(), names.len()));
+        }
+    }
+    Ok(directory)
+}
+
+/// Names that end in `-delete`, `-future` or `-stray` are not current replicas.
+fn parse_name(name: &str) -> Option<(&str, i32)> {
+    let (topic, partition) = name.rsplit_once('-')?;
+    is_topic(topic).then_some((topic, partition.parse().ok()?))
+}
+
+fn is_topic(name: &str) -> bool {
+    let is_legal = |c: u8| c.is_ascii_alphanumeric() || b"._-".contains(&c);
+    (1..=249).contains(&name.len()) && name.bytes().all(is_legal) && name != "__cluster_metadata"
+}
+
+/// Returns `None` for a directory that its broker had only begun to create.
+fn read_replica(dir: &Path, topic: &str, partition: i32) -> Result<Option<Replica>, Failure> {
+    let mut replica = Replica { topic: topic.to_owned(), partition, ..Replica::default() };
+    // The batches supply the epochs that a damaged checkpoint lacks.
+    let checkpoint = read_text(&dir.join("leader-epoch-checkpoint"))?;
+    let entries = checkpoint.lines().skip(2).filter_map(|line| line.split_once(' '));
+    let entries = entries.filter_map(|(epoch, at)| Some((epoch.parse().ok()?, at.parse().ok()?)));
+    replica.epochs = entries.collect();
+
+    let names = RealFs.list(dir).map_err(|error| cannot_read(dir, &error))?;
+    let mut segments: Vec<_> =
+        names.iter().filter_map(|it| Some((segment_base(it)?, it))).collect();
+    segments.sort_unstable();
+    while let Some((base, name)) = segments.pop() {
+        replica.end_offset = replica.end_offset.max(base);
+        if read_segment(&dir.join(name), &mut replica)? {
+            break;
+        }
+    }
+
+    let path = dir.join("partition.metadata");
+    let text = read_text(&path)?;
+    let id =
+        text.lines().find_map(|line| line.strip_prefix("topic_id:")?.trim().parse::<Uuid>().ok());
+    match id.filter(|id| *id != Uuid::ZERO) {
+        Some(id) => Ok(Some(Replica { topic_id: id.to_string(), ..replica })),
+        None if replica.end_offset == 0 => Ok(None),
+        None => Err(failure(format!("{} has no topic id", path.display()))
+            .next("copy that file from another replica of the partition")
+            .exit(Exit::Directory)),
+    }
+}
+
+/// Reads up to the first invalid batch, where Kafka truncates. Returns whether there was a batch.
+fn read_segment(path: &Path, replica: &mut Replica) -> Result<bool, Failure> {
+    let modified = fs::metadata(path).and_then(|it| it.modified());
+    let modified = modified.map_err(|error| cannot_read(path, &error))?;
+    let since_1970 = modified.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    replica.modified_ms = i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX);
+    let mut file = BatchFile::open(&RealFs, path, 0).map_err(unusable)?;
+    loop {
+        let batch = match file.next_batch() {
+            Ok(Some(batch)) => batch,
+            Ok(None) | Err(StorageError::Corrupt { .. }) => return Ok(file.position() > 0),
+            Err(error) => return Err(unusable(error)),
+        };
+        replica.end_offset = replica.end_offset.max(batch.end().0);
+        if replica.epochs.last().is_none_or(|(last, _)| *last < batch.epoch().0) {
+            replica.epochs.push((batch.epoch().0, batch.base().0));
+        }
+    }
+}
+
+/// A missing file reads as empty.
+fn read_text(path: &Path) -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    match File::open(path).and_then(|file| file.take(MAX_TEXT_BYTES).read_to_end(&mut bytes)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(cannot_read(path, &error)),
+        _ => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+    }
+}
+
+fn cannot_read(path: &Path, error: &io::Error) -> Failure {
+    failure(format!("cannot read {}: {error}", path.display())).exit(Exit::Directory)
+}

@@ -1,0 +1,235 @@
+//! Turns the surviving metadata into the first snapshot of a new quorum.
+
+use bytes::Bytes;
+use quorate_core::retired::{RECOVERY_EPOCH_MARGIN, RECOVERY_OFFSET_MARGIN};
+use quorate_core::voters::VoterSet;
+use quorate_core::{Endpoint, Epoch, ListenerName, NodeId};
+use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE, encode_record};
+use quorate_server::{split_host_port, uuid};
+use quorate_storage::SnapshotContent;
+use quorate_wire::control::{ControlRecord, KRaftVersionRecord};
+use quorate_wire::metadata::{
+    MetadataRecord, ProducerIdsRecord, RegisterBrokerRecord, UnregisterControllerRecord,
+};
+use serde::Serialize;
+
+use super::file::{Manifest, NewVoter, PlanFile};
+use super::inventory::Directory;
+use super::partitions::{Reconciler, config};
+use super::risks::{Kind, Risks};
+use super::{Base, Position, failure};
+use crate::clock;
+use crate::commands::format::{checkpoint::voters_record, voters::voter};
+use crate::failure::Failure;
+use crate::replay::Replay;
+
+const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+
+/// The amounts by which counters advance beyond the highest known values.
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Margins {
+    pub(crate) offset: i64,
+    pub(crate) epoch: i32,
+    /// Applies to leader epochs and to partition epochs.
+    pub(crate) partition_epochs: i32,
+    pub(crate) producer_ids: i64,
+}
+
+impl Margins {
+    pub(crate) fn times(factor: u8) -> Margins {
+        Margins {
+            offset: RECOVERY_OFFSET_MARGIN * i64::from(factor),
+            epoch: RECOVERY_EPOCH_MARGIN * i32::from(factor),
+            partition_epochs: 1_000_000 * i32::from(factor),
+            producer_ids: 1_000_000_000 * i64::from(factor),
+        }
+    }
+}
+
+/// The operator's choices.
+pub(crate) struct Wanted<'a> {
+    pub(crate) voters: &'a [(NodeId, Endpoint)],
+    pub(crate) listener: ListenerName,
+    pub(crate) directories: &'a [Directory],
+    pub(crate) margins: Margins,
+}
+
+pub(crate) struct Plan {
+    pub(crate) file: PlanFile,
+    /// The end of the old log that the plan builds on.
+    pub(crate) base: Position,
+    pub(crate) risks: Risks,
+    /// Changes to the metadata that lose nothing.
+    pub(crate) changes: Vec<String>,
+    pub(crate) topics: usize,
+    pub(crate) partitions: usize,
+}
+
+/// Parses `--voters`.
+pub(crate) fn parse_voters(entries: &[String]) -> Result<Vec<(NodeId, Endpoint)>, Failure> {
+    let mut voters: Vec<(NodeId, Endpoint)> = Vec::new();
+    for entry in entries {
+        let parsed = entry.trim().split_once('@').and_then(|(id, address)| {
+            let id = id.parse().ok().filter(|id| *id >= 0)?;
+            let (host, port) = split_host_port(address)?;
+            (!host.is_empty() && port > 0).then(|| (NodeId(id), Endpoint::new(host, port)))
+        });
+        let (id, endpoint) = parsed.ok_or_else(|| {
+            failure(format!("--voters has {entry}, which is not ID@HOST:PORT"))
+                .next("for example 1@c1:9093,2@c2:9093,3@c3:9093; the directory ids are generated")
+        })?;
+        if voters.iter().any(|other| other.0 == id || other.1 == endpoint) {
+            return Err(failure(format!("--voters repeats the id or the address of {entry}")));
+        }
+        voters.push((id, endpoint));
+    }
+    Ok(voters)
+}
+
+/// The controller listener of the old quorum. `None` if the metadata has none, or several.
+pub(crate) fn listener(replay: &Replay) -> Option<ListenerName> {
+    let recorded = replay.quorum.voters.iter().flat_map(|it| &it.endpoints).map(|it| &it.name);
+    let registered = replay.metadata().controllers().flat_map(|it| &it.end_points);
+    let mut names: Vec<_> = recorded.map(|name| ListenerName::new(name)).collect();
+    if names.is_empty() {
+        names.extend(registered.map(|it| ListenerName::new(&it.name)));
+    }
+    names.dedup();
+    names.pop().filter(|_| names.is_empty())
+}
+
+pub(crate) fn build(base: Base, wanted: &Wanted<'_>) -> Result<Plan, Failure> {
+    let Base { cluster_id, mut replay, mut highest, newest_log, is_complete, mut risks } = base;
+    let (base, margins) = (Position::from(replay.end), wanted.margins);
+    for dir in wanted.directories {
+        let (path, broker) = (&dir.path, dir.node_id);
+        if dir.cluster_id != cluster_id {
+            let other = &dir.cluster_id;
+            return Err(failure(format!(
+                "{path} of broker {broker} belongs to cluster {other}, not to {cluster_id}"
+            )));
+        }
+        if let Some(end) = dir.metadata_end {
+            highest.cover(end);
+            if end > base {
+                risks.add(Kind::NewerMetadata, format!("{path} of broker {broker} has {end}"));
+            }
+        }
+    }
+    let known = wanted.directories.iter().filter_map(|dir| dir.metadata_end);
+    let newest_log = newest_log.map(|end| known.fold(end, Ord::max));
+    let start = start(highest, margins)?;
+
+    let metadata = replay.metadata();
+    let version = metadata.metadata_version().ok_or_else(|| failure("there is no metadata"))?;
+    let mut changes = Vec::new();
+    let mut records = cluster_records(metadata, margins, &mut changes)?;
+    let mut reconciler = Reconciler {
+        metadata,
+        directories: wanted.directories,
+        voters: wanted.voters.iter().map(|(id, _)| id.0).collect(),
+        epoch_margin: margins.partition_epochs,
+        is_complete,
+        risks: &mut risks,
+        changes: &mut changes,
+    };
+    records.extend(reconciler.records()?);
+    let id = start.into();
+    for record in records {
+        let value = encode_record(&record, version).map_err(failure)?;
+        replay.image.apply(id, [(replay.end.offset, &value[..])])?;
+    }
+
+    let (mut voters, mut set) = (Vec::new(), VoterSet::default());
+    for (node, endpoint) in wanted.voters {
+        let directory = uuid::random()?;
+        set = set.with(*node, voter(directory, &wanted.listener, endpoint.clone()));
+        let (directory_id, address) = (directory.to_string(), endpoint.to_string());
+        voters.push(NewVoter { id: node.0, directory_id, address });
+    }
+    let kraft_version = replay.quorum.kraft_version;
+    let mut control = Vec::new();
+    if kraft_version > 0 {
+        let record = KRaftVersionRecord { kraft_version, ..Default::default() };
+        control =
+            vec![ControlRecord::KRaftVersion(record), ControlRecord::Voters(voters_record(&set))];
+    }
+    let now_ms = clock::now_ms();
+    let values = replay.image.snapshot().ok_or_else(|| failure("there is no metadata"))?;
+    let mut snapshot = Vec::new();
+    let content = SnapshotContent { id, last_contained_log_timestamp: now_ms, control };
+    for batch in content.batches(values, || now_ms) {
+        snapshot.extend_from_slice(&batch.map_err(failure)?);
+    }
+    let manifest = Manifest {
+        id: format!("{:016x}", u64::from_be_bytes(uuid::random_bytes()?)),
+        cluster_id,
+        start,
+        newest_log,
+        kraft_version,
+        listener: wanted.listener.to_string(),
+        voters,
+    };
+    let file = PlanFile { manifest, snapshot: Bytes::from(snapshot) };
+    let (topics, partitions) =
+        (replay.metadata().topic_count(), replay.metadata().partition_count());
+    Ok(Plan { file, base, risks, changes, topics, partitions })
+}
+
+/// The id of the new snapshot. A random part keeps two plans from sharing it.
+fn start(highest: Position, margins: Margins) -> Result<Position, Failure> {
+    let random = i64::from(u32::from_be_bytes(uuid::random_bytes()?));
+    let offset = highest.offset.checked_add(margins.offset + random);
+    let offset = offset.filter(|offset| offset.checked_add(RECOVERY_OFFSET_MARGIN).is_some());
+    let epoch = highest.epoch.checked_add(margins.epoch);
+    let epoch = epoch.filter(|epoch| *epoch <= Epoch::MAX.0 - RECOVERY_EPOCH_MARGIN);
+    Ok(Position {
+        offset: offset.ok_or_else(|| overflow(&format!("offset {}", highest.offset)))?,
+        epoch: epoch.ok_or_else(|| overflow(&format!("epoch {}", highest.epoch)))?,
+    })
+}
+
+/// The changes to everything but topics and partitions.
+fn cluster_records(
+    metadata: &Metadata,
+    margins: Margins,
+    changes: &mut Vec<String>,
+) -> Result<Vec<MetadataRecord>, Failure> {
+    let used = metadata.next_producer_id();
+    let next_producer_id = used.checked_add(margins.producer_ids);
+    let next_producer_id =
+        next_producer_id.ok_or_else(|| overflow(&format!("producer id {used}")))?;
+    let producer_ids = ProducerIdsRecord { next_producer_id, ..Default::default() };
+    let mut records = vec![MetadataRecord::ProducerIds(producer_ids)];
+    records.extend(metadata.brokers().map(|broker| {
+        let record = broker.record().clone();
+        let fenced = RegisterBrokerRecord { fenced: true, in_controlled_shutdown: false, ..record };
+        MetadataRecord::RegisterBroker(fenced)
+    }));
+    // The new controllers register themselves. A lost one would block feature upgrades.
+    records.extend(metadata.controllers().map(|controller| {
+        let controller_id = controller.controller_id;
+        let record = UnregisterControllerRecord { controller_id, ..Default::default() };
+        MetadataRecord::UnregisterController(record)
+    }));
+    // Otherwise the first broker to start would lead, whatever its log lacks.
+    for (kind, noun) in [(TOPIC_RESOURCE, "topic"), (BROKER_RESOURCE, "node")] {
+        for resource in metadata.config_resources(kind) {
+            let value = metadata.config(kind, resource, UNCLEAN_ELECTION);
+            if value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+                records.push(config(kind, resource, UNCLEAN_ELECTION, "false"));
+                let name = if resource.is_empty() { "defaults" } else { resource };
+                changes.push(format!(
+                    "{noun} {name}: {UNCLEAN_ELECTION} becomes false; set it again afterwards"
+                ));
+            }
+        }
+    }
+    Ok(records)
+}
+
+pub(super) fn overflow(what: &str) -> Failure {
+    failure(format!("{what} is too high to be advanced by its margin"))
+        .next("lower --margin-factor, or leave out a source whose value is damaged")
+}

@@ -1,0 +1,83 @@
+//! What a recovery can lose. The operator accepts each kind by name.
+
+use std::collections::BTreeMap;
+
+use clap::ValueEnum;
+use serde::Serialize;
+
+use crate::failure::Failure;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Kind {
+    LostMetadata,
+    DamagedLog,
+    NewerMetadata,
+    UncheckedReplicas,
+    RebuiltTopics,
+    EmptyPartitions,
+    StrayReplicas,
+    TruncatedReplicas,
+}
+
+impl Kind {
+    pub(crate) fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    pub(crate) fn consequence(self) -> &'static str {
+        match self {
+            Kind::LostMetadata => {
+                "Later changes to topics, configs, ACLs, quotas, users and features are lost. \
+                 Revoked ACLs and passwords work again."
+            }
+            Kind::DamagedLog => "Damage makes newer records of a source unusable.",
+            Kind::NewerMetadata => {
+                "A broker has newer metadata. Use its log as a --source of `quorate recover`."
+            }
+            Kind::UncheckedReplicas => {
+                "Without --broker-data for a broker, its replicas are not compared. It truncates \
+                 messages that the chosen leader lacks, and stops serving partitions that were \
+                 created or moved to it later."
+            }
+            Kind::RebuiltTopics => {
+                "These topics or partitions exist only on the brokers, and are added from there. \
+                 The configs of a new topic are unknown, so its retention is turned off."
+            }
+            Kind::EmptyPartitions => "No broker has these partitions. They start empty.",
+            Kind::StrayReplicas => {
+                "These replicas belong to another topic of the same name. Their broker renames \
+                 them to *-stray and does not serve them."
+            }
+            Kind::TruncatedReplicas => {
+                "These replicas have messages that the chosen leader lacks, and truncate them. \
+                 Such messages were not acknowledged with acks=all, unless data was already lost."
+            }
+        }
+    }
+}
+
+/// The affected items of each kind.
+#[derive(Debug, Default)]
+pub(crate) struct Risks(pub(crate) BTreeMap<Kind, Vec<String>>);
+
+impl Risks {
+    pub(crate) fn add(&mut self, kind: Kind, item: String) {
+        self.0.entry(kind).or_default().push(item);
+    }
+
+    /// The value of `--accept` that covers all risks.
+    pub(crate) fn names(&self) -> String {
+        self.0.keys().map(|kind| kind.name()).collect::<Vec<_>>().join(",")
+    }
+
+    pub(crate) fn check_accepted(&self, accepted: &[Kind]) -> Result<(), Failure> {
+        let open = self.0.keys().filter(|kind| !accepted.contains(kind));
+        let open: Vec<String> = open.map(|kind| kind.name()).collect();
+        if open.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(format!("these risks are not accepted: {}", open.join(", ")))
+            .next(format!("nothing was written; review them, then add --accept {}", self.names())))
+    }
+}

@@ -1,0 +1,175 @@
+//! Compares the surviving metadata logs, and replays the best one.
+
+mod log;
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde::Serialize;
+
+pub(crate) use self::log::{Source, segment_base};
+use super::risks::{Kind, Risks};
+use super::{Base, Position};
+use crate::failure::Failure;
+use crate::replay::Replay;
+
+/// The result of the comparison.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Comparison {
+    /// The best source comes first.
+    pub(crate) sources: Vec<Compared>,
+    /// Records below this offset are known to have been committed.
+    pub(crate) committed_offset: i64,
+    /// The offset of an unfinished metadata transaction, which is discarded.
+    pub(crate) aborted_transaction: Option<i64>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Compared {
+    pub(crate) path: String,
+    pub(crate) node_id: i32,
+    pub(crate) is_voter: bool,
+    pub(crate) end: Position,
+    pub(crate) state: State,
+    pub(crate) damage: Vec<String>,
+}
+
+/// How a source relates to the chosen log.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum State {
+    Chosen,
+    /// It supplies records from beyond its damage.
+    Continues,
+    Equal,
+    Behind,
+    /// It ends in records that a later leader replaced, and that were thus never committed.
+    Diverged,
+}
+
+pub(crate) fn compare(paths: &[PathBuf]) -> Result<(Base, Comparison), Failure> {
+    let mut sources = paths.iter().map(|path| Source::read(path)).collect::<Result<Vec<_>, _>>()?;
+    sources.sort_by_key(|source| (Reverse(source.end), source.damage.len()));
+    let best = sources.first().ok_or_else(|| Failure::new("there is no --source"))?;
+    for (index, source) in sources.iter().enumerate() {
+        sources.iter().take(index).try_for_each(|better| check_same_history(better, source))?;
+    }
+
+    let mut replay = best.replay()?;
+    let mut states = vec![State::Chosen];
+    states.extend(sources.iter().skip(1).map(|source| relation(best, source)));
+    loop {
+        let before = replay.end;
+        for (source, state) in sources.iter().zip(&mut states) {
+            if source.extend(&mut replay)? && *state != State::Chosen {
+                *state = State::Continues;
+            }
+        }
+        if replay.end == before {
+            break;
+        }
+    }
+    let aborted_transaction = replay.image.transaction_start().map(|offset| offset.0);
+    let replay = replay.finish()?;
+    if replay.metadata().metadata_version().is_none() {
+        return Err(Failure::new("no source has usable cluster metadata")
+            .next("add the brokers' metadata logs with --source, or use `quorate restore`"));
+    }
+
+    let end = Position::from(replay.end);
+    let mut risks = Risks::default();
+    let mut highest = end;
+    for source in &sources {
+        highest.cover(source.highest);
+        if source.newest > end {
+            let (path, newest) = (source.path.display(), source.newest);
+            risks.add(Kind::DamagedLog, format!("{path} had reached {newest}"));
+        }
+    }
+    let voters = voter_count(&replay, &sources);
+    let mut witnesses = BTreeMap::new();
+    for source in sources.iter().filter(|source| is_voter(&replay, source)) {
+        witnesses.entry(source.meta.node).or_insert(source);
+    }
+    // Every committed record is on a majority, so half of the voters include one that has it.
+    let intact = witnesses.values().filter(|source| source.damage.is_empty()).count();
+    let is_complete = voters > 0 && intact >= voters.div_ceil(2) && risks.0.is_empty();
+    if !is_complete {
+        let of = if voters > 0 { voters.to_string() } else { "an unknown number of".to_owned() };
+        let item = format!("anything after {end}; {intact} of {of} voters have an intact source");
+        risks.add(Kind::LostMetadata, item);
+    }
+    // Raft commits by counting replicas only in the epoch of the record's own leader.
+    let mut ends: Vec<_> = witnesses.values().map(|source| source.end).collect();
+    ends.sort_unstable_by_key(|end| Reverse(*end));
+    let on_majority = ends.get(voters / 2).filter(|at| at.epoch == end.epoch).map(|at| at.offset);
+    let snapshots = sources.iter().map(|source| source.snapshot.offset);
+    let committed_offset = snapshots.chain(on_majority).max().unwrap_or(0);
+
+    let compared = sources.iter().zip(states).map(|(source, state)| Compared {
+        path: source.path.display().to_string(),
+        node_id: source.meta.node.0,
+        is_voter: is_voter(&replay, source),
+        end: source.end,
+        state,
+        damage: source.damage.clone(),
+    });
+    let comparison =
+        Comparison { sources: compared.collect(), committed_offset, aborted_transaction };
+    let cluster_id = best.meta.cluster.clone();
+    let newest_log = Some(end);
+    Ok((Base { cluster_id, replay, highest, newest_log, is_complete, risks }, comparison))
+}
+
+fn check_same_history(better: &Source, source: &Source) -> Result<(), Failure> {
+    let (first, second) = (better.path.display(), source.path.display());
+    if better.meta.cluster != source.meta.cluster {
+        let (ours, theirs) = (&better.meta.cluster, &source.meta.cluster);
+        return Err(Failure::new(format!(
+            "{first} belongs to cluster {ours}, but {second} to cluster {theirs}"
+        ))
+        .next("leave out the directory of the other cluster"));
+    }
+    // A snapshot holds only committed records, which every later log must have.
+    let committed = source.snapshot;
+    let drops_committed = committed.offset > better.end.offset
+        || better.epoch_below(committed.offset).is_some_and(|epoch| epoch != committed.epoch);
+    let conflict = better.first_conflict(source);
+    match conflict.or(drops_committed.then_some(committed.offset)) {
+        None => Ok(()),
+        Some(offset) => Err(Failure::new(format!(
+            "{first} and {second} have different histories at or below offset {offset}: two \
+             quorums have used this cluster id"
+        ))
+        .next("inspect both with `quorate metadata --directory`, and leave out the wrong one")),
+    }
+}
+
+fn relation(best: &Source, source: &Source) -> State {
+    let is_replaced = source.end.offset > best.end.offset
+        || best.epoch_below(source.end.offset).is_some_and(|epoch| epoch != source.end.epoch);
+    match source.end == best.end {
+        true => State::Equal,
+        false if is_replaced => State::Diverged,
+        false => State::Behind,
+    }
+}
+
+/// Zero if no source records the voters.
+fn voter_count(replay: &Replay, sources: &[Source]) -> usize {
+    match replay.quorum.voters.len() {
+        0 => sources.iter().map(|source| source.static_voters.len()).max().unwrap_or(0),
+        count => count,
+    }
+}
+
+fn is_voter(replay: &Replay, source: &Source) -> bool {
+    if replay.quorum.voters.is_empty() {
+        return source.static_voters.contains(&source.meta.node);
+    }
+    let key = (source.meta.node.0, source.meta.directory.map(|id| *id.as_bytes()));
+    replay.quorum.voters.iter().any(|it| (it.voter_id, Some(it.voter_directory_id.0)) == key)
+}

@@ -1,0 +1,187 @@
+//! `quorate recover` and `quorate restore` with real controllers. `cargo xtask drills` adds brokers.
+
+mod fixture;
+mod partitions;
+mod sources;
+
+use std::fs;
+use std::path::Path;
+
+use quorate_testkit::{End, ProcessCluster};
+use serde_json::Value;
+
+use crate::support::{quorate, text, three_controllers, wait_until};
+
+/// Runs a command whose arguments have no spaces, and returns its JSON.
+#[track_caller]
+fn json(command: &str) -> Value {
+    let output = quorate(command.split(' ').chain(["--json"]));
+    assert!(output.status.success(), "{command}: {}", text(&output.stderr));
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+#[track_caller]
+fn refused(command: &str, code: i32, reason: &str) {
+    let output = quorate(command.split(' '));
+    let error = text(&output.stderr);
+    assert!(output.status.code() == Some(code) && error.contains(reason), "{command}: {error}");
+}
+
+fn voters(cluster: &ProcessCluster) -> String {
+    let entries = cluster.controllers().map(|node| format!("{}@{}", node.id, node.endpoint()));
+    entries.collect::<Vec<_>>().join(",")
+}
+
+fn install(cluster: &ProcessCluster, plan: &Path, id: i32) -> String {
+    let config = cluster.node(id).unwrap().config();
+    format!("recover install --plan {} --config {}", plan.display(), config.display())
+}
+
+/// Starts three controllers with the SCRAM user `alice`, and waits until all have her.
+fn started(dir: &tempfile::TempDir, is_static: bool) -> ProcessCluster {
+    let user = ["--add-scram", "SCRAM-SHA-256=[name=alice,password=secret]"].map(String::from);
+    let builder = three_controllers(dir).static_voters(is_static).format_args(user.into());
+    let mut cluster = builder.format().unwrap();
+    cluster.start_controllers().unwrap();
+    wait_for_registrations(&cluster);
+    cluster.wait_for_voters().unwrap();
+    cluster
+}
+
+fn wait_for_registrations(cluster: &ProcessCluster) {
+    wait_until("three registered controllers", || {
+        let output =
+            quorate(["metadata", "--json", "--bootstrap-controller", &cluster.bootstrap()]);
+        let shown: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        shown["controllers"].as_array().is_some_and(|found| found.len() == 3)
+    });
+}
+
+fn has_alice(cluster: &ProcessCluster, id: i32) -> bool {
+    let log = cluster.node(id).unwrap().log_dir();
+    let mut files = fs::read_dir(log).unwrap().map(|entry| entry.unwrap().path());
+    files.any(|path| {
+        path.extension().is_some_and(|it| it == "checkpoint")
+            && fs::read(path).unwrap().windows(5).any(|it| it == b"alice")
+    })
+}
+
+/// The nodes about which node `id` has a `retired-voter` alarm.
+fn retired(cluster: &ProcessCluster, id: i32) -> Vec<i32> {
+    let endpoint = quorate_admin::Endpoint::new("127.0.0.1", cluster.port(id).unwrap());
+    let view = quorate_admin::BlockingConnection::open(&endpoint, crate::support::TIMEOUT)
+        .and_then(|mut connection| connection.describe_replica());
+    let alarms = view.ok().and_then(|view| view.diagnostics()).into_iter().flat_map(|it| it.alarms);
+    alarms.filter(|alarm| alarm.code == "retired-voter").map(|alarm| alarm.node_id).collect()
+}
+
+#[test]
+fn one_survivor_restores_the_quorum_and_a_retired_voter_is_rejected() {
+    for is_static in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = started(&dir, is_static);
+        let [survivor, second, third] = [1, 2, 3].map(|id| cluster.node(id).unwrap().data());
+        let (plan, old_third) = (dir.path().join("plan"), dir.path().join("old-3"));
+        let recover =
+            format!("recover --source {} --voters {}", survivor.display(), voters(&cluster));
+        refused(&recover, 2, "locked by a running process");
+        cluster.end(1, End::Kill).unwrap();
+        let old = cluster.wait_for_leader(0).unwrap();
+        // An election can hide the leader for a moment.
+        wait_until("a refusal", || {
+            text(&quorate(recover.split(' ')).stderr).contains("responds as the leader")
+        });
+        cluster.kill_all();
+        fs::remove_dir_all(&second).unwrap();
+        fs::rename(&third, &old_third).unwrap();
+
+        let dry_run = json(&recover);
+        assert_eq!(dry_run["accept"], "lost-metadata,unchecked-replicas");
+        let write = format!("{recover} --output {} --accept", plan.display());
+        refused(&format!("{write} lost-metadata"), 1, "not accepted: unchecked-replicas");
+        assert!(!plan.exists());
+        let write = format!("{write} lost-metadata,unchecked-replicas");
+        let report = json(&write);
+        refused(&write, 1, "already exists");
+
+        assert_eq!(json(&install(&cluster, &plan, 2))["executed"], false);
+        assert!(!second.exists());
+        for id in 1..=3 {
+            let command = format!("{} --execute", install(&cluster, &plan, id));
+            assert_eq!(json(&command)["action"], "install-snapshot");
+            assert_eq!(json(&command)["action"], "nothing");
+            let planned = &report["plan"]["voters"][usize::try_from(id - 1).unwrap()];
+            assert_eq!(cluster.directory(id).unwrap(), planned["directoryId"]);
+            assert!(has_alice(&cluster, id));
+        }
+        // The original is still a source.
+        let kept = json(&install(&cluster, &plan, 1))["oldLog"].as_str().unwrap().to_owned();
+        let again = json(&format!("recover --source {kept} --voters {}", voters(&cluster)));
+        assert_eq!(again["base"], dry_run["base"]);
+
+        cluster.start_controllers().unwrap();
+        wait_for_registrations(&cluster);
+        let new = cluster.wait_for_voters().unwrap();
+        assert!(new.epoch > old.epoch + 900_000 && new.high_watermark > 1 << 48);
+
+        // The old voter 3 returns at the address of the new one, after a restart of the others.
+        cluster.kill_all();
+        fs::rename(&third, dir.path().join("new-3")).unwrap();
+        fs::rename(&old_third, &third).unwrap();
+        cluster.start_controllers().unwrap();
+        wait_until("the new quorum's alarm", || {
+            retired(&cluster, 1).contains(&3) || retired(&cluster, 2).contains(&3)
+        });
+        wait_until("the retired voter's alarm", || retired(&cluster, 3) == [3]);
+        let leader = cluster.wait_for_leader(new.epoch).unwrap();
+        assert!(leader.leader != 3 && leader.high_watermark > new.high_watermark);
+    }
+}
+
+#[test]
+fn a_backup_is_restored_unless_it_is_damaged() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = started(&dir, false);
+    let (backup, plan) = (dir.path().join("backup"), dir.path().join("plan"));
+    let (from, to) = (cluster.bootstrap(), backup.display());
+    json(&format!("backup --bootstrap-controller {from} --output {to}"));
+    cluster.kill_all();
+    let restore = format!("restore --backup {to} --voters {}", voters(&cluster));
+    let shown = text(&quorate(restore.split(' ')).stdout);
+    assert!(
+        shown.starts_with("This backup is from") && shown.contains("Deleted topics"),
+        "{shown}"
+    );
+
+    let write =
+        format!("{restore} --output {} --accept lost-metadata,unchecked-replicas", plan.display());
+    let flip = |path: &Path| {
+        let mut bytes = fs::read(path).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        fs::write(path, bytes).unwrap();
+    };
+    flip(&backup);
+    refused(&write, 1, "damaged");
+    assert!(!plan.exists());
+    flip(&backup);
+    json(&write);
+    flip(&plan);
+    refused(&format!("{} --execute", install(&cluster, &plan, 1)), 1, "damaged");
+    flip(&plan);
+    for id in 1..=3 {
+        fs::remove_dir_all(cluster.node(id).unwrap().data()).unwrap();
+        json(&format!("{} --execute", install(&cluster, &plan, id)));
+        assert!(has_alice(&cluster, id));
+    }
+    cluster.start_controllers().unwrap();
+    wait_for_registrations(&cluster);
+
+    // A voter that loses its disk again must not get its directory id back.
+    cluster.wait_for_voters().unwrap();
+    cluster.end(3, End::Kill).unwrap();
+    fs::remove_dir_all(cluster.node(3).unwrap().data()).unwrap();
+    wait_until("a refusal", || {
+        text(&quorate(install(&cluster, &plan, 3).split(' ')).stderr).contains("as a replaced disk")
+    });
+}

@@ -1,0 +1,159 @@
+//! Directories of controllers and brokers, written by hand.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use quorate_storage::{LOG_DIR, RealFs, checkpoint};
+use quorate_testkit::closed_port;
+use quorate_wire::control::{ControlRecord, KRaftVersionRecord, VotersRecord, VotersRecordVoter};
+use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord, TopicRecord};
+use quorate_wire::{Uuid, batch};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::json;
+
+pub(super) const ALL_RISKS: &str = "lost-metadata,damaged-log,newer-metadata,unchecked-replicas,\
+    rebuilt-topics,empty-partitions,stray-replicas,truncated-replicas";
+
+pub(super) fn uuid(byte: u8) -> Uuid {
+    Uuid([byte; 16])
+}
+
+pub(super) fn topic(name: &str, id: u8) -> MetadataRecord {
+    let (name, topic_id) = (name.to_owned(), uuid(id));
+    MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() })
+}
+
+pub(super) fn feature(name: &str, feature_level: i16) -> MetadataRecord {
+    let name = name.to_owned();
+    MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level, ..Default::default() })
+}
+
+/// A log of voters 1, 2 and 3, with one record in each batch from offset 3 on.
+pub(super) fn log(records: &[(i32, MetadataRecord)]) -> Vec<Bytes> {
+    let voter = |id: u8| VotersRecordVoter {
+        voter_id: id.into(),
+        voter_directory_id: uuid(id),
+        ..Default::default()
+    };
+    let control = [
+        ControlRecord::KRaftVersion(KRaftVersionRecord { kraft_version: 1, ..Default::default() }),
+        ControlRecord::Voters(VotersRecord {
+            voters: [1, 2, 3].map(voter).into(),
+            ..Default::default()
+        }),
+    ];
+    let first = [(1, feature("metadata.version", 25))];
+    let data = first.iter().chain(records).zip(2..).map(|((epoch, record), offset)| {
+        let version = quorate_metadata::MetadataVersion::from_level(25).unwrap();
+        let value = quorate_metadata::encode_record(record, version).unwrap();
+        batch::encode_data(offset, *epoch, 0, &[value])
+    });
+    [batch::encode_control(0, 1, 0, &control).unwrap()].into_iter().chain(data).collect()
+}
+
+pub(super) struct Site {
+    dir: TempDir,
+    port: u16,
+}
+
+impl Site {
+    pub(super) fn new() -> Site {
+        Site { dir: tempfile::tempdir().unwrap(), port: closed_port() }
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Formats the directory of a node, unless it exists.
+    pub(super) fn node(&self, id: u8) -> PathBuf {
+        let dir = self.path(&id.to_string());
+        fs::create_dir_all(&dir).unwrap();
+        let meta = format!("version=1\nnode.id={id}\ncluster.id=C\ndirectory.id={}\n", uuid(id));
+        fs::write(dir.join("meta.properties"), meta).unwrap();
+        dir
+    }
+
+    /// Replaces a node's metadata log, and returns its segment.
+    pub(super) fn write_log(&self, id: u8, batches: &[Bytes]) -> PathBuf {
+        let dir = self.node(id).join(LOG_DIR);
+        let state = r#"{"leaderId":-1,"leaderEpoch":9,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}"#;
+        let segment = write_segment(&dir, batches);
+        fs::write(dir.join("quorum-state"), state).unwrap();
+        segment
+    }
+
+    /// Gives a broker a replica with one message in each of these leader epochs.
+    pub(super) fn write_replica(
+        &self,
+        broker: u8,
+        name: &str,
+        topic: u8,
+        epochs: &[i32],
+    ) -> PathBuf {
+        let dir = self.node(broker).join(name);
+        let message = [Bytes::from("message")];
+        let batches =
+            epochs.iter().zip(0..).map(|(epoch, at)| batch::encode_data(at, *epoch, 0, &message));
+        write_segment(&dir, &batches.collect::<Vec<_>>());
+        fs::write(dir.join("partition.metadata"), format!("version: 0\ntopic_id: {}", uuid(topic)))
+            .unwrap();
+        dir
+    }
+
+    /// The dry run for these sources and brokers.
+    pub(super) fn recover(&self, sources: &[u8], brokers: &[&str]) -> String {
+        let sources =
+            sources.iter().map(|id| format!(" --source {}", self.path(&id.to_string()).display()));
+        let brokers =
+            brokers.iter().map(|name| format!(" --broker-data {}", self.path(name).display()));
+        let paths: String = sources.chain(brokers).collect();
+        format!("recover --listener CONTROLLER --voters 7@127.0.0.1:{}{paths}", self.port)
+    }
+
+    /// The command that installs the plan on a node.
+    pub(super) fn install(&self, id: u8, role: &str) -> String {
+        let (config, port) = (self.path("node.properties"), self.port);
+        let listener = if role == "broker" { "PLAINTEXT" } else { "CONTROLLER" };
+        let properties = format!(
+            "process.roles={role}\nnode.id={id}\nlog.dirs={}\ncontroller.listener.names=CONTROLLER\n\
+             listeners={listener}://127.0.0.1:{port}\ncontroller.quorum.bootstrap.servers=127.0.0.1:{port}\n",
+            self.path(&id.to_string()).display()
+        );
+        fs::write(&config, properties).unwrap();
+        let plan = self.path("plan");
+        format!("recover install --execute --plan {} --config {}", plan.display(), config.display())
+    }
+
+    /// Writes and installs a plan, and returns its report and the records of the new voter.
+    pub(super) fn execute(&self, dry_run: &str) -> (Value, Vec<MetadataRecord>) {
+        let plan = self.path("plan");
+        let report = json(&format!("{dry_run} --output {} --accept {ALL_RISKS}", plan.display()));
+        json(&self.install(7, "controller"));
+        let files = fs::read_dir(self.path("7").join(LOG_DIR)).unwrap();
+        let mut paths = files.map(|entry| entry.unwrap().path());
+        let path = paths.find(|path| path.extension().is_some_and(|it| it == "checkpoint"));
+        let snapshot = checkpoint::read(&RealFs, &path.unwrap()).unwrap().unwrap();
+        let records = snapshot.data.into_iter().map(|it| MetadataRecord::decode(it).unwrap().0);
+        (report, records.collect())
+    }
+}
+
+fn write_segment(dir: &Path, batches: &[Bytes]) -> PathBuf {
+    fs::create_dir_all(dir).unwrap();
+    let path = dir.join("00000000000000000000.log");
+    fs::write(&path, batches.concat()).unwrap();
+    path
+}
+
+/// The items of one kind of risk.
+pub(super) fn risk<'a>(report: &'a Value, kind: &str) -> Vec<&'a str> {
+    let found = report["risks"].as_array().unwrap().iter().filter(|risk| risk["kind"] == kind);
+    found
+        .flat_map(|risk| risk["items"].as_array().unwrap())
+        .map(|it| it.as_str().unwrap())
+        .collect()
+}
