@@ -30,6 +30,7 @@ mod served;
 mod service;
 mod snapshot_requests;
 mod snapshots;
+mod statistics;
 mod transfers;
 
 use std::collections::BTreeMap;
@@ -61,6 +62,8 @@ pub use self::service::LeaderCall;
 use self::service::ServiceState;
 pub use self::snapshot_requests::NotTaken;
 use self::snapshots::SnapshotState;
+use self::statistics::Recorder;
+pub use self::statistics::{Election, RaftStatistics};
 use self::transfers::Transfers;
 use crate::apply::{ApplyQueue, Notice};
 use crate::cold::ColdRead;
@@ -131,6 +134,7 @@ pub struct Driver<R: Replies> {
     calls: Calls,
     reads: Reads,
     transfers: Transfers,
+    recorder: Recorder,
     /// Notices for the next [`Driver::feed`].
     notices: Vec<Notice>,
     /// Whether the high watermark or the durable end has moved since the last [`Driver::feed`].
@@ -184,6 +188,7 @@ impl<R: Replies> Driver<R> {
             calls,
             reads: Reads::default(),
             transfers: Transfers::default(),
+            recorder: Recorder::default(),
             notices: Vec::new(),
             has_advanced: false,
             stopping: None,
@@ -346,6 +351,7 @@ impl<R: Replies> Driver<R> {
         }
         self.output.events = events;
         self.alarms.check(now, &self.replica);
+        self.recorder.observe(now, &self.replica, self.committed);
         self.run_snapshot_timers(now);
     }
 
@@ -425,6 +431,7 @@ impl<R: Replies> Driver<R> {
                      added again"
                 );
             }
+            self.recorder.on_write(now, &write);
             self.actions.writes.push((id, self.log.submit(id, write, self.wall_ms)));
         }
         self.appends.on_append(now);
@@ -473,6 +480,7 @@ impl<R: Replies> Driver<R> {
     fn on_event(&mut self, now: Instant, event: Event) {
         logging::log_event(&self.replica, &event);
         self.alarms.on_event(now, &event);
+        self.recorder.on_event(now, self.wall_ms, &event);
         self.notify_service(&event);
         match event {
             Event::HighWatermark(high_watermark) => {

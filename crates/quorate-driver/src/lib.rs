@@ -14,6 +14,7 @@ pub mod conformance;
 pub mod damage;
 mod directory;
 pub mod driver;
+mod histogram;
 mod lane;
 mod limits;
 mod log;
@@ -25,6 +26,7 @@ mod snapshots;
 mod state_machine;
 
 pub use directory::{Directory, OpenError, random_directory_id};
+pub use histogram::Histogram;
 pub use lane::{OwnSnapshot, SnapshotLane, Written};
 pub use limits::Limits;
 pub use log::{Filled, Log, unreadable};

@@ -39,6 +39,6 @@ pub use listener::{Incoming, Listener, ListenerConfig, Reply, SnapshotWanted};
 pub use peers::{MAX_BATCH_BYTES, PeerEvent, Peers, PeersConfig, response_max_bytes};
 pub use protocol::SecurityProtocol;
 #[cfg(feature = "security")]
-pub use quorate_security::{SecurityError, Settings, sasl};
+pub use quorate_security::{SecurityError, Settings, sasl, tls::Expiry};
 pub use resolver::Resolver;
 pub use route::{ServiceReply, ServiceRoute};

@@ -1,5 +1,6 @@
 //! The thread of the [`Applier`].
 
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -15,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use crate::clock::Clock;
 use crate::leadership::Publisher;
 use crate::service_link::ServiceMessage;
+use crate::statistics::Meters;
 
 /// The driver's handle to the thread.
 pub(crate) struct ApplyThread {
@@ -38,7 +40,7 @@ impl ApplyThread {
         applier: Applier<ServiceHost<S>, F>,
         logs: Receiver<LogReader<F>>,
         queue: ApplyQueue,
-        clock: Clock,
+        (clock, meters): (Clock, Arc<Meters>),
         leadership: Publisher,
         actions: mpsc::UnboundedSender<ServiceMessage>,
         applied: watch::Sender<Offset>,
@@ -53,6 +55,7 @@ impl ApplyThread {
             applier,
             logs,
             clock,
+            meters,
             leadership,
             reports,
             actions,
@@ -103,6 +106,7 @@ struct Worker<S, F: FileSystem> {
     /// The logs of a reopened directory.
     logs: Receiver<LogReader<F>>,
     clock: Clock,
+    meters: Arc<Meters>,
     leadership: Publisher,
     reports: mpsc::UnboundedSender<Report>,
     actions: mpsc::UnboundedSender<ServiceMessage>,
@@ -112,12 +116,14 @@ struct Worker<S, F: FileSystem> {
 impl<S: Service, F: FileSystem> Worker<S, F> {
     fn run(mut self) {
         while let Some((now, task)) = self.wait() {
+            self.meters.apply.begin(now);
             if let Some(log) = self.logs.try_iter().last() {
                 self.applier.set_log(log);
             }
             match task.map_or(Ok(None), |task| self.applier.run(now, task)) {
                 Ok(Some(Report::Leader(change))) => self.leadership.publish(change),
                 Ok(Some(Report::Loaded(id))) => {
+                    self.meters.loaded_snapshots.fetch_add(1, Ordering::Relaxed);
                     let ms = self.clock.now().since(now).as_millis();
                     tracing::info!(snapshot = %id, ms, "the state machine has loaded a snapshot");
                 }
@@ -134,8 +140,15 @@ impl<S: Service, F: FileSystem> Worker<S, F> {
             self.applied.send_if_modified(|at| std::mem::replace(at, position) != position);
             // Responses that the task released do not wait for the next request to be handled.
             self.send_actions();
+            let is_due = self.applier.state_machine().deadline().is_some_and(|at| at <= now);
+            let began = is_due.then(|| self.clock.now());
             self.applier.state_machine_mut().poll(now);
             self.send_actions();
+            let ended = self.clock.now();
+            if let Some(began) = began {
+                self.meters.service_latency.record(ended.since(began));
+            }
+            self.meters.apply.end(ended);
         }
     }
 

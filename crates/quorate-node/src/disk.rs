@@ -18,6 +18,7 @@ use crate::clock::Clock;
 use crate::cold::{self, FinishedReads, ReadJob, Reads};
 use crate::driver::Channels;
 use crate::snapshots::SnapshotThread;
+use crate::statistics::Meters;
 
 /// The latest report of the commit thread.
 #[derive(Clone, Debug, Default)]
@@ -91,6 +92,7 @@ pub(crate) struct Disk<F: FileSystem> {
     pub(crate) retention: Retention,
     pub(crate) clock: Clock,
     pub(crate) groups: Arc<AtomicU64>,
+    pub(crate) meters: Arc<Meters>,
     /// Takes a reopened log to the apply thread.
     pub(crate) logs: std::sync::mpsc::Sender<LogReader<F>>,
 }
@@ -101,7 +103,7 @@ impl<F: FileSystem> Disk<F> {
         let (reports, state) = watch::channel(StoreState::default());
         let waits_for_disk = Arc::new(AtomicBool::new(true));
         let (is_waited_for, groups) = (waits_for_disk.clone(), self.groups.clone());
-        let (submitter, reader) = quorate_storage::start(store, move |event| {
+        let on_event = move |event| {
             reports.send_if_modified(|state| match event {
                 StoreEvent::Durable(through) => {
                     groups.fetch_add(1, Ordering::Relaxed);
@@ -113,7 +115,10 @@ impl<F: FileSystem> Disk<F> {
                     true
                 }
             });
-        })?;
+        };
+        let meters = self.meters.clone();
+        let on_synced = move |took| meters.sync_latency.record(took);
+        let (submitter, reader) = quorate_storage::start_timed(store, on_event, on_synced)?;
         let (reads, finished_reads) = cold::start(
             ColdReader::new(reader.clone(), snapshots.clone()),
             reader.clone(),

@@ -1,7 +1,9 @@
 //! The thread of the [`Driver`]: it passes in what arrives on channels and carries out the actions.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use quorate_core::Instant;
 use quorate_core::io::{CorrelationId, Snapshot};
 use quorate_driver::apply::Report;
 use quorate_driver::driver::{Driver, NotTaken, Replies, StopReason};
@@ -10,7 +12,7 @@ use quorate_driver::{NotAppended, Outcome};
 use quorate_network::{Incoming, Listener, PeerEvent, Peers, Reply, SnapshotWanted};
 use quorate_rpc::create_snapshot::SnapshotAnswer;
 use quorate_rpc::extension::ExtensionRequest;
-use quorate_rpc::server::ServerContext;
+use quorate_rpc::server::{ServerContext, describe_replica};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::apply::ApplyThread;
@@ -22,6 +24,7 @@ use crate::extension_link::{ExtensionLink, LinkInput};
 use crate::handle::Command;
 use crate::monitor::Monitor;
 use crate::service_link::{ServiceLink, ServiceMessage};
+use crate::statistics::{Meters, NodeStatistics};
 
 /// The number of inputs taken from one channel in one turn.
 const MAX_INPUTS: usize = 4096;
@@ -59,6 +62,7 @@ pub(crate) struct DriverThread {
     pub(crate) peer_events: mpsc::Receiver<PeerEvent>,
     pub(crate) fetch_progress: watch::Receiver<Option<CorrelationId>>,
     pub(crate) monitor: Monitor,
+    pub(crate) meters: Arc<Meters>,
     pub(crate) commands: mpsc::Receiver<Command>,
     pub(crate) apply_thread: ApplyThread,
     pub(crate) reports: mpsc::UnboundedReceiver<Report>,
@@ -91,7 +95,9 @@ impl DriverThread {
             if let Some(reason) = self.driver.stopped(now) {
                 return self.close(reason);
             }
+            self.meters.driver.end(now);
             self.wait().await;
+            self.meters.driver.begin(self.clock.now());
             self.drain();
         }
     }
@@ -188,10 +194,30 @@ impl DriverThread {
             Command::Describe(reply) => drop(reply.send(self.driver.describe(now))),
             Command::Snapshot(reply) => self.driver.on_snapshot_request(reply),
             Command::StorageHealth(reply) => drop(reply.send(self.driver.storage_health())),
+            Command::Statistics(reply) => drop(reply.send(self.statistics(now))),
             Command::Shutdown => {
                 self.monitor.on_shutdown(now);
                 self.driver.on_shutdown(now);
             }
+        }
+    }
+
+    fn statistics(&mut self, now: Instant) -> NodeStatistics {
+        let description = self.driver.describe(now);
+        let mut diagnostics = Vec::from_iter(self.driver.diagnostics(now));
+        crate::security::add_alarm(&mut diagnostics, description.key.id, &self.peers);
+        NodeStatistics {
+            view: describe_replica(&description, diagnostics.pop(), &self.context.borrow()),
+            raft: self.driver.statistics(now),
+            storage: self.driver.storage_health(),
+            is_stopping: self.driver.is_stopping() || self.monitor.is_shutting_down(),
+            applied: self.extensions.applied(),
+            sync_latency: self.meters.sync_latency.clone(),
+            service_latency: self.meters.service_latency.clone(),
+            loaded_snapshots: self.meters.loaded_snapshots.load(Ordering::Relaxed),
+            driver_busy: self.meters.driver.total(),
+            apply_busy: self.meters.apply.total(),
+            apply_task_age: self.meters.apply.task_age(now),
         }
     }
 

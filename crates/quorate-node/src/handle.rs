@@ -17,6 +17,7 @@ use quorate_driver::driver::{NotTaken, ReadError, ReadKind};
 use quorate_driver::{LeaderToken, Leadership, NotAppended, Outcome};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::NodeStatistics;
 use crate::extension_link::Call;
 
 /// The time that the target of a transfer has to catch up.
@@ -29,6 +30,7 @@ pub(crate) enum Command {
     Describe(oneshot::Sender<ReplicaDescription>),
     Snapshot(oneshot::Sender<Result<Snapshot, NotTaken>>),
     StorageHealth(oneshot::Sender<StorageHealth>),
+    Statistics(oneshot::Sender<NodeStatistics>),
     Shutdown,
 }
 
@@ -162,6 +164,14 @@ impl Handle {
         let (reply, health) = oneshot::channel();
         self.commands.send(Command::StorageHealth(reply)).await.ok()?;
         health.await.ok()
+    }
+
+    /// Returns the node's state and counters, or `None` once it has stopped. It waits only for the
+    /// driver's thread, never for the disk or the state machine.
+    pub async fn statistics(&self) -> Option<NodeStatistics> {
+        let (reply, statistics) = oneshot::channel();
+        self.commands.send(Command::Statistics(reply)).await.ok()?;
+        statistics.await.ok()
     }
 
     /// Takes a snapshot of the applied state and waits until it is durable. Returns the latest

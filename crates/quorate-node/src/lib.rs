@@ -39,6 +39,7 @@ mod node;
 mod security;
 mod service_link;
 mod snapshots;
+mod statistics;
 pub mod testing;
 
 pub use bytes::Bytes;
@@ -56,10 +57,11 @@ pub use quorate_core::{
 };
 pub use quorate_driver::apply::SnapshotTriggers;
 pub use quorate_driver::damage::StorageHealth;
-pub use quorate_driver::driver::{NotTaken, ReadError, StopReason};
+pub use quorate_driver::driver::{Election, NotTaken, RaftStatistics, ReadError, StopReason};
 pub use quorate_driver::{
-    CommittedBatch, Directory, LeaderToken, Leadership, NotAppended, OpenError, Outcome, Retention,
-    SnapshotReader, SnapshotRecords, StateMachine, conformance, random_directory_id, service,
+    CommittedBatch, Directory, Histogram, LeaderToken, Leadership, NotAppended, OpenError, Outcome,
+    Retention, SnapshotReader, SnapshotRecords, StateMachine, conformance, random_directory_id,
+    service,
 };
 pub use quorate_network::{
     Connector, Limits, ListenerConfig, ListenerSecurity, Resolver, SecurityProtocol,
@@ -68,3 +70,4 @@ pub use quorate_network::{
 pub use quorate_network::{SecurityError, Settings, sasl};
 pub use quorate_rpc::ApiKey;
 pub use quorate_storage::{FileSystem, Options, RealFs, RollLimits, StorageError};
+pub use statistics::NodeStatistics;

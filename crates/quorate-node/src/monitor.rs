@@ -77,6 +77,10 @@ impl Monitor {
         self.shutdown_deadline.get_or_insert(now + self.shutdown_timeout);
     }
 
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.shutdown_deadline.is_some()
+    }
+
     pub(crate) fn on_stopped(&mut self, now: Instant, replica: &Replica) {
         self.observe(replica, true);
         if self.shutdown_deadline.is_some_and(|at| at <= now) && replica.leader_endpoint().is_none()

@@ -28,6 +28,7 @@ use crate::leadership::Publisher;
 use crate::monitor::Monitor;
 use crate::security::Security;
 use crate::service_link::{Plain, ServiceLink};
+use crate::statistics::Meters;
 
 /// A running node.
 #[derive(Debug)]
@@ -320,15 +321,16 @@ async fn build<F: FileSystem>(
     let extensions = ExtensionLink::new(calls, extension_requests, leader, applied.subscribe());
     let (peers, peer_events) = Peers::with_connector(peers_config, resolver, security.connector);
     let (logs, reopened_logs) = std::sync::mpsc::channel();
-    let disk = Disk { fs, options, id, retention: config.retention, clock, groups, logs };
-    let reader = store.reader();
-    let threads = disk.start(store)?;
+    let (reader, retention) = (store.reader(), config.retention);
     let applier = Applier::new(host, reader, snapshots, bootstrap, config.snapshots);
+    let meters = Arc::new(Meters::default());
+    let disk = Disk { fs, options, id, retention, clock, groups, meters: meters.clone(), logs };
+    let threads = disk.start(store)?;
     let (apply_thread, reports) = ApplyThread::start(
         applier,
         reopened_logs,
         queue,
-        clock,
+        (clock, meters.clone()),
         leadership,
         link.sender.clone(),
         applied,
@@ -342,6 +344,7 @@ async fn build<F: FileSystem>(
         snapshot_requests: snapshot_wishes,
         fetch_progress: peers.fetch_progress(),
         monitor,
+        meters,
         peers,
         peer_events,
         commands,

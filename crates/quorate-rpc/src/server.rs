@@ -301,15 +301,24 @@ pub fn encode_response(
             format.frame(&describe_quorum::response_out(description, version, now_ms))
         }
         (ApiKey::DescribeReplica, Response::DescribeReplica(description)) => {
-            let mut response = describe_replica::response_out(description, context);
-            if let Some(diagnostics) = records.into_iter().next() {
-                response.unknown.push(wire::ReplicaDiagnostics::TAG, diagnostics);
-            }
-            format.frame(&response)
+            format.frame(&describe_replica(description, records.into_iter().next(), context))
         }
         (_, Response::TopLevel(error)) => refuse(format, *error),
         (api, _) => Err(AnswerError::OtherApi(api)),
     }
+}
+
+/// Builds a DescribeReplica response, with its [encoded diagnostics](crate::diagnostics::encode).
+pub fn describe_replica(
+    description: &quorate_core::message::ReplicaDescription,
+    diagnostics: Option<Bytes>,
+    context: &ServerContext,
+) -> wire::DescribeReplicaResponse {
+    let mut response = describe_replica::response_out(description, context);
+    if let Some(diagnostics) = diagnostics {
+        response.unknown.push(wire::ReplicaDiagnostics::TAG, diagnostics);
+    }
+    response
 }
 
 /// Encodes a CreateSnapshot response frame as buffers for a vectored write.

@@ -114,7 +114,7 @@ pub use snapshot::{
 };
 pub use store::{LOG_DIR, Opened, Options, Store};
 pub use tail::{Tail, TailRead};
-pub use thread::{StoreEvent, Submitter, start};
+pub use thread::{StoreEvent, Submitter, start, start_timed};
 
 #[cfg(test)]
 mod tests;

@@ -50,6 +50,20 @@ pub fn start<F: FileSystem>(
     store: Store<F>,
     on_event: impl Fn(StoreEvent) + Send + 'static,
 ) -> Result<(Submitter, LogReader<F>), StorageError> {
+    start_timed(store, on_event, |_| {})
+}
+
+/// Like [`start`], and passes the duration of each group of writes, including its sync, to
+/// `on_synced`.
+///
+/// # Errors
+///
+/// The thread cannot be spawned.
+pub fn start_timed<F: FileSystem>(
+    store: Store<F>,
+    on_event: impl Fn(StoreEvent) + Send + 'static,
+    on_synced: impl Fn(Duration) + Send + 'static,
+) -> Result<(Submitter, LogReader<F>), StorageError> {
     let reader = store.reader();
     let lane = Arc::new(Lane::default());
     let dir = store.dir().to_owned();
@@ -57,7 +71,7 @@ pub fn start<F: FileSystem>(
         .name("quorate-commit".to_owned())
         .spawn({
             let lane = lane.clone();
-            move || commit(store, &lane, on_event)
+            move || commit(store, &lane, on_event, on_synced)
         })
         .map_err(StorageError::io("start the commit thread for", &dir))?;
     Ok((Submitter { lane, thread: Some(thread) }, reader))
@@ -203,8 +217,9 @@ fn commit<F: FileSystem>(
     mut store: Store<F>,
     lane: &Lane,
     on_event: impl Fn(StoreEvent),
+    on_synced: impl Fn(Duration),
 ) -> Result<(), StorageError> {
-    let result = commit_until_stopped(store.committer(), lane, &on_event);
+    let result = commit_until_stopped(store.committer(), lane, &on_event, on_synced);
     match result {
         Ok(()) => store.close(),
         Err(error) => {
@@ -220,6 +235,7 @@ fn commit_until_stopped<F: FileSystem>(
     committer: &mut Committer<F>,
     lane: &Lane,
     on_event: &impl Fn(StoreEvent),
+    on_synced: impl Fn(Duration),
 ) -> Result<(), StorageError> {
     let mut queue = VecDeque::new();
     let mut sizes = VecDeque::new();
@@ -244,12 +260,15 @@ fn commit_until_stopped<F: FileSystem>(
         while !writes.is_empty() || !queue.is_empty() {
             sizes.extend(writes.iter().map(|(_, write)| write.bytes()));
             queue.extend(writes);
+            let began = Instant::now();
             let through = committer.run(&mut queue)?;
             let done = sizes.len() - queue.len();
             // What came in meanwhile may share the next sync with what is left.
             writes = lane.take_more(sizes.drain(..done).sum());
             on_event(StoreEvent::Durable(through));
-            if Instant::now() >= maintenance {
+            let now = Instant::now();
+            on_synced(now - began);
+            if now >= maintenance {
                 committer.check_files()?;
                 committer.flush_lagging()?;
                 maintenance = Instant::now() + MAINTENANCE_INTERVAL;

@@ -14,22 +14,24 @@ use crate::role::Role;
 
 impl Replica {
     pub(crate) fn on_describe_quorum(&mut self, turn: &mut Turn<'_>, id: RequestId) {
-        let voters = self.voters.voters();
-        let description = match &mut self.role {
-            Role::Leader(leader) => {
-                let (voter_lines, observers) = leader.describe(turn.now, voters, self.log.end());
-                Ok(QuorumDescription {
-                    leader: self.config.node,
-                    epoch: self.epoch,
-                    high_watermark: self.high_watermark,
-                    voters: voter_lines,
-                    observers,
-                    nodes: voters.iter().map(|(id, voter)| (id, voter.endpoints.clone())).collect(),
-                })
-            }
-            _ => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-        };
+        let description = self.describe_quorum(turn.now).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         self.outbox.answer_tool(turn, id, Response::DescribeQuorum(description));
+    }
+
+    /// Returns the progress of all replicas, if this one leads. Forgets observers that have been
+    /// silent for five minutes.
+    pub fn describe_quorum(&mut self, now: crate::Instant) -> Option<QuorumDescription> {
+        let Role::Leader(leader) = &mut self.role else { return None };
+        let voters = self.voters.voters();
+        let (voter_lines, observers) = leader.describe(now, voters, self.log.end());
+        Some(QuorumDescription {
+            leader: self.config.node,
+            epoch: self.epoch,
+            high_watermark: self.high_watermark,
+            voters: voter_lines,
+            observers,
+            nodes: voters.iter().map(|(id, voter)| (id, voter.endpoints.clone())).collect(),
+        })
     }
 
     pub(crate) fn on_describe_replica(&mut self, turn: &mut Turn<'_>, id: RequestId) {

@@ -158,6 +158,12 @@ impl ListenerSecurity {
         tls.map_or(Ok(()), |(tls, _)| tls.check_host(host))
     }
 
+    /// When the certificates in use expire. The list is empty without TLS.
+    pub fn expiries(&self) -> Vec<crate::Expiry> {
+        let tls = self.inbound.as_ref().and_then(|inbound| inbound.tls.as_ref());
+        tls.map(|(tls, _)| tls.expiries()).unwrap_or_default()
+    }
+
     /// The problems that were found at creation, such as a certificate that expires soon.
     pub fn warnings(&self) -> &[String] {
         self.inbound.as_ref().map_or(&[], |inbound| &inbound.warnings)

@@ -75,6 +75,12 @@ impl Connector {
         Connector::build(&settings.for_listener(name), protocol, sasl.transpose()?)
     }
 
+    /// When the certificates in use expire. The list is empty without TLS.
+    pub fn expiries(&self) -> Vec<crate::Expiry> {
+        let tls = self.outbound.as_ref().and_then(|outbound| outbound.tls.as_ref());
+        tls.map(|(tls, _)| tls.expiries()).unwrap_or_default()
+    }
+
     /// The problems that were found at creation, such as a certificate that expires soon.
     pub fn warnings(&self) -> &[String] {
         self.outbound.as_ref().map_or(&[], |outbound| &outbound.warnings)

@@ -1,0 +1,84 @@
+//! A node's state and counters, for monitoring.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use quorate_core::{Instant, Offset};
+use quorate_driver::Histogram;
+use quorate_driver::damage::StorageHealth;
+use quorate_driver::driver::RaftStatistics;
+use quorate_wire::message::DescribeReplicaResponse;
+
+/// The state and counters of a node at one moment. Counters start at zero with the node.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct NodeStatistics {
+    /// The response that the node would give to DescribeReplica, including its alarms.
+    pub view: DescribeReplicaResponse,
+    /// The activity and progress of the replica.
+    pub raft: RaftStatistics,
+    /// The condition of the directory.
+    pub storage: StorageHealth,
+    /// Whether the node is shutting down, or stopping after a failure.
+    pub is_stopping: bool,
+    /// The offset below which the state machine has applied the log.
+    pub applied: Offset,
+    /// The time that each group of writes took, including its fsync.
+    pub sync_latency: Histogram,
+    /// The time that each round of the service's work took.
+    pub service_latency: Histogram,
+    /// The number of snapshots that the state machine has loaded.
+    pub loaded_snapshots: u64,
+    /// The total time that the driver's thread has spent on its turns, without socket I/O.
+    pub driver_busy: Duration,
+    /// The total time that the apply thread has spent on finished tasks.
+    pub apply_busy: Duration,
+    /// The age of the apply thread's current task, if it has one.
+    pub apply_task_age: Option<Duration>,
+}
+
+/// The measurements of a node's threads. Each has one writer.
+#[derive(Debug, Default)]
+pub(crate) struct Meters {
+    pub(crate) sync_latency: Histogram,
+    pub(crate) service_latency: Histogram,
+    pub(crate) loaded_snapshots: AtomicU64,
+    pub(crate) driver: Busy,
+    pub(crate) apply: Busy,
+}
+
+/// The working time of one thread.
+#[derive(Debug, Default)]
+pub(crate) struct Busy {
+    total_nanos: AtomicU64,
+    /// The start of the current task, or 0 while the thread waits.
+    since_nanos: AtomicU64,
+}
+
+impl Busy {
+    pub(crate) fn begin(&self, now: Instant) {
+        self.since_nanos.store(nanos(now).max(1), Relaxed);
+    }
+
+    pub(crate) fn end(&self, now: Instant) {
+        let since = self.since_nanos.load(Relaxed);
+        if since != 0 {
+            self.since_nanos.store(0, Relaxed);
+            self.total_nanos.fetch_add(nanos(now).saturating_sub(since), Relaxed);
+        }
+    }
+
+    pub(crate) fn total(&self) -> Duration {
+        Duration::from_nanos(self.total_nanos.load(Relaxed))
+    }
+
+    pub(crate) fn task_age(&self, now: Instant) -> Option<Duration> {
+        let since = self.since_nanos.load(Relaxed);
+        (since != 0).then(|| Duration::from_nanos(nanos(now).saturating_sub(since)))
+    }
+}
+
+fn nanos(at: Instant) -> u64 {
+    u64::try_from(at.since_start().as_nanos()).unwrap_or(u64::MAX)
+}
