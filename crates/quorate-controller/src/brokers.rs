@@ -81,6 +81,11 @@ impl Brokers {
         work.chain([self.sessions.deadline()]).min()
     }
 
+    /// The time at which a broker last renewed its session, if it has one.
+    pub(crate) fn last_contact(&self, broker: i32) -> Option<Instant> {
+        self.sessions.last_contact(broker)
+    }
+
     /// Starts fencing the brokers whose sessions have expired, then runs one step.
     pub(crate) fn on_tick(&mut self, turn: &mut Turn<'_, '_>) {
         let now = turn.now();

@@ -14,6 +14,7 @@ use tracing::{error, info};
 use crate::activation::{Activation, Role};
 use crate::configs::connection_limits::ConnectionLimits;
 use crate::controllers::Registrar;
+use crate::overview::{Overview, Reporter};
 use crate::request::Requests;
 use crate::turn::Turn;
 use crate::{
@@ -64,6 +65,7 @@ pub struct Controller {
     reported: Statistics,
     on_active: Box<dyn FnMut(Epoch) + Send>,
     on_statistics: StatisticsCallback,
+    reporter: Option<Reporter>,
 }
 
 impl Controller {
@@ -85,6 +87,7 @@ impl Controller {
             reported: Statistics::default(),
             on_active: Box::new(|_| {}),
             on_statistics: Box::new(|_| {}),
+            reporter: None,
         }
     }
 
@@ -114,6 +117,12 @@ impl Controller {
     /// block.
     pub fn on_statistics(&mut self, callback: impl FnMut(&Statistics) + Send + 'static) {
         self.on_statistics = Box::new(callback);
+    }
+
+    /// Sets a callback that gets an [`Overview`] after changes, at most four times per second. It
+    /// runs on the apply thread and must not block.
+    pub fn on_overview(&mut self, callback: impl FnMut(Overview) + Send + 'static) {
+        self.reporter = Some(Reporter::new(Box::new(callback)));
     }
 
     /// Lets clients read and change log levels. By default, the controller lists no loggers.
@@ -162,6 +171,28 @@ impl Controller {
         if statistics != self.reported {
             (self.on_statistics)(&statistics);
             self.reported = statistics;
+            self.on_overview_changed();
+        }
+    }
+
+    fn on_overview_changed(&mut self) {
+        self.reporter.iter_mut().for_each(Reporter::on_change);
+    }
+
+    fn count(&mut self, now: Instant, event: &ServiceEvent) {
+        self.requests.counters.events += 1;
+        if let ServiceEvent::Request { request, .. } = event {
+            self.requests.counters.queue_time.record(now.since(request.context().arrival));
+            self.on_overview_changed();
+        }
+    }
+
+    fn report_overview(&mut self, now: Instant) {
+        if let Some(reporter) = &mut self.reporter
+            && reporter.deadline().is_some_and(|due| due <= now)
+        {
+            let (statistics, counters) = (self.reported.clone(), &self.requests.counters);
+            reporter.report(now, Overview::new(now, statistics, &self.image, &self.role, counters));
         }
     }
 
@@ -184,6 +215,7 @@ impl Controller {
 
     fn on_replayed(&mut self, end: OffsetAndEpoch, result: Result<(), ApplyError>) {
         self.applied = Some(end);
+        self.on_overview_changed();
         self.publish_committed();
         if let Err(error) = result {
             error!(
@@ -218,6 +250,7 @@ impl StateMachine for Controller {
     fn apply(&mut self, batch: &CommittedBatch) {
         if self.image.failure().is_none() {
             let end = OffsetAndEpoch::new(batch.end_offset(), batch.epoch());
+            self.requests.counters.applied_timestamp_ms = Some(batch.timestamp());
             let result = self.image.apply(end, batch.records());
             self.on_replayed(end, result);
         } else {
@@ -280,6 +313,8 @@ impl Service for Controller {
     }
 
     fn handle(&mut self, event: ServiceEvent, cx: &mut Context<'_>) {
+        let now = cx.now();
+        self.count(now, &event);
         if self.has_new_features() {
             self.features_offset = self.image.committed_summary().features_offset();
             cx.publish_features(self.features());
@@ -332,6 +367,7 @@ impl Service for Controller {
             _ => {}
         }
         self.report_statistics();
+        self.report_overview(now);
     }
 
     fn deadline(&self) -> Option<Instant> {
@@ -342,6 +378,7 @@ impl Service for Controller {
         {
             return Some(Instant::default());
         }
-        self.role.deadline().into_iter().chain(self.registration_deadline()).min()
+        let report = self.reporter.as_ref().and_then(Reporter::deadline);
+        [self.role.deadline(), self.registration_deadline(), report].into_iter().flatten().min()
     }
 }

@@ -42,6 +42,7 @@ pub(crate) fn decode<R: Api>(request: &ServiceRequest) -> Result<R, DecodeError>
 pub(crate) struct Requests {
     pub(crate) authorizer: Option<Arc<StandardAuthorizer>>,
     pub(crate) buckets: Buckets,
+    pub(crate) counters: crate::overview::Counters,
     pub(crate) loggers: Option<Box<dyn Loggers>>,
     /// Requests that a handler of the active controller has not responded to yet.
     pub(crate) open: BTreeMap<ReplyId, Reply>,
@@ -192,11 +193,16 @@ impl<R: Api> Responder<R> {
 
     /// Fails if the request was queued for its whole timeout. As in Kafka, the timeout does not
     /// cover the wait for the commit.
-    pub(crate) fn check_timeout(&self, now: Instant, timeout_ms: i32) -> Result<(), ApiError> {
+    pub(crate) fn check_timeout(
+        &self,
+        turn: &Turn<'_, '_>,
+        timeout_ms: i32,
+    ) -> Result<(), ApiError> {
         let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-        if now.since(self.arrival()) < timeout {
+        if turn.now().since(self.arrival()) < timeout {
             return Ok(());
         }
+        turn.requests.counters.timed_out_operations.update(|count| count + 1);
         let message = format!("The request's timeout of {timeout_ms} ms expired before it ran.");
         Err(ApiError::new(code::REQUEST_TIMED_OUT, message))
     }

@@ -149,6 +149,9 @@ impl<'a> Turn<'a, '_> {
     fn write(&mut self, batch: Batch) -> Result<Ticket, ApiError> {
         let first = self.cx.next_offset().ok_or_else(|| ApiError::not_controller(None))?;
         let values = batch.iter().map(|(_, value)| value.clone()).collect();
+        for (record, _) in &batch {
+            self.requests.counters.on_record(self.image.latest(), record);
+        }
         self.image.stage_encoded(first, batch).map_err(internal_error)?;
         self.cx.append(values).map_err(|error| {
             self.image.unstage_last();

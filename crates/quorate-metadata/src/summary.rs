@@ -43,6 +43,7 @@ pub(crate) struct Counts {
     pub(crate) topics: usize,
     pub(crate) partitions: usize,
     pub(crate) offline_partitions: usize,
+    pub(crate) imbalanced_partitions: usize,
 }
 
 impl Summary {
@@ -114,5 +115,10 @@ impl Summary {
     /// The number of partitions without a leader.
     pub fn offline_partition_count(&self) -> usize {
         self.counts.offline_partitions
+    }
+
+    /// The number of partitions that are not led by their first replica, including offline ones.
+    pub fn imbalanced_partition_count(&self) -> usize {
+        self.counts.imbalanced_partitions
     }
 }

@@ -48,6 +48,10 @@ impl Sessions {
         self.sessions.contains_key(&broker)
     }
 
+    pub(super) fn last_contact(&self, broker: i32) -> Option<Instant> {
+        self.sessions.get(&broker).map(|session| session.last_contact)
+    }
+
     /// The last metadata offset that a broker has reported to this leader.
     pub(super) fn applied_offset(&self, broker: i32) -> i64 {
         self.sessions.get(&broker).map_or(UNKNOWN_OFFSET, |session| session.applied_offset)

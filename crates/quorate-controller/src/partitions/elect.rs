@@ -35,7 +35,7 @@ pub(crate) fn elect_leaders(
             Err(ApiError::new(code::INVALID_REQUEST, format!("Unknown election type {other}")))
         }
     };
-    match responder.check_timeout(turn.now(), request.timeout_ms).and(election) {
+    match responder.check_timeout(turn, request.timeout_ms).and(election) {
         Ok(election) => {
             let progress = Progress { election, ..Progress::default() };
             active.brokers.queue_election(PendingElection { responder, progress });

@@ -36,7 +36,7 @@ pub(crate) fn reassign(
     if request.topics.is_empty() {
         return responder.respond_now(turn, Ok(Default::default()));
     }
-    let result = responder.check_timeout(turn.now(), request.timeout_ms);
+    let result = responder.check_timeout(turn, request.timeout_ms);
     let result = result.and_then(|()| reassign_all(active, turn, request));
     responder.respond(turn, result);
 }

@@ -68,7 +68,7 @@ fn create_all(
         refused.push((name, Err(error)));
     }
     if !allowed.is_empty() {
-        responder.check_timeout(turn.now(), request.timeout_ms)?;
+        responder.check_timeout(turn, request.timeout_ms)?;
     }
     let counts = allowed.iter().map(|topic| requested_partitions(turn.config, topic));
     check_partition_count(counts, "partitions")?;

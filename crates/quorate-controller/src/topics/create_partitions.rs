@@ -51,7 +51,7 @@ fn create_all(
         }
     }
     if !allowed.is_empty() {
-        responder.check_timeout(turn.now(), request.timeout_ms)?;
+        responder.check_timeout(turn, request.timeout_ms)?;
     }
     let counts = allowed.iter().filter_map(|topic| {
         let current = turn.latest().topic_by_name(&topic.name)?.partition_count();

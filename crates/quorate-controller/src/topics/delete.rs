@@ -78,7 +78,7 @@ fn delete_all(
                 responses.push(invalid(target, "Duplicate topic id."));
             }
             (_, false) => {
-                responder.check_timeout(turn.now(), request.timeout_ms)?;
+                responder.check_timeout(turn, request.timeout_ms)?;
                 match find(turn.latest(), target, allows) {
                     Ok(topic) => {
                         *mentions.entry(topic.id()).or_default() += 1;

@@ -5,6 +5,7 @@ mod cluster;
 mod directories;
 mod elections;
 mod heartbeats;
+mod overview;
 mod producer_ids;
 mod reassignments;
 mod registration;

@@ -69,6 +69,12 @@ impl Metadata {
         let old = self.partitions.set(&id, new);
         let view = |row| Partition::new(id, row);
         self.index.update(id, old.as_deref().map(view), new.map(view));
+        let imbalanced = |row: Option<&[i32]>| {
+            let partition = row.map(|row| Partition::new(id, row));
+            usize::from(partition.is_some_and(|it| it.replicas().first() != Some(&it.leader())))
+        };
+        self.summary.counts.imbalanced_partitions += imbalanced(new);
+        self.summary.counts.imbalanced_partitions -= imbalanced(old.as_deref());
         if old.is_some() != new.is_some() {
             self.topics.add_to_partition_count(id.topic, if new.is_some() { 1 } else { -1 });
         }

@@ -41,7 +41,11 @@ impl Cluster {
 
     pub(super) fn with(level: i16, elr: bool, set: impl FnOnce(&mut ControllerConfig)) -> Cluster {
         let features = [("metadata.version", level), (ELR, 1)];
-        let harness = Harness::with(&features[..=usize::from(elr)], set);
+        Cluster::on(Harness::with(&features[..=usize::from(elr)], set))
+    }
+
+    /// Starts the brokers on an active controller.
+    pub(super) fn on(harness: Harness) -> Cluster {
         let mut cluster = Cluster { harness, incarnations: 0 };
         for id in ALL {
             cluster.start(id, false);

@@ -1,0 +1,200 @@
+//! Brokers, offline partitions and counters, for monitoring.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use quorate_core::Instant;
+use quorate_driver::Histogram;
+use quorate_metadata::{Broker, Metadata, MetadataImage, PartitionId, PartitionSet};
+use quorate_wire::metadata::MetadataRecord;
+
+use crate::Statistics;
+use crate::activation::Role;
+
+/// The shortest time between two reports.
+const INTERVAL: Duration = Duration::from_millis(250);
+const MAX_BROKERS: usize = 1000;
+const MAX_PARTITIONS: usize = 100;
+const MAX_FEATURES: usize = 64;
+const MAX_REPLICAS: usize = 32;
+/// Hosts and racks come from brokers, and can be far longer than is useful.
+const MAX_TEXT_CHARS: usize = 255;
+
+/// A bounded description of a controller's metadata and activity. On the active controller, the
+/// lists of brokers and partitions include changes that are not committed yet.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Overview {
+    /// The role and the counts.
+    pub statistics: Statistics,
+    /// The 1,000 registered brokers with the lowest ids.
+    pub brokers: Vec<BrokerOverview>,
+    /// The number of brokers in controlled shutdown.
+    pub brokers_in_controlled_shutdown: usize,
+    /// Up to 100 partitions without a leader.
+    pub offline_partitions: Vec<OfflinePartition>,
+    /// The number of partitions that are not led by their preferred replica.
+    pub imbalanced_partitions: usize,
+    /// The finalized feature levels, except for `kraft.version`.
+    pub features: Vec<(String, i16)>,
+    /// The timestamp of the last applied batch, in milliseconds since 1970.
+    pub applied_timestamp_ms: Option<i64>,
+    /// The time that requests waited before the controller started on them.
+    pub queue_time: Histogram,
+    /// The number of requests, timers and other events that were handled.
+    pub events: u64,
+    /// The number of operations that were rejected because their timeout expired in the queue.
+    pub timed_out_operations: u64,
+    /// The partition leaders that this controller elected from outside the ISR and the ELR.
+    pub unclean_elections: u64,
+    /// The partition leaders that this controller elected from the ELR.
+    pub elr_elections: u64,
+}
+
+/// A registered broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BrokerOverview {
+    /// The broker id.
+    pub id: i32,
+    /// The host and port of its first listener. The host is untrusted text.
+    pub endpoint: Option<(String, u16)>,
+    /// Its rack, which is untrusted text.
+    pub rack: Option<String>,
+    /// Whether it is fenced.
+    pub is_fenced: bool,
+    /// Whether it has started a controlled shutdown.
+    pub in_controlled_shutdown: bool,
+    /// The number of partitions that it leads.
+    pub led_partitions: usize,
+    /// The time since its last heartbeat, if it has a session on this controller.
+    pub heartbeat_age: Option<Duration>,
+}
+
+/// A partition without a leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OfflinePartition {
+    /// The topic name.
+    pub topic: String,
+    /// The partition index.
+    pub index: i32,
+    /// Up to 32 of its replicas.
+    pub replicas: Vec<i32>,
+    /// Up to 32 of the replicas that can lead it without a loss of data: its ISR and ELR.
+    pub eligible: Vec<i32>,
+}
+
+/// The counters of an [`Overview`].
+#[derive(Default)]
+pub(crate) struct Counters {
+    pub(crate) queue_time: Histogram,
+    pub(crate) events: u64,
+    pub(crate) timed_out_operations: Cell<u64>,
+    pub(crate) applied_timestamp_ms: Option<i64>,
+    unclean_elections: u64,
+    elr_elections: u64,
+}
+
+impl Counters {
+    /// Counts a record that elects a leader from outside the ISR. Call it before the replay.
+    pub(crate) fn on_record(&mut self, latest: &Metadata, record: &MetadataRecord) {
+        if let MetadataRecord::PartitionChange(change) = record
+            && change.leader >= 0
+            && let Some(old) =
+                latest.partition(PartitionId::new(change.topic_id, change.partition_id))
+            && !old.isr().contains(&change.leader)
+        {
+            // A reassignment can add a replica to the ISR and elect it in one record.
+            let is_added =
+                old.is_reassigning() && old.leader() >= 0 && change.leader_recovery_state != 1;
+            match old.elr().contains(&change.leader) {
+                true => self.elr_elections += 1,
+                false => self.unclean_elections += u64::from(!is_added),
+            }
+        }
+    }
+}
+
+/// Passes an [`Overview`] to a callback after changes, at a limited rate.
+pub(crate) struct Reporter {
+    callback: Box<dyn FnMut(Overview) + Send>,
+    has_changed: bool,
+    next_report: Instant,
+}
+
+impl Reporter {
+    pub(crate) fn new(callback: Box<dyn FnMut(Overview) + Send>) -> Reporter {
+        Reporter { callback, has_changed: true, next_report: Instant::default() }
+    }
+
+    pub(crate) fn on_change(&mut self) {
+        self.has_changed = true;
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.has_changed.then_some(self.next_report)
+    }
+
+    pub(crate) fn report(&mut self, now: Instant, overview: Overview) {
+        (self.has_changed, self.next_report) = (false, now + INTERVAL);
+        (self.callback)(overview);
+    }
+}
+
+impl Overview {
+    pub(crate) fn new(
+        now: Instant,
+        statistics: Statistics,
+        image: &MetadataImage,
+        role: &Role,
+        counters: &Counters,
+    ) -> Overview {
+        let (latest, committed) = (image.latest(), image.committed_summary());
+        let describe = |broker: &Broker| BrokerOverview {
+            id: broker.id(),
+            endpoint: broker.record().end_points.first().map(|at| (shorten(&at.host), at.port)),
+            rack: broker.rack().map(shorten),
+            is_fenced: broker.is_fenced(),
+            in_controlled_shutdown: broker.in_controlled_shutdown(),
+            led_partitions: latest.leader_count(broker.id()),
+            heartbeat_age: match role {
+                Role::Active(active) => active.brokers.last_contact(broker.id()),
+                _ => None,
+            }
+            .map(|contact| now.since(contact)),
+        };
+        let offline = latest.partitions_in(PartitionSet::Leaderless, None).take(MAX_PARTITIONS);
+        let offline = offline.map(|partition| {
+            let (id, eligible) = (partition.id(), partition.isr().iter().chain(partition.elr()));
+            OfflinePartition {
+                topic: latest.topic(id.topic).map(|it| shorten(it.name())).unwrap_or_default(),
+                index: id.index,
+                replicas: partition.replicas().iter().copied().take(MAX_REPLICAS).collect(),
+                eligible: eligible.copied().take(MAX_REPLICAS).collect(),
+            }
+        });
+        let features = committed.features().take(MAX_FEATURES);
+        Overview {
+            statistics,
+            brokers: latest.brokers().take(MAX_BROKERS).map(describe).collect(),
+            brokers_in_controlled_shutdown: latest
+                .brokers()
+                .filter(|broker| broker.in_controlled_shutdown() && !broker.is_fenced())
+                .count(),
+            offline_partitions: offline.collect(),
+            imbalanced_partitions: committed.imbalanced_partition_count(),
+            features: features.map(|(name, level)| (shorten(name), level)).collect(),
+            applied_timestamp_ms: counters.applied_timestamp_ms,
+            queue_time: counters.queue_time.clone(),
+            events: counters.events,
+            timed_out_operations: counters.timed_out_operations.get(),
+            unclean_elections: counters.unclean_elections,
+            elr_elections: counters.elr_elections,
+        }
+    }
+}
+
+fn shorten(text: &str) -> String {
+    text.chars().take(MAX_TEXT_CHARS).collect()
+}
