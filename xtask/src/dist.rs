@@ -82,6 +82,7 @@ fn stage(binary: &Path, prefix: &Path) -> Result<()> {
         ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "docs"];
     copy(&docs, &share.join("doc/quorate"))?;
     copy(&["bench/README.md", "bench/RESULTS.md"], &share.join("doc/quorate/bench"))?;
+    copy(&["packaging/monitoring"], &share.join("quorate"))?;
     let examples = ["packaging/controller.properties", "packaging/quorate.service"];
     copy(&examples, &share.join("doc/quorate/examples"))
 }

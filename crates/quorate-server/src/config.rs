@@ -6,6 +6,7 @@
 mod controller;
 mod directories;
 mod host_name;
+pub(crate) mod http;
 pub mod keys;
 pub(crate) mod listeners;
 pub(crate) mod network;
@@ -61,6 +62,8 @@ pub struct Config {
     pub(crate) storage: StorageSettings,
     /// `socket.*`, `max.connections*`.
     pub(crate) network: NetworkSettings,
+    /// `quorate.http.listener`. An empty host means all addresses.
+    pub(crate) http_listener: Option<Endpoint>,
     /// All keys and values. Those of the controller service are not validated yet.
     properties: Properties,
     /// `unstable.feature.versions.enable`: whether unreleased feature levels are allowed.
@@ -144,6 +147,7 @@ impl Config {
             metadata_dir: directories.metadata,
             directories: directories.all,
             network: network::settings(properties, &listeners.names)?,
+            http_listener: http::listener(properties)?,
             listeners,
             static_voters,
             bootstrap_servers,

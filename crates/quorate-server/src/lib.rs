@@ -17,6 +17,7 @@
 mod config;
 mod connections;
 mod error;
+mod http;
 mod server;
 pub mod text;
 pub mod uuid;

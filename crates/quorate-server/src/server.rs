@@ -1,5 +1,9 @@
 //! Assembles the Raft node and the controller.
 
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
 use quorate_controller::{Controller, CredentialView, Loggers, Statistics};
 use quorate_core::{Epoch, NodeId};
 use quorate_node::{Directory, Node, OpenError, StartError};
@@ -8,6 +12,7 @@ use quorate_storage::fs::FileSystem;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use crate::http::{HttpServer, Sources};
 use crate::workload::drive;
 use crate::{Config, Error, ErrorKind, RunningWorkload, Workload, connections};
 
@@ -19,6 +24,7 @@ pub struct Server {
     /// The latest epoch in which this node became the active controller.
     active: watch::Receiver<Option<Epoch>>,
     statistics: watch::Receiver<Statistics>,
+    http: Option<HttpServer>,
 }
 
 impl Server {
@@ -42,6 +48,8 @@ impl Server {
         let connector = config.connector()?;
         let limits = connections::limits(config)?;
         let max_connections = limits.max_connections();
+        // Probes get a response during the recovery of the directory, which can take a while.
+        let mut http = HttpServer::start(config)?;
         let directory = Directory::open(disk, config.storage_options())
             .map_err(|error| open_error(config, error))?;
         for note in directory.notes() {
@@ -76,8 +84,15 @@ impl Server {
             sender.send_replace(statistics.clone());
         });
 
-        let mut builder = Node::builder(directory, node_config).connector(connector);
-        for (name, security) in listeners {
+        let (sender, overview) = watch::channel((Instant::now(), Arc::default()));
+        if http.is_some() {
+            controller.on_overview(move |overview| {
+                sender.send_replace((Instant::now(), Arc::new(overview)));
+            });
+        }
+
+        let mut builder = Node::builder(directory, node_config).connector(connector.clone());
+        for (name, security) in listeners.iter().cloned() {
             if let Some(warning) = config.host_warning(&name, &security) {
                 warn!(listener = %name, "{warning}");
             }
@@ -87,8 +102,17 @@ impl Server {
             .scrub(config.storage.scrub_bytes_per_second.into(), config.storage.scrub_interval)
             .start_service(controller);
         let node = node.map_err(start_error)?;
+        if let Some(http) = &mut http {
+            http.attach(Sources { node: node.handle().clone(), overview, listeners, connector });
+        }
         info!(node = id.0, "started");
-        Ok(Server { id, node, active, statistics })
+        Ok(Server { id, node, active, statistics, http })
+    }
+
+    /// Returns the address of `quorate.http.listener`, if it is set. The listener closes when the
+    /// server is dropped.
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        self.http.as_ref().map(HttpServer::address)
     }
 
     /// Returns the Raft node, to shut it down or wait for it to stop.

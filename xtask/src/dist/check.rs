@@ -22,6 +22,10 @@ pub(super) fn archives(tarball: &Path, package: &Path) -> Result<String> {
     )?;
     let binary = dir.join("usr/bin/quorate");
     ensure!(fs::read(&binary)? == fs::read(dir.join("bin/quorate"))?, "the binaries differ");
+    for prefix in [dir, &dir.join("usr")] {
+        let rules = prefix.join("share/quorate/monitoring/alerts.yml");
+        ensure!(rules.exists(), "{} is missing", rules.display());
+    }
     verify_unit(dir)?;
     serve_broker(&binary, &dir.join("etc/quorate/controller.properties"), dir)
 }

@@ -30,7 +30,8 @@ use crate::say;
 #[command(after_help = "\
 Writes a broker.properties for Apache Kafka 4.0 or later, and prints the commands that start the
 broker. The broker uses port 9092 if it is free. The active controller appends 20 NoOp records
-per second, which brokers ignore.
+per second, which brokers ignore. Each node serves a status page and metrics on a free port of
+127.0.0.1, at the URLs in the output.
 
 On a terminal, shows a live table: press 1, 2 or 3 to kill (SIGKILL) or restart that node, and q
 to quit. Otherwise, prints a line every second and at each leader change.
@@ -102,9 +103,9 @@ async fn show(args: &Args, cluster: &mut Cluster, out: &mut dyn Write) -> Result
     let mut hang_up = signal(SignalKind::hangup()).map_err(internal)?;
     cluster.start_all()?;
     let live = io::stdout().is_terminal() && io::stdin().is_terminal() && !args.json;
-    let mut screen = if live { Some(Screen::open(cluster.broker.instructions())?) } else { None };
+    let mut screen = if live { Some(Screen::open(cluster.instructions())?) } else { None };
     if !live && !args.json {
-        crate::terminal::say_lines(out, &cluster.broker.instructions())?;
+        crate::terminal::say_lines(out, &cluster.instructions())?;
     }
     let mut observer = Observer::new();
     let mut ticks = interval(POLL);

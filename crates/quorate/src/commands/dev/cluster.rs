@@ -43,6 +43,8 @@ pub(super) struct Cluster {
 pub(super) struct Node {
     pub(super) id: i32,
     pub(super) endpoint: Endpoint,
+    /// The URL of its status page.
+    status_page: String,
     config: PathBuf,
     log: PathBuf,
     pub(super) counts_file: PathBuf,
@@ -68,6 +70,9 @@ struct Quorum {
     broker_port: Option<u16>,
     /// Missing in older files, whose quorums were formatted for Kafka 4.4.
     release: Option<String>,
+    /// Missing in older files.
+    #[serde(default)]
+    http_ports: Vec<u16>,
 }
 
 impl Cluster {
@@ -85,7 +90,8 @@ impl Cluster {
             return Err(Failure::new(format!("{dir:?} cannot be used in log.dirs"))
                 .next("give --dir a UTF-8 path without commas, emoji or control characters"));
         }
-        let quorum = Quorum::load_or_make(&dir)?;
+        let mut quorum = Quorum::load_or_make(&dir)?;
+        quorum.choose_http_ports(&dir)?;
         // Older quorums have an unescaped `log.dirs`, which can name another directory. Their data
         // is there, so they keep that spelling.
         let spell: fn(&Path) -> String = match quorum.release {
@@ -104,14 +110,14 @@ impl Cluster {
         let servers: Vec<String> =
             quorum.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         let mut nodes = Vec::new();
-        for (id, port) in (1..).zip(&quorum.ports) {
+        for ((id, port), http_port) in (1..).zip(&quorum.ports).zip(&quorum.http_ports) {
             let home = dir.join(format!("node{id}"));
             fs::create_dir_all(&home).map_err(|error| cannot("write to the directory", error))?;
             let config = home.join("controller.properties");
             let text = format!(
                 "process.roles=controller\nnode.id={id}\ncontroller.listener.names=CONTROLLER\n\
                  listeners=CONTROLLER://127.0.0.1:{port}\ncontroller.quorum.bootstrap.servers={}\n\
-                 log.dirs={}\n",
+                 log.dirs={}\nquorate.http.listener=127.0.0.1:{http_port}\n",
                 servers.join(","),
                 spell(&home.join("data"))
             );
@@ -122,6 +128,7 @@ impl Cluster {
             nodes.push(Node {
                 id,
                 endpoint: Endpoint::new("127.0.0.1", *port),
+                status_page: format!("http://127.0.0.1:{http_port}/"),
                 config,
                 log: home.join("log"),
                 counts_file: home.join("counts.json"),
@@ -149,6 +156,7 @@ impl Cluster {
             "clusterId": self.broker.cluster_id,
             "brokerConfig": self.broker.config,
             "bootstrapServer": self.broker.address,
+            "statusPages": self.status_pages(),
         });
         FirstLine {
             text: format!(
@@ -158,6 +166,15 @@ impl Cluster {
             ),
             json: json.to_string(),
         }
+    }
+
+    /// Returns the status pages, and the commands that attach a broker.
+    pub(super) fn instructions(&self) -> String {
+        format!("Status: {}\n{}", self.status_pages().join(" "), self.broker.instructions())
+    }
+
+    fn status_pages(&self) -> Vec<&str> {
+        self.nodes.iter().map(|node| node.status_page.as_str()).collect()
     }
 
     /// Starts all nodes.
@@ -258,6 +275,28 @@ impl Node {
 }
 
 impl Quorum {
+    /// Keeps the HTTP ports of the last run if they are still free, and otherwise picks new ones.
+    fn choose_http_ports(&mut self, dir: &Path) -> Result<(), Failure> {
+        let is_free = |port: &u16| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
+        if self.http_ports.len() == NODES && self.http_ports.iter().all(is_free) {
+            return Ok(());
+        }
+        // The other ports are not bound yet, so the system may offer them again.
+        let is_unused = |port: &u16| !self.ports.contains(port) && self.broker_port != Some(*port);
+        let offered = free_ports(2 * NODES + 1)?;
+        self.http_ports = offered.into_iter().filter(is_unused).take(NODES).collect();
+        self.save(dir)
+    }
+
+    fn save(&self, dir: &Path) -> Result<(), Failure> {
+        let (file, temporary) = (dir.join(FILE), dir.join(format!("{FILE}.tmp")));
+        let text = serde_json::to_vec_pretty(self).unwrap_or_default();
+        fs::write(&temporary, text).and_then(|()| fs::rename(&temporary, &file)).map_err(|error| {
+            Failure::new(format!("cannot write {}: {error}", file.display()))
+                .next("specify a writable directory with --dir")
+        })
+    }
+
     fn load_or_make(dir: &Path) -> Result<Quorum, Failure> {
         let file = dir.join(FILE);
         let name = file.display().to_string();
@@ -282,13 +321,9 @@ impl Quorum {
                     broker_port: if is_free { Some(BROKER_PORT) } else { spare },
                     release: Some(RELEASE.to_owned()),
                     directory_ids: (0..NODES).map(id).collect::<Result<_, _>>()?,
+                    http_ports: Vec::new(),
                 };
-                let text = serde_json::to_vec_pretty(&quorum).unwrap_or_default();
-                let written = fs::write(&file, text);
-                written.map_err(|error| {
-                    Failure::new(format!("cannot write {name}: {error}"))
-                        .next("specify a writable directory with --dir")
-                })?;
+                quorum.save(dir)?;
                 Ok(quorum)
             }
             Err(error) => Err(Failure::new(format!("cannot read {name}: {error}"))
@@ -338,5 +373,17 @@ mod tests {
         let cluster = Cluster::prepare(&dir).unwrap();
         let config = fs::read_to_string(&cluster.nodes[0].config).unwrap();
         assert!(config.contains(&format!("log.dirs={}/node1/data\n", dir.display())), "{config}");
+    }
+
+    #[test]
+    fn an_http_port_that_is_taken_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let port = taken.local_addr().unwrap().port();
+        let mut quorum = Quorum::load_or_make(dir.path()).unwrap();
+        quorum.http_ports = vec![port; NODES];
+        quorum.choose_http_ports(dir.path()).unwrap();
+        let stored = Quorum::load_or_make(dir.path()).unwrap().http_ports;
+        assert!(stored.len() == NODES && !stored.contains(&port), "{stored:?}");
     }
 }

@@ -1,0 +1,261 @@
+//! The conditions of `/live` and `/ready`. Their causes come from the diagnosis in `quorate-admin`.
+
+use std::time::{Duration, Instant};
+
+use quorate_admin::{Finding, FindingKind, Severity};
+use quorate_controller::Statistics;
+use quorate_node::NodeStatistics;
+
+/// The Raft thread never blocks for long, except to recover a damaged directory.
+const RAFT_STUCK_AFTER: Duration = Duration::from_secs(60);
+/// One task of the apply thread can be the load of a large snapshot.
+const APPLY_STUCK_AFTER: Duration = Duration::from_secs(600);
+/// Twice the time for which a leader holds an idle Fetch.
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The reason why a check fails.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub(super) struct Reason {
+    /// A stable name.
+    pub(super) code: &'static str,
+    pub(super) message: String,
+}
+
+fn reason(code: &'static str, message: impl Into<String>) -> Reason {
+    Reason { code, message: message.into() }
+}
+
+pub(super) fn starting() -> Reason {
+    reason("starting", "this node is opening its directory")
+}
+
+pub(super) fn stopped() -> Reason {
+    reason("stopping", "this node has stopped")
+}
+
+/// Returns the reasons for `/live` and `/ready` of a Raft thread that does not respond.
+pub(super) fn unresponsive(silence: Duration) -> (Option<Reason>, Reason) {
+    let message = format!("the Raft thread has not responded for {} s", silence.as_secs());
+    let reason = reason("unresponsive", message);
+    ((silence >= RAFT_STUCK_AFTER).then(|| reason.clone()), reason)
+}
+
+/// A node without a quorum or with a stalled disk is live, because a restart would not help.
+pub(super) fn not_live(node: &NodeStatistics) -> Option<Reason> {
+    node.apply_task_age.filter(|age| *age >= APPLY_STUCK_AFTER).map(apply_is_stuck)
+}
+
+fn apply_is_stuck(age: Duration) -> Reason {
+    reason("unresponsive", format!("the apply thread has been on one task for {} s", age.as_secs()))
+}
+
+/// Decides whether a node is ready, from consecutive samples.
+pub(super) struct Health {
+    /// The time for which a node may fail to commit, fetch or apply, and stay ready.
+    timeout: Duration,
+    /// A high watermark that the controller has not reached yet, and when it was seen.
+    unapplied: Option<(i64, Instant)>,
+    /// Whether the controller has finished the replay at startup.
+    has_replayed: bool,
+}
+
+impl Health {
+    pub(super) fn new(fetch_timeout: Duration) -> Health {
+        Health { timeout: fetch_timeout.max(MIN_TIMEOUT), unapplied: None, has_replayed: false }
+    }
+
+    pub(super) fn not_ready(
+        &mut self,
+        now: Instant,
+        node: &NodeStatistics,
+        controller: &Statistics,
+        findings: &[Finding],
+    ) -> Option<Reason> {
+        self.track_replay(now, node);
+        if node.is_stopping {
+            return Some(reason("stopping", "this node is shutting down"));
+        }
+        let own = findings.iter().find(|it| it.node == node.view.node_id && disables(it.kind));
+        if let Some(finding) = own {
+            return Some(reason(finding.kind.code(), &finding.message));
+        }
+        let explained = |mut reason: Reason| {
+            let is_cause =
+                |it: &&Finding| node.view.leader_id < 0 || it.severity() == Severity::Alarm;
+            if let Some(finding) = findings.iter().find(is_cause) {
+                reason.message = format!("{}: {}", reason.message, finding.message);
+            }
+            reason
+        };
+        self.not_committing(node).map(explained).or_else(|| self.behind(now, node, controller))
+    }
+
+    fn not_committing(&self, node: &NodeStatistics) -> Option<Reason> {
+        let (view, raft) = (&node.view, &node.raft);
+        if let Some(quorum) = &raft.quorum {
+            // Followers fetch from an idle leader too. It resigns only after 1.5 fetch timeouts.
+            let fetches = quorum.voters.iter().filter_map(|voter| voter.last_fetch);
+            let (live, all) =
+                (fetches.filter(|age| *age < self.timeout).count(), quorum.voters.len());
+            if live <= all / 2 {
+                let message = format!("this leader has heard from only {live} of {all} voters");
+                return Some(reason("not-committing", message));
+            }
+            if quorum.high_watermark.is_none() {
+                return Some(reason(
+                    "not-committing",
+                    "this leader has not committed in its epoch",
+                ));
+            }
+        } else if raft.responding_leader.is_none() {
+            return Some(match view.leader_id {
+                id if id < 0 || id == view.node_id => reason("no-leader", "there is no leader"),
+                id => reason("no-leader", format!("leader {id} does not respond to this node")),
+            });
+        }
+        let stalled = raft.uncommitted_for.filter(|age| *age >= self.timeout)?.as_secs();
+        Some(reason("not-committing", format!("records have been uncommitted for {stalled} s")))
+    }
+
+    fn behind(
+        &self,
+        now: Instant,
+        node: &NodeStatistics,
+        controller: &Statistics,
+    ) -> Option<Reason> {
+        let view = &node.view;
+        if view.download.is_some() {
+            return Some(reason("catching-up", "this node is downloading a snapshot"));
+        }
+        if node.raft.behind_for.is_none_or(|age| age >= self.timeout) {
+            let (leader, end) = (view.leader_id, view.log_end_offset);
+            let message =
+                format!("this node has not caught up with leader {leader}; its log ends at {end}");
+            return Some(reason("catching-up", message));
+        }
+        if controller.has_failed {
+            let message = "the controller cannot replay the metadata log; see this node's log";
+            return Some(reason("metadata-error", message));
+        }
+        let is_late = self.unapplied.is_some_and(|(_, since)| now - since >= self.timeout);
+        if is_late || !self.has_replayed {
+            let (applied, committed) = (node.applied, view.high_watermark);
+            let message = format!("the controller has applied the log to {applied} of {committed}");
+            return Some(reason("catching-up", message));
+        }
+        if let Some(age) = node.apply_task_age.filter(|age| *age >= self.timeout) {
+            return Some(apply_is_stuck(age));
+        }
+        let message = "this node leads, but is not the active controller yet";
+        (node.raft.quorum.is_some() && !controller.is_active).then(|| reason("activating", message))
+    }
+
+    fn track_replay(&mut self, now: Instant, node: &NodeStatistics) {
+        let (applied, committed) = (node.applied.0, node.view.high_watermark);
+        let has_reached = self.unapplied.take_if(|(target, _)| *target <= applied).is_some();
+        if node.raft.behind_for.is_none() {
+            return;
+        }
+        self.has_replayed |= has_reached || applied >= committed;
+        if applied < committed {
+            self.unapplied.get_or_insert((committed, now));
+        }
+    }
+}
+
+/// Whether a node with this finding is of no use to its quorum, even if it has all records.
+fn disables(kind: FindingKind) -> bool {
+    matches!(
+        kind,
+        FindingKind::IntegrityFault | FindingKind::UnderRepair | FindingKind::StalledDisk
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::message::{QuorumDescription, ReplicaProgress};
+    use quorate_core::{Endpoint, Epoch, NodeId, Offset, ReplicaKey};
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(2);
+
+    /// A follower of node 2 that has applied everything.
+    fn follower() -> NodeStatistics {
+        let mut node = NodeStatistics::default();
+        (node.view.node_id, node.view.leader_id, node.view.high_watermark) = (1, 2, 10);
+        node.raft.responding_leader = Some(Endpoint::new("c2", 9093));
+        (node.raft.behind_for, node.applied) = (Some(Duration::ZERO), Offset(10));
+        node
+    }
+
+    /// A leader whose voters last fetched so many milliseconds ago.
+    fn leader(fetch_ages_ms: &[u64]) -> NodeStatistics {
+        let voters = (1..).zip(fetch_ages_ms).map(|(id, ms)| ReplicaProgress {
+            key: ReplicaKey { id: NodeId(id), directory: None },
+            log_end: Some(Offset(10)),
+            last_fetch: Some(Duration::from_millis(*ms)),
+            last_caught_up: None,
+        });
+        let mut node = follower();
+        (node.view.leader_id, node.raft.responding_leader) = (1, None);
+        node.raft.quorum = Some(QuorumDescription {
+            leader: NodeId(1),
+            epoch: Epoch(1),
+            high_watermark: Some(Offset(10)),
+            voters: voters.collect(),
+            observers: Vec::new(),
+            nodes: Default::default(),
+        });
+        node
+    }
+
+    fn code(node: &NodeStatistics) -> &'static str {
+        let mut controller = Statistics::default();
+        controller.is_active = true;
+        let reason = Health::new(TIMEOUT).not_ready(Instant::now(), node, &controller, &[]);
+        reason.map_or("ready", |reason| reason.code)
+    }
+
+    #[test]
+    fn a_leader_needs_fetches_from_a_majority_even_when_idle() {
+        assert_eq!(code(&leader(&[0])), "ready");
+        assert_eq!(code(&leader(&[0, 500, 9000])), "ready");
+        assert_eq!(code(&leader(&[0, 2000, 9000])), "not-committing");
+        assert_eq!(code(&leader(&[0, 500, 2000, 2000])), "not-committing");
+    }
+
+    #[test]
+    fn a_follower_needs_a_leader_that_responds_and_commits() {
+        let with = |change: fn(&mut NodeStatistics)| {
+            let mut node = follower();
+            change(&mut node);
+            code(&node)
+        };
+        assert_eq!(with(|node| node.raft.uncommitted_for = Some(TIMEOUT / 2)), "ready");
+        assert_eq!(with(|node| node.raft.uncommitted_for = Some(TIMEOUT)), "not-committing");
+        assert_eq!(with(|node| node.raft.responding_leader = None), "no-leader");
+        assert_eq!(with(|node| node.raft.behind_for = None), "catching-up");
+        assert_eq!(with(|node| node.raft.behind_for = Some(TIMEOUT)), "catching-up");
+        assert_eq!(with(|node| node.apply_task_age = Some(TIMEOUT)), "unresponsive");
+        assert_eq!(with(|node| node.is_stopping = true), "stopping");
+    }
+
+    #[test]
+    fn the_controller_may_trail_a_moving_high_watermark_but_not_stall() {
+        let (mut health, mut node, start) = (Health::new(TIMEOUT), follower(), Instant::now());
+        let steps = [(0, 0, 10), (1, 15, 20), (2, 25, 30), (3, 25, 40), (4, 25, 50), (5, 50, 50)];
+        let ready = steps.map(|(seconds, applied, committed)| {
+            (node.applied, node.view.high_watermark) = (Offset(applied), committed);
+            let now = start + Duration::from_secs(seconds);
+            health.not_ready(now, &node, &Statistics::default(), &[]).is_none()
+        });
+        assert_eq!(ready, [false, true, true, true, false, true]);
+    }
+
+    #[test]
+    fn a_stuck_raft_thread_ends_readiness_long_before_liveness() {
+        assert_eq!(unresponsive(TIMEOUT).0, None);
+        assert_eq!(unresponsive(RAFT_STUCK_AFTER).0.unwrap().code, "unresponsive");
+    }
+}

@@ -1,0 +1,118 @@
+//! `/metrics`: encodes the [table](table::GROUPS) in Prometheus's text format.
+
+mod process;
+#[cfg(test)]
+mod reference;
+mod table;
+
+use std::fmt;
+use std::sync::Arc;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::text::encode_registry;
+use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+use quorate_node::Histogram;
+
+use super::sample::Sample;
+
+/// Every scraper and `promtool` read this format, which is not true of OpenMetrics.
+pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// A row of the table.
+struct Metric {
+    name: &'static str,
+    help: &'static str,
+    /// The Kafka metrics that it replaces, as `GROUP:NAME`, separated by spaces.
+    #[cfg_attr(not(test), expect(dead_code, reason = "only the reference page lists them"))]
+    jmx: &'static str,
+    source: Source,
+}
+
+/// Reads a metric from a sample. A metric without a value is left out.
+enum Source {
+    Gauge(fn(&Sample) -> Option<f64>),
+    Counter(fn(&Sample) -> Option<f64>),
+    Histogram(fn(&Sample) -> Option<&Histogram>),
+    /// A gauge with these label names.
+    Family(&'static [&'static str], fn(&Sample) -> Option<Vec<Series>>),
+}
+
+/// The label values and the value of one series.
+type Series = (Vec<String>, f64);
+
+pub(super) fn render(sample: Arc<Sample>) -> Result<String, fmt::Error> {
+    let (mut registry, mut text) = (Registry::default(), String::new());
+    registry.register_collector(Box::new(sample));
+    encode_registry(&mut text, &registry)?;
+    Ok(text)
+}
+
+impl Collector for Sample {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let mut metrics = table::GROUPS.iter().flat_map(|(_, metrics)| *metrics);
+        metrics.try_for_each(|metric| metric.encode(self, &mut encoder))
+    }
+}
+
+impl Metric {
+    fn kind(&self) -> MetricType {
+        match self.source {
+            Source::Gauge(_) | Source::Family(..) => MetricType::Gauge,
+            Source::Counter(_) => MetricType::Counter,
+            Source::Histogram(_) => MetricType::Histogram,
+        }
+    }
+
+    fn describe<'a>(
+        &self,
+        encoder: &'a mut DescriptorEncoder<'_>,
+    ) -> Result<MetricEncoder<'a>, fmt::Error> {
+        encoder.encode_descriptor(self.name, self.help, None, self.kind())
+    }
+
+    fn encode(&self, sample: &Sample, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        match self.source {
+            // In this format a counter is declared with its `_total`, which `encode_counter` would
+            // add a second time.
+            Source::Gauge(read) | Source::Counter(read) => {
+                read(sample).map_or(Ok(()), |value| self.describe(encoder)?.encode_gauge(&value))
+            }
+            Source::Histogram(read) => {
+                let Some(histogram) = read(sample) else { return Ok(()) };
+                let buckets = histogram.buckets();
+                let buckets =
+                    buckets.map(|(to, n)| (to.map_or(f64::INFINITY, |to| to.as_secs_f64()), n));
+                let (sum, buckets) = (histogram.sum().as_secs_f64(), Vec::from_iter(buckets));
+                let mut encoder = self.describe(encoder)?;
+                encoder.encode_histogram::<NoLabelSet>(sum, histogram.count(), &buckets, None)
+            }
+            Source::Family(names, read) => {
+                let Some(series) = read(sample).filter(|it| !it.is_empty()) else { return Ok(()) };
+                let mut encoder = self.describe(encoder)?;
+                series.iter().try_for_each(|(values, value)| {
+                    let labels: Vec<_> = names.iter().copied().zip(values).collect();
+                    encoder.encode_family(&labels)?.encode_gauge(value)
+                })
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_controller::Overview;
+
+    use super::*;
+
+    #[test]
+    fn a_label_value_cannot_add_a_series() {
+        let mut overview = Overview::default();
+        overview.features.push(("a\\\"} 1\nup{b=\"".to_owned(), 7));
+        let sample = Sample { overview: Some(Arc::new(overview)), ..Sample::default() };
+        let text = render(Arc::new(sample)).unwrap();
+        let expected = r#"quorate_metadata_feature_level{feature="a\\\"} 1\nup{b=\""} 7.0"#;
+        assert!(text.lines().any(|line| line == expected), "{text}");
+    }
+}

@@ -1,0 +1,349 @@
+//! Every metric, with the Kafka metrics that it replaces. After a change, regenerate
+//! `docs/reference/metrics.md` with `UPDATE=1 cargo test -p quorate-server reference`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_controller::{Overview, Statistics};
+use quorate_node::{NodeStatistics, RaftStatistics};
+use quorate_wire::message::DescribeReplicaResponse;
+
+use super::Source::{Counter, Family, Gauge, Histogram};
+use super::{Metric, Series, process};
+use crate::http::progress::Progress;
+use crate::http::sample::Sample;
+use crate::http::status;
+
+const ROLES: [&str; 7] =
+    ["leader", "follower", "observer", "candidate", "prospective", "unattached", "resigned"];
+
+/// The sections of the reference page.
+pub(super) const GROUPS: &[(&str, &[Metric])] = &[
+    ("Health", HEALTH),
+    ("Raft", RAFT),
+    ("Controller", CONTROLLER),
+    ("Storage", STORAGE),
+    ("Process", PROCESS),
+];
+
+/// A row is `NAME [KAFKA METRICS] HELP => SOURCE;`.
+macro_rules! metrics {
+    ($($name:ident [$($jmx:literal)?] $help:literal => $source:expr;)*) => {
+        &[$(Metric { name: stringify!($name), help: $help, jmx: concat!($($jmx)?), source: $source },)*]
+    };
+}
+
+const HEALTH: &[Metric] = metrics! {
+    quorate_ready []
+    "1 if the node is in a committing quorum and caught up, as for /ready."
+    => Gauge(|s| flag(s.not_ready.is_none()));
+    quorate_not_ready []
+    "1 for the reason why the node is not ready."
+    => Family(&["reason"], |s| Some(vec![one([s.not_ready.as_ref()?.code])]));
+    quorate_raft_responsive []
+    "1 if the Raft thread responds. While it is 0, the Raft and storage metrics are absent."
+    => Gauge(|s| flag(s.node.is_some()));
+    quorate_alarms []
+    "The number of this node's findings, as in quorate doctor."
+    => Gauge(|s| node(s).map(|_| s.findings.len() as f64));
+    quorate_alarm []
+    "The number of this node's findings of one kind."
+    => Family(&["code", "severity"], alarms);
+    quorate_certificate_expiry_timestamp_seconds []
+    "The earliest expiry in a listener's key store or trust store. The listener outbound stands for connections to other controllers."
+    => Family(&["listener", "store"], certificates);
+};
+
+const RAFT: &[Metric] = metrics! {
+    quorate_raft_state ["raft:current-state"]
+    "1 for the current role and 0 for the others: leader, follower, observer, candidate, prospective, unattached, resigned."
+    => Family(&["state"], states);
+    quorate_raft_leader_id ["raft:current-leader loader:CurrentControllerId"]
+    "The id of the leader, or -1."
+    => Gauge(|s| Some(view(s)?.leader_id.into()));
+    quorate_raft_voted_id ["raft:current-vote"]
+    "The id of the candidate that this node voted for in this epoch, or -1."
+    => Gauge(|s| Some(view(s)?.voted_id.into()));
+    quorate_raft_epoch ["raft:current-epoch"]
+    "The current epoch."
+    => Gauge(|s| Some(view(s)?.epoch.into()));
+    quorate_raft_high_watermark ["raft:high-watermark"]
+    "The high watermark, or -1."
+    => Gauge(|s| Some(view(s)?.high_watermark as f64));
+    quorate_raft_log_start_offset []
+    "The first offset of the log."
+    => Gauge(|s| Some(view(s)?.log_start_offset as f64));
+    quorate_raft_log_end_offset ["raft:log-end-offset"]
+    "The end offset of the log."
+    => Gauge(|s| Some(view(s)?.log_end_offset as f64));
+    quorate_raft_log_end_epoch ["raft:log-end-epoch"]
+    "The epoch of the last record."
+    => Gauge(|s| Some(view(s)?.log_end_epoch.into()));
+    quorate_raft_voters ["raft:number-of-voters"]
+    "The number of voters."
+    => Gauge(|s| Some(view(s)?.voters.len() as f64));
+    quorate_raft_observers ["raft:number-of-observers"]
+    "The number of observers, including brokers. Leader only."
+    => Gauge(|s| Some(raft(s)?.quorum.as_ref()?.observers.len() as f64));
+    quorate_raft_uncommitted_voter_change ["raft:uncommitted-voter-change"]
+    "1 if a change of the voters is not committed yet. Leader only."
+    => Gauge(|s| raft(s)?.quorum.as_ref().and(flag(view(s)?.committed_voters.is_some())));
+    quorate_raft_ignored_static_voters ["controller:IgnoredStaticVoters"]
+    "1 if controller.quorum.voters is set, but the voters in the log override it."
+    => Gauge(|s| flag(raft(s)?.ignores_static_voters));
+    quorate_raft_voter_lag_records []
+    "The leader's log end minus the voter's. Absent until the voter has fetched in this epoch. Leader only."
+    => Family(&["voter"], |s| voters(s, |voter| Some(voter.lag? as f64)));
+    quorate_raft_voter_lag_seconds []
+    "The time since the voter last had the leader's whole log. Leader only."
+    => Family(&["voter"], |s| voters(s, |voter| Some(age(s, voter.last_caught_up)?.as_secs_f64())));
+    quorate_raft_voter_last_fetch_age_seconds []
+    "The time since the voter's last Fetch, or since the election. Leader only."
+    => Family(&["voter"], |s| voters(s, |voter| Some(age(s, voter.last_fetch)?.as_secs_f64())));
+    quorate_raft_commit_latency_seconds ["raft:commit-latency-avg raft:commit-latency-max"]
+    "The time from the append of a batch to its commit, on the leader."
+    => Histogram(|s| Some(&raft(s)?.commit_latency));
+    quorate_raft_uncommitted_age_seconds []
+    "The age of the oldest uncommitted record in the log, or 0."
+    => Gauge(|s| Some(raft(s)?.uncommitted_for.unwrap_or_default().as_secs_f64()));
+    quorate_raft_election_latency_seconds ["raft:election-latency-avg raft:election-latency-max"]
+    "The time from leaving one leader to knowing the next."
+    => Histogram(|s| Some(&raft(s)?.election_latency));
+    quorate_raft_leader_changes_total ["controller:NewActiveControllersCount"]
+    "The epochs whose leader this node has learned."
+    => Counter(|s| Some(raft(s)?.leader_changes as f64));
+    quorate_raft_appended_records_total ["raft:append-records-rate"]
+    "The records that this node appended as the leader."
+    => Counter(|s| Some(raft(s)?.appended_records as f64));
+    quorate_raft_fetched_records_total ["raft:fetch-records-rate"]
+    "The records that this node fetched from leaders."
+    => Counter(|s| Some(raft(s)?.fetched_records as f64));
+    quorate_raft_busy_seconds_total ["raft:poll-idle-ratio-avg"]
+    "The working time of the Raft thread, without socket I/O. The idle ratio is 1 minus its rate."
+    => Counter(|s| Some(node(s)?.driver_busy.as_secs_f64()));
+};
+
+const CONTROLLER: &[Metric] = metrics! {
+    quorate_controller_active ["controller:ActiveControllerCount"]
+    "1 if this node is the active controller."
+    => Gauge(|s| flag(is_active(s)));
+    quorate_controller_active_brokers ["controller:ActiveBrokerCount"]
+    "The number of registered brokers that are not fenced."
+    => Gauge(|s| Some(counts(s)?.active_brokers as f64));
+    quorate_controller_fenced_brokers ["controller:FencedBrokerCount"]
+    "The number of fenced brokers."
+    => Gauge(|s| Some(counts(s)?.fenced_brokers as f64));
+    quorate_controller_shutting_down_brokers ["controller:ControlledShutdownBrokerCount"]
+    "The number of brokers in controlled shutdown."
+    => Gauge(|s| counts(s).and(Some(overview(s)?.brokers_in_controlled_shutdown as f64)));
+    quorate_controller_broker_state ["controller:BrokerRegistrationState"]
+    "1 for the state of a broker: active, fenced or controlled-shutdown."
+    => Family(&["broker", "state"], broker_states);
+    quorate_controller_broker_heartbeat_age_seconds ["controller:TimeSinceLastHeartbeatReceivedMs"]
+    "The time since the last heartbeat of a broker that has a session. Active controller only."
+    => Family(&["broker"], heartbeat_ages);
+    quorate_controller_topics ["controller:GlobalTopicCount"]
+    "The number of topics."
+    => Gauge(|s| Some(counts(s)?.topics as f64));
+    quorate_controller_partitions ["controller:GlobalPartitionCount"]
+    "The number of partitions."
+    => Gauge(|s| Some(counts(s)?.partitions as f64));
+    quorate_controller_offline_partitions ["controller:OfflinePartitionsCount"]
+    "The number of partitions without a leader."
+    => Gauge(|s| Some(counts(s)?.offline_partitions as f64));
+    quorate_controller_imbalanced_partitions ["controller:PreferredReplicaImbalanceCount"]
+    "The number of partitions that are not led by their preferred replica."
+    => Gauge(|s| counts(s).and(Some(overview(s)?.imbalanced_partitions as f64)));
+    quorate_controller_unclean_elections_total ["stats:UncleanLeaderElectionsPerSec"]
+    "The partition leaders elected from outside the ISR and the ELR. Unlike in Kafka, only the active controller counts them."
+    => Counter(|s| Some(overview(s)?.unclean_elections as f64));
+    quorate_controller_elr_elections_total ["stats:ElectionFromEligibleLeaderReplicasPerSec"]
+    "The partition leaders elected from the ELR. Unlike in Kafka, only the active controller counts them."
+    => Counter(|s| Some(overview(s)?.elr_elections as f64));
+    quorate_controller_queue_time_seconds ["events:EventQueueTimeMs"]
+    "The time that requests waited for the controller."
+    => Histogram(|s| Some(&overview(s)?.queue_time));
+    quorate_controller_processing_time_seconds ["events:EventQueueProcessingTimeMs"]
+    "The time for one round of work: all waiting heartbeats, the timers and one other request."
+    => Histogram(|s| Some(&node(s)?.service_latency));
+    quorate_controller_events_total ["controller:EventQueueOperationsStartedCount"]
+    "The requests, timers and other events that the controller has handled."
+    => Counter(|s| Some(overview(s)?.events as f64));
+    quorate_controller_timed_out_operations_total ["controller:EventQueueOperationsTimedOutCount"]
+    "The operations that were rejected because their timeout expired in the queue."
+    => Counter(|s| Some(overview(s)?.timed_out_operations as f64));
+    quorate_controller_busy_seconds_total ["events:AvgIdleRatio loader:AvgIdleRatio"]
+    "The working time of the apply thread, which runs the controller. The idle ratio is 1 minus its rate."
+    => Counter(|s| Some(node(s)?.apply_busy.as_secs_f64()));
+    quorate_metadata_error ["controller:MetadataErrorCount"]
+    "1 if a record could not be replayed. The counts of brokers, topics and partitions are then absent."
+    => Gauge(|s| flag(overview(s)?.statistics.has_failed));
+    quorate_metadata_last_applied_offset ["controller:LastAppliedRecordOffset controller:LastCommittedRecordOffset"]
+    "The offset of the last committed record that the controller has applied."
+    => Gauge(|s| Some((node(s)?.applied.0 - 1) as f64));
+    quorate_metadata_last_applied_timestamp_seconds ["controller:LastAppliedRecordTimestamp"]
+    "The timestamp of the last applied batch."
+    => Gauge(|s| Some(overview(s)?.applied_timestamp_ms? as f64 / 1e3));
+    quorate_metadata_lag_seconds ["controller:LastAppliedRecordLagMs"]
+    "The age of the last applied batch, or 0 on the active controller."
+    => Gauge(metadata_lag);
+    quorate_metadata_feature_level ["loader:CurrentMetadataVersion loader:FinalizedLevel"]
+    "The finalized level of a feature, such as metadata.version."
+    => Family(&["feature"], features);
+};
+
+const STORAGE: &[Metric] = metrics! {
+    quorate_storage_fsync_latency_seconds []
+    "The time for one group of writes to the log or the election state, including its fsync."
+    => Histogram(|s| Some(&node(s)?.sync_latency));
+    quorate_storage_pending_write_age_seconds []
+    "The age of the oldest write that is not durable yet, or 0."
+    => Gauge(|s| Some(view(s)?.oldest_unfinished_write_ms.max(0) as f64 / 1e3));
+    quorate_storage_scrubbed_bytes_total []
+    "The bytes that the background scrub has checked."
+    => Counter(|s| Some(node(s)?.storage.scrubbed_bytes as f64));
+    quorate_storage_scrub_passes_total []
+    "The scrub's complete passes over the latest snapshot and the log."
+    => Counter(|s| Some(node(s)?.storage.scrub_passes as f64));
+    quorate_storage_damage_found_total []
+    "The times that the scrub or a read found damaged data."
+    => Counter(|s| Some(node(s)?.storage.damage_found as f64));
+    quorate_storage_damaged []
+    "1 while known damage is not healed."
+    => Gauge(|s| flag(node(s)?.storage.damage.is_some()));
+    quorate_storage_under_repair []
+    "1 while the node restores lost data from the leader, and does not vote."
+    => Gauge(|s| flag(node(s)?.storage.repair.is_some()));
+    quorate_snapshot_created_bytes ["emitter:LatestSnapshotGeneratedBytes"]
+    "The size of the last snapshot that this process created, or 0."
+    => Gauge(|s| Some(raft(s)?.created_snapshot.map_or(0, |(_, bytes)| bytes) as f64));
+    quorate_snapshot_created_age_seconds ["emitter:LatestSnapshotGeneratedAgeMs"]
+    "The time since this process created a snapshot, or since it started."
+    => Gauge(|s| Some(raft(s)?.created_snapshot.map_or(uptime(s), |(age, _)| age).as_secs_f64()));
+    quorate_snapshot_loads_total ["loader:HandleLoadSnapshotCount"]
+    "The snapshots that the controller has loaded."
+    => Counter(|s| Some(node(s)?.loaded_snapshots as f64));
+    quorate_snapshot_downloads_total []
+    "The snapshots that this node has received from leaders."
+    => Counter(|s| Some(raft(s)?.installed_snapshots as f64));
+};
+
+const PROCESS: &[Metric] = metrics! {
+    quorate_info []
+    "Always 1. The cluster id is empty while the Raft thread does not respond."
+    => Family(&["version", "node_id", "cluster_id"], info);
+    process_start_time_seconds []
+    "The start time of the process."
+    => Gauge(|s| Some(s.started_ms as f64 / 1e3));
+    process_cpu_seconds_total []
+    "The user and system CPU time."
+    => Counter(|_| process::cpu_seconds());
+    process_resident_memory_bytes []
+    "The resident memory."
+    => Gauge(|_| process::resident_bytes());
+};
+
+fn node(sample: &Sample) -> Option<&NodeStatistics> {
+    sample.node.as_ref()
+}
+
+fn view(sample: &Sample) -> Option<&DescribeReplicaResponse> {
+    Some(&node(sample)?.view)
+}
+
+fn raft(sample: &Sample) -> Option<&RaftStatistics> {
+    Some(&node(sample)?.raft)
+}
+
+fn overview(sample: &Sample) -> Option<&Overview> {
+    sample.overview.as_deref()
+}
+
+fn counts(sample: &Sample) -> Option<&Statistics> {
+    Some(&overview(sample)?.statistics).filter(|counts| !counts.has_failed)
+}
+
+/// A stuck apply thread cannot report the end of its leadership, so the replica must agree.
+fn is_active(sample: &Sample) -> bool {
+    counts(sample).is_some_and(|it| it.is_active)
+        && raft(sample).is_some_and(|it| it.quorum.is_some())
+}
+
+fn flag(is_set: bool) -> Option<f64> {
+    Some(is_set.into())
+}
+
+fn one<const N: usize>(labels: [&str; N]) -> Series {
+    (labels.map(str::to_owned).into(), 1.0)
+}
+
+fn uptime(sample: &Sample) -> Duration {
+    Duration::from_millis(sample.taken_ms.saturating_sub(sample.started_ms))
+}
+
+/// For a voter that has not fetched in this epoch, returns the time since the election.
+fn age(sample: &Sample, known: Option<Duration>) -> Option<Duration> {
+    known.or_else(|| {
+        let elected_ms = u64::try_from(raft(sample)?.elections.back()?.wall_ms).ok()?;
+        Some(Duration::from_millis(sample.taken_ms.saturating_sub(elected_ms)))
+    })
+}
+
+fn voters(sample: &Sample, value: impl Fn(&Progress) -> Option<f64>) -> Option<Vec<Series>> {
+    raft(sample)?.quorum.as_ref()?;
+    Some(
+        sample.voters.iter().filter_map(|it| Some((vec![it.id.to_string()], value(it)?))).collect(),
+    )
+}
+
+fn states(sample: &Sample) -> Option<Vec<Series>> {
+    let current = status::role(node(sample)?);
+    Some(ROLES.map(|role| (vec![role.to_owned()], f64::from(role == current))).into())
+}
+
+fn alarms(sample: &Sample) -> Option<Vec<Series>> {
+    let mut counts = BTreeMap::new();
+    for finding in &sample.findings {
+        let labels = [finding.kind.code(), status::severity(finding)].map(str::to_owned);
+        *counts.entry(labels.to_vec()).or_default() += 1.0;
+    }
+    Some(counts.into_iter().collect())
+}
+
+fn certificates(sample: &Sample) -> Option<Vec<Series>> {
+    let stores = sample
+        .certificates
+        .iter()
+        .map(|it| (vec![it.listener.clone(), it.store.to_owned()], it.not_after_ms as f64 / 1e3));
+    Some(stores.collect())
+}
+
+fn broker_states(sample: &Sample) -> Option<Vec<Series>> {
+    let brokers = overview(sample)?.brokers.iter();
+    Some(brokers.map(|it| one([&it.id.to_string(), status::broker_state(it)])).collect())
+}
+
+fn heartbeat_ages(sample: &Sample) -> Option<Vec<Series>> {
+    let ages = overview(sample).filter(|_| is_active(sample))?.brokers.iter().filter_map(|it| {
+        Some((vec![it.id.to_string()], (it.heartbeat_age? + sample.overview_age).as_secs_f64()))
+    });
+    Some(ages.collect())
+}
+
+fn metadata_lag(sample: &Sample) -> Option<f64> {
+    let lag_ms = sample.taken_ms as f64 - overview(sample)?.applied_timestamp_ms? as f64;
+    Some(if is_active(sample) { 0.0 } else { lag_ms.max(0.0) / 1e3 })
+}
+
+fn features(sample: &Sample) -> Option<Vec<Series>> {
+    const KRAFT: &str = "kraft.version";
+    let features = overview(sample)?.features.iter().filter(|(name, _)| name != KRAFT);
+    let features = features.map(|(name, level)| (name.as_str(), *level));
+    let all = features.chain(view(sample).map(|view| (KRAFT, view.kraft_version)));
+    Some(all.map(|(name, level)| (vec![name.to_owned()], level.into())).collect())
+}
+
+fn info(sample: &Sample) -> Option<Vec<Series>> {
+    let cluster = view(sample).map_or("", |view| &view.cluster_id);
+    Some(vec![one([env!("CARGO_PKG_VERSION"), &sample.node_id.to_string(), cluster])])
+}

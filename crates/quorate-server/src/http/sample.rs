@@ -1,0 +1,209 @@
+//! The sampler, which collects everything that the endpoints report.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use quorate_admin::{Finding, diagnose_node};
+use quorate_controller::Overview;
+use quorate_core::{ListenerName, NodeId};
+use quorate_network::{Connector, ListenerSecurity};
+use quorate_node::{Handle, NodeStatistics};
+use tokio::sync::{oneshot, watch};
+use tokio::time::{sleep, timeout};
+
+use super::health::{self, Health, Reason};
+use super::progress::{self, Progress};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The time after which the Raft thread counts as not responding.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const HISTORY_STEP_MS: u64 = 1000;
+const HISTORY_POINTS: usize = 300;
+/// The most voters that are reported.
+pub(super) const MAX_VOTERS: usize = 64;
+
+/// The parts of a running server that are sampled.
+pub(crate) struct Sources {
+    pub(crate) node: Handle,
+    /// The controller's latest overview, and when it was made.
+    pub(crate) overview: watch::Receiver<(Instant, Arc<Overview>)>,
+    pub(crate) listeners: Vec<(ListenerName, ListenerSecurity)>,
+    pub(crate) connector: Connector,
+}
+
+impl std::fmt::Debug for Sources {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sources").finish_non_exhaustive()
+    }
+}
+
+/// The state of a node at one moment.
+#[derive(Debug, Default)]
+pub(super) struct Sample {
+    pub(super) node_id: i32,
+    /// Milliseconds since 1970.
+    pub(super) started_ms: u64,
+    pub(super) taken_ms: u64,
+    pub(super) not_live: Option<Reason>,
+    pub(super) not_ready: Option<Reason>,
+    /// `None` while the node starts, after it has stopped, or if the Raft thread does not respond.
+    pub(super) node: Option<NodeStatistics>,
+    /// `None` until the controller has applied metadata.
+    pub(super) overview: Option<Arc<Overview>>,
+    pub(super) overview_age: Duration,
+    pub(super) findings: Vec<Finding>,
+    /// Empty unless this node leads, or has just asked the leader.
+    pub(super) voters: Vec<Progress>,
+    pub(super) lag_history: VecDeque<Arc<LagPoint>>,
+    pub(super) certificates: Vec<StoreExpiry>,
+}
+
+/// The lag of each voter whose progress was known at one time.
+#[derive(Debug)]
+pub(super) struct LagPoint {
+    pub(super) taken_ms: u64,
+    pub(super) lags: Vec<(i32, i64)>,
+}
+
+/// The earliest expiry among the certificates of a key store or a trust store.
+#[derive(Debug)]
+pub(super) struct StoreExpiry {
+    pub(super) listener: String,
+    pub(super) store: &'static str,
+    pub(super) not_after_ms: u64,
+}
+
+pub(super) struct Sampler {
+    samples: watch::Sender<Arc<Sample>>,
+    health: Health,
+    lag_history: VecDeque<Arc<LagPoint>>,
+}
+
+impl Sampler {
+    pub(super) fn new(
+        node: NodeId,
+        fetch_timeout: Duration,
+    ) -> (Sampler, watch::Receiver<Arc<Sample>>) {
+        let now_ms = unix_ms(SystemTime::now());
+        let (samples, receiver) = watch::channel(Arc::new(Sample {
+            node_id: node.0,
+            started_ms: now_ms,
+            taken_ms: now_ms,
+            not_ready: Some(health::starting()),
+            ..Sample::default()
+        }));
+        let health = Health::new(fetch_timeout);
+        (Sampler { samples, health, lag_history: VecDeque::new() }, receiver)
+    }
+
+    pub(super) async fn run(
+        mut self,
+        sources: oneshot::Receiver<Sources>,
+        views: watch::Receiver<()>,
+    ) {
+        let Ok(sources) = sources.await else { return };
+        let (leader, leaders) = watch::channel(None);
+        let (results, remote) = watch::channel(None);
+        tokio::spawn(progress::follow(sources.connector.clone(), leaders, views, results));
+        while let Some(node) = self.request(&sources).await {
+            leader.send_replace(node.raft.responding_leader.clone());
+            let mut sample = self.sample(&sources);
+            sample.voters = match (&node.raft.quorum, &node.raft.responding_leader) {
+                (Some(quorum), _) => progress::local(quorum, node.view.log_end_offset),
+                (None, Some(_)) => {
+                    let remote = remote.borrow();
+                    remote.as_ref().and_then(|it| it.voters_in(node.view.epoch)).unwrap_or_default()
+                }
+                (None, None) => Vec::new(),
+            };
+            sample.voters.truncate(MAX_VOTERS);
+            sample.findings = diagnose_node(&node.view);
+            sample.not_live = health::not_live(&node);
+            let controller = sources.overview.borrow().1.statistics.clone();
+            sample.not_ready =
+                self.health.not_ready(Instant::now(), &node, &controller, &sample.findings);
+            sample.node = Some(node);
+            self.publish(sample);
+            sleep(INTERVAL).await;
+        }
+        let stopped = Some(health::stopped());
+        self.publish(Sample {
+            not_live: stopped.clone(),
+            not_ready: stopped,
+            ..self.sample(&sources)
+        });
+    }
+
+    /// Waits for the node's statistics, and publishes samples without them if that takes too long.
+    /// Only one request is ever queued for a Raft thread that is stuck.
+    async fn request(&mut self, sources: &Sources) -> Option<NodeStatistics> {
+        let (began, mut response) = (Instant::now(), pin!(sources.node.statistics()));
+        let mut limit = RESPONSE_TIMEOUT;
+        loop {
+            if let Ok(statistics) = timeout(limit, &mut response).await {
+                return statistics;
+            }
+            let (not_live, not_ready) = health::unresponsive(began.elapsed());
+            self.publish(Sample { not_live, not_ready: Some(not_ready), ..self.sample(sources) });
+            limit = INTERVAL;
+        }
+    }
+
+    /// Starts a sample with the parts that do not need the Raft thread.
+    fn sample(&self, sources: &Sources) -> Sample {
+        let (made, overview) = sources.overview.borrow().clone();
+        let last = self.samples.borrow();
+        // Counts of zero would be false for a controller that has no metadata.
+        let has_metadata = !overview.features.is_empty() || overview.statistics.has_failed;
+        Sample {
+            node_id: last.node_id,
+            started_ms: last.started_ms,
+            taken_ms: unix_ms(SystemTime::now()),
+            overview: has_metadata.then_some(overview),
+            overview_age: made.elapsed(),
+            certificates: certificates(sources),
+            ..Sample::default()
+        }
+    }
+
+    fn publish(&mut self, mut sample: Sample) {
+        let step = |ms| ms / HISTORY_STEP_MS;
+        if self.lag_history.back().is_none_or(|last| step(last.taken_ms) != step(sample.taken_ms)) {
+            if self.lag_history.len() == HISTORY_POINTS {
+                self.lag_history.pop_front();
+            }
+            let lags = sample.voters.iter().filter_map(|it| Some((it.id, it.lag?))).collect();
+            self.lag_history.push_back(Arc::new(LagPoint { taken_ms: sample.taken_ms, lags }));
+        }
+        sample.lag_history = self.lag_history.clone();
+        self.samples.send_replace(Arc::new(sample));
+    }
+}
+
+fn certificates(sources: &Sources) -> Vec<StoreExpiry> {
+    let listeners = sources.listeners.iter().map(|(name, it)| (name.as_str(), it.expiries()));
+    let mut stores = Vec::new();
+    for (listener, expiries) in listeners.chain([("outbound", sources.connector.expiries())]) {
+        for (store, trusted) in [("key", false), ("trust", true)] {
+            let of_store = expiries.iter().filter(|expiry| expiry.trusted == trusted);
+            stores.extend(of_store.map(|expiry| expiry.not_after).min().map(|not_after| {
+                StoreExpiry {
+                    listener: listener.to_owned(),
+                    store,
+                    not_after_ms: unix_ms(not_after),
+                }
+            }));
+        }
+    }
+    stores
+}
+
+fn unix_ms(time: SystemTime) -> u64 {
+    millis(time.duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+pub(super) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

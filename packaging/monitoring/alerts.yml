@@ -1,0 +1,99 @@
+# Prometheus alert rules for Quorate. They expect one scrape job per cluster, with "quorate" in its
+# name. docs/operating/monitoring.md explains them.
+groups:
+  - name: quorate
+    rules:
+      - alert: QuorateNoQuorum
+        expr: (max by (job) (quorate_ready) or 0 * max by (job) (up{job=~".*quorate.*"})) == 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: No controller of {{ $labels.job }} is in a committing quorum
+          description: Brokers cannot be fenced and partition leaders cannot change. Run `quorate doctor`.
+      - alert: QuorateOfflinePartitions
+        expr: max by (job) (quorate_controller_offline_partitions and quorate_controller_active == 1) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
+          description: The status page lists them, with the brokers that they wait for.
+      - alert: QuorateMetadataError
+        expr: quorate_metadata_error == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot replay the metadata log"
+          description: It cannot become the active controller. See its log; a newer release may know the record.
+      - alert: QuorateAlarm
+        expr: quorate_alarm{severity="alarm"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.code }}"
+          description: Run `quorate doctor` for the cause and the next step.
+      - alert: QuorateNodeDown
+        expr: up{job=~".*quorate.*"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: Check that the controller is running, and its quorate.http.listener.
+      - alert: QuorateNodeNotReady
+        expr: quorate_ready == 0 and on (job) max by (job) (quorate_ready) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready, but its quorum commits"
+          description: Its /ready gives the reason.
+      - alert: QuorateVoterLagging
+        expr: max by (job, voter) (quorate_raft_voter_lag_seconds) > 30
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Voter {{ $labels.voter }} of {{ $labels.job }} is {{ $value | humanizeDuration }} behind
+          description: The quorum tolerates one failure fewer. Run `quorate doctor`.
+      - alert: QuorateFrequentElections
+        expr: max by (job) (increase(quorate_raft_leader_changes_total[15m])) > 6
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} keeps changing its leader"
+          description: The status page gives the reason for each election.
+      - alert: QuorateSlowCommits
+        expr: histogram_quantile(0.99, sum by (job, le) (rate(quorate_raft_commit_latency_seconds_bucket[5m]))) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Commits in {{ $labels.job }} take {{ $value | humanizeDuration }} (99th percentile)
+          description: Check the voters' fsync latency, and the network between them.
+      - alert: QuorateSlowDisk
+        expr: histogram_quantile(0.99, rate(quorate_storage_fsync_latency_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: An fsync on {{ $labels.instance }} takes {{ $value | humanizeDuration }} (99th percentile)
+          description: Give the metadata log a disk of its own.
+      - alert: QuorateDamagedData
+        expr: increase(quorate_storage_damage_found_total[1h]) > 0 or quorate_storage_damaged == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found damaged data"
+          description: The node replaces the data by itself. Check its disk.
+      - alert: QuorateFencedBrokers
+        expr: max by (job) (quorate_controller_fenced_brokers and quorate_controller_active == 1) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} brokers of {{ $labels.job }} are fenced"
+          description: Start them, or unregister those that are gone for good with kafka-cluster.sh.
+      - alert: QuorateUncleanElection
+        expr: sum by (job) (increase(quorate_controller_unclean_elections_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} elected a partition leader that was not in sync"
+          description: Acknowledged messages may be lost. The active controller's log names the partitions.
+      - alert: QuorateCertificateExpiring
+        expr: min by (job, instance, store) (quorate_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate in the {{ $labels.store }} store of {{ $labels.instance }} expires within 14 days
+          description: Replace the file. The node reloads it without a restart.
