@@ -24,8 +24,10 @@ mod kill_loop;
 mod kv;
 mod linearizability;
 mod manual;
+mod monitoring;
 mod nightly;
 mod oracle;
+mod page;
 mod partitions;
 mod planted;
 mod properties;
@@ -83,6 +85,10 @@ enum Check {
     Demo(demo::Options),
     /// Checks the memory of three controllers that hold a million partitions.
     Partitions(partitions::Options),
+    /// Has Prometheus scrape a quorum, and checks the alert rules and the dashboard.
+    Monitoring(monitoring::Options),
+    /// Watches the status page in headless Chromium through a failover.
+    Page(page::Options),
     /// Adds and removes voters in real quorums under load.
     Voters(voters::Options),
     /// Rotates certificates, moves a cluster to TLS and stalls handshakes, under load.
@@ -120,6 +126,8 @@ fn main() -> ExitCode {
         Check::Oracle(options) => ("oracle".to_owned(), oracle::run(&options)),
         Check::Demo(options) => ("demo".to_owned(), demo::run(&options)),
         Check::Partitions(options) => ("partitions".to_owned(), partitions::run(&options)),
+        Check::Monitoring(options) => ("monitoring".to_owned(), monitoring::run(&options)),
+        Check::Page(options) => ("page".to_owned(), page::run(&options)),
         Check::Kafka(options) => ("kafka".to_owned(), kafka::run(&options)),
         Check::KafkaTests(options) => ("kafka-tests".to_owned(), kafka_tests::run(&options)),
         Check::Voters(options) => (options.name(), voters::run(&options)),

@@ -36,6 +36,8 @@ const CHECKS: &[&str] = &[
     "linearizability --plant",
     "embed",
     "partitions",
+    "monitoring",
+    "page",
     "kafka get",
     "demo",
     "compat",

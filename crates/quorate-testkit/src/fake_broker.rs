@@ -28,6 +28,16 @@ pub struct FakeBroker {
 impl FakeBroker {
     /// Registers a broker that supports the same features as the controllers.
     pub fn start(cluster: &ProcessCluster, id: u8) -> Result<FakeBroker> {
+        FakeBroker::start_at(cluster, id, ("127.0.0.1", free_port()?), None)
+    }
+
+    /// Like [`FakeBroker::start`], with an advertised address and a rack. Nothing connects there.
+    pub fn start_at(
+        cluster: &ProcessCluster,
+        id: u8,
+        (host, port): (&str, u16),
+        rack: Option<&str>,
+    ) -> Result<FakeBroker> {
         let admin = cluster.admin();
         let hello = ApiVersionsRequest {
             client_software_name: "fake-broker".to_owned(),
@@ -49,12 +59,12 @@ impl FakeBroker {
             incarnation_id: unique,
             listeners: vec![RegisteredListener {
                 name: "PLAINTEXT".to_owned(),
-                host: "127.0.0.1".to_owned(),
-                port: free_port()?,
+                host: host.to_owned(),
+                port,
                 ..Default::default()
             }],
             features: features.collect(),
-            rack: None,
+            rack: rack.map(str::to_owned),
             log_dirs: vec![unique],
             ..Default::default()
         };
