@@ -141,8 +141,10 @@ impl Outage {
     fn expect_alert(&mut self, survivor: i32) -> Result<String> {
         self.prometheus.wait_for(NO_QUORUM)?;
         self.listeners.wait_for(survivor, "/live", 200, |_| true)?;
-        let is_explained = |body: &str| body.contains("no-leader: there is no leader: ");
-        Ok(self.listeners.wait_for(survivor, "/ready", 503, is_explained)?.trim().to_owned())
+        let is_explained =
+            |body: &str| body.contains("no-leader: there is no leader, because 1 of 3");
+        let body = self.listeners.wait_for(survivor, "/ready", 503, is_explained)?;
+        Ok(body.split(" (").next().unwrap_or_default().to_owned())
     }
 
     fn expect_recovery(&mut self) -> Result<()> {

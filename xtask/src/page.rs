@@ -140,7 +140,8 @@ impl Scene {
             for id in (1..=3).filter(|id| *id != self.watched) {
                 self.cluster.end(id, End::Kill)?;
             }
-            self.browser.wait_for("#reason", |text| text[0].starts_with("There is no leader: "))?;
+            self.browser.wait_for("#reason", |text| text[0].contains("because 1 of 3 voters"))?;
+            self.browser.wait_for("#leader", |text| text == ["none"])?;
         }
         self.cluster.end(self.watched, End::Kill)?;
         self.browser.wait_for("#verdict", |text| text == ["No response"])?;

@@ -83,7 +83,11 @@ impl Health {
             let is_cause =
                 |it: &&Finding| node.view.leader_id < 0 || it.severity() == Severity::Alarm;
             if let Some(finding) = findings.iter().find(is_cause) {
-                reason.message = format!("{}: {}", reason.message, finding.message);
+                reason.message = match finding.kind {
+                    // These begin by saying that there is no leader.
+                    FindingKind::MajorityDown | FindingKind::NoLeader => finding.message.clone(),
+                    _ => format!("{}: {}", reason.message, finding.message),
+                };
             }
             reason
         };

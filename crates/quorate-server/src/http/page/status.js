@@ -158,6 +158,12 @@ function setRows(id, rows, empty) {
   setChildren(id, (rows.length > 0 ? rows : [[placeholder]]).map(toRow));
 }
 
+/**
+ * A node remembers a leader that no longer responds until another is elected.
+ * @param {Status} status
+ */
+const hasLeader = (status) => status.leaderId !== null && status.reason?.code !== "no-leader";
+
 /** @param {number} index */
 const series = (index) => `series-${index % SERIES_COLOURS}`;
 
@@ -166,7 +172,7 @@ const series = (index) => `series-${index % SERIES_COLOURS}`;
  * @param {Voter} voter
  */
 function voterState(status, voter) {
-  if (voter.id === status.leaderId) return badgeCell("leader", "accent");
+  if (voter.id === status.leaderId && hasLeader(status)) return badgeCell("leader", "accent");
   if (status.voters.every((other) => other.lastFetchAgeMs === null)) {
     return badgeCell((voter.id === status.nodeId && status.role) || "unknown", "");
   }
@@ -321,10 +327,8 @@ function render(status) {
     findings.map((it) => element("li", it.message, it.severity === "alarm" ? "bad" : "warning")),
   );
   setText("role", status.role ?? UNKNOWN);
-  setText(
-    "leader",
-    status.leaderId === null ? (status.role ? "none" : UNKNOWN) : `node ${status.leaderId}`,
-  );
+  const leader = hasLeader(status) ? `node ${status.leaderId}` : "none";
+  setText("leader", status.role ? leader : UNKNOWN);
   setText("epoch", number(status.leaderEpoch));
   setText("committed", number(status.highWatermark));
   renderVoters(status);
