@@ -19,7 +19,7 @@
 //! Whatever stops that was not told to fails the check, whatever the check was about.
 
 mod admin;
-mod audit;
+pub(crate) mod audit;
 mod brokers;
 mod checkpoints;
 mod follow;
@@ -157,7 +157,7 @@ pub(crate) fn work_dir() -> PathBuf {
 }
 
 /// Copies a directory with all that is in it, to where nothing is.
-fn copy_dir(from: &Path, to: &Path) -> Result<()> {
+pub(crate) fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to).with_context(|| to.display().to_string())?;
     for entry in std::fs::read_dir(from).with_context(|| from.display().to_string())? {
         let entry = entry?;

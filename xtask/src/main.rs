@@ -11,6 +11,7 @@ mod confine;
 mod demo;
 mod dirs;
 mod dist;
+mod drills;
 mod embed;
 mod explore;
 mod fix;
@@ -91,6 +92,8 @@ enum Check {
     Page(page::Options),
     /// Adds and removes voters in real quorums under load.
     Voters(voters::Options),
+    /// Stages disasters with real brokers, and runs the manual's recovery runbooks as written.
+    Drills(drills::Options),
     /// Rotates certificates, moves a cluster to TLS and stalls handshakes, under load.
     Secure(secure::Options),
     /// Simulates clusters with injected faults, checking invariants after every event.
@@ -131,6 +134,7 @@ fn main() -> ExitCode {
         Check::Kafka(options) => ("kafka".to_owned(), kafka::run(&options)),
         Check::KafkaTests(options) => ("kafka-tests".to_owned(), kafka_tests::run(&options)),
         Check::Voters(options) => (options.name(), voters::run(&options)),
+        Check::Drills(options) => ("drills".to_owned(), drills::run(&options)),
         Check::Secure(options) => ("secure".to_owned(), secure::run(&options)),
         Check::Bench(options) => (options.name(), bench::run(&options)),
         Check::Planted(options) => ("planted".to_owned(), planted::run(&options)),

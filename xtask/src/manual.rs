@@ -1,7 +1,7 @@
 //! Checks the manual: its links, the messages that it quotes, and the commands for a new user.
 
 mod links;
-mod markdown;
+pub(crate) mod markdown;
 mod messages;
 mod session;
 

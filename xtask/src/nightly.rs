@@ -61,6 +61,8 @@ const CHECKS: &[&str] = &[
     "interop upgrade",
     "interop security",
     "secure",
+    "drills",
+    "drills --version 4.0.0",
     "oracle",
     "kafka-tests --full-baseline",
     "fuzz",

@@ -34,7 +34,7 @@ pub(super) fn finish(
 }
 
 /// Fails if a node has logged a fault.
-pub(super) fn check_faults(node: &Node) -> Result<()> {
+pub(crate) fn check_faults(node: &Node) -> Result<()> {
     let faults = matching_lines(&node.log(), |line| match node.is_java() {
         // A broker only logs a record that it cannot decode or apply, and keeps running.
         true => line.contains("FaultHandler") && line.contains("Encountered "),

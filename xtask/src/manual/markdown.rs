@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 
 #[derive(Default)]
-pub(super) struct Page {
-    pub(super) blocks: Vec<Block>,
+pub(crate) struct Page {
+    pub(crate) blocks: Vec<Block>,
     /// The destinations of links and images.
     pub(super) links: Vec<String>,
     /// The fragments that GitHub generates for the headings.
@@ -19,15 +19,17 @@ pub(super) struct Page {
 }
 
 /// A code block.
-pub(super) struct Block {
+pub(crate) struct Block {
     /// The line of the opening fence, counted from 1.
-    pub(super) line: usize,
-    pub(super) language: String,
-    pub(super) text: String,
+    pub(crate) line: usize,
+    /// The text of the nearest heading above.
+    pub(crate) heading: String,
+    pub(crate) language: String,
+    pub(crate) text: String,
 }
 
 impl Page {
-    pub(super) fn read(path: &Path) -> Result<Page> {
+    pub(crate) fn read(path: &Path) -> Result<Page> {
         Ok(Page::parse(&fs::read_to_string(path).with_context(|| path.display().to_string())?))
     }
 
@@ -36,6 +38,7 @@ impl Page {
         let mut is_first_column = false;
         let mut text = String::new();
         let mut language = String::new();
+        let mut heading = String::new();
         for (event, range) in Parser::new_ext(source, Options::ENABLE_TABLES).into_offset_iter() {
             match event {
                 Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
@@ -46,7 +49,10 @@ impl Page {
                 Event::Code(code) if is_first_column => page.row_keys.push(code.into_string()),
                 Event::Code(part) | Event::Text(part) => text.push_str(&part),
                 Event::Start(Tag::Heading { .. }) => text.clear(),
-                Event::End(TagEnd::Heading(_)) => page.add_anchor(&text),
+                Event::End(TagEnd::Heading(_)) => {
+                    page.add_anchor(&text);
+                    heading.clone_from(&text);
+                }
                 Event::Start(Tag::CodeBlock(kind)) => {
                     text.clear();
                     language = match kind {
@@ -56,6 +62,7 @@ impl Page {
                 }
                 Event::End(TagEnd::CodeBlock) => page.blocks.push(Block {
                     line: source[..range.start].matches('\n').count() + 1,
+                    heading: heading.clone(),
                     language: language.clone(),
                     text: text.clone(),
                 }),

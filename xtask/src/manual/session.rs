@@ -85,7 +85,7 @@ pub(super) fn run(page: &str, kafka: &Release, substitute: Option<&Path>) -> Res
 fn script(blocks: &[Block]) -> Result<String> {
     ensure!(!blocks.is_empty(), "the page has no commands");
     let mut script = PRELUDE.to_owned();
-    for Block { line, language, text } in blocks {
+    for Block { line, language, text, .. } in blocks {
         match language.as_str() {
             "sh" => {
                 writeln!(script, "echo '  block at line {line}'")?;
@@ -100,7 +100,7 @@ fn script(blocks: &[Block]) -> Result<String> {
 
 fn check_output(blocks: &[Block], dir: &Path) -> Result<()> {
     let mut output = String::new();
-    for Block { line, language, text } in blocks {
+    for Block { line, language, text, .. } in blocks {
         if language == "sh" {
             output = fs::read_to_string(dir.join(format!("{line}.out")))
                 .with_context(|| format!("line {line}: the block did not run"))?;

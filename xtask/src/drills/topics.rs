@@ -1,0 +1,212 @@
+//! The topics of a drill and their acknowledged messages. Every topic has one partition.
+//!
+//! The client is kcat, which starts in milliseconds. Admin requests go to the active controller.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::thread;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use quorate_admin::block_on;
+use quorate_testkit::{ProcessCluster, TIMEOUT, stdout_of, wait_for};
+use quorate_wire::batch::batches;
+use quorate_wire::message::{
+    AlterPartitionReassignmentsRequest, CreatableReplicaAssignment, CreatableTopic,
+    CreateTopicsRequest, DeleteTopicState, DeleteTopicsRequest, ReassignablePartition,
+    ReassignableTopic,
+};
+use serde_json::Value;
+
+const MESSAGES_PER_ROUND: usize = 20;
+const REQUEST_TIMEOUT_MS: i32 = 60_000;
+
+/// A partition, as a broker describes it to clients.
+#[derive(Debug)]
+pub(super) struct Partition {
+    pub(super) leader: i32,
+    pub(super) replicas: Vec<i32>,
+    pub(super) isr: Vec<i32>,
+}
+
+/// The acknowledged messages of each topic, in the order of their offsets.
+#[derive(Default)]
+pub(super) struct Topics(BTreeMap<String, Vec<String>>);
+
+impl Topics {
+    pub(super) fn create(
+        &mut self,
+        cluster: &ProcessCluster,
+        name: &str,
+        replicas: &[i32],
+    ) -> Result<()> {
+        create_topic(cluster, name, replicas)?;
+        self.track(name);
+        Ok(())
+    }
+
+    /// Adds an existing topic, which must be empty.
+    pub(super) fn track(&mut self, name: &str) {
+        self.0.insert(name.to_owned(), Vec::new());
+    }
+
+    /// Sends more messages to every topic, each from a new idempotent producer with `acks=all`. A
+    /// producer id that is handed out twice therefore shows as a failure or as missing messages.
+    pub(super) fn produce(&mut self, cluster: &mut ProcessCluster) -> Result<()> {
+        self.wait(cluster, "a leader for every topic", |_, partition| partition.leader >= 0)?;
+        let (dir, brokers) = (cluster.dir(), cluster.bootstrap_servers());
+        thread::scope(|scope| {
+            let topics = self.0.iter_mut();
+            let producers: Vec<_> = topics
+                .map(|(name, messages)| scope.spawn(|| produce(dir, &brokers, name, messages)))
+                .collect();
+            producers.into_iter().try_for_each(|it| it.join().map_err(|_| anyhow!("a panic"))?)
+        })
+    }
+
+    /// Waits until every running broker describes every topic in a way that satisfies `condition`.
+    pub(super) fn wait(
+        &self,
+        cluster: &mut ProcessCluster,
+        what: &str,
+        condition: impl Fn(&str, &Partition) -> bool,
+    ) -> Result<()> {
+        for broker in cluster.bootstrap_servers().split(',') {
+            let mut seen = BTreeMap::new();
+            let result = wait_for(what, TIMEOUT, || {
+                cluster.check()?;
+                seen = describe(broker).unwrap_or_default();
+                let holds = |name: &String| seen.get(name).is_some_and(|it| condition(name, it));
+                Ok(self.0.keys().all(holds).then_some(()))
+            });
+            result.with_context(|| format!("the broker at {broker} describes {seen:?}"))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn wait_for_full_isrs(&self, cluster: &mut ProcessCluster) -> Result<()> {
+        self.wait(cluster, "all replicas to be in sync", |_, partition| {
+            partition.leader >= 0 && partition.isr.len() == partition.replicas.len()
+        })
+    }
+
+    /// Checks that a consumer gets exactly the acknowledged messages, at their offsets, and that
+    /// every replica has them on disk. Returns their number.
+    pub(super) fn verify(&self, cluster: &mut ProcessCluster) -> Result<usize> {
+        self.wait_for_full_isrs(cluster)?;
+        let brokers = cluster.bootstrap_servers();
+        let partitions = describe(&brokers)?;
+        for (name, messages) in &self.0 {
+            let expected: Vec<_> = (0..).zip(messages).map(|(n, it)| format!("{n} {it}")).collect();
+            for &id in &partitions.get(name).context("a topic has vanished")?.replicas {
+                let stored = stored(cluster, id, name)?;
+                ensure!(stored == expected, "broker {id} stores {stored:?}, not {expected:?}");
+            }
+            // A new leader's high watermark can lag until its followers have fetched.
+            let consumed = wait_for(&format!("the messages of {name}"), TIMEOUT, || {
+                let mut kcat = Command::new("kcat");
+                kcat.args(["-C", "-b", &brokers, "-t", name, "-o", "beginning", "-e"]);
+                let output = stdout_of(kcat.args(["-X", "fetch.wait.max.ms=10", "-f", "%o %s\n"]))?;
+                Ok((output.lines().count() >= expected.len()).then_some(output))
+            })?;
+            ensure!(consumed.lines().eq(&expected), "consumed {consumed:?}, not {expected:?}");
+        }
+        Ok(self.0.values().map(Vec::len).sum())
+    }
+
+    /// Returns the number of a topic's acknowledged messages that a broker does not have.
+    pub(super) fn missing(&self, cluster: &ProcessCluster, id: i32, name: &str) -> Result<usize> {
+        let acknowledged = self.0.get(name).context("no such topic")?.len();
+        Ok(acknowledged.saturating_sub(stored(cluster, id, name)?.len()))
+    }
+}
+
+/// Creates a topic whose messages are not tracked.
+pub(super) fn create_topic(cluster: &ProcessCluster, name: &str, replicas: &[i32]) -> Result<()> {
+    let assignment =
+        CreatableReplicaAssignment { broker_ids: replicas.to_vec(), ..Default::default() };
+    let topics = vec![CreatableTopic {
+        name: name.to_owned(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: vec![assignment],
+        ..Default::default()
+    }];
+    let request =
+        CreateTopicsRequest { topics, timeout_ms: REQUEST_TIMEOUT_MS, ..Default::default() };
+    let response = block_on(cluster.admin().with_timeout(TIMEOUT).send_to_controller(&request))?;
+    ensure!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
+    Ok(())
+}
+
+pub(super) fn delete_topic(cluster: &ProcessCluster, name: &str) -> Result<()> {
+    let topics = vec![DeleteTopicState { name: Some(name.to_owned()), ..Default::default() }];
+    let request =
+        DeleteTopicsRequest { topics, timeout_ms: REQUEST_TIMEOUT_MS, ..Default::default() };
+    let response = block_on(cluster.admin().with_timeout(TIMEOUT).send_to_controller(&request))?;
+    ensure!(response.responses.iter().all(|topic| topic.error_code == 0), "{response:?}");
+    Ok(())
+}
+
+pub(super) fn reassign(cluster: &ProcessCluster, name: &str, replicas: &[i32]) -> Result<()> {
+    let partitions =
+        vec![ReassignablePartition { replicas: Some(replicas.to_vec()), ..Default::default() }];
+    let topics =
+        vec![ReassignableTopic { name: name.to_owned(), partitions, ..Default::default() }];
+    let request = AlterPartitionReassignmentsRequest {
+        topics,
+        timeout_ms: REQUEST_TIMEOUT_MS,
+        ..Default::default()
+    };
+    let response = block_on(cluster.admin().with_timeout(TIMEOUT).send_to_controller(&request))?;
+    let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    ensure!(response.error_code == 0 && partitions.all(|it| it.error_code == 0), "{response:?}");
+    Ok(())
+}
+
+/// Returns the partition of each topic.
+pub(super) fn describe(brokers: &str) -> Result<BTreeMap<String, Partition>> {
+    let output = stdout_of(Command::new("kcat").args(["-L", "-J", "-m", "30", "-b", brokers]))?;
+    let listing: Value = serde_json::from_str(&output)?;
+    let id = |value: &Value| i32::try_from(value.as_i64()?).ok();
+    let ids = |list: &Value| -> Option<Vec<i32>> {
+        list.as_array()?.iter().map(|entry| id(&entry["id"])).collect()
+    };
+    let topics = listing["topics"].as_array().into_iter().flatten().map(|topic| {
+        let partition = &topic["partitions"][0];
+        let (replicas, isr) = (ids(&partition["replicas"])?, ids(&partition["isrs"])?);
+        let partition = Partition { leader: id(&partition["leader"])?, replicas, isr };
+        Some((topic["topic"].as_str()?.to_owned(), partition))
+    });
+    topics.collect::<Option<_>>().with_context(|| format!("kcat printed {output}"))
+}
+
+fn produce(dir: &Path, brokers: &str, name: &str, messages: &mut Vec<String>) -> Result<()> {
+    let numbers = messages.len()..messages.len() + MESSAGES_PER_ROUND;
+    let new: Vec<_> = numbers.map(|number| format!("{name}/{number}")).collect();
+    let input = dir.join(format!("{name}.txt"));
+    fs::write(&input, new.join("\n") + "\n")?;
+    let mut kcat = Command::new("kcat");
+    kcat.args(["-P", "-b", brokers, "-t", name, "-X", "enable.idempotence=true", "-l"]).arg(input);
+    stdout_of(&mut kcat).with_context(|| format!("produce to {name}"))?;
+    messages.extend(new);
+    Ok(())
+}
+
+/// Reads the offsets and values in a broker's only segment of a topic.
+fn stored(cluster: &ProcessCluster, id: i32, name: &str) -> Result<Vec<String>> {
+    let segment = cluster.node(id)?.data().join(format!("{name}-0/{:020}.log", 0));
+    if !segment.try_exists()? {
+        return Ok(Vec::new());
+    }
+    let mut found = Vec::new();
+    for batch in batches(fs::read(segment)?.into()) {
+        for record in batch?.records()? {
+            let record = record?;
+            let value = String::from_utf8_lossy(record.value.unwrap_or_default());
+            found.push(format!("{} {value}", record.offset));
+        }
+    }
+    Ok(found)
+}
