@@ -8,7 +8,7 @@ mod clients;
 mod cluster;
 mod faults;
 mod history;
-mod network;
+pub(crate) mod network;
 
 use std::collections::BTreeMap;
 use std::fs;

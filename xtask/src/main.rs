@@ -11,6 +11,7 @@ mod confine;
 mod demo;
 mod dirs;
 mod dist;
+mod doctor;
 mod drills;
 mod embed;
 mod explore;
@@ -70,6 +71,8 @@ enum Check {
     KillLoop(kill_loop::Options),
     /// Checks with Porcupine that examples/kv is linearizable under partitions, pauses and kills.
     Linearizability(linearizability::Options),
+    /// Stages faults in real quorums, and checks that `quorate doctor` names each cause.
+    Doctor(doctor::Options),
     /// Builds and runs the library guide's program in a new crate that depends on Quorate by git.
     Embed(embed::Options),
     /// Measures the CPU time, wake-ups and memory of an idle node.
@@ -123,6 +126,7 @@ fn main() -> ExitCode {
         Check::Linearizability(options) => {
             ("linearizability".to_owned(), linearizability::run(&options))
         }
+        Check::Doctor(options) => ("doctor".to_owned(), doctor::run(&options)),
         Check::Embed(options) => ("embed".to_owned(), embed::run(&options)),
         Check::Idle(options) => ("idle".to_owned(), idle::run(&options)),
         Check::Interop(options) => (options.name(), interop::run(&options)),

@@ -40,6 +40,7 @@ const CHECKS: &[&str] = &[
     "page",
     "kafka get",
     "demo",
+    "doctor",
     "compat",
     "properties --files 200000",
     "manual --version 4.0.0",

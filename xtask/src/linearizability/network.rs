@@ -16,7 +16,7 @@ const RAFT_PORT: u16 = 9093;
 
 /// The way in which a link fails, as seen by the receiver.
 #[derive(Clone, Copy)]
-pub(super) enum Cut {
+pub(crate) enum Cut {
     /// All packets are dropped.
     Packets,
     /// Connections that the sender opens stall. Those that the receiver opens still work.
@@ -30,7 +30,7 @@ fn ip(node: u8) -> Ipv4Addr {
     Ipv4Addr::new(192, 0, 2, node)
 }
 
-pub(super) fn raft_address(node: u8) -> SocketAddr {
+pub(crate) fn raft_address(node: u8) -> SocketAddr {
     (ip(node), RAFT_PORT).into()
 }
 
@@ -39,7 +39,7 @@ pub(super) fn client_address(node: u8) -> SocketAddr {
 }
 
 /// Creates the namespaces. They disappear with this process, which must be confined.
-pub(super) fn create() -> Result<()> {
+pub(crate) fn create() -> Result<()> {
     let links = shell("ip -brief link show")?;
     ensure!(
         std::process::id() == 1 && links.lines().all(|line| line.starts_with("lo ")),
@@ -67,14 +67,14 @@ pub(super) fn create() -> Result<()> {
 }
 
 /// Returns a command that runs its arguments in a node's namespace, under the same process id.
-pub(super) fn command(node: u8) -> Command {
+pub(crate) fn command(node: u8) -> Command {
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/run/netns/node{node}"));
     command
 }
 
 /// Cuts links, each given as (sender, receiver).
-pub(super) fn cut(links: &[(u8, u8)], how: Cut) -> Result<()> {
+pub(crate) fn cut(links: &[(u8, u8)], how: Cut) -> Result<()> {
     let action = match how {
         Cut::Packets => "counter drop".to_owned(),
         Cut::Connections => format!("tcp dport {RAFT_PORT} counter drop"),
@@ -93,7 +93,7 @@ pub(super) fn cut(links: &[(u8, u8)], how: Cut) -> Result<()> {
 }
 
 /// Restores all links. Returns the number of packets that the cut stopped.
-pub(super) fn heal() -> Result<u64> {
+pub(crate) fn heal() -> Result<u64> {
     let mut packets = 0;
     for node in NODES {
         let listed = stdout_of(command(node).args(["nft", "--json", "list", "ruleset"]))?;

@@ -1,0 +1,100 @@
+//! Partitions, wrong addresses and names that do not resolve.
+
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use quorate_testkit::{NodeSpec, free_port};
+
+use super::quorum::{Stage, followers, restart, start, start_within};
+use crate::linearizability::network::{self, Cut};
+
+/// Each node has a network namespace, and the command reaches all of them.
+pub(super) fn partitions(stage: &Stage) -> Result<()> {
+    let specs = ["192.0.2.1", "192.0.2.2", "192.0.2.3"].map(|ip| NodeSpec::quorate().host(ip));
+    let mut cluster = stage.builder().controllers(specs.clone()).format()?;
+    for id in 1..=3 {
+        cluster.node_mut(id.into())?.set_port(network::raft_address(id).port());
+    }
+    for (id, spec) in (1..=3).zip(specs) {
+        cluster.replace(id.into(), spec)?;
+        cluster.wipe(id.into())?;
+        start_within(&mut cluster, id.into(), &mut network::command(id))?;
+    }
+    let mut doctor = stage.doctor(&cluster);
+    let leader = doctor.finds_nothing()?["leaderId"].as_i64().context("no leader")?;
+    let leader = u8::try_from(leader)?;
+    let [first, second] = followers(leader.into()).map(u8::try_from);
+    let (first, second) = (first?, second?);
+    // Followers exchange no requests, so only a probe finds the first of these faults.
+    for (to, how) in [(second, Cut::Refused), (leader, Cut::Connections)] {
+        network::cut(&[(first, to)], how)?;
+        let cause = format!("node {first} cannot connect to node {to} at 192.0.2.{to}:9093");
+        let step = format!("`nc -vz 192.0.2.{to} 9093` on node {first}");
+        doctor.names(&[("one-way-partition", first.into())], &[&cause, &step])?;
+        network::heal()?;
+    }
+    network::cut(&[(1, 3), (2, 3), (3, 1), (3, 2)], Cut::Refused)?;
+    doctor.names(&[("network-partition", 3)], &["although both are running"])?;
+    network::heal()?;
+    doctor.finds_nothing().map(drop)
+}
+
+/// The voters are static, so they cannot repair their addresses.
+pub(super) fn wrong_addresses(stage: &Stage) -> Result<()> {
+    let mut cluster = start(stage.voters(3).static_voters(true))?;
+    let mut doctor = stage.doctor(&cluster);
+    let at = |address: &str| {
+        NodeSpec::quorate().properties(&format!("listeners=CONTROLLER://{address}"))
+    };
+    let [one, two, three] = [1, 2, 3].map(|id| cluster.node(id).map(|node| node.endpoint()));
+    let (one, two, three) = (one?, two?, three?);
+    cluster.kill_all();
+    cluster.replace(1, at(&two))?;
+    cluster.replace(2, at(&one))?;
+    cluster.start_controllers()?;
+    let swapped = [format!("node 2 responds at {one}"), format!("node 1 responds at {two}")];
+    doctor.names(&[("wrong-address", 1)], &[&swapped[0], &swapped[1], "addresses.md"])?;
+
+    cluster.kill_all();
+    (1..=2).try_for_each(|id| cluster.replace(id, NodeSpec::quorate()))?;
+    cluster.start_controllers()?;
+    doctor.finds_nothing()?;
+    let moved = format!("127.0.0.1:{}", free_port()?);
+    restart(&mut cluster, 3, at(&moved))?;
+    let cause = format!("node 3 at {three}, but that node runs at {moved}");
+    let mut doctor = stage.doctor_at(&format!("{one},{two},{moved}"));
+    doctor.names(&[("wrong-address", 3)], &[&cause]).map(drop)
+}
+
+pub(super) fn unknown_name(stage: &Stage) -> Result<()> {
+    let mut cluster = start(stage.voters(3))?;
+    let texts = ["this command cannot reach typo.invalid:9093", "`getent hosts typo.invalid`"];
+    for others in [String::new(), format!(",{}", cluster.bootstrap())] {
+        let mut doctor = stage.doctor_at(&format!("typo.invalid:9093{others}"));
+        doctor.names(&[("unresolvable-name", -1)], &texts)?;
+    }
+    // The voter records an address that no node can resolve.
+    let advertised = format!("advertised.listeners=CONTROLLER://gone.invalid:{}", cluster.port(3)?);
+    restart(&mut cluster, 3, NodeSpec::quorate().properties(&advertised))?;
+    let texts = ["cannot reach node 3 at gone.invalid", "`getent hosts gone.invalid` on node 1"];
+    stage.doctor(&cluster).names(&[("unresolvable-name", 3)], &texts).map(drop)
+}
+
+/// Node 3 has an empty hosts file, while the command and the other nodes resolve every name.
+pub(super) fn broken_resolver(stage: &Stage) -> Result<()> {
+    let named = NodeSpec::quorate().host("localhost");
+    let specs = [named.clone(), named, NodeSpec::quorate()];
+    let mut cluster = stage.builder().controllers(specs).format()?;
+    let mut unshare = Command::new("unshare");
+    unshare.args([
+        "--mount",
+        "sh",
+        "-euc",
+        r#"mount --bind /dev/null /etc/hosts; exec "$@""#,
+        "sh",
+    ]);
+    start_within(&mut cluster, 3, &mut unshare)?;
+    cluster.start_controllers()?;
+    let texts = ["node 3 cannot reach node 1 at localhost", "`getent hosts localhost` on node 3"];
+    stage.doctor(&cluster).names(&[("unresolvable-name", 3)], &texts).map(drop)
+}

@@ -1,0 +1,159 @@
+//! The quorum of a case, and assertions on the output of `quorate doctor`.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use quorate_testkit::{
+    ClusterBuilder, End, NodeSpec, Process, ProcessCluster, TIMEOUT, run, wait_for,
+};
+use serde_json::Value;
+
+/// The kinds that a start, an election or an overloaded machine can cause for a while. Any other
+/// unexpected kind fails a case at once.
+const TRANSIENT: [&str; 8] = [
+    "no-leader",
+    "no-controller",
+    "not-examined",
+    "voter-down",
+    "majority-down",
+    "stuck-voter",
+    "one-way-partition",
+    "network-partition",
+];
+
+/// The place where a case runs.
+pub(super) struct Stage {
+    pub(super) name: &'static str,
+    pub(super) binary: PathBuf,
+    pub(super) dir: PathBuf,
+}
+
+impl Stage {
+    pub(super) fn builder(&self) -> ClusterBuilder {
+        ProcessCluster::builder(&self.binary, &self.dir)
+    }
+
+    /// Plans a quorum of Quorate voters.
+    pub(super) fn voters(&self, count: usize) -> ClusterBuilder {
+        self.builder().controllers(vec![NodeSpec::quorate(); count])
+    }
+
+    /// Returns the command for all controllers of a cluster, running or not.
+    pub(super) fn doctor(&self, cluster: &ProcessCluster) -> Doctor<'_> {
+        let all: Vec<_> = cluster.controllers().map(|node| node.endpoint()).collect();
+        self.doctor_at(&all.join(","))
+    }
+
+    pub(super) fn doctor_at(&self, controllers: &str) -> Doctor<'_> {
+        let args = vec![format!("--bootstrap-controller={controllers}")];
+        Doctor { stage: self, args, before: Vec::new() }
+    }
+}
+
+/// Starts a cluster, and waits until all voters fetch.
+pub(super) fn start(builder: ClusterBuilder) -> Result<ProcessCluster> {
+    let mut cluster = builder.format()?;
+    cluster.start_controllers()?;
+    cluster.wait_for_voters()?;
+    Ok(cluster)
+}
+
+pub(super) fn restart(cluster: &mut ProcessCluster, id: i32, spec: NodeSpec) -> Result<()> {
+    cluster.end(id, End::Kill)?;
+    cluster.replace(id, spec)?;
+    cluster.start(id)
+}
+
+/// Starts a node through a program that runs its arguments.
+pub(super) fn start_within(
+    cluster: &mut ProcessCluster,
+    id: i32,
+    outer: &mut Command,
+) -> Result<()> {
+    let node = cluster.node_mut(id)?;
+    node.start_with(|name, inner, log| {
+        outer.env("NO_COLOR", "1").arg(inner.get_program()).args(inner.get_args());
+        Process::start(name, outer, log)
+    })?;
+    Ok(())
+}
+
+/// A `quorate doctor` command.
+#[derive(Clone)]
+pub(super) struct Doctor<'a> {
+    stage: &'a Stage,
+    args: Vec<String>,
+    /// The kinds of the previous step, which may take a while to clear.
+    before: Vec<&'static str>,
+}
+
+impl Doctor<'_> {
+    pub(super) fn with(&self, arg: &str) -> Self {
+        let mut doctor = self.clone();
+        doctor.args.push(arg.to_owned());
+        doctor
+    }
+
+    /// Returns the exit code, stdout and stderr.
+    pub(super) fn run(&self) -> Result<(Option<i32>, String, String)> {
+        let mut command = Command::new(&self.stage.binary);
+        let output = run(command.arg("doctor").args(&self.args), TIMEOUT)?;
+        let [out, err] = [output.stdout, output.stderr].map(String::from_utf8);
+        Ok((output.status.code(), out?, err?))
+    }
+
+    /// Waits until the findings are exactly these kinds and nodes, in JSON and then in the text,
+    /// which must contain `texts` too. Returns the JSON.
+    pub(super) fn names(
+        &mut self,
+        expected: &[(&'static str, i32)],
+        texts: &[&str],
+    ) -> Result<Value> {
+        self.before.extend(expected.iter().map(|(kind, _)| kind));
+        let (once, code) = (self.with("--timeout=0"), Some((!expected.is_empty()).into()));
+        let mut last = String::new();
+        let found = wait_for(&format!("the findings {expected:?} with {texts:?}"), TIMEOUT, || {
+            let (json_code, out, err) = once.with("--json").run()?;
+            last = format!("{out}{err}");
+            let report: Value = serde_json::from_str(&out)?;
+            let findings = report["findings"].as_array().context("no findings")?.iter();
+            let found: Vec<_> =
+                findings.map(|it| (it["kind"].as_str(), it["nodeId"].as_i64())).collect();
+            for kind in found.iter().map(|(kind, _)| kind.unwrap_or_default()) {
+                ensure!(TRANSIENT.contains(&kind) || self.before.contains(&kind), "wrong cause");
+            }
+            let wanted = expected.iter().map(|(kind, node)| (Some(*kind), Some(i64::from(*node))));
+            if json_code != code || !wanted.eq(found) {
+                std::thread::sleep(Duration::from_millis(400));
+                return Ok(None);
+            }
+            let (text_code, out, _) = once.run()?;
+            last = out;
+            let headings =
+                last.lines().filter(|it| it.starts_with("Alarm") || it.starts_with("Warn"));
+            let kinds = headings.filter_map(|line| line.split(": ").nth(1));
+            let is_same = text_code == code && kinds.eq(expected.iter().map(|(kind, _)| *kind));
+            Ok((is_same && texts.iter().all(|text| last.contains(text))).then_some(report))
+        });
+        let report = found.with_context(|| format!("doctor printed {last}"))?;
+        if !expected.is_empty() {
+            let lines = last.lines().map(|line| format!("doctor: {}: {line}\n", self.stage.name));
+            print!("{}", lines.collect::<String>());
+        }
+        self.before = expected.iter().map(|(kind, _)| *kind).collect();
+        Ok(report)
+    }
+
+    pub(super) fn finds_nothing(&mut self) -> Result<Value> {
+        self.names(&[], &["No problems found"])
+    }
+}
+
+/// Returns the two followers of a leader of three voters.
+pub(super) fn followers(leader: i32) -> [i32; 2] {
+    let mut ids = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    ids.sort_unstable();
+    ids
+}
