@@ -190,7 +190,8 @@ impl Survey {
         }
         let step = match links.has_leader() {
             true => &format!(
-                "If the old disk is gone, run `quorate quorum remove {id}`, then `quorate quorum add {id}`"
+                "If the old disk is gone, run `quorate quorum remove {id}`, then `quorate quorum \
+                 add {id}`"
             ),
             false => "Start it on its original directory if that still exists",
         };

@@ -96,7 +96,10 @@ impl Admin {
         if comparison.matching_offsets == 0 && comparison.difference.is_none() {
             return Err(ErrorKind::Rejected
                 .error("no two Quorate nodes have a committed offset in common")
-                .next("a restarted node learns what is committed from a leader; without one, compare the directories with `quorate log dump`"));
+                .next(
+                    "a restarted node learns what is committed from a leader; without one, \
+                     compare the directories with `quorate log dump`",
+                ));
         }
         Ok(comparison)
     }
@@ -162,10 +165,9 @@ async fn examine<S: Source>(
     let mut matching = range.start;
     while differing - matching > 1 {
         let middle = matching + (differing - matching) / 2;
-        match common(holders, range.start..middle).await? {
-            Some((end, _)) if end < middle => return Ok(None),
-            Some((_, found)) if agree(&found) => matching = middle,
-            Some((_, found)) => (differing, checksums) = (middle, found),
+        match common(holders, matching..middle).await? {
+            Some((end, found)) if agree(&found) => matching = end,
+            Some(found) => (differing, checksums) = found,
             None => return Ok(None),
         }
     }
@@ -213,7 +215,8 @@ fn finding(offset: i64, mut nodes: Vec<(i32, i64)>) -> Finding {
     let names = names.collect::<Vec<_>>().join(" and ");
     let cause = format!("the committed logs first differ at offset {offset}, between {names}");
     let step = "Back up the directories of these nodes, and compare that record with `quorate log \
-                dump`. Then replace the disk of the node that is wrong: see docs/operating/disks.md";
+                dump`. Then replace the disk of the node that is wrong: see \
+                docs/operating/disks.md";
     Finding::new(FindingKind::LogsDiffer, node, &cause, step)
 }
 

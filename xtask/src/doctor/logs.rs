@@ -53,8 +53,9 @@ pub(super) fn differ(stage: &Stage) -> Result<()> {
     let first = Endpoint::new("127.0.0.1", cluster.port(1)?);
     let interval = Duration::from_secs(1);
     let mut snapshot = 0;
-    // Retention keeps the log from the previous snapshot on. The rest takes two requests to compare.
-    for records in [100, 1500] {
+    // The third snapshot lets retention delete up to the second. Comparing the last 1,500 records
+    // takes two requests.
+    for records in [50, 50, 1500] {
         snapshot = block_on(create_snapshot(&first, TIMEOUT, interval, |_, _| {}))?.id.offset.0;
         wait_for_offset(&mut cluster, snapshot + records)?;
     }

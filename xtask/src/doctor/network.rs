@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use quorate_testkit::{NodeSpec, free_port};
+use quorate_testkit::{NodeSpec, TIMEOUT, free_port, run, wait_for};
 
 use super::quorum::{Stage, followers, restart, start, start_within};
 use crate::linearizability::network::{self, Cut};
@@ -31,6 +31,14 @@ pub(super) fn partitions(stage: &Stage) -> Result<()> {
         let cause = format!("node {first} cannot connect to node {to} at 192.0.2.{to}:9093");
         let step = format!("`nc -vz 192.0.2.{to} 9093` on node {first}");
         doctor.names(&[("one-way-partition", first.into())], &[&cause, &step])?;
+        if to == leader {
+            // The node's own requests reveal this one, so `describe` reports it too.
+            wait_for("describe to name the partition", TIMEOUT, || {
+                let output = run(&mut cluster.quorum_command(&["describe"]), TIMEOUT)?;
+                let finding = format!("one-way-partition: {cause}");
+                Ok(String::from_utf8_lossy(&output.stdout).contains(&finding).then_some(()))
+            })?;
+        }
         network::heal()?;
     }
     network::cut(&[(1, 3), (2, 3), (3, 1), (3, 2)], Cut::Refused)?;

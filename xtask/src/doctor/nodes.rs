@@ -100,7 +100,10 @@ pub(super) fn under_repair(stage: &Stage) -> Result<()> {
     fs::remove_file(cluster.node(4)?.log_dir().join("quorum-state"))?;
     cluster.start(4)?;
     doctor.names(&[("under-repair", 4), ("voter-down", 5)], &["Keep this node running"])?;
-    cluster.start(5)?;
+    cluster.end(3, End::Kill)?;
+    let expected = [("no-leader", -1), ("under-repair", 4), ("voter-down", 3), ("voter-down", 5)];
+    doctor.names(&expected, &["a voter under repair cannot vote"])?;
+    cluster.start_controllers()?;
     doctor.finds_nothing().map(drop)
 }
 

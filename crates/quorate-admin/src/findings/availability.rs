@@ -36,9 +36,8 @@ pub(super) fn add(links: &Links<'_>, findings: &mut Vec<Finding>) {
         );
         findings.push(Finding::new(VoterDown, id, &cause, &step));
     }
-    let explains = |it: &Finding| it.severity() == Severity::Alarm || it.kind == UnderRepair;
-    if !has_leader && !findings.iter().any(explains) {
-        findings.push(no_leader(links));
+    if !has_leader && findings.iter().all(|it| it.severity() == Severity::Warning) {
+        findings.push(no_leader(links, findings.iter().any(|it| it.kind == UnderRepair)));
     }
 }
 
@@ -77,7 +76,7 @@ fn majority_down(
     Finding::new(FindingKind::MajorityDown, -1, &cause, &step)
 }
 
-fn no_leader(links: &Links<'_>) -> Finding {
+fn no_leader(links: &Links<'_>, has_repair: bool) -> Finding {
     let survey = links.survey;
     let (cause, step) = if survey.views().next().is_none() {
         let list = |all: Vec<&Endpoint>| {
@@ -88,10 +87,16 @@ fn no_leader(links: &Links<'_>) -> Finding {
             if silent.is_empty() { silent } else { format!("; no response from {silent}") };
         (
             format!(
-                "there is no leader, and the Kafka controllers at {} cannot report why{silent}",
+                "no leader responds, and the Kafka controllers at {} cannot report why{silent}",
                 list(survey.without_view().collect())
             ),
             "Start the voters that are stopped, and read the logs of the others",
+        )
+    } else if has_repair {
+        (
+            "there is no leader, and a voter under repair cannot vote".to_owned(),
+            "Start every voter that still exists. If there is still no leader, see \
+             docs/operating/disks.md",
         )
     } else if links.voters.is_empty() {
         (

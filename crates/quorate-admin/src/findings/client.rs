@@ -57,11 +57,13 @@ pub(super) fn silences(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> 
     let (kind, step) = match links.survey.nodes.is_empty() && findings.is_empty() {
         true => (
             NoController,
-            "Check --bootstrap-controller and the network, and start the controllers that are stopped",
+            "Check --bootstrap-controller and the network, and start the controllers that are \
+             stopped",
         ),
         false => (
             NotExamined,
-            "Check --bootstrap-controller, or run this command on a host that reaches every controller",
+            "Check --bootstrap-controller, or run this command on a host that reaches every \
+             controller",
         ),
     };
     let lookup = unresolved.first().map(|node| {

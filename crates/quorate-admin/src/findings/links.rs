@@ -248,6 +248,7 @@ fn unresolved(edge: &Edge) -> (String, String) {
 fn blocked(edge: &Edge, although: &str) -> (String, String) {
     let (from, target, link) = (edge.from, edge.target(), &edge.link);
     let DescribedLink { host, port, reason, .. } = link;
+    let reason = reason.trim_start_matches(&format!("{host}:{port}: "));
     (
         format!("node {from} cannot connect to {target} ({reason}), {although}"),
         format!("Check the firewalls and routes: run `nc -vz {host} {port}` on node {from}"),
