@@ -14,11 +14,12 @@ use quorate_wire::crc::crc32c;
 use super::quorum::{Stage, start};
 
 const CLEAN_RUNS: usize = 10;
+const PAYLOAD_BYTES: usize = 1000;
 /// The position of the CRC in a batch. It covers everything behind it.
 const CRC: std::ops::Range<usize> = 17..21;
 
 fn loaded() -> NodeSpec {
-    NodeSpec::quorate().args(&["--workload", "inflight=16,size=1000,rate=500"])
+    NodeSpec::quorate().args(&["--workload", &format!("inflight=16,size={PAYLOAD_BYTES},rate=500")])
 }
 
 fn wait_for_offset(cluster: &mut ProcessCluster, offset: i64) -> Result<i64> {
@@ -92,22 +93,19 @@ pub(super) fn differ(stage: &Stage) -> Result<()> {
     stage.doctor(&cluster).finds_nothing().map(drop)
 }
 
-/// Changes a letter in the first workload record from offset `from` on, and corrects the batch's
+/// Changes a bit in the first workload record from offset `from` on, and corrects the batch's
 /// CRC. Returns the record's offset.
 fn change_record(segment: &Path, from: i64) -> Result<i64> {
-    const RESOURCE: &[u8] = b"quorate-workload";
     let original = Bytes::from(fs::read(segment)?);
     let position = |part: &[u8]| part.as_ptr().addr() - original.as_ptr().addr();
     for batch in batch::batches(original.clone()) {
         let batch = batch?;
         for record in batch.records()?.filter(|_| batch.end_offset() > from) {
             let record = record?;
-            let mut windows = record.value.unwrap_or_default().windows(RESOURCE.len());
-            let Some(name) = windows.find(|it| *it == RESOURCE && record.offset >= from) else {
-                continue;
-            };
+            let value = record.value.filter(|it| it.len() > PAYLOAD_BYTES && record.offset >= from);
+            let Some(value) = value else { continue };
             let mut changed = original.to_vec();
-            changed[position(name)] = b'Q';
+            changed[position(value) + PAYLOAD_BYTES / 2] ^= 1;
             let bytes = &mut changed[position(batch.bytes())..][..batch.bytes().len()];
             let crc = crc32c(&bytes[CRC.end..]);
             bytes[CRC].copy_from_slice(&crc.to_be_bytes());
