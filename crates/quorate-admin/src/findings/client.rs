@@ -41,8 +41,11 @@ pub(super) fn silences(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> 
         let at = &node.endpoint;
         let voter = links.voters.iter().find(|voter| is_at(voter, &at.host, at.port));
         let Some(id) = voter.map(|voter| voter.voter_id) else {
-            // The leader lists an observer for a while after it has stopped.
-            return node.node.is_some();
+            // The leader lists an observer for a while after it has stopped. If only Kafka nodes
+            // respond, the finding about the missing leader names the address.
+            let is_named = links.survey.views().next().is_none()
+                && findings.iter().any(|finding| finding.kind == NoLeader);
+            return node.node.is_some() || (is_named && !is_unresolved(node));
         };
         findings.iter().any(|finding| match finding.kind {
             MajorityDown => !is_unresolved(node),
