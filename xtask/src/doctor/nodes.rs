@@ -23,6 +23,8 @@ pub(super) fn voters_down(stage: &Stage) -> Result<()> {
         code == Some(1) && out.contains("majority-down") && err.contains("lasts"),
         "{out}{err}"
     );
+    let (code, _, err) = doctor.with("--timeout=0").with("--verify-logs").run()?;
+    ensure!(code == Some(1) && err.contains("no two Quorate nodes"), "one log passes: {err}");
     cluster.kill_all();
     doctor.names(&[("no-controller", -1)], &["refused"])?;
     cluster.start_controllers()?;

@@ -26,10 +26,9 @@ impl Survey {
         let mut causes = self.faults(&links);
         if causes.iter().any(|cause| cause.kind == TwoHistories) {
             // The other findings assume that all nodes belong to one quorum.
-            causes.retain(|cause| cause.kind == TwoHistories);
-            causes.truncate(1);
-            causes[0].node = -1;
-            return causes;
+            causes.retain(|cause| matches!(cause.kind, TwoHistories | RetiredVoter));
+            causes.iter_mut().filter(|it| it.kind == TwoHistories).for_each(|it| it.node = -1);
+            return sorted(causes);
         }
         // Each side of a failed handshake raises an alarm. The links show which node is at fault.
         let has_links = |id| {
@@ -73,7 +72,8 @@ impl Survey {
                 !self.foreign.is_empty() && self.foreign.iter().all(|(id, _)| *id != finding.node)
             }
             StuckVoter => own(&[StalledDisk, IntegrityFault, UnderRepair, OneWayPartition]),
-            DuplicateNodeId => own(&[ReplacedDirectory]),
+            DuplicateNodeId => own(&[ReplacedDirectory, RetiredVoter]),
+            ReplacedDirectory | VoterDown => own(&[RetiredVoter]),
             NeverCampaigns => own(&[ElectionBlocked]),
             AwaitingBootstrap => any(&[
                 AuthenticationFailed,
