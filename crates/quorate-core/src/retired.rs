@@ -13,6 +13,7 @@ use alloc::format;
 use crate::alarms::AlarmKind;
 use crate::ids::{Epoch, Instant, NodeId, Offset, ReplicaKey};
 use crate::message::{ErrorCode, Received, Request, Response, Unreachable};
+use crate::outbox::RequestKind;
 use crate::replica::Replica;
 
 /// The least amount by which a recovery advances the log end offset.
@@ -80,10 +81,23 @@ impl Replica {
             _ => return false,
         };
         if is_retired {
+            // A sender that knows the new epoch has been reached at a new voter's address.
+            let knows_epoch = match request {
+                Request::Vote(vote) => !is_old_epoch(vote.epoch),
+                Request::BeginQuorumEpoch(begin) => !is_old_epoch(begin.epoch),
+                _ => false,
+            };
+            if knows_epoch && self.voters.voters().find(sender.id).is_some() {
+                self.retirement.displaced.insert(sender.id);
+            }
+            let id = sender.id;
+            let namesake = match self.voters.voters().find(id) {
+                Some(_) => format!(" It is not the current voter {id}, whose data must be kept."),
+                None => " If it is a broker, run `quorate recover install` on it.".into(),
+            };
             let message = format!(
                 "node {} rejects node {sender}, whose metadata log is from before the quorum was \
-                 recovered. Stop that node. Wipe it if it is a retired voter; if it is a broker, \
-                 run `quorate recover install` on it",
+                 recovered. Stop it, and wipe it if it is a retired voter.{namesake}",
                 self.config.node
             );
             self.raise(now, AlarmKind::RetiredVoter, sender.id, message);
@@ -119,7 +133,7 @@ impl Replica {
     pub(crate) fn screen_response(
         &mut self,
         now: Instant,
-        from: NodeId,
+        (from, kind): (NodeId, RequestKind),
         response: Result<Response<Received>, Unreachable>,
     ) -> Result<Response<Received>, Unreachable> {
         let rejection = Unreachable::TopLevel(REJECTION);
@@ -127,16 +141,16 @@ impl Replica {
             Ok(Response::Vote(response)) => Some(response.error),
             Ok(Response::BeginQuorumEpoch(response)) => Some(response.error),
             Ok(Response::TopLevel(REJECTION)) | Err(Unreachable::TopLevel(REJECTION)) => {
-                self.on_rejected(now, from);
+                self.on_rejected(now, from, kind);
                 return response;
             }
             Ok(_) => None,
             Err(_) => return response,
         };
+        let is_served =
+            matches!(&response, Ok(Response::Fetch(fetch)) if fetch.error == ErrorCode::NONE);
+        self.retirement.rejected_by.take_if(|by| *by == from || is_served);
         if !self.is_recovered() {
-            let is_served =
-                matches!(&response, Ok(Response::Fetch(fetch)) if fetch.error == ErrorCode::NONE);
-            self.retirement.rejected_by.take_if(|by| *by == from || is_served);
             return response;
         }
         let (voters, displaced) = (self.voters.voters(), &mut self.retirement.displaced);
@@ -154,19 +168,21 @@ impl Replica {
         if is_displaced { Err(rejection) } else { response }
     }
 
-    /// Either side of a recovery rejects the other. The older one has the lower offsets.
-    fn on_rejected(&mut self, now: Instant, from: NodeId) {
-        if self.is_recovered() {
+    /// Either side of a recovery rejects the other's elections, but only the newer one its fetches.
+    fn on_rejected(&mut self, now: Instant, from: NodeId, kind: RequestKind) {
+        if self.log.end() == Offset::ZERO {
+            return;
+        }
+        if kind.is_fetch() || !self.is_recovered() {
+            self.retirement.rejected_by = Some(from);
+            self.raise_own_retirement(now);
+        } else if from.is_replica() {
             let message = format!(
                 "node {} and the node at the address of voter {from} are from different sides of \
                  a recovery. Stop and wipe the one with the lower log end offset",
                 self.config.node
             );
-            let node = if from.is_replica() { from } else { self.config.node };
-            self.raise(now, AlarmKind::RetiredVoter, node, message);
-        } else if self.log.end() > Offset::ZERO {
-            self.retirement.rejected_by = Some(from);
-            self.raise_own_retirement(now);
+            self.raise(now, AlarmKind::RetiredVoter, from, message);
         }
     }
 

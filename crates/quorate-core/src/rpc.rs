@@ -82,7 +82,7 @@ impl Replica {
         };
         let before = self.progress();
         let may_be_held = !matches!(&self.role, Role::Follower(role) if !role.lets_fetch_wait());
-        let handled = match self.screen_response(turn.now, from, response) {
+        let handled = match self.screen_response(turn.now, (from, kind), response) {
             // With a broken disk nothing can be taken over; that it was heard ends a resignation's retries.
             Ok(_) if self.storage_failed() => {
                 if let Role::Resigned(role) = &mut self.role {

@@ -1,7 +1,7 @@
 //! Plans and installs a new quorum after the old one is lost. ADR 19 has the reasons.
 //!
 //! [`sources`] or a backup supplies the [`Base`] metadata. [`plan`] reconciles it with the brokers'
-//! data ([`inventory`], [`partitions`]) and produces one [`file`], which [`install`] applies on
+//! data ([`inventory`], [`partitions`]) and produces one [`file`](mod@file), which [`install`] applies on
 //! every node. Nothing here prints results.
 
 pub(crate) mod file;

@@ -32,6 +32,8 @@ pub(crate) struct Quorum {
     pub(crate) kraft_version: i16,
     /// Empty in a static quorum.
     pub(crate) voters: Vec<VotersRecordVoter>,
+    /// The voters before the last change in the log, which may be uncommitted.
+    pub(crate) previous_voters: Vec<VotersRecordVoter>,
 }
 
 impl From<ApplyError> for Failure {
@@ -51,7 +53,13 @@ impl Quorum {
         for (_, record) in batch::control_records(batch).map_err(failure)? {
             match record {
                 ControlRecord::KRaftVersion(record) => self.kraft_version = record.kraft_version,
-                ControlRecord::Voters(record) => self.voters = record.voters,
+                ControlRecord::Voters(record) => {
+                    let replaced = std::mem::replace(&mut self.voters, record.voters);
+                    // A change adds or removes one voter.
+                    if replaced.len() != self.voters.len() {
+                        self.previous_voters = replaced;
+                    }
+                }
                 _ => {}
             }
         }

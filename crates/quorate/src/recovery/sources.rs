@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use quorate_wire::control::VotersRecordVoter;
 use serde::Serialize;
 
 pub(crate) use self::log::{Source, segment_base};
@@ -96,7 +97,13 @@ pub(crate) fn compare(paths: &[PathBuf]) -> Result<(Base, Comparison), Failure> 
     }
     // Every committed record is on a majority, so half of the voters include one that has it.
     let intact = witnesses.values().filter(|source| source.damage.is_empty()).count();
-    let is_complete = voters > 0 && intact >= voters.div_ceil(2) && risks.0.is_empty();
+    // The previous voters can have gone on without a change that was not committed.
+    let previous = &replay.quorum.previous_voters;
+    let has_source = |voter| sources.iter().any(|it| it.damage.is_empty() && is_of(it, voter));
+    let covers_previous =
+        previous.iter().filter(|voter| has_source(voter)).count() >= previous.len().div_ceil(2);
+    let is_complete =
+        voters > 0 && intact >= voters.div_ceil(2) && covers_previous && risks.0.is_empty();
     if !is_complete {
         let of = if voters > 0 { voters.to_string() } else { "an unknown number of".to_owned() };
         let item = format!("anything after {end}; {intact} of {of} voters have an intact source");
@@ -170,6 +177,10 @@ fn is_voter(replay: &Replay, source: &Source) -> bool {
     if replay.quorum.voters.is_empty() {
         return source.static_voters.contains(&source.meta.node);
     }
-    let key = (source.meta.node.0, source.meta.directory.map(|id| *id.as_bytes()));
-    replay.quorum.voters.iter().any(|it| (it.voter_id, Some(it.voter_directory_id.0)) == key)
+    replay.quorum.voters.iter().any(|voter| is_of(source, voter))
+}
+
+fn is_of(source: &Source, voter: &VotersRecordVoter) -> bool {
+    source.meta.node.0 == voter.voter_id
+        && source.meta.directory.is_some_and(|id| *id.as_bytes() == voter.voter_directory_id.0)
 }

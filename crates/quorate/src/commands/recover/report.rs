@@ -137,11 +137,8 @@ fn compared(comparison: &Comparison, end: i64) -> Vec<String> {
         lines.push(format!("  {path}: {role} {id}, {end}: {state}"));
         lines.extend(source.damage.iter().map(|damage| format!("    damage: {damage}")));
     }
-    let committed = comparison.committed_offset;
-    if committed < end {
-        lines.push(format!(
-            "The records from offset {committed} on may be uncommitted. They are kept."
-        ));
+    if comparison.committed_offset < end {
+        lines.push("The last records may not have been committed. They are kept.".to_owned());
     }
     if let Some(offset) = comparison.aborted_transaction {
         lines.push(format!("The unfinished metadata transaction at offset {offset} is discarded."));

@@ -31,20 +31,20 @@ pub(super) fn feature(name: &str, feature_level: i16) -> MetadataRecord {
     MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level, ..Default::default() })
 }
 
-/// A log of voters 1, 2 and 3, with one record in each batch from offset 3 on.
-pub(super) fn log(records: &[(i32, MetadataRecord)]) -> Vec<Bytes> {
-    let voter = |id: u8| VotersRecordVoter {
-        voter_id: id.into(),
-        voter_directory_id: uuid(id),
+pub(super) fn voters(ids: &[u8]) -> ControlRecord {
+    let voter = |id: &u8| VotersRecordVoter {
+        voter_id: i32::from(*id),
+        voter_directory_id: uuid(*id),
         ..Default::default()
     };
-    let control = [
-        ControlRecord::KRaftVersion(KRaftVersionRecord { kraft_version: 1, ..Default::default() }),
-        ControlRecord::Voters(VotersRecord {
-            voters: [1, 2, 3].map(voter).into(),
-            ..Default::default()
-        }),
-    ];
+    let voters = ids.iter().map(voter).collect();
+    ControlRecord::Voters(VotersRecord { voters, ..Default::default() })
+}
+
+/// A log of voters 1, 2 and 3, with one record in each batch from offset 3 on.
+pub(super) fn log(records: &[(i32, MetadataRecord)]) -> Vec<Bytes> {
+    let version = KRaftVersionRecord { kraft_version: 1, ..Default::default() };
+    let control = [ControlRecord::KRaftVersion(version), voters(&[1, 2, 3])];
     let first = [(1, feature("metadata.version", 25))];
     let data = first.iter().chain(records).zip(2..).map(|((epoch, record), offset)| {
         let version = quorate_metadata::MetadataVersion::from_level(25).unwrap();

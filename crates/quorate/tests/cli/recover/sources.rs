@@ -6,7 +6,7 @@ use quorate_storage::LOG_DIR;
 use quorate_wire::metadata::MetadataRecord;
 use serde_json::{Value, json};
 
-use super::fixture::{Site, log, risk, topic};
+use super::fixture::{Site, log, risk, topic, voters};
 use super::{json, refused};
 
 fn states(report: &Value) -> Vec<(i64, &str)> {
@@ -55,6 +55,16 @@ fn another_source_bridges_the_damage_in_the_longest_log() {
     assert_eq!(states(&report), [(101, "chosen"), (1, "continues")]);
     assert_eq!((&report["topics"], risk(&report, "damaged-log").len()), (&json!(4), 0));
     assert_eq!(fs::read(&segment).unwrap(), bytes);
+}
+
+#[test]
+fn a_voter_change_that_may_be_uncommitted_does_not_hide_a_loss() {
+    let (site, mut batches) = (Site::new(), log(&[]));
+    site.write_log(2, &batches);
+    batches.push(quorate_wire::batch::encode_control(3, 1, 0, &[voters(&[1, 2])]).unwrap());
+    site.write_log(1, &batches);
+    assert_eq!(risk(&json(&site.recover(&[1], &[])), "lost-metadata").len(), 1);
+    assert_eq!(json(&site.recover(&[1, 2], &[]))["accept"], "");
 }
 
 #[test]
