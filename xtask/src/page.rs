@@ -88,15 +88,16 @@ impl Scene {
         // On a busy machine, an election may have made the watched node the leader.
         let mut before = self.cluster.wait_for_leader(0)?;
         while before.leader == self.watched {
-            self.cluster.run_quorum_command(&["transfer"])?;
+            let other = (self.watched % 3 + 1).to_string();
+            self.cluster.run_quorum_command(&["transfer", "--to", &other])?;
             before = self.cluster.wait_for_leader(before.epoch)?;
         }
         self.cluster.end(before.leader, End::Kill)?;
         let after = self.cluster.wait_for_leader(before.epoch)?;
-        let (epoch, change) = (after.epoch.to_string(), format!("→ {}", after.leader));
-        self.browser.wait_for("#elections td", |cells| {
-            let mut rows = cells.as_chunks().0.iter();
-            rows.any(|[_, at, to, why, _]| *at == epoch && to.ends_with(&change) && why.len() > 9)
+        self.browser.wait_for("#elections tr:first-child td", |cells| {
+            let [_, epoch, leader, reason, _] = cells else { return false };
+            let is_new = epoch.parse().is_ok_and(|epoch: i32| epoch >= after.epoch);
+            is_new && !leader.ends_with(&format!("→ {}", before.leader)) && !reason.is_empty()
         })?;
         self.browser.wait_for("#voters .badge.bad", |text| text == ["not fetching"])?;
         self.browser.wait_for("#chart line.election", |lines| !lines.is_empty())?;

@@ -132,12 +132,16 @@ impl Running {
         running
     }
 
-    /// Makes the Raft thread and the apply thread log a line.
-    fn resign(&self) {
+    /// Blocks a thread at the log line of a resignation, and waits for this reason from `/ready`.
+    fn block(&self, thread: &'static str, reason: &str) {
+        set_stuck(thread);
         let handle = self.server.node().handle();
-        let token = wait_for("a token", TIMEOUT, || Ok(handle.leadership().borrow().token.clone()))
-            .unwrap();
-        block_on(handle.resign(&token));
+        let reported = wait_for(reason, TIMEOUT, || {
+            let token = handle.leadership().borrow().token.clone();
+            token.iter().for_each(|token| block_on(handle.resign(token)));
+            Ok(self.client.request("GET", "/ready").contains(reason).then_some(()))
+        });
+        reported.unwrap();
     }
 }
 
@@ -151,9 +155,7 @@ impl Drop for Running {
 #[test]
 fn a_stuck_raft_thread_is_reported_without_stale_metrics() {
     let running = Running::start();
-    set_stuck("quorate-driver");
-    running.resign();
-    running.client.wait_for("/ready", "not ready: unresponsive: the Raft thread");
+    running.block("quorate-driver", "not ready: unresponsive: the Raft thread");
     let metrics = running.client.wait_for("/metrics", "\nquorate_raft_responsive 0");
     assert!(metrics.contains("\nquorate_ready 0") && !metrics.contains("quorate_raft_epoch"));
     set_stuck("");
@@ -163,9 +165,7 @@ fn a_stuck_raft_thread_is_reported_without_stale_metrics() {
 #[test]
 fn a_stuck_apply_thread_is_reported() {
     let running = Running::start();
-    set_stuck("quorate-apply");
-    running.resign();
-    running.client.wait_for("/ready", "not ready: unresponsive: the apply thread");
+    running.block("quorate-apply", "not ready: unresponsive: the apply thread");
     running.client.wait_for("/metrics", "\nquorate_raft_responsive 1");
     running.client.wait_for("/live", "200 OK");
     set_stuck("");
@@ -239,4 +239,26 @@ fn an_observer_of_an_idle_quorum_is_ready_until_the_leader_is_gone() {
     client.wait_for("/status", r#""lag":0"#);
     cluster.end(1, End::Kill).unwrap();
     client.wait_for("/ready", "not ready: no-leader: ");
+}
+
+#[test]
+fn a_voter_under_repair_is_not_ready_until_it_has_the_log_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let client = Client(([127, 0, 0, 1], free_port().unwrap()).into());
+    let third = NodeSpec::quorate().properties(&format!("quorate.http.listener={}", client.0));
+    let mut cluster = ProcessCluster::builder(Path::new(BINARY), dir.path())
+        .controllers([NodeSpec::quorate(), NodeSpec::quorate(), third])
+        .static_voters(true)
+        .format()
+        .unwrap();
+    let node = cluster.node(3).unwrap();
+    std::fs::remove_dir_all(node.data()).unwrap();
+    let mut format = std::process::Command::new(BINARY);
+    format.args(["format", "--repair", "-t", cluster.cluster_id(), "-c"]).arg(node.config());
+    quorate_testkit::stdout_of(&mut format).unwrap();
+    cluster.start(3).unwrap();
+    client.wait_for("/ready", "not ready: under-repair: ");
+    client.wait_for("/metrics", "\nquorate_storage_under_repair 1");
+    cluster.start_controllers().unwrap();
+    client.wait_for("/ready", "200 OK");
 }

@@ -141,14 +141,17 @@ impl Health {
             let message = "the controller cannot replay the metadata log; see this node's log";
             return Some(reason("metadata-error", message));
         }
+        // The load of a snapshot at startup is one long task.
+        if let Some(age) =
+            node.apply_task_age.filter(|age| self.has_replayed && *age >= self.timeout)
+        {
+            return Some(apply_is_stuck(age));
+        }
         let is_late = self.unapplied.is_some_and(|(_, since)| now - since >= self.timeout);
         if is_late || !self.has_replayed {
             let (applied, committed) = (node.applied, view.high_watermark);
             let message = format!("the controller has applied the log to {applied} of {committed}");
             return Some(reason("catching-up", message));
-        }
-        if let Some(age) = node.apply_task_age.filter(|age| *age >= self.timeout) {
-            return Some(apply_is_stuck(age));
         }
         let message = "this node leads, but is not the active controller yet";
         (node.raft.quorum.is_some() && !controller.is_active).then(|| reason("activating", message))
