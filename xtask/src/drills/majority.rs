@@ -22,9 +22,11 @@ const SURVIVOR: i32 = 3;
 const LONG_SESSIONS: &str = "broker.session.timeout.ms=180000";
 
 pub(super) fn lose_disks(setting: &Setting<'_>, controller: NodeSpec) -> Result<()> {
-    let mut site = Site::start(setting, vec![controller.properties(LONG_SESSIONS); 3], &[11, 12])?;
+    let mut site =
+        Site::start(setting, vec![controller.clone().properties(LONG_SESSIONS); 3], &[11, 12])?;
     site.step("change the metadata without the survivor", |site| outrun_survivor(setting, site))?;
     LOST.into_iter().try_for_each(|id| site.destroy_disk(id))?;
+    site.reconfigure(&[], &controller)?;
     site.step("run the runbook", |site| recover(setting, site))?;
     site.step("start the brokers", |site| {
         // The stale replica gets the first chance to lead.
