@@ -10,6 +10,22 @@ groups:
         annotations:
           summary: No controller of {{ $labels.job }} is in a committing quorum
           description: Brokers cannot be fenced and partition leaders cannot change. Run `quorate doctor`.
+      - alert: QuorateLeaderNotReady
+        expr: quorate_ready == 0 and on (job, instance) quorate_raft_state{state="leader"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} leads, but is not ready"
+          description: Brokers may have no working controller, although the followers are ready. Run `quorate doctor`.
+      - alert: QuorateTargetsMissing
+        expr: >-
+          absent(up{job=~".*quorate.*"})
+          or (max by (job) (max_over_time(up{job=~".*quorate.*"}[1h])) unless max by (job) (up{job=~".*quorate.*"}))
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus has no targets for {{ or $labels.job "Quorate" }}
+          description: No other alert can fire. Check that the controllers exist, and the service discovery.
       - alert: QuorateOfflinePartitions
         expr: max by (job) (quorate_controller_offline_partitions and quorate_controller_active == 1) > 0
         for: 1m
@@ -72,7 +88,11 @@ groups:
           summary: An fsync on {{ $labels.instance }} takes {{ $value | humanizeDuration }} (99th percentile)
           description: Give the metadata log a disk of its own.
       - alert: QuorateDamagedData
-        expr: increase(quorate_storage_damage_found_total[1h]) > 0 or quorate_storage_damaged == 1
+        # Damage that is found at startup is in the first sample, so it is no increase.
+        expr: >-
+          increase(quorate_storage_damage_found_total[1h]) > 0
+          or (quorate_storage_damage_found_total > 0 and time() - process_start_time_seconds < 3600)
+          or quorate_storage_damaged == 1
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has found damaged data"

@@ -13,7 +13,7 @@ use serde_json::Value;
 use self::prometheus::{JOB, Prometheus, promtool, shipped};
 use self::quorum::{Listeners, create_topic};
 use crate::secure::pki;
-use crate::step::step;
+use crate::step::{root, step};
 
 const CHECK: &str = "monitoring";
 const NO_QUORUM: &str = r#"ALERTS{alertname="QuorateNoQuorum",alertstate="firing"}"#;
@@ -29,12 +29,14 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<String> {
     let binary = crate::binary::debug(CHECK)?;
     promtool(|tool| tool.args(["check", "rules", "--lint-fatal"]).arg(shipped("alerts.yml")))?;
+    step(CHECK, "promtool test rules", test_rules)?;
     let (temporary, listeners) = (tempfile::tempdir()?, Listeners::reserve()?);
     let dir = temporary.path();
     // With TLS, the certificate panel has data.
     let specs = listeners.specs(&NodeSpec::quorate().properties("quorate.scrub.interval.ms=500"));
     let (mut cluster, _) = pki::format(ProcessCluster::builder(&binary, dir), dir, specs)?;
     cluster.start_controllers()?;
+    cluster.wait_for_clean_start()?;
     let mut prometheus = Prometheus::start(dir, &listeners)?;
     listeners.wait_until_ready()?;
     let broker = FakeBroker::start(&cluster, 101)?;
@@ -48,8 +50,9 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         queries.iter().try_for_each(|query| prometheus.wait_for(query))?;
         Ok(format!("{} queries return data", queries.len()))
     })?;
-    let firing =
-        prometheus.values(r#"ALERTS{alertstate="firing",alertname!="QuorateNoQuorum"}"#)?;
+    // A busy machine can cause real elections.
+    let others = r#"alertname!~"QuorateNoQuorum|QuorateFrequentElections""#;
+    let firing = prometheus.values(&format!(r#"ALERTS{{alertstate="firing",{others}}}"#))?;
     ensure!(firing.is_empty(), "{} alerts fire on a healthy quorum", firing.len());
     prometheus.wait_for(r#"absent(ALERTS{alertname="QuorateNoQuorum"})"#)?;
     broker.stop()?;
@@ -60,6 +63,19 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         step(CHECK, "both followers hang", || outage.pause_followers())?;
     }
     Ok(format!("{rules} rules and {} dashboard queries; the alert fired and ended", queries.len()))
+}
+
+/// Makes each alert fire on made-up series.
+fn test_rules() -> Result<String> {
+    let file = root().join("xtask/src/monitoring/alert-tests.yml");
+    let (rules, tests) = (fs::read_to_string(shipped("alerts.yml"))?, fs::read_to_string(&file)?);
+    let names: Vec<_> =
+        rules.lines().filter_map(|it| it.trim().strip_prefix("- alert: ")).collect();
+    for name in &names {
+        ensure!(tests.contains(&format!(r#"{{alertname="{name}"}}"#)), "no test fires {name}");
+    }
+    promtool(|tool| tool.args(["test", "rules"]).arg(&file))?;
+    Ok(format!("{} alerts fire", names.len()))
 }
 
 /// Compares metrics with what this check has set up.

@@ -43,6 +43,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let specs = listeners.specs(&NodeSpec::quorate().args(&["--workload", "size=64,rate=20"]));
     let mut cluster = ProcessCluster::builder(&binary, dir.path()).controllers(specs).format()?;
     cluster.start_controllers()?;
+    cluster.wait_for_clean_start()?;
     let browser = Browser::start(dir.path())?;
     listeners.wait_until_ready()?;
     let broker = |id: u8, rack| {

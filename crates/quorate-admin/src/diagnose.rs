@@ -59,7 +59,8 @@ impl Admin {
     }
 
     async fn examine(&self) -> Diagnosis {
-        let (mut survey, leader) = Survey::run(&self.connector, &self.bootstrap, None).await;
+        let (mut survey, leader) =
+            Survey::run_for_diagnosis(&self.connector, &self.bootstrap).await;
         let mut probes = JoinSet::new();
         for (endpoint, _) in survey.views() {
             let (connector, endpoint) = (self.connector.clone(), endpoint.clone());

@@ -3,18 +3,18 @@
 mod availability;
 mod causes;
 mod client;
+mod clusters;
 mod links;
 mod registrations;
 #[cfg(test)]
 mod tests;
-
-use std::collections::BTreeMap;
 
 pub use quorate_core::alarms::AlarmKind as FindingKind;
 use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedVoter};
 
 pub use self::causes::diagnose_node;
+pub(crate) use self::clusters::shares_a_voter;
 use self::links::Links;
 pub use self::registrations::Upgrades;
 use crate::error::printable;
@@ -121,18 +121,14 @@ impl Survey {
 
     /// Returns the faults of running nodes, and of the network between them.
     fn faults(&self, links: &Links<'_>) -> Vec<Finding> {
-        let mut findings = Vec::from_iter(self.two_leaders_of_an_epoch());
+        let mut findings = Vec::from_iter(clusters::two_histories(self));
         for (index, first) in self.views().enumerate() {
             findings.extend(self.views().skip(index + 1).filter_map(|other| compare(first, other)));
             findings.extend(wrong_address(first, &links.voters).filter(|_| !self.is_local));
             findings.extend(stalled_disk(first.1));
         }
         findings.extend(links.voters.iter().filter_map(|v| self.replaced_directory(v, links)));
-        for (node, reason) in &self.foreign {
-            let step = "Check the address, and run `quorate info` on that node. Do not edit \
-                        meta.properties";
-            findings.push(Finding::new(FindingKind::ClusterIdMismatch, *node, reason, step));
-        }
+        findings.extend(clusters::mismatches(self));
         findings.extend(self.views().flat_map(|(_, view)| reported(view)));
         links.add_faults(&mut findings);
         findings
@@ -159,26 +155,6 @@ impl Survey {
         let impaired =
             findings.filter(|f| matches!(f.kind, IntegrityFault | StuckVoter | UnderRepair));
         impaired.map(|finding| finding.node).collect()
-    }
-
-    fn two_leaders_of_an_epoch(&self) -> Option<Finding> {
-        let mut known = BTreeMap::new();
-        for (_, view) in self.views() {
-            let past = view.diagnostics().unwrap_or_default().leaders;
-            let current = (view.leader_id >= 0).then_some((view.epoch, view.leader_id));
-            for (epoch, leader) in past.iter().map(|l| (l.epoch, l.leader_id)).chain(current) {
-                let (other, witness) = *known.entry(epoch).or_insert((leader, view.node_id));
-                if other != leader {
-                    let evidence = format!(
-                        "epoch {epoch} has leader {other} according to node {witness}, and leader \
-                         {leader} according to node {}",
-                        view.node_id
-                    );
-                    return Some(two_histories(view.node_id, &evidence));
-                }
-            }
-        }
-        None
     }
 
     fn replaced_directory(&self, voter: &DescribedVoter, links: &Links<'_>) -> Option<Finding> {
@@ -232,26 +208,10 @@ fn stalled_disk(view: &DescribeReplicaResponse) -> Option<Finding> {
     })
 }
 
-pub(crate) fn shares_a_voter(
-    first: &DescribeReplicaResponse,
-    second: &DescribeReplicaResponse,
-) -> bool {
-    let key = |voter: &DescribedVoter| (voter.voter_id, voter.voter_directory_id);
-    first.voters.iter().any(|voter| second.voters.iter().any(|other| key(other) == key(voter)))
-}
-
-/// Looks for a contradiction between two running processes.
+/// Looks for two running processes with one node id.
 fn compare((here, first): View<'_>, (there, second): View<'_>) -> Option<Finding> {
     let id = second.node_id;
-    // A deposed leader may not know it yet, but it shares voters with its successor.
-    if first.role == "leader" && second.role == "leader" && !shares_a_voter(first, second) {
-        let evidence = format!(
-            "node {} at {here} and node {id} at {there} lead different voters",
-            first.node_id
-        );
-        return Some(two_histories(id, &evidence));
-    }
-    if first.node_id != id {
+    if first.node_id != id || clusters::are_rivals(first, second) {
         return None;
     }
     let (kind, shared, step) = match first.directory_id == second.directory_id {
@@ -279,13 +239,6 @@ const ADDRESS_STEP: &str = "Restart the voters at their recorded addresses, or l
 
 fn is_at(voter: &DescribedVoter, host: &str, port: u16) -> bool {
     voter.endpoints.iter().any(|listener| listener.host == host && listener.port == port)
-}
-
-fn two_histories(node: i32, evidence: &str) -> Finding {
-    let cause = format!("two leaders with one cluster id: {evidence}");
-    let step = "Stop the quorum that was created by mistake, and keep its directories: they may \
-                hold records that the other one lacks";
-    Finding::new(FindingKind::TwoHistories, node, &cause, step)
 }
 
 fn is_voter(view: &DescribeReplicaResponse, voter: &DescribedVoter) -> bool {

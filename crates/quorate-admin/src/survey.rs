@@ -22,8 +22,9 @@ pub struct Survey {
     pub nodes: Vec<ReachableNode>,
     /// The nodes that did not respond, or that belong to another cluster.
     pub unreachable: Vec<UnreachableNode>,
-    /// The expected id and a description of each node of another cluster.
-    pub(crate) foreign: Vec<(i32, String)>,
+    pub(crate) foreign: Vec<ForeignNode>,
+    /// Whether a tie between cluster ids goes to the one with more voters, not to the first.
+    prefers_more_voters: bool,
     cluster_id: Option<String>,
     pub(crate) connector: Connector,
     /// The first failure to authenticate, or to be authorized.
@@ -59,6 +60,16 @@ pub struct UnreachableNode {
     /// The error, without the address.
     pub reason: String,
     pub(crate) absence: Absence,
+}
+
+/// A node of another cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct ForeignNode {
+    /// The id that was expected at the address, or else the node's own.
+    pub(crate) node: i32,
+    pub(crate) endpoint: Endpoint,
+    pub(crate) cluster_id: String,
+    pub(crate) reason: String,
 }
 
 /// The reason why a node is listed as unreachable.
@@ -128,7 +139,25 @@ impl Survey {
         bootstrap: &[Endpoint],
         cluster_id: Option<String>,
     ) -> (Survey, Option<QuorumDescription>) {
-        let mut survey = Survey { cluster_id, connector: connector.clone(), ..Survey::default() };
+        let survey = Survey { cluster_id, connector: connector.clone(), ..Survey::default() };
+        Survey::complete(survey, bootstrap).await
+    }
+
+    /// Like [`Survey::run`]. In a tie between cluster ids, it examines the larger quorum, whatever
+    /// the order of the addresses.
+    pub(crate) async fn run_for_diagnosis(
+        connector: &Connector,
+        bootstrap: &[Endpoint],
+    ) -> (Survey, Option<QuorumDescription>) {
+        let connector = connector.clone();
+        let survey = Survey { prefers_more_voters: true, connector, ..Survey::default() };
+        Survey::complete(survey, bootstrap).await
+    }
+
+    async fn complete(
+        mut survey: Survey,
+        bootstrap: &[Endpoint],
+    ) -> (Survey, Option<QuorumDescription>) {
         let first = bootstrap.iter().take(MAX_NODES).map(|endpoint| (None, endpoint.clone()));
         survey.contact(first.collect()).await;
         // Only the leader knows the observers, and it may be discovered in the first round.
@@ -207,9 +236,12 @@ impl Survey {
         let mut responses = requests.join_all().await;
         responses.sort_by_key(|(index, ..)| *index);
         if self.cluster_id.is_none() {
-            let ids = || responses.iter().flat_map(|(.., view)| view).map(|view| &view.cluster_id);
-            let common = ids().rev().max_by_key(|id| ids().filter(|other| other == id).count());
-            self.cluster_id = common.cloned();
+            let views = || responses.iter().flat_map(|(.., view)| view);
+            let common = views().rev().max_by_key(|view| {
+                let count = views().filter(|other| other.cluster_id == view.cluster_id).count();
+                (count, if self.prefers_more_voters { view.voters.len() } else { 0 })
+            });
+            self.cluster_id = common.map(|view| view.cluster_id.clone());
         }
         let ours = self.cluster_id.clone().unwrap_or_default();
         for (_, node, endpoint, view) in responses {
@@ -220,8 +252,9 @@ impl Survey {
                          not {ours}",
                         view.cluster_id
                     ));
-                    self.add_absent(node, endpoint, &reason, Absence::Foreign);
-                    self.foreign.push((node.unwrap_or(view.node_id), reason));
+                    self.add_absent(node, endpoint.clone(), &reason, Absence::Foreign);
+                    let (node, cluster_id) = (node.unwrap_or(view.node_id), view.cluster_id);
+                    self.foreign.push(ForeignNode { node, endpoint, cluster_id, reason });
                 }
                 Err(error) if error.kind() != ErrorKind::Unsupported => {
                     let is_denied = error.kind() == ErrorKind::Denied;

@@ -304,6 +304,10 @@ impl Service for Controller {
         apis::specs()
     }
 
+    fn has_replay_failed(&self) -> bool {
+        self.image.failure().is_some()
+    }
+
     fn features(&self) -> Features {
         features::published(&self.config, self.image.committed_summary())
     }

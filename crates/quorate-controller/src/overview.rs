@@ -29,7 +29,7 @@ pub struct Overview {
     pub statistics: Statistics,
     /// The 1,000 registered brokers with the lowest ids.
     pub brokers: Vec<BrokerOverview>,
-    /// The number of brokers in controlled shutdown.
+    /// The number of brokers that have started a controlled shutdown, fenced or not.
     pub brokers_in_controlled_shutdown: usize,
     /// Up to 100 partitions without a leader.
     pub offline_partitions: Vec<OfflinePartition>,
@@ -180,7 +180,7 @@ impl Overview {
             brokers: latest.brokers().take(MAX_BROKERS).map(describe).collect(),
             brokers_in_controlled_shutdown: latest
                 .brokers()
-                .filter(|broker| broker.in_controlled_shutdown() && !broker.is_fenced())
+                .filter(|broker| broker.in_controlled_shutdown())
                 .count(),
             offline_partitions: offline.collect(),
             imbalanced_partitions: committed.imbalanced_partition_count(),

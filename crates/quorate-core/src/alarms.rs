@@ -118,6 +118,10 @@ kinds! {
     StaleRegistration = "stale-registration",
     /// A node has a log from before the quorum was recovered or restored.
     RetiredVoter = "retired-voter",
+    /// The thread that runs a node's state machine makes no progress.
+    StalledApply = "stalled-apply",
+    /// A node's service cannot replay the log.
+    MetadataError = "metadata-error",
 }
 
 /// Recent incidents, each with its expiry time and message.
@@ -190,6 +194,12 @@ impl Replica {
             );
             Alarm { kind: AlarmKind::StuckVoter, node, message }
         })
+    }
+
+    /// Returns the message of an incident that has not expired.
+    pub(crate) fn incident(&self, now: Instant, kind: AlarmKind, node: NodeId) -> Option<&str> {
+        let (until, message) = self.incidents.0.get(&(kind, node))?;
+        (now < *until).then_some(message)
     }
 
     /// Records an incident.

@@ -9,6 +9,7 @@
 
 use alloc::collections::BTreeSet;
 use alloc::format;
+use alloc::string::String;
 
 use crate::alarms::AlarmKind;
 use crate::ids::{Epoch, Instant, NodeId, Offset, ReplicaKey};
@@ -188,10 +189,21 @@ impl Replica {
 
     fn raise_own_retirement(&mut self, now: Instant) {
         let me = self.config.node;
-        let message = format!(
-            "node {me} is retired: its quorum has been replaced with `quorate recover` or `quorate \
-             restore`. Stop this node and wipe its metadata log directory"
-        );
-        self.raise(now, AlarmKind::RetiredVoter, me, message);
+        self.raise(now, AlarmKind::RetiredVoter, me, own_retirement(me));
     }
+
+    /// Whether this replica has learned that its own log is from before a recovery. An alarm with
+    /// its node id does not prove that, because a new voter can have the id of a retired one.
+    pub fn is_retired(&self, now: Instant) -> bool {
+        let me = self.config.node;
+        let alarm = self.incident(now, AlarmKind::RetiredVoter, me);
+        self.retirement.rejected_by.is_some() || alarm.is_some_and(|it| it == own_retirement(me))
+    }
+}
+
+fn own_retirement(me: NodeId) -> String {
+    format!(
+        "node {me} is retired: its quorum has been replaced with `quorate recover` or `quorate \
+         restore`. Stop this node and wipe its metadata log directory"
+    )
 }

@@ -166,6 +166,12 @@ impl<F: FileSystem> Directory<F> {
         &self.notes
     }
 
+    /// Whether recovery found damage, or the directory is still under repair after damage.
+    pub fn is_damaged(&self) -> bool {
+        let repair = self.store.repair();
+        self.notes.iter().any(Note::is_damage) || repair.is_some_and(|it| it.is_damage())
+    }
+
     /// The data records written by formatting, for the first leader's state machine. Empty once
     /// there is a snapshot.
     pub fn bootstrap_records(&self) -> &[Bytes] {

@@ -55,6 +55,12 @@ pub trait Service: StateMachine {
         None
     }
 
+    /// Whether the service has met a record that it cannot replay. It is read after every task,
+    /// and the node reports it as the alarm `metadata-error`.
+    fn has_replay_failed(&self) -> bool {
+        false
+    }
+
     /// Handles one event. Nothing else is applied or handled meanwhile, so split long work into
     /// steps and continue it on a [`ServiceEvent::Tick`].
     fn handle(&mut self, event: ServiceEvent, cx: &mut Context<'_>);

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use quorate_core::{Instant, Offset};
 use quorate_driver::apply::{Applier, ApplyQueue, Report, Task};
@@ -31,6 +32,8 @@ struct Shared {
 
 struct State {
     queue: ApplyQueue,
+    /// The time at which the waiting thread should wake up.
+    due: Option<Instant>,
     is_stopping: bool,
     failure: Option<StorageError>,
 }
@@ -48,7 +51,7 @@ impl ApplyThread {
         // It holds at most one snapshot, one result per request from the driver, and reports of
         // damage, after each of which the applier pauses.
         let (reports, receiver) = mpsc::unbounded_channel();
-        let state = Mutex::new(State { queue, is_stopping: false, failure: None });
+        let state = Mutex::new(State { queue, due: None, is_stopping: false, failure: None });
         let shared = Arc::new(Shared { state, changed: Condvar::new() });
         let worker = Worker {
             shared: shared.clone(),
@@ -67,14 +70,22 @@ impl ApplyThread {
     }
 
     /// Updates the queue, and wakes the thread if it has work.
-    pub(crate) fn feed(&self, update: impl FnOnce(&mut ApplyQueue)) {
+    pub(crate) fn feed(&self, now: Instant, update: impl FnOnce(&mut ApplyQueue)) {
         let mut state = self.shared.lock();
         update(&mut state.queue);
         let has_work = state.queue.has_work();
+        if has_work {
+            state.due = Some(state.due.map_or(now, |due| due.min(now)));
+        }
         drop(state);
         if has_work {
             self.shared.changed.notify_one();
         }
+    }
+
+    /// The time for which the thread has been due to wake up.
+    pub(crate) fn overdue(&self, now: Instant) -> Option<Duration> {
+        self.shared.lock().due.filter(|due| *due <= now).map(|due| now.since(due))
     }
 
     /// The reason why the thread has ended on its own, if it has.
@@ -136,6 +147,8 @@ impl<S: Service, F: FileSystem> Worker<S, F> {
                     return;
                 }
             }
+            let has_failed = self.applier.state_machine().service().has_replay_failed();
+            self.meters.has_replay_failed.store(has_failed, Ordering::Relaxed);
             let position = self.applier.position();
             self.applied.send_if_modified(|at| std::mem::replace(at, position) != position);
             // Responses that the task released do not wait for the next request to be handled.
@@ -168,9 +181,12 @@ impl<S: Service, F: FileSystem> Worker<S, F> {
             let task = self.applier.next_task(now, &mut state.queue);
             let service = self.applier.state_machine().deadline();
             if task.is_some() || service.is_some_and(|at| at <= now) {
+                state.due = None;
                 return Some((now, task));
             }
-            state = match self.applier.deadline().into_iter().chain(service).min() {
+            let due = self.applier.deadline().into_iter().chain(service).min();
+            state.due = due.map(|at| at.max(now));
+            state = match due {
                 Some(at) => {
                     let woken = self.shared.changed.wait_timeout(state, at.since(now));
                     woken.unwrap_or_else(PoisonError::into_inner).0

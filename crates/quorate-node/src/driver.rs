@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use quorate_core::Instant;
 use quorate_core::io::{CorrelationId, Snapshot};
+use quorate_core::message::Response;
 use quorate_driver::apply::Report;
 use quorate_driver::driver::{Driver, NotTaken, Replies, StopReason};
 use quorate_driver::snapshot_worker::SnapshotEvent;
@@ -16,6 +17,7 @@ use quorate_rpc::server::{ServerContext, describe_replica};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::apply::ApplyThread;
+use crate::apply_alarms::ApplyState;
 use crate::clock::{Clock, wall_ms};
 use crate::cold::FinishedRead;
 use crate::diagnosis::Diagnosis;
@@ -63,6 +65,7 @@ pub(crate) struct DriverThread {
     pub(crate) fetch_progress: watch::Receiver<Option<CorrelationId>>,
     pub(crate) monitor: Monitor,
     pub(crate) meters: Arc<Meters>,
+    pub(crate) was_damaged_at_start: bool,
     pub(crate) commands: mpsc::Receiver<Command>,
     pub(crate) apply_thread: ApplyThread,
     pub(crate) reports: mpsc::UnboundedReceiver<Report>,
@@ -206,10 +209,13 @@ impl DriverThread {
         let description = self.driver.describe(now);
         let mut diagnostics = Vec::from_iter(self.driver.diagnostics(now));
         crate::security::add_alarm(&mut diagnostics, description.key.id, &self.peers);
+        let apply = self.apply_state(now);
+        apply.add_alarms(&mut diagnostics, description.key.id);
         NodeStatistics {
             view: describe_replica(&description, diagnostics.pop(), &self.context.borrow()),
             raft: self.driver.statistics(now),
             storage: self.driver.storage_health(),
+            was_damaged_at_start: self.was_damaged_at_start,
             is_stopping: self.driver.is_stopping() || self.monitor.is_shutting_down(),
             applied: self.extensions.applied(),
             sync_latency: self.meters.sync_latency.clone(),
@@ -217,7 +223,16 @@ impl DriverThread {
             loaded_snapshots: self.meters.loaded_snapshots.load(Ordering::Relaxed),
             driver_busy: self.meters.driver.total(),
             apply_busy: self.meters.apply.total(),
-            apply_task_age: self.meters.apply.task_age(now),
+            apply_task_age: apply.task_age,
+        }
+    }
+
+    fn apply_state(&self, now: Instant) -> ApplyState {
+        let snapshot = self.driver.replica().snapshots().last();
+        ApplyState {
+            task_age: self.meters.apply.task_age(now).or_else(|| self.apply_thread.overdue(now)),
+            is_loading: snapshot.is_some_and(|it| it.id.offset > self.extensions.peek_applied()),
+            has_replay_failed: self.meters.has_replay_failed.load(Ordering::Relaxed),
         }
     }
 
@@ -272,7 +287,7 @@ impl DriverThread {
         self.monitor.observe(self.driver.replica(), self.driver.is_stopping());
         self.dispatch();
         if self.driver.can_feed() {
-            self.apply_thread.feed(|queue| self.driver.feed(queue));
+            self.apply_thread.feed(self.clock.now(), |queue| self.driver.feed(queue));
         }
         self.disk.set_committing(self.driver.is_committing());
     }
@@ -293,14 +308,18 @@ impl DriverThread {
     /// Carries out the driver's actions. A send fails only if its receiver no longer waits.
     fn dispatch(&mut self) {
         self.submit_writes();
+        let mut responses = self.driver.actions().responses.iter();
+        let describes = responses.any(|(_, it, _)| matches!(it, Response::DescribeReplica(_)));
+        let apply = describes.then(|| self.apply_state(self.clock.now()));
         let actions = self.driver.actions();
         self.disk.dispatch(actions);
         for (to, id, request) in actions.requests.drain(..) {
             self.peers.send(&to, id, request);
         }
         for (reply, response, mut records) in actions.responses.drain(..) {
-            if let quorate_core::message::Response::DescribeReplica(view) = &response {
+            if let (Response::DescribeReplica(view), Some(apply)) = (&response, &apply) {
                 crate::security::add_alarm(&mut records, view.key.id, &self.peers);
+                apply.add_alarms(&mut records, view.key.id);
             }
             reply.send(response, records);
         }

@@ -112,6 +112,11 @@ impl ExtensionLink {
         *self.applied.borrow_and_update()
     }
 
+    /// Like [`applied`](Self::applied), but a change still wakes the driver.
+    pub(crate) fn peek_applied(&self) -> Offset {
+        *self.applied.borrow()
+    }
+
     pub(crate) fn pass_in(
         &mut self,
         now: Instant,

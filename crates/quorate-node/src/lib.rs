@@ -24,6 +24,7 @@
 
 pub mod app;
 mod apply;
+mod apply_alarms;
 mod checksum;
 mod clock;
 mod cold;

@@ -268,6 +268,7 @@ async fn build<F: FileSystem>(
     let cluster = directory.cluster_id().to_owned();
     let bootstrap = directory.bootstrap_records().to_vec();
     let (id, loss, (fs, options)) = (directory.id(), directory.loss(), directory.opened_with());
+    let was_damaged_at_start = directory.is_damaged();
     let (recovered, store) = directory.into_parts();
     let snapshots = store.snapshots();
     let leadership = Publisher::new(leadership);
@@ -345,6 +346,7 @@ async fn build<F: FileSystem>(
         fetch_progress: peers.fetch_progress(),
         monitor,
         meters,
+        was_damaged_at_start,
         peers,
         peer_events,
         commands,

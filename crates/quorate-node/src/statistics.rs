@@ -1,7 +1,7 @@
 //! A node's state and counters, for monitoring.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use quorate_core::{Instant, Offset};
@@ -20,6 +20,8 @@ pub struct NodeStatistics {
     pub raft: RaftStatistics,
     /// The condition of the directory.
     pub storage: StorageHealth,
+    /// Whether the directory had damage at startup, which `storage` does not count.
+    pub was_damaged_at_start: bool,
     /// Whether the node is shutting down, or stopping after a failure.
     pub is_stopping: bool,
     /// The offset below which the state machine has applied the log.
@@ -34,7 +36,8 @@ pub struct NodeStatistics {
     pub driver_busy: Duration,
     /// The total time that the apply thread has spent on finished tasks.
     pub apply_busy: Duration,
-    /// The age of the apply thread's current task, if it has one.
+    /// The age of the apply thread's current task, or the time for which it has been due to start
+    /// one.
     pub apply_task_age: Option<Duration>,
 }
 
@@ -44,6 +47,7 @@ pub(crate) struct Meters {
     pub(crate) sync_latency: Histogram,
     pub(crate) service_latency: Histogram,
     pub(crate) loaded_snapshots: AtomicU64,
+    pub(crate) has_replay_failed: AtomicBool,
     pub(crate) driver: Busy,
     pub(crate) apply: Busy,
 }

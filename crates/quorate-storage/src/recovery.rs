@@ -73,6 +73,11 @@ impl fmt::Display for Note {
 }
 
 impl Note {
+    /// Whether damaged data was quarantined.
+    pub fn is_damage(&self) -> bool {
+        self.reason.contains(" .damaged file")
+    }
+
     fn odd(path: PathBuf, reason: impl ToString) -> Note {
         Note { path, position: 0, reason: reason.to_string(), bytes_lost: 0 }
     }

@@ -39,7 +39,15 @@ pub struct Repair {
     pub is_vote_unknown: bool,
 }
 
+/// The reason of a repair that [`begin`] starts.
+const REPLACEMENT: &str = "the directory replaces a lost one, whose records and votes are unknown";
+
 impl Repair {
+    /// Whether damage caused the repair, and not the replacement of a disk.
+    pub fn is_damage(&self) -> bool {
+        self.reason != REPLACEMENT
+    }
+
     pub(crate) fn new(
         reason: &str,
         synced: Option<OffsetAndEpoch>,
@@ -85,8 +93,7 @@ pub fn begin<F: FileSystem>(fs: &F, dir: &Path) -> Result<(), StorageError> {
     let log_dir = dir.join(LOG_DIR);
     fs.create_dir(&log_dir).map_err(StorageError::io("create", &log_dir))?;
     small_file::sync_parent(fs, &log_dir)?;
-    let reason = "the directory replaces a lost one, whose records and votes are unknown";
-    write_marker(fs, &log_dir, &Repair::new(reason, None, true))
+    write_marker(fs, &log_dir, &Repair::new(REPLACEMENT, None, true))
 }
 
 /// Returns the repair in progress in the data directory `dir`. Reads only the marker file, so it

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorate_admin::{Admin, Connector, Endpoint, block_on};
+use quorate_admin::{Admin, Connector, Endpoint, FindingKind, block_on};
 
 pub use self::setup::ClusterBuilder;
 use crate::kafka::Release;
@@ -188,6 +188,22 @@ impl ProcessCluster {
     pub fn wait_for_leader(&mut self, above_epoch: i32) -> Result<Description> {
         wait_for(&format!("a leader after epoch {above_epoch}"), TIMEOUT, || {
             Ok(self.describe()?.filter(|now| now.epoch > above_epoch))
+        })
+    }
+
+    /// Waits until all voters fetch, and restarts those that voted before their first fetch. An
+    /// early second election causes that, and their warning would stay for ten minutes.
+    pub fn wait_for_clean_start(&mut self) -> Result<()> {
+        wait_for("voters without the warning empty-log-vote", TIMEOUT, || {
+            self.wait_for_voters()?;
+            let Ok((survey, _)) = block_on(self.admin().describe()) else { return Ok(None) };
+            let mut findings = survey.findings(None);
+            findings.retain(|finding| finding.kind == FindingKind::EmptyLogVote);
+            for finding in &findings {
+                self.end(finding.node, End::Kill)?;
+                self.start(finding.node)?;
+            }
+            Ok((findings.is_empty() && survey.unreachable.is_empty()).then_some(()))
         })
     }
 

@@ -9,7 +9,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, Once, PoisonError};
 use quorate_server::{Config, ErrorKind, Server};
 use quorate_storage::RealFs;
 use quorate_storage::fs::{FileSystem, OpenHow};
-use quorate_testkit::{End, NodeSpec, ProcessCluster, TIMEOUT, free_port, wait_for};
+use quorate_testkit::{End, NodeSpec, ProcessCluster, Signal, TIMEOUT, free_port, wait_for};
 use tempfile::TempDir;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_quorate");
@@ -102,6 +102,9 @@ impl Client {
 struct Running {
     server: Server,
     client: Client,
+    config: Config,
+    /// The address of the controller listener.
+    controller: String,
     _dir: TempDir,
     _turn: MutexGuard<'static, ()>,
 }
@@ -125,11 +128,25 @@ impl Running {
         });
         let turn = ONE_SERVER.lock().unwrap_or_else(PoisonError::into_inner);
         let dir = tempfile::tempdir().unwrap();
-        let server = Server::start(&configure(&dir, "127.0.0.1:0").unwrap(), StallingFs).unwrap();
+        let config = configure(&dir, "127.0.0.1:0").unwrap();
+        let server = Server::start(&config, StallingFs).unwrap();
         let client = Client(server.http_address().unwrap());
-        let running = Running { server, client, _dir: dir, _turn: turn };
+        let view = block_on(server.node().handle().statistics()).unwrap().view;
+        let controller = format!("127.0.0.1:{}", view.listeners[0].port);
+        let running = Running { server, client, config, controller, _dir: dir, _turn: turn };
         running.client.wait_for("/ready", "200 OK");
         running
+    }
+
+    /// Waits until `quorate doctor` prints this text.
+    fn wait_for_doctor(&self, text: &str) {
+        let mut doctor = std::process::Command::new(BINARY);
+        doctor.args(["doctor", "--timeout=0", "--bootstrap-controller", &self.controller]);
+        let printed = wait_for(text, TIMEOUT, || {
+            let output = quorate_testkit::run(&mut doctor, TIMEOUT)?;
+            Ok(String::from_utf8_lossy(&output.stdout).contains(text).then_some(()))
+        });
+        printed.unwrap();
     }
 
     /// Blocks a thread at the log line of a resignation, and waits for this reason from `/ready`.
@@ -167,7 +184,38 @@ fn a_stuck_apply_thread_is_reported() {
     let running = Running::start();
     running.block("quorate-apply", "not ready: unresponsive: the apply thread");
     running.client.wait_for("/metrics", "\nquorate_raft_responsive 1");
+    running.client.wait_for("/metrics", "\nquorate_alarm{code=\"stalled-apply\"");
     running.client.wait_for("/live", "200 OK");
+    set_stuck("");
+    running.client.wait_for("/ready", "200 OK");
+}
+
+#[test]
+fn a_record_that_cannot_be_replayed_is_reported_by_ready_and_doctor() {
+    let running = Running::start();
+    let handle = running.server.node().handle();
+    let reported = wait_for("the metadata error", TIMEOUT, || {
+        // A metadata record of type 127, which no release has.
+        let token = handle.leadership().borrow().token.clone();
+        token.iter().for_each(|token| drop(handle.append(token, vec![vec![1, 127, 0].into()])));
+        let response = running.client.request("GET", "/ready");
+        Ok(response.contains("not ready: metadata-error: ").then_some(()))
+    });
+    reported.unwrap();
+    running.wait_for_doctor("Alarm: metadata-error: node 1 cannot replay");
+}
+
+#[test]
+fn a_node_is_catching_up_until_it_has_loaded_its_snapshot() {
+    let mut running = Running::start();
+    let node = running.server.node();
+    wait_for("a snapshot", TIMEOUT, || Ok(block_on(node.handle().snapshot()).ok())).unwrap();
+    block_on(node.shutdown());
+    // The thread blocks at the log line of the load.
+    set_stuck("quorate-apply");
+    running.server = Server::start(&running.config, StallingFs).unwrap();
+    running.client = Client(running.server.http_address().unwrap());
+    running.client.wait_for("/ready", "not ready: catching-up: the controller has applied");
     set_stuck("");
     running.client.wait_for("/ready", "200 OK");
 }
@@ -258,7 +306,59 @@ fn a_voter_under_repair_is_not_ready_until_it_has_the_log_again() {
     quorate_testkit::stdout_of(&mut format).unwrap();
     cluster.start(3).unwrap();
     client.wait_for("/ready", "not ready: under-repair: ");
-    client.wait_for("/metrics", "\nquorate_storage_under_repair 1");
+    let metrics = client.wait_for("/metrics", "\nquorate_storage_under_repair 1");
+    assert!(metrics.contains("\nquorate_storage_damage_found_total 0"), "a new disk is no damage");
     cluster.start_controllers().unwrap();
+    client.wait_for("/ready", "200 OK");
+}
+
+/// Starts three controllers. The client is that of node 3.
+fn three_nodes(dir: &TempDir, voters: usize, first_two: &NodeSpec) -> (ProcessCluster, Client) {
+    let client = Client(([127, 0, 0, 1], free_port().unwrap()).into());
+    let third = NodeSpec::quorate().properties(&format!("quorate.http.listener={}", client.0));
+    let mut cluster = ProcessCluster::builder(Path::new(BINARY), dir.path())
+        .controllers([first_two.clone(), first_two.clone(), third])
+        .initial_voters(voters)
+        .format()
+        .unwrap();
+    cluster.start_controllers().unwrap();
+    cluster.wait_for_voters().unwrap();
+    client.wait_for("/ready", "200 OK");
+    (cluster, client)
+}
+
+#[test]
+fn an_observer_is_not_ready_while_its_leader_cannot_commit() {
+    // The leader does not resign during the test.
+    let patient = NodeSpec::quorate().properties("controller.quorum.fetch.timeout.ms=600000");
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, client) = three_nodes(&dir, 2, &patient);
+    let follower = 3 - cluster.wait_for_leader(0).unwrap().leader;
+    cluster.process(follower).unwrap().signal(Signal::STOP).unwrap();
+    client.wait_for("/ready", "not ready: not-committing: records have been uncommitted");
+    cluster.process(follower).unwrap().signal(Signal::CONT).unwrap();
+    client.wait_for("/ready", "200 OK");
+}
+
+#[test]
+fn damage_at_startup_is_counted_and_a_replaced_disk_is_not_ready() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, client) = three_nodes(&dir, 3, &NodeSpec::quorate());
+    client.wait_for("/metrics", "\nquorate_storage_damage_found_total 0");
+    cluster.end(3, End::Terminate).unwrap();
+    let segment = cluster.node(3).unwrap().log_dir().join("00000000000000000000.log");
+    let mut bytes = std::fs::read(&segment).unwrap();
+    bytes[70] ^= 1;
+    std::fs::write(&segment, bytes).unwrap();
+    cluster.start(3).unwrap();
+    client.wait_for("/ready", "200 OK");
+    client.wait_for("/metrics", "\nquorate_storage_damage_found_total 1");
+
+    cluster.end(3, End::Kill).unwrap();
+    cluster.lose_disk(3).unwrap();
+    cluster.start(3).unwrap();
+    client.wait_for("/ready", "not ready: replaced-directory: ");
+    cluster.run_quorum_command(&["remove", "3"]).unwrap();
+    cluster.run_quorum_command(&["add", "3"]).unwrap();
     client.wait_for("/ready", "200 OK");
 }

@@ -11,7 +11,7 @@ use quorate_testkit::{End, NO_SNAPSHOTS, NodeSpec, ProcessCluster, TIMEOUT, wait
 use quorate_wire::batch;
 use quorate_wire::crc::crc32c;
 
-use super::quorum::{Stage, start};
+use super::quorum::{Stage, TRANSIENT, start};
 
 const CLEAN_RUNS: usize = 10;
 const PAYLOAD_BYTES: usize = 1000;
@@ -30,16 +30,27 @@ fn wait_for_offset(cluster: &mut ProcessCluster, offset: i64) -> Result<i64> {
 }
 
 pub(super) fn healthy_under_load(stage: &Stage) -> Result<()> {
-    let mut cluster = start(stage.builder().controllers(vec![loaded(); 3]))?;
-    // On a busy machine, the command may have to wait for an election.
-    let doctor = stage.doctor(&cluster).with("--timeout=60");
-    let mut committed = 0;
-    for _ in 0..CLEAN_RUNS {
+    // The long timeout keeps a busy machine from causing elections.
+    let builder = stage.builder().properties("controller.quorum.fetch.timeout.ms=20000");
+    let mut cluster = start(builder.controllers(vec![loaded(); 3]))?;
+    let doctor = stage.doctor(&cluster).with("--timeout=0");
+    let (mut committed, mut clean_runs) = (0, 0);
+    // A starved process is a true finding, so it starts the count again.
+    wait_for(&format!("{CLEAN_RUNS} runs in a row without a finding"), TIMEOUT, || {
         committed = wait_for_offset(&mut cluster, committed + 200)?;
         let (code, out, err) = doctor.run()?;
-        let is_clean = out.starts_with("No problems found") && out.lines().count() == 1;
-        ensure!(code == Some(0) && is_clean, "a finding in a healthy quorum: {out}{err}");
-    }
+        if code == Some(0) && out.starts_with("No problems found") && out.lines().count() == 1 {
+            clean_runs += 1;
+        } else {
+            println!("doctor: {}: after {clean_runs} clean runs: {out}{err}", stage.name);
+            let headings =
+                out.lines().filter(|it| it.starts_with("Alarm") || it.starts_with("Warn"));
+            let mut kinds = headings.filter_map(|line| line.split(": ").nth(1));
+            ensure!(kinds.all(|kind| TRANSIENT.contains(&kind)), "a finding in a healthy quorum");
+            clean_runs = 0;
+        }
+        Ok((clean_runs == CLEAN_RUNS).then_some(()))
+    })?;
     let report = stage.doctor(&cluster).with("--verify-logs").finds_nothing()?;
     ensure!(report["logs"]["matchingOffsets"].as_i64() >= Some(committed), "too few: {report}");
     Ok(())

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use quorate_testkit::{NodeSpec, TIMEOUT, free_port, run, wait_for};
+use quorate_testkit::{End, NodeSpec, TIMEOUT, free_port, run, wait_for};
 
 use super::quorum::{Stage, followers, restart, start, start_within};
 use crate::linearizability::network::{self, Cut};
@@ -21,6 +21,18 @@ pub(super) fn partitions(stage: &Stage) -> Result<()> {
         start_within(&mut cluster, id.into(), &mut network::command(id))?;
     }
     let mut doctor = stage.doctor(&cluster);
+    // Like `wait_for_clean_start`, which reaches only 127.0.0.1.
+    wait_for("a start without findings", TIMEOUT, || {
+        let findings = doctor.findings()?;
+        if findings.iter().all(|(kind, _)| kind == "empty-log-vote") {
+            for (_, id) in &findings {
+                let id = u8::try_from(*id)?;
+                cluster.end(id.into(), End::Kill)?;
+                start_within(&mut cluster, id.into(), &mut network::command(id))?;
+            }
+        }
+        Ok(findings.is_empty().then_some(()))
+    })?;
     let leader = doctor.finds_nothing()?["leaderId"].as_i64().context("no leader")?;
     let leader = u8::try_from(leader)?;
     let [first, second] = followers(leader.into()).map(u8::try_from);
@@ -35,8 +47,15 @@ pub(super) fn partitions(stage: &Stage) -> Result<()> {
             // The node's own requests reveal this one, so `describe` reports it too.
             wait_for("describe to name the partition", TIMEOUT, || {
                 let output = run(&mut cluster.quorum_command(&["describe"]), TIMEOUT)?;
-                let finding = format!("one-way-partition: {cause}");
-                Ok(String::from_utf8_lossy(&output.stdout).contains(&finding).then_some(()))
+                let out = String::from_utf8_lossy(&output.stdout);
+                let is_named = out.contains(&format!("one-way-partition: {cause}"));
+                let now = out.lines().find_map(|line| line.strip_prefix("LeaderId:"));
+                if !is_named && now.is_some_and(|now| now.trim() != leader.to_string()) {
+                    // After an election on a busy machine, the node may not need this link.
+                    let back = ["transfer", &format!("--to={leader}"), "--timeout=5"];
+                    run(&mut cluster.quorum_command(&back), TIMEOUT)?;
+                }
+                Ok(is_named.then_some(()))
             })?;
         }
         network::heal()?;
@@ -88,11 +107,24 @@ pub(super) fn unknown_name(stage: &Stage) -> Result<()> {
     stage.doctor(&cluster).names(&[("unresolvable-name", 3)], &texts).map(drop)
 }
 
+/// The stopped voters have no DNS records, as on Kubernetes.
+pub(super) fn vanished_hosts(stage: &Stage) -> Result<()> {
+    let specs = ["127.0.0.1", "c2.invalid", "c3.invalid"].map(|it| NodeSpec::quorate().host(it));
+    let mut cluster = stage.builder().controllers(specs).format()?;
+    cluster.start(1)?;
+    let expected = [("unresolvable-name", 1), ("majority-down", -1)];
+    let texts = ["1 of 3 voters", "voter 3: its host name does not resolve", "quorate recover"];
+    let mut doctor = stage.doctor(&cluster);
+    doctor.passing(&["awaiting-bootstrap"]).names(&expected, &texts).map(drop)
+}
+
 /// Node 3 has an empty hosts file, while the command and the other nodes resolve every name.
 pub(super) fn broken_resolver(stage: &Stage) -> Result<()> {
     let named = NodeSpec::quorate().host("localhost");
     let specs = [named.clone(), named, NodeSpec::quorate()];
-    let mut cluster = stage.builder().controllers(specs).format()?;
+    // With an empty log, node 3 would raise a warning at the next election.
+    let mut cluster = start(stage.builder().controllers(specs))?;
+    cluster.end(3, End::Kill)?;
     let mut unshare = Command::new("unshare");
     unshare.args([
         "--mount",
@@ -102,7 +134,6 @@ pub(super) fn broken_resolver(stage: &Stage) -> Result<()> {
         "sh",
     ]);
     start_within(&mut cluster, 3, &mut unshare)?;
-    cluster.start_controllers()?;
     let texts = ["node 3 cannot reach node 1 at localhost", "`getent hosts localhost` on node 3"];
     stage.doctor(&cluster).names(&[("unresolvable-name", 3)], &texts).map(drop)
 }

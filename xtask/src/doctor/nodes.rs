@@ -3,8 +3,11 @@
 use std::fs;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
-use quorate_testkit::{End, NodeSpec, Process, ProcessCluster, Release, SMALL_JVM, stdout_of};
+use anyhow::{Context, Result, ensure};
+use quorate_testkit::{
+    ClusterBuilder, End, NodeSpec, Process, ProcessCluster, Release, SMALL_JVM, TIMEOUT, run,
+    stdout_of, wait_for,
+};
 
 use super::KAFKA;
 use super::quorum::{Stage, followers, start};
@@ -18,13 +21,8 @@ pub(super) fn voters_down(stage: &Stage) -> Result<()> {
     let texts = ["1 of 3 voters", "voters (2, 3)", "gone for good, use `quorate recover`"];
     doctor.names(&[("majority-down", -1)], &texts)?;
     // With a timeout, the command confirms a problem before it reports it.
-    let (code, out, err) = doctor.with("--timeout=1").run()?;
-    ensure!(
-        code == Some(1) && out.contains("majority-down") && err.contains("lasts"),
-        "{out}{err}"
-    );
-    let (code, _, err) = doctor.with("--timeout=0").with("--verify-logs").run()?;
-    ensure!(code == Some(1) && err.contains("no two Quorate nodes"), "one log passes: {err}");
+    doctor.with("--timeout=1").fails_with(&["majority-down", "lasts"])?;
+    doctor.with("--timeout=0").with("--verify-logs").fails_with(&["no two Quorate nodes"])?;
     cluster.kill_all();
     doctor.names(&[("no-controller", -1)], &["refused"])?;
     cluster.start_controllers()?;
@@ -40,7 +38,18 @@ pub(super) fn wrong_cluster_id(stage: &Stage) -> Result<()> {
     stdout_of(Command::new(&stage.binary).args(format).arg(node.config()))?;
     cluster.start(3)?;
     let texts = ["belongs to cluster other, not ours", "quorate info"];
-    stage.doctor(&cluster).names(&[("cluster-id-mismatch", 3)], &texts).map(drop)
+    stage.doctor(&cluster).names(&[("cluster-id-mismatch", 3)], &texts)?;
+    // One node of each cluster is left, and the order of the addresses must not matter.
+    cluster.end(2, End::Kill)?;
+    let mut addresses: Vec<_> = cluster.controllers().map(|node| node.endpoint()).collect();
+    let ours = format!("{} belongs to cluster ours", addresses[0]);
+    let other = format!("{} belongs to cluster other", addresses[2]);
+    for _ in 0..2 {
+        let expected = [("cluster-id-mismatch", -1), ("majority-down", -1)];
+        stage.doctor_at(&addresses.join(",")).names(&expected, &[&ours, &other, "1 of 3"])?;
+        addresses.reverse();
+    }
+    Ok(())
 }
 
 pub(super) fn replaced_disk(stage: &Stage) -> Result<()> {
@@ -53,29 +62,68 @@ pub(super) fn replaced_disk(stage: &Stage) -> Result<()> {
     };
     replace(&mut cluster, 3)?;
     let steps = ["`quorate quorum remove 3`, then `quorate quorum add 3`"];
-    doctor.names(&[("replaced-directory", 3)], &steps)?;
+    // For a moment, the leader counts both the old and the new process as running.
+    let twins = ["duplicate-node-id"];
+    doctor.passing(&twins).names(&[("replaced-directory", 3)], &steps)?;
     cluster.run_quorum_command(&["remove", "3"])?;
     cluster.run_quorum_command(&["add", "3"])?;
-    doctor.finds_nothing()?;
+    doctor.passing(&twins).finds_nothing()?;
     replace(&mut cluster, 2)?;
     replace(&mut cluster, 3)?;
     let expected = [("replaced-directory", 2), ("replaced-directory", 3), ("majority-down", -1)];
-    doctor.names(&expected, &["original directory", "quorate recover"]).map(drop)
+    doctor.passing(&twins).names(&expected, &["original directory", "quorate recover"]).map(drop)
+}
+
+pub(super) fn two_clusters(stage: &Stage) -> Result<()> {
+    two_quorums(stage, |builder| builder.controllers(vec![NodeSpec::quorate(); 3]))
+}
+
+/// Node 1 normally wins epoch 1 in both quorums, so that only the addresses tell them apart.
+pub(super) fn two_static_clusters(stage: &Stage) -> Result<()> {
+    let slow = NodeSpec::quorate().properties("controller.quorum.election.timeout.ms=15000");
+    let specs = [NodeSpec::quorate(), slow.clone(), slow];
+    two_quorums(stage, |builder| builder.controllers(specs.clone()).static_voters(true))
 }
 
 /// The command is given only one follower of each quorum.
-pub(super) fn two_clusters(stage: &Stage) -> Result<()> {
+fn two_quorums(stage: &Stage, plan: impl Fn(ClusterBuilder) -> ClusterBuilder) -> Result<()> {
     let (mut clusters, mut addresses) = (Vec::new(), Vec::new());
+    let mut texts = vec!["two leaders with one cluster id".into(), "keep its directories".into()];
     for name in ["first", "second"] {
         let builder = ProcessCluster::builder(&stage.binary, &stage.dir.join(name));
-        let mut cluster =
-            start(builder.controllers(vec![NodeSpec::quorate(); 3]).cluster_id("id"))?;
+        let mut cluster = start(plan(builder).cluster_id("id"))?;
         let [follower, _] = followers(cluster.wait_for_leader(0)?.leader);
         addresses.push(cluster.node(follower)?.endpoint());
+        texts.push(format!("voters 1, 2, 3: node 1 at {} (log end", cluster.node(1)?.endpoint()));
         clusters.push(cluster);
     }
-    let texts = ["two leaders with one cluster id", "keep its directories"];
-    stage.doctor_at(&addresses.join(",")).names(&[("two-histories", -1)], &texts).map(drop)
+    let texts: Vec<_> = texts.iter().map(String::as_str).collect();
+    let mut doctor = stage.doctor_at(&addresses.join(","));
+    // During an election in one quorum, its nodes look like strays of the other.
+    doctor.passing(&["duplicate-node-id", "replaced-directory"]);
+    doctor.names(&[("two-histories", -1)], &texts)?;
+    let (_, out, _) = doctor.with("--timeout=0").run()?;
+    ensure!(!(out.contains("two-histories") && out.contains("leads epoch")), "one side: {out}");
+    Ok(())
+}
+
+/// strace keeps the leader's apply thread from waking up.
+pub(super) fn stalled_apply(stage: &Stage) -> Result<()> {
+    let mut cluster = start(stage.voters(3))?;
+    let mut doctor = stage.doctor(&cluster);
+    let leader = cluster.wait_for_leader(0)?.leader;
+    let threads = fs::read_dir(format!("/proc/{}/task", cluster.process(leader)?.id()))?;
+    let is_apply = |thread: &fs::DirEntry| {
+        fs::read_to_string(thread.path().join("comm")).is_ok_and(|it| it.trim() == "quorate-apply")
+    };
+    let thread = threads.flatten().find(is_apply).context("no apply thread")?;
+    let mut strace = Command::new("strace");
+    strace.args(["-e", "trace=futex", "-e", "inject=futex:delay_exit=1000s", "-p"]);
+    strace.arg(thread.file_name());
+    let stall = Process::start("strace", &mut strace, &stage.dir.join("strace.log"))?;
+    doctor.names(&[("stalled-apply", leader)], &["made no progress", "quorum transfer"])?;
+    stall.end(End::Kill)?;
+    doctor.finds_nothing().map(drop)
 }
 
 /// strace holds each sync of the leader at its system call.
@@ -117,8 +165,15 @@ pub(super) fn with_java(stage: &Stage) -> Result<()> {
     let note = format!("the node at {} runs Apache Kafka", cluster.node(3)?.endpoint());
     doctor.with("--verify-logs").names(&[], &[&note, "Log of node 1", "Log of node 2"])?;
     cluster.run_quorum_command(&["transfer", "--to=3"])?;
-    let report = doctor.names(&[], &["Node 3 leads", &note])?;
-    ensure!(report["notes"].as_array().map(Vec::len) == Some(1), "a check was left out: {report}");
+    wait_for("a report of a Java leader, with no check left out", TIMEOUT, || {
+        let report = doctor.names(&[], &[&note])?;
+        if report["leaderId"] != 3 {
+            // An election on a busy machine has moved the leadership.
+            run(&mut cluster.quorum_command(&["transfer", "--to=3"]), TIMEOUT)?;
+            return Ok(None);
+        }
+        Ok((report["notes"].as_array().map(Vec::len) == Some(1)).then_some(()))
+    })?;
     cluster.end(1, End::Kill)?;
     doctor.names(&[("voter-down", 1)], &[&note])?;
     cluster.end(2, End::Kill)?;

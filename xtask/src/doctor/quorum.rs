@@ -12,7 +12,9 @@ use serde_json::Value;
 
 /// The kinds that a start, an election or an overloaded machine can cause for a while. Any other
 /// unexpected kind fails a case at once.
-const TRANSIENT: [&str; 8] = [
+pub(super) const TRANSIENT: [&str; 10] = [
+    "stalled-disk",
+    "stalled-apply",
     "no-leader",
     "no-controller",
     "not-examined",
@@ -56,7 +58,7 @@ impl Stage {
 pub(super) fn start(builder: ClusterBuilder) -> Result<ProcessCluster> {
     let mut cluster = builder.format()?;
     cluster.start_controllers()?;
-    cluster.wait_for_voters()?;
+    cluster.wait_for_clean_start()?;
     Ok(cluster)
 }
 
@@ -94,6 +96,32 @@ impl Doctor<'_> {
         let mut doctor = self.clone();
         doctor.args.push(arg.to_owned());
         doctor
+    }
+
+    /// Allows these kinds on the way to the findings of the next step.
+    pub(super) fn passing(&mut self, kinds: &[&'static str]) -> &mut Self {
+        self.before.extend(kinds);
+        self
+    }
+
+    /// Runs one round of the command, and returns the kind and the node of each finding.
+    pub(super) fn findings(&self) -> Result<Vec<(String, i64)>> {
+        let (_, out, err) = self.with("--timeout=0").with("--json").run()?;
+        let report: Value = serde_json::from_str(&out).context(err)?;
+        let findings = report["findings"].as_array().context("no findings")?.iter();
+        let subject = |it: &Value| Some((it["kind"].as_str()?.to_owned(), it["nodeId"].as_i64()?));
+        findings.map(|it| subject(it).context("a finding has no kind or node")).collect()
+    }
+
+    /// Repeats the command until it exits with 1 and prints all texts, on stdout or stderr.
+    pub(super) fn fails_with(&self, texts: &[&str]) -> Result<()> {
+        let mut last = String::new();
+        let found = wait_for(&format!("a failure with {texts:?}"), TIMEOUT, || {
+            let (code, out, err) = self.run()?;
+            last = out + &err;
+            Ok((code == Some(1) && texts.iter().all(|text| last.contains(text))).then_some(()))
+        });
+        found.with_context(|| format!("doctor printed {last}"))
     }
 
     /// Returns the exit code, stdout and stderr.

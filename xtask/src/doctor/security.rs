@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use quorate_admin::{Connector, block_on};
 use quorate_security::Settings;
 use quorate_testkit::pki::Authority;
@@ -40,7 +40,7 @@ fn start(stage: &Stage, ca: &Authority) -> Result<ProcessCluster> {
     settings.push(("security.protocol".to_owned(), "SSL".to_owned()));
     cluster.set_connector(Connector::new(&Settings::new(settings))?);
     cluster.start_controllers()?;
-    cluster.wait_for_voters()?;
+    cluster.wait_for_clean_start()?;
     Ok(cluster)
 }
 
@@ -69,8 +69,7 @@ pub(super) fn client(stage: &Stage) -> Result<()> {
         response.results.iter().any(|result| result.error_code != 0)
     }))?;
     viewer.finds_nothing()?;
-    let (code, _, err) = viewer.with("--verify-logs").run()?;
-    ensure!(code == Some(1) && err.contains("CLUSTER_ACTION"), "checksums need more: {err}");
+    viewer.with("--verify-logs").fails_with(&["CLUSTER_ACTION"])?;
     let mut admin = doctor.with(&login(stage, &ca, "admin")?).with("--verify-logs");
     admin.finds_nothing().map(drop)
 }

@@ -4,6 +4,7 @@ use quorate_wire::message::DescribedVoter;
 
 use super::links::Links;
 use super::{Finding, FindingKind, Severity};
+use crate::survey::Absence;
 use crate::{Endpoint, join_ids};
 
 pub(super) fn add(links: &Links<'_>, findings: &mut Vec<Finding>) {
@@ -11,22 +12,29 @@ pub(super) fn add(links: &Links<'_>, findings: &mut Vec<Finding>) {
     let has = |id, kinds: &[FindingKind]| {
         findings.iter().any(|finding| finding.node == id && kinds.contains(&finding.kind))
     };
-    let (mut down, mut replaced) = (Vec::new(), Vec::new());
+    // Other findings report the voters in `lost`, but they count against the majority.
+    let (mut down, mut lost) = (Vec::new(), Vec::new());
     for voter in &links.voters {
         let id = voter.voter_id;
+        let is_foreign = links.absent(voter).is_some_and(|it| it.absence == Absence::Foreign);
         if has(id, &[ReplacedDirectory]) {
-            replaced.push(id);
-        } else if !links.is_running(voter)
-            && !links.is_unresolved(id)
-            && !has(id, &[WrongAddress, ClusterIdMismatch, OneWayPartition])
+            lost.push((id, "runs on another directory".to_owned()));
+        } else if is_foreign && !links.is_seen(voter) && !links.is_fetching(id) {
+            lost.push((id, "the node at its address has another cluster id".to_owned()));
+        } else if links.is_running(voter)
+            || has(id, &[WrongAddress, ClusterIdMismatch, OneWayPartition])
         {
+            continue;
+        } else if links.is_unresolved(id) {
+            lost.push((id, "its host name does not resolve".to_owned()));
+        } else {
             down.extend(evidence(links, voter).map(|reason| (id, reason)));
         }
     }
     let (all, has_leader) = (links.voters.len(), links.has_leader());
-    let left = all - down.len() - replaced.len();
+    let left = all - down.len() - lost.len();
     if !has_leader && all > 0 && left <= all / 2 {
-        findings.push(majority_down(links, left, &down, &replaced));
+        findings.push(majority_down(links, left, &[down, lost].concat()));
         return;
     }
     for (id, reason) in down {
@@ -53,21 +61,15 @@ fn evidence(links: &Links<'_>, voter: &DescribedVoter) -> Option<String> {
     Some(reason.to_owned())
 }
 
-fn majority_down(
-    links: &Links<'_>,
-    left: usize,
-    down: &[(i32, String)],
-    replaced: &[i32],
-) -> Finding {
-    let mut missing: Vec<_> = down.iter().map(|(id, why)| format!("voter {id}: {why}")).collect();
-    missing.extend(replaced.iter().map(|id| format!("voter {id}: runs on another directory")));
+fn majority_down(links: &Links<'_>, left: usize, voters: &[(i32, String)]) -> Finding {
+    let missing: Vec<_> = voters.iter().map(|(id, why)| format!("voter {id}: {why}")).collect();
     let (all, missing) = (links.voters.len(), missing.join("; "));
     let cause = format!(
         "there is no leader, because {left} of {all} voters can be reached and {} are needed \
          ({missing})",
         all / 2 + 1
     );
-    let ids = join_ids(down.iter().map(|(id, _)| *id).chain(replaced.iter().copied()));
+    let ids = join_ids(voters.iter().map(|(id, _)| *id));
     let step = format!(
         "Start the missing voters ({ids}) on their original directories, or restore the network \
          to them. Only if their data is gone for good, use `quorate recover`: see \

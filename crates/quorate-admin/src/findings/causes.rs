@@ -3,7 +3,7 @@
 use quorate_wire::message::DescribeReplicaResponse;
 
 use super::links::Links;
-use super::{Finding, FindingKind, Severity, availability, client, sorted};
+use super::{Finding, FindingKind, Severity, availability, client, clusters, sorted};
 use crate::{Endpoint, QuorumDescription, Survey};
 
 /// Diagnoses a quorum from one node's own view, as far as that node can tell. The root cause comes
@@ -26,7 +26,8 @@ impl Survey {
         let mut causes = self.faults(&links);
         if causes.iter().any(|cause| cause.kind == TwoHistories) {
             // The other findings assume that all nodes belong to one quorum.
-            causes.retain(|cause| matches!(cause.kind, TwoHistories | RetiredVoter));
+            causes
+                .retain(|cause| matches!(cause.kind, TwoHistories | IntegrityFault | RetiredVoter));
             causes.iter_mut().filter(|it| it.kind == TwoHistories).for_each(|it| it.node = -1);
             return sorted(causes);
         }
@@ -68,12 +69,16 @@ impl Survey {
         };
         match finding.kind {
             // Both sides report it, but only the survey can tell which one is the exception.
+            ClusterIdMismatch if clusters::is_tie(self) => finding.node >= 0,
             ClusterIdMismatch => {
-                !self.foreign.is_empty() && self.foreign.iter().all(|(id, _)| *id != finding.node)
+                !self.foreign.is_empty() && self.foreign.iter().all(|it| it.node != finding.node)
             }
             StuckVoter => own(&[StalledDisk, IntegrityFault, UnderRepair, OneWayPartition]),
             DuplicateNodeId => own(&[ReplacedDirectory, RetiredVoter]),
-            ReplacedDirectory | VoterDown => own(&[RetiredVoter]),
+            // A node with a new disk is not the retired voter that it reports.
+            ReplacedDirectory => !self.is_local && own(&[RetiredVoter]),
+            VoterDown => own(&[RetiredVoter]),
+            StalledApply => own(&[StalledDisk]),
             NeverCampaigns => own(&[ElectionBlocked]),
             AwaitingBootstrap => any(&[
                 AuthenticationFailed,

@@ -159,9 +159,10 @@ impl<'a> Links<'a> {
             (cause, step.to_owned())
         }));
         let is_misplaced = |id| {
-            findings
-                .iter()
-                .any(|f| f.node == id && matches!(f.kind, WrongAddress | ClusterIdMismatch))
+            self.survey.foreign.iter().any(|it| it.node == id)
+                || findings
+                    .iter()
+                    .any(|f| f.node == id && matches!(f.kind, WrongAddress | ClusterIdMismatch))
         };
         let failed = self.with(DescribedLink::UNREACHABLE).filter(|edge| !is_misplaced(edge.to));
         let (one_way, mut both_ways): (Vec<_>, Vec<_>) = failed.partition(|it| self.is_one_way(it));

@@ -37,6 +37,35 @@ fn a_deposed_leader_is_no_second_history() {
     assert_eq!(kinds([(1, 4, &[1]), (2, 5, &[2])]), [TwoHistories]);
 }
 
+#[test]
+fn two_histories_keep_the_faults_and_list_both_sides() {
+    let mut survey = Survey::default();
+    for (node_id, log_end_offset, ids) in
+        [(1, 16, &[1, 2, 3][..]), (2, 17, &[1, 2, 3]), (3, 30, &[3])]
+    {
+        let is_reformatted = node_id == 3;
+        let directory = Uuid([if is_reformatted { 9 } else { 1 }; 16]);
+        let voters =
+            ids.iter().map(|id| DescribedVoter { voter_directory_id: directory, ..voter(id) });
+        let view = DescribeReplicaResponse {
+            node_id,
+            log_end_offset,
+            leader_id: 3,
+            role: if is_reformatted { "leader" } else { "follower" }.to_owned(),
+            integrity_fault: (!is_reformatted).then(|| "two histories".to_owned()),
+            voters: voters.collect(),
+            ..Default::default()
+        };
+        survey.add_reachable(Endpoint::new(&host(node_id), 9093), Some(view));
+    }
+    let causes = survey.causes(None);
+    let subjects: Vec<_> = causes.iter().map(|it| (it.kind, it.node)).collect();
+    assert_eq!(subjects, [(TwoHistories, -1), (IntegrityFault, 1), (IntegrityFault, 2)]);
+    let sides = "voters 1, 2, 3: node 1 at c1:9093 (log end 16), node 2 at c2:9093 (log end 17). \
+                 The side with voters 3: node 3 at c3:9093 (log end 30)";
+    assert!(causes[0].cause().ends_with(sides), "{}", causes[0].cause());
+}
+
 fn link(to: i32, outcome: &str) -> DescribedLink {
     let mut link = DescribedLink::default();
     (link.node_id, link.host, link.port, link.outcome) = (to, host(to), 9093, outcome.to_owned());
@@ -63,7 +92,10 @@ fn one_node_tells_why_it_has_no_leader() {
     assert_eq!(own(-1, &both(DescribedLink::UNREACHABLE)), [(MajorityDown, -1)]);
     assert_eq!(own(-1, &both(DescribedLink::UNAUTHENTICATED)), [(AuthenticationFailed, 1)]);
     assert_eq!(own(-1, &both(DescribedLink::UNAUTHORIZED)), [(AuthorizationFailed, 1)]);
-    assert_eq!(own(-1, &both(DescribedLink::UNRESOLVED)), [(UnresolvableName, 1)]);
+    assert_eq!(
+        own(-1, &both(DescribedLink::UNRESOLVED)),
+        [(UnresolvableName, 1), (MajorityDown, -1)]
+    );
     let mut one_way = both(DescribedLink::UNREACHABLE);
     one_way.iter_mut().for_each(|link| link.is_one_way = true);
     assert_eq!(own(-1, &one_way), [(OneWayPartition, 1)]);

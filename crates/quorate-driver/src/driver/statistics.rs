@@ -45,6 +45,8 @@ pub struct RaftStatistics {
     pub responding_leader: Option<Endpoint>,
     /// Whether the configured static voters are overridden by those in the log.
     pub ignores_static_voters: bool,
+    /// Whether this replica has learned that its log is from before a recovery.
+    pub is_retired: bool,
 }
 
 /// A change of leader or epoch, as one replica saw it.
@@ -170,6 +172,7 @@ impl<R: Replies> Driver<R> {
             created_snapshot: recorder.created_snapshot.map(|(at, bytes)| (now.since(at), bytes)),
             responding_leader: responding.cloned(),
             ignores_static_voters: self.replica.ignores_static_voters(),
+            is_retired: self.replica.is_retired(now),
             quorum: self.replica.describe_quorum(now),
             ..recorder.totals.clone()
         }
@@ -183,7 +186,12 @@ impl<R: Replies> Driver<R> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::message::{
+        CurrentLeader, ErrorCode, FetchOutcome, FetchResponse, Received, Response,
+    };
+
     use super::*;
+    use crate::driver::fixture::observer;
 
     fn at(ms: u64) -> Instant {
         Instant::from_start(Duration::from_millis(ms))
@@ -215,6 +223,42 @@ mod tests {
         assert_eq!((last.previous_leader, recorder.totals.leader_changes), (Some(NodeId(1)), 2));
         (3..100).for_each(|epoch| recorder.on_event(at(200), 0, &leader(epoch, 1)));
         assert_eq!(recorder.totals.elections.len(), MAX_ELECTIONS);
+    }
+
+    #[test]
+    fn uncommitted_and_missing_records_are_timed_from_their_first_turn() {
+        let (mut driver, first) = observer();
+        let mut fetch = (NodeId(-2), first);
+        driver.flush(at(100));
+        let before = driver.statistics(at(300));
+        assert_eq!(before.uncommitted_for, Some(Duration::from_millis(300)));
+        assert_eq!(before.behind_for, None);
+        // Responds to a Fetch without records, and returns both times 100 ms later.
+        let mut respond = |ms, high_watermark| {
+            let endpoint = Some(Endpoint::new("leader", 9093));
+            let response = Response::Fetch(FetchResponse {
+                error: ErrorCode::NONE,
+                current: CurrentLeader { epoch: Epoch(1), leader: Some(NodeId(2)), endpoint },
+                high_watermark: Some(Offset(high_watermark)),
+                log_start: Some(Offset(0)),
+                outcome: FetchOutcome::Records(Received::default()),
+            });
+            driver.on_response(at(ms), fetch.0, fetch.1, Ok(response));
+            driver.flush(at(ms));
+            while let Some((through, _)) = std::mem::take(&mut driver.actions().writes).pop() {
+                driver.on_durable(at(ms), through);
+                driver.flush(at(ms));
+            }
+            let (to, id, _) = driver.actions().requests.pop().expect("the next Fetch");
+            fetch = (to.id, id);
+            let after = driver.statistics(at(ms + 100));
+            [after.uncommitted_for, after.behind_for].map(|it| it.map(|it| it.as_millis()))
+        };
+        // The first response only names the leader.
+        respond(400, 2);
+        assert_eq!(respond(500, 2), [None, Some(0)]);
+        assert_eq!(respond(600, 9), [None, Some(100)]);
+        assert_eq!(respond(700, 9), [None, Some(200)]);
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub(super) fn not_live(node: &NodeStatistics) -> Option<Reason> {
 }
 
 fn apply_is_stuck(age: Duration) -> Reason {
-    reason("unresponsive", format!("the apply thread has been on one task for {} s", age.as_secs()))
+    reason("unresponsive", format!("the apply thread has made no progress for {} s", age.as_secs()))
 }
 
 /// Decides whether a node is ready, from consecutive samples.
@@ -76,6 +76,10 @@ impl Health {
             return Some(reason("stopping", "this node is shutting down"));
         }
         let own = findings.iter().find(|it| it.node == node.view.node_id && disables(it.kind));
+        if node.raft.is_retired {
+            let message = "this node's quorum has been replaced by a recovery; stop it and wipe it";
+            return Some(reason(FindingKind::RetiredVoter.code(), message));
+        }
         if let Some(finding) = own {
             return Some(reason(finding.kind.code(), &finding.message));
         }
@@ -137,10 +141,6 @@ impl Health {
                 format!("this node has not caught up with leader {leader}; its log ends at {end}");
             return Some(reason("catching-up", message));
         }
-        if controller.has_failed {
-            let message = "the controller cannot replay the metadata log; see this node's log";
-            return Some(reason("metadata-error", message));
-        }
         // The load of a snapshot at startup is one long task.
         if let Some(age) =
             node.apply_task_age.filter(|age| self.has_replayed && *age >= self.timeout)
@@ -172,16 +172,16 @@ impl Health {
 
 /// Whether a node with this finding is of no use to its quorum, even if it has all records.
 fn disables(kind: FindingKind) -> bool {
-    matches!(
-        kind,
-        FindingKind::IntegrityFault | FindingKind::UnderRepair | FindingKind::StalledDisk
-    )
+    use FindingKind::*;
+    matches!(kind, IntegrityFault | UnderRepair | StalledDisk | ReplacedDirectory | MetadataError)
 }
 
 #[cfg(test)]
 mod tests {
     use quorate_core::message::{QuorumDescription, ReplicaProgress};
     use quorate_core::{Endpoint, Epoch, NodeId, Offset, ReplicaKey};
+    use quorate_wire::Message;
+    use quorate_wire::message::{DescribedAlarm, ReplicaDiagnostics};
 
     use super::*;
 
@@ -258,6 +258,26 @@ mod tests {
             health.not_ready(now, &node, &Statistics::default(), &[]).is_none()
         });
         assert_eq!(ready, [false, true, true, true, false, true]);
+    }
+
+    #[test]
+    fn a_retired_voter_is_not_ready_but_its_successor_is() {
+        let (mut node, kind) = (follower(), FindingKind::RetiredVoter);
+        let (mut alarm, mut diagnostics) =
+            (DescribedAlarm::default(), ReplicaDiagnostics::default());
+        (alarm.code, alarm.node_id) = (kind.code().to_owned(), 1);
+        diagnostics.alarms.push(alarm);
+        let mut encoded = bytes::BytesMut::new();
+        diagnostics.encode(0, &mut encoded).unwrap();
+        node.view.unknown.push(ReplicaDiagnostics::TAG, encoded.freeze());
+        let findings = quorate_admin::diagnose_node(&node.view);
+        assert_eq!((findings[0].kind, findings[0].node), (kind, 1));
+        for (is_retired, expected) in [(false, None), (true, Some("retired-voter"))] {
+            node.raft.is_retired = is_retired;
+            let (mut health, controller) = (Health::new(TIMEOUT), Statistics::default());
+            let reason = health.not_ready(Instant::now(), &node, &controller, &findings);
+            assert_eq!(reason.map(|reason| reason.code), expected);
+        }
     }
 
     #[test]

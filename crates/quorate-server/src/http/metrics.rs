@@ -103,8 +103,30 @@ impl Metric {
 #[cfg(test)]
 mod tests {
     use quorate_controller::Overview;
+    use quorate_core::message::QuorumDescription;
+    use quorate_core::{Epoch, NodeId};
+    use quorate_node::NodeStatistics;
 
     use super::*;
+
+    #[test]
+    fn the_active_controller_has_a_metadata_lag_too() {
+        let (mut overview, mut node) = (Overview::default(), NodeStatistics::default());
+        (overview.statistics.is_active, overview.applied_timestamp_ms) = (true, Some(1000));
+        node.raft.quorum = Some(QuorumDescription {
+            leader: NodeId(1),
+            epoch: Epoch(1),
+            high_watermark: None,
+            voters: Vec::new(),
+            observers: Vec::new(),
+            nodes: Default::default(),
+        });
+        let (overview, node) = (Some(Arc::new(overview)), Some(node));
+        let sample = Sample { overview, node, taken_ms: 3500, ..Sample::default() };
+        let text = render(Arc::new(sample)).unwrap();
+        assert!(text.contains("\nquorate_controller_active 1"), "{text}");
+        assert!(text.contains("\nquorate_metadata_lag_seconds 2.5"), "{text}");
+    }
 
     #[test]
     fn a_label_value_cannot_add_a_series() {

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use quorate_admin::{Admin, Diagnosis, Finding, LogComparison, Severity, block_on};
+use quorate_admin::{Admin, Diagnosis, Finding, FindingKind, LogComparison, Severity, block_on};
 use serde_json::{Value, json};
 
 use super::quorum::findings;
@@ -110,7 +110,9 @@ fn print(
         say(out, &format!("{severity}: {kind}: {}", cause.cause()))?;
         say(out, &format!("  {}", cause.next_step()))?;
     }
-    if let Some(leader) = &diagnosis.leader {
+    // With two histories, the side that has a leader may be the mistake.
+    let is_one_quorum = diagnosis.causes.iter().all(|it| it.kind != FindingKind::TwoHistories);
+    if let Some(leader) = diagnosis.leader.as_ref().filter(|_| is_one_quorum) {
         let is_healthy = diagnosis.causes.is_empty() && is_complete;
         let verdict = if is_healthy { "No problems found. " } else { "" };
         let (id, epoch) = (leader.partition.leader_id, leader.partition.leader_epoch);
@@ -119,7 +121,7 @@ fn print(
             out,
             &format!("{verdict}Node {id} leads epoch {epoch}, with {live} of {all} voters active."),
         )?;
-    } else if !diagnosis.survey.nodes.is_empty() {
+    } else if is_one_quorum && !diagnosis.survey.nodes.is_empty() {
         say(out, "No leader responds.")?;
     }
     for log in logs.iter().filter(|logs| logs.difference.is_none()).flat_map(|logs| &logs.logs) {

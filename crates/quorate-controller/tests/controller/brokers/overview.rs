@@ -36,3 +36,21 @@ fn the_overview_follows_a_partition_through_an_outage() {
     let unclean = latest(&mut cluster, &[3]);
     assert_eq!((unclean.elr_elections, unclean.unclean_elections), (101, 101));
 }
+
+#[test]
+fn a_broker_that_has_shut_down_counts_until_it_registers_again() {
+    let (sender, reports) = channel();
+    let mut controller = harness::formatted(FEATURES, harness::config());
+    controller.on_overview(move |overview| sender.send(overview).unwrap());
+    let mut harness = Harness::start(controller, 8 << 20);
+    harness.elect();
+    let mut cluster = Cluster::on(harness);
+    cluster.create(1, vec![partition(&[1, 2, 3], &[1, 2, 3])]);
+    cluster.beat(1, |it| it.want_shut_down = true);
+    cluster.pass(10, &[2, 3]);
+    assert!(cluster.is_fenced(1));
+    assert_eq!(reports.try_iter().last().unwrap().brokers_in_controlled_shutdown, 1);
+    cluster.start(1, true);
+    cluster.pass(1, &ALL);
+    assert_eq!(reports.try_iter().last().unwrap().brokers_in_controlled_shutdown, 0);
+}

@@ -134,7 +134,7 @@ const CONTROLLER: &[Metric] = metrics! {
     "The number of fenced brokers."
     => Gauge(|s| Some(counts(s)?.fenced_brokers as f64));
     quorate_controller_shutting_down_brokers ["controller:ControlledShutdownBrokerCount"]
-    "The number of brokers in controlled shutdown."
+    "The number of brokers in controlled shutdown. As in Kafka, one that has finished it counts until it registers again."
     => Gauge(|s| counts(s).and(Some(overview(s)?.brokers_in_controlled_shutdown as f64)));
     quorate_controller_broker_state ["controller:BrokerRegistrationState"]
     "1 for the state of a broker: active, fenced or controlled-shutdown."
@@ -185,7 +185,7 @@ const CONTROLLER: &[Metric] = metrics! {
     "The timestamp of the last applied batch."
     => Gauge(|s| Some(overview(s)?.applied_timestamp_ms? as f64 / 1e3));
     quorate_metadata_lag_seconds ["controller:LastAppliedRecordLagMs"]
-    "The age of the last applied batch, or 0 on the active controller."
+    "The age of the last applied batch."
     => Gauge(metadata_lag);
     quorate_metadata_feature_level ["loader:CurrentMetadataVersion loader:FinalizedLevel"]
     "The finalized level of a feature, such as metadata.version."
@@ -206,8 +206,8 @@ const STORAGE: &[Metric] = metrics! {
     "The scrub's complete passes over the latest snapshot and the log."
     => Counter(|s| Some(node(s)?.storage.scrub_passes as f64));
     quorate_storage_damage_found_total []
-    "The times that the scrub or a read found damaged data."
-    => Counter(|s| Some(node(s)?.storage.damage_found as f64));
+    "The times that the scrub, a read or the check at startup found damaged data."
+    => Counter(|s| node(s).map(|it| (it.storage.damage_found + u64::from(it.was_damaged_at_start)) as f64));
     quorate_storage_damaged []
     "1 while known damage is not healed."
     => Gauge(|s| flag(node(s)?.storage.damage.is_some()));
@@ -332,7 +332,7 @@ fn heartbeat_ages(sample: &Sample) -> Option<Vec<Series>> {
 
 fn metadata_lag(sample: &Sample) -> Option<f64> {
     let lag_ms = sample.taken_ms as f64 - overview(sample)?.applied_timestamp_ms? as f64;
-    Some(if is_active(sample) { 0.0 } else { lag_ms.max(0.0) / 1e3 })
+    Some(lag_ms.max(0.0) / 1e3)
 }
 
 fn features(sample: &Sample) -> Option<Vec<Series>> {
