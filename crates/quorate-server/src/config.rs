@@ -185,6 +185,11 @@ impl Config {
         self.bootstrap_servers.iter().chain(voters).cloned().collect()
     }
 
+    /// Returns whether the file sets `unclean.leader.election.enable=true`.
+    pub fn enables_unclean_elections(&self) -> bool {
+        self.properties.flag("unclean.leader.election.enable").unwrap_or(false)
+    }
+
     /// The static voters as the replica uses them.
     pub(crate) fn voter_set(&self) -> VoterSet {
         quorum::voter_set(&self.static_voters, self.default_listener())

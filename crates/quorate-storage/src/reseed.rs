@@ -7,9 +7,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use quorate_core::OffsetAndEpoch;
 use quorate_core::io::ElectionState;
 use quorate_core::message::KRaftVersion;
+use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 
 use crate::error::StorageError;
 use crate::fs::FileSystem;
@@ -17,6 +17,48 @@ use crate::meta_properties::{self, MetaProperties};
 use crate::repair::names;
 use crate::store::{LOCK_FILE, LOG_DIR, lock};
 use crate::{checkpoint, quorum_state, small_file, synced};
+
+/// Kafka ignores regular files in a data directory.
+const MARKER_FILE: &str = "quorate-recovery";
+
+/// The recovery that was last installed in a directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Marker {
+    /// The tag of the installation.
+    pub tag: String,
+    /// The id of the first snapshot of the recovered quorum.
+    pub start: OffsetAndEpoch,
+}
+
+/// Reads the marker of the data directory `dir`, if it has one.
+///
+/// # Errors
+///
+/// The marker is damaged, or an I/O error.
+pub fn marker<F: FileSystem>(fs: &F, dir: &Path) -> Result<Option<Marker>, StorageError> {
+    let path = dir.join(MARKER_FILE);
+    let Some(text) = small_file::read_text(fs, &path)? else { return Ok(None) };
+    let parse = || {
+        let words: Vec<&str> = text.strip_suffix('\n')?.split(' ').collect();
+        let ["1", tag, offset, epoch] = words[..] else { return None };
+        let start = OffsetAndEpoch::new(Offset(offset.parse().ok()?), Epoch(epoch.parse().ok()?));
+        let is_valid = tag.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        is_valid.then(|| Marker { tag: tag.to_owned(), start })
+    };
+    let reason = "is not `1 PLAN-ID OFFSET EPOCH`; copy the file from another node, or remove it";
+    parse().map(Some).ok_or_else(|| StorageError::unreadable(&path, "line 1", reason))
+}
+
+fn write_marker<F: FileSystem>(
+    fs: &F,
+    dir: &Path,
+    tag: &str,
+    start: OffsetAndEpoch,
+) -> Result<(), StorageError> {
+    let line = format!("1 {tag} {} {}\n", start.offset.0, start.epoch.0);
+    small_file::replace(fs, &dir.join(MARKER_FILE), line.as_bytes())
+}
 
 /// The initial contents of a voter's directory.
 #[derive(Clone, Debug)]
@@ -42,13 +84,33 @@ impl Seed {
     }
 }
 
-/// Returns the path to which the log of the data directory `dir` is moved. `tag` is alphanumeric.
+/// Returns the path to which the log of the data directory `dir` was last moved with this
+/// alphanumeric `tag`, if it was.
 ///
-/// A Kafka broker fails on a subdirectory that is not named like a partition, and skips this one.
-pub fn old_log_path(dir: &Path, tag: &str) -> PathBuf {
-    dir.join(old_log_name(tag))
+/// # Errors
+///
+/// An I/O error.
+pub fn old_log_path<F: FileSystem>(
+    fs: &F,
+    dir: &Path,
+    tag: &str,
+) -> Result<Option<PathBuf>, StorageError> {
+    let last = count_moves(fs, dir, tag)?.checked_sub(1);
+    Ok(last.map(|index| dir.join(old_log_name(&numbered(tag, index)))))
 }
 
+fn count_moves<F: FileSystem>(fs: &F, dir: &Path, tag: &str) -> Result<usize, StorageError> {
+    let names = names(fs, dir)?;
+    let is_taken = |index: &usize| names.contains(&old_log_name(&numbered(tag, *index)));
+    Ok((0..names.len()).take_while(is_taken).count())
+}
+
+/// `TAG`, `TAG-2`, `TAG-3` and so on.
+fn numbered(tag: &str, index: usize) -> String {
+    if index == 0 { tag.to_owned() } else { format!("{tag}-{}", index + 1) }
+}
+
+/// A Kafka broker fails on a subdirectory that is not named like a partition, and skips this one.
 fn old_log_name(tag: &str) -> String {
     format!("{LOG_DIR}.{tag}-stray")
 }
@@ -71,17 +133,30 @@ pub fn check_unlocked<F: FileSystem>(fs: &F, dir: &Path) -> Result<(), StorageEr
     }
 }
 
-/// Moves the log of a broker or another observer to [`old_log_path`], unless an earlier call has.
+/// Moves the log of a broker or another observer to a new [`old_log_path`], if it has a log, and
+/// then writes the [`Marker`].
 ///
 /// # Errors
 ///
 /// The directory is locked, or an I/O error.
-pub fn move_log_aside<F: FileSystem>(fs: &F, dir: &Path, tag: &str) -> Result<(), StorageError> {
-    while_locked(fs, dir, || retire_log(fs, dir, tag, meta_properties::FILE_NAME))
+pub fn move_log_aside<F: FileSystem>(
+    fs: &F,
+    dir: &Path,
+    tag: &str,
+    start: OffsetAndEpoch,
+) -> Result<(), StorageError> {
+    while_locked(fs, dir, || {
+        let moves = count_moves(fs, dir, tag)?;
+        // Without a log, this completes the last move.
+        let has_log = has(fs, dir, LOG_DIR)? || has(fs, dir, synced::FILE_NAME)?;
+        let index = if has_log { moves } else { moves.saturating_sub(1) };
+        retire_log(fs, dir, &numbered(tag, index), meta_properties::FILE_NAME)?;
+        write_marker(fs, dir, tag, start)
+    })
 }
 
-/// Moves the log of the existing directory `dir` to [`old_log_path`], and writes the seed. A
-/// directory that already has the seed's identity is left as it is.
+/// Moves the log of the existing directory `dir` to [`old_log_path`], and writes the seed and
+/// the [`Marker`]. A directory that already has the seed's identity is left as it is.
 ///
 /// # Errors
 ///
@@ -100,7 +175,8 @@ pub fn install<F: FileSystem>(
             if meta == seed.meta {
                 return Ok(());
             }
-            if has(fs, dir, &old_meta)? || has(fs, dir, &old_log_name(tag))? {
+            let is_marked = marker(fs, dir)?.is_some_and(|marker| marker.tag == tag);
+            if is_marked || has(fs, dir, &old_meta)? || has(fs, dir, &old_log_name(tag))? {
                 let reason = "has changed since this recovery was installed; make a new plan";
                 let path = dir.join(meta_properties::FILE_NAME);
                 return Err(StorageError::unreadable(&path, "directory.id", reason));
@@ -113,6 +189,7 @@ pub fn install<F: FileSystem>(
         small_file::sync_parent(fs, &log_dir)?;
         checkpoint::write(fs, &log_dir, seed.id, std::slice::from_ref(&seed.snapshot))?;
         quorum_state::write(fs, &log_dir, &seed.election)?;
+        write_marker(fs, dir, tag, seed.id)?;
         meta_properties::write(fs, dir, &seed.meta, now_ms)
     })
 }

@@ -15,6 +15,7 @@ pub(crate) mod sources;
 
 use std::fmt::Display;
 
+use quorate_core::retired::RECOVERY_OFFSET_MARGIN;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_storage::StorageError;
 use serde::{Deserialize, Serialize};
@@ -31,6 +32,8 @@ pub(crate) struct Base {
     pub(crate) highest: Position,
     /// The end of the newest log that was compared. `None` for a backup.
     pub(crate) newest_log: Option<Position>,
+    /// The node id and the log end of each source.
+    pub(crate) source_ends: Vec<(i32, Position)>,
     /// The sources prove that no committed record is missing.
     pub(crate) is_complete: bool,
     pub(crate) risks: Risks,
@@ -44,6 +47,11 @@ pub(crate) struct Position {
 }
 
 impl Position {
+    /// The number of margins that all earlier recoveries have added to the offset.
+    fn generation(self) -> i64 {
+        self.offset / RECOVERY_OFFSET_MARGIN
+    }
+
     /// Raises the epoch and the offset independently.
     pub(crate) fn cover(&mut self, other: Position) {
         (self.epoch, self.offset) = (self.epoch.max(other.epoch), self.offset.max(other.offset));

@@ -109,9 +109,7 @@ impl<'a> Site<'a> {
         }
         for omitted in risks {
             let others: Vec<_> = risks.iter().copied().filter(|risk| risk != omitted).collect();
-            // An empty list would be refused for its syntax alone.
-            let others = [&others[..], &["damaged-log"]].concat().join(",");
-            let variables = [&variables[..], &[("RISKS", others)]].concat();
+            let variables = [&variables[..], &[("RISKS", others.join(","))]].concat();
             let refusal = runbook.attempt("Write the plan", &variables)?;
             let is_written = self.cluster.dir().join(PLAN).exists();
             ensure!(refusal.status.code() == Some(1) && !is_written, "{omitted} was not enforced");

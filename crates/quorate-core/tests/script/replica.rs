@@ -50,13 +50,19 @@ pub(crate) fn voters(text: &str) -> Result<VoterSet, String> {
         let target = Target::new(Epoch(parse(epoch)?), voters(ids)?.ids().collect());
         return Ok(voters(set)?.with_target(Some(target.ok_or("invalid target")?)));
     }
-    let keys = text.split(',').map(key).collect::<Result<Vec<_>, String>>()?;
-    let voters = keys.iter().map(|key| {
+    let entry = |text: &str| match text.split_once(':') {
+        Some((voter, port)) => Ok((key(voter)?, Some(parse(port)?))),
+        None => Ok((key(text)?, None)),
+    };
+    let keys = text.split(',').map(entry).collect::<Result<Vec<_>, String>>()?;
+    let voters = keys.iter().map(|(key, port)| {
         let kraft_versions = match key.directory {
             Some(_) => KRaftVersion::SUPPORTED,
             None => (KRaftVersion(0), KRaftVersion(0)),
         };
-        let endpoints = Endpoints::from([(listener(), endpoint(key.id.0))]);
+        let mut at = endpoint(key.id.0);
+        at.port = port.unwrap_or(at.port);
+        let endpoints = Endpoints::from([(listener(), at)]);
         (key.id, Voter { directory: key.directory, endpoints, kraft_versions })
     });
     VoterSet::new(voters).ok_or_else(|| format!("an id comes twice in {text}"))

@@ -8,7 +8,7 @@ use quorate_core::DirectoryId;
 use super::*;
 use crate::mem_fs::Fault;
 use crate::meta_properties::{self, MetaProperties};
-use crate::reseed::{Seed, check_unlocked, install, move_log_aside, old_log_path};
+use crate::reseed::{Seed, check_unlocked, install, marker, move_log_aside, old_log_path};
 
 const TAG: &str = "0a1b";
 
@@ -42,6 +42,14 @@ fn survivor() -> MemFs {
     fs.crash(0)
 }
 
+fn old_log(fs: &MemFs) -> BTreeMap<String, Vec<u8>> {
+    files(fs, &old_log_path(fs, dir(), TAG).unwrap().unwrap())
+}
+
+fn is_marked(fs: &MemFs) -> bool {
+    marker(fs, dir()).unwrap().is_some_and(|it| it.tag == TAG && it.start == start())
+}
+
 fn files(fs: &MemFs, dir: &Path) -> BTreeMap<String, Vec<u8>> {
     let names = fs.list(dir).unwrap_or_default().into_iter();
     names.map(|name| (name.clone(), fs.content(&dir.join(name)).unwrap())).collect()
@@ -73,6 +81,7 @@ fn is_new(fs: &MemFs) -> bool {
         return false;
     };
     let is_new = opened.meta == identity(7);
+    assert_eq!(is_marked(fs), is_new);
     let expected = if is_new { start() } else { id(30, 2) };
     assert_eq!(OffsetAndEpoch::new(opened.log_end, opened.election.unwrap().epoch), expected);
     assert_eq!(opened.store.repair(), None);
@@ -93,22 +102,34 @@ fn an_interrupted_install_can_be_repeated_and_keeps_the_old_log() {
             work(&fs).unwrap();
             let fs = fs.crash(fs.operations() as u64);
             assert!(is_new(&fs));
-            assert!(is_blank || files(&fs, &old_log_path(dir(), TAG)) == original);
+            assert!(is_blank || old_log(&fs) == original);
         }
     }
 }
 
 #[test]
 fn an_interrupted_move_can_be_repeated() {
-    let (before, work) = (survivor(), |fs: &MemFs| move_log_aside(fs, dir(), TAG));
-    let mut original = files(&before, &log_dir());
-    original.insert(meta_properties::FILE_NAME.to_owned(), META.into());
-    for fs in interrupted(&before, work, 6) {
-        work(&fs).unwrap();
-        let fs = fs.crash(fs.operations() as u64);
-        assert_eq!(files(&fs, &old_log_path(dir(), TAG)), original);
-        let opened = open_mem(&fs).unwrap();
-        assert_eq!((opened.log_end, opened.store.repair()), (Offset::ZERO, None));
+    let work = |fs: &MemFs| move_log_aside(fs, dir(), TAG, start());
+    // This node has fetched an old log again, after a first move.
+    let again = survivor();
+    work(&again).unwrap();
+    let mut store = open_mem(&again).unwrap().store;
+    run(&mut store, 1, [election(3)].into_iter().chain(appends(&in_tens(&[(3, 0)], 20)))).unwrap();
+    store.close().unwrap();
+    again.sync_dir(dir()).unwrap();
+    again.sync_dir(&log_dir()).unwrap();
+    for (before, tag) in [(survivor(), "0a1b"), (again.crash(0), "0a1b-2")] {
+        let mut original = files(&before, &log_dir());
+        original.insert(meta_properties::FILE_NAME.to_owned(), META.into());
+        let path = dir().join(format!("__cluster_metadata-0.{tag}-stray"));
+        for fs in interrupted(&before, work, 6) {
+            work(&fs).unwrap();
+            let fs = fs.crash(fs.operations() as u64);
+            assert_eq!(old_log_path(&fs, dir(), TAG).unwrap().as_ref(), Some(&path));
+            assert!(old_log(&fs) == original && is_marked(&fs));
+            let opened = open_mem(&fs).unwrap();
+            assert_eq!((opened.log_end, opened.store.repair()), (Offset::ZERO, None));
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use crate::client::{self, Security};
 use crate::clock;
 use crate::failure::Failure;
 use crate::recovery::file::{PlanFile, write_new};
-use crate::recovery::inventory::Inventory;
+use crate::recovery::inventory::{Directory, Inventory};
 use crate::recovery::plan::{self, Margins, Wanted};
 use crate::recovery::risks::{Kind, Risks};
 use crate::recovery::{Base, Position, install, probe, sources};
@@ -82,8 +82,8 @@ struct PlanArgs {
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// The risks that you accept, as the dry run names them.
-    #[arg(long, value_name = "RISKS", value_delimiter = ',')]
-    accept: Vec<Kind>,
+    #[arg(long, value_name = "RISKS", value_delimiter = ',', value_parser = Kind::parser())]
+    accept: Vec<String>,
     /// The first of the new voters' controller.listener.names [default: as in the old quorum]
     #[arg(long, value_name = "NAME")]
     listener: Option<String>,
@@ -138,6 +138,8 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         Some(Step::Inventory { directories, output, json }) => {
             let inventory = Inventory::read(directories, note)?;
             write_new(output, &report::to_json(&inventory)?.into_bytes())?;
+            let damage = inventory.directories.iter().flat_map(Directory::damage);
+            damage.for_each(|damage| note(&format!("warning: {damage}")));
             report::inventory(&inventory, output, *json, out)
         }
         Some(Step::Install { plan, config, execute, json }) => {
@@ -165,6 +167,7 @@ pub(crate) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Fai
         replay,
         highest: Position { epoch: header.leader_epoch.max(end.epoch), ..end },
         newest_log: None,
+        source_ends: Vec::new(),
         is_complete: false,
         risks,
     };
@@ -208,6 +211,6 @@ fn plan(
         plan.file.write(path).map(|()| path.as_path())
     });
     let output = written.as_ref().and_then(|written| written.as_ref().ok().copied());
-    Report { plan: &plan, origin, margins, output }.print(args.json, out)?;
+    Report { plan: &plan, origin, directories, margins, output }.print(args.json, out)?;
     written.transpose().map(drop)
 }

@@ -17,6 +17,7 @@ const MAGIC: &[u8] = b"quorate-recovery-plan 1\n";
 pub(crate) struct Manifest {
     /// Hexadecimal. It becomes part of the names of the files that are moved aside.
     pub(crate) id: String,
+    pub(crate) created_ms: i64,
     pub(crate) cluster_id: String,
     /// The id of the snapshot.
     pub(crate) start: Position,
@@ -85,7 +86,7 @@ pub(crate) fn write_new(path: &Path, content: &[u8]) -> Result<(), Failure> {
     });
     written.map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => failure(format!("{} already exists", path.display()))
-            .next("if this command wrote it, it is complete: use it, or choose another --output"),
+            .next("it may be from an earlier recovery or rehearsal; choose another --output"),
         _ => failure(format!("cannot write {}: {error}", path.display())),
     })
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use quorate_core::message::KRaftVersion;
-use quorate_core::retired::RECOVERY_OFFSET_MARGIN;
 use quorate_core::{DirectoryId, Endpoint};
 use quorate_server::{Config, split_host_port};
 use quorate_storage::meta_properties::{self, MetaProperties};
@@ -12,8 +11,9 @@ use quorate_storage::{LOG_DIR, RealFs};
 use serde::Serialize;
 
 use super::file::{Manifest, NewVoter, PlanFile};
+use super::plan::UNCLEAN_ELECTION;
 use super::sources::Source;
-use super::{failure, probe, unusable};
+use super::{Position, failure, probe, unusable};
 use crate::commands::format::create_dirs;
 use crate::failure::{Exit, Failure};
 use crate::{clock, directories};
@@ -44,9 +44,13 @@ pub(crate) fn run(plan: &PlanFile, config: &Config, execute: bool) -> Result<Act
     for (dir, _) in &found {
         reseed::check_unlocked(&RealFs, dir).map_err(unusable)?;
     }
-    if current.is_some() && dir.join(LOG_DIR).exists() {
+    let is_marked = check_marker(manifest, config)?;
+    let has_log = dir.join(LOG_DIR).exists();
+    if current.is_some() && has_log {
         let end = Source::read(dir)?.end;
-        if wanted.is_none() && end.offset >= manifest.start.offset {
+        let follows_plan =
+            end.offset >= manifest.start.offset && end.generation() == manifest.start.generation();
+        if wanted.is_none() && is_marked && follows_plan {
             return Ok(Action::Nothing);
         }
         check_not_newer(manifest, config, end)?;
@@ -62,10 +66,16 @@ pub(crate) fn run(plan: &PlanFile, config: &Config, execute: bool) -> Result<Act
                 .exit(Exit::Directory));
         }
         if execute {
-            reseed::move_log_aside(&RealFs, dir, &manifest.id).map_err(unusable)?;
+            let start = manifest.start.into();
+            reseed::move_log_aside(&RealFs, dir, &manifest.id, start).map_err(unusable)?;
         }
-        return Ok(Action::MoveLogAside);
+        return Ok(if is_marked && !has_log { Action::Nothing } else { Action::MoveLogAside });
     };
+    // Every partition starts without a leader, so the first broker to start would lead them all.
+    if config.enables_unclean_elections() {
+        return Err(failure(format!("{} sets {UNCLEAN_ELECTION}=true", config.file.display()))
+            .next("remove that on every controller until all brokers are back"));
+    }
     // This directory id may have voted since, on a disk that was lost again.
     let addresses = manifest.voters.iter().filter_map(|voter| split_host_port(&voter.address));
     let mut endpoints = config.quorum_endpoints();
@@ -112,21 +122,49 @@ fn identity(
     Ok(MetaProperties { cluster: manifest.cluster_id.clone(), node, directory: Some(directory) })
 }
 
+/// Returns whether the directory has this plan's marker. Refuses if it has that of a plan which
+/// this one does not succeed.
+fn check_marker(manifest: &Manifest, config: &Config) -> Result<bool, Failure> {
+    let dir = &config.metadata_dir;
+    let Some(marker) = reseed::marker(&RealFs, dir).map_err(unusable)? else { return Ok(false) };
+    let is_ours = marker.tag == manifest.id;
+    if is_ours || Position::from(marker.start).generation() < manifest.start.generation() {
+        return Ok(is_ours);
+    }
+    let (id, created) = (&manifest.id, clock::utc(manifest.created_ms));
+    let (dir, other) = (dir.display(), marker.tag);
+    Err(failure(format!("{dir} has plan {other}, which plan {id} from {created} does not succeed"))
+        .next("check --plan; to replace the installed plan, make a new one with new inventories"))
+}
+
 /// Refuses to move aside metadata that the plan has not considered.
-fn check_not_newer(
-    manifest: &Manifest,
-    config: &Config,
-    end: super::Position,
-) -> Result<(), Failure> {
-    // A restore goes back on purpose, but must not reuse the offsets of an earlier recovery.
-    let is_newer = match manifest.newest_log {
-        Some(newest) => end > newest,
-        None => manifest.start.offset.saturating_sub(end.offset) < RECOVERY_OFFSET_MARGIN / 2,
-    };
-    if !is_newer {
+fn check_not_newer(manifest: &Manifest, config: &Config, end: Position) -> Result<(), Failure> {
+    let dir = config.metadata_dir.display();
+    // Even a restore, which goes back on purpose, must not reuse the offsets of another recovery.
+    if end.generation() >= manifest.start.generation() {
+        let (id, created) = (&manifest.id, clock::utc(manifest.created_ms));
+        return Err(failure(format!(
+            "{dir} has metadata up to {end}, from a recovery that plan {id} from {created} does \
+             not succeed"
+        ))
+        .next(
+            "a node that has joined the running quorum needs no plan; otherwise check --plan, or \
+             make a new one with new inventories",
+        ));
+    }
+    if manifest.newest_log.is_none_or(|newest| end <= newest) {
         return Ok(());
     }
-    let dir = config.metadata_dir.display();
+    let if_running = match config.controller {
+        true => "wipe this controller and add it with `quorate quorum add`".to_owned(),
+        false => format!(
+            "isolate the retired voters, back up this broker's partitions, move {LOG_DIR} out of \
+             its data directories, and repeat this command; the newer changes are then lost"
+        ),
+    };
     Err(failure(format!("{dir} has metadata up to {end}, which is newer than the plan's sources"))
-        .next("make a new plan that includes this directory, with --source or --broker-data"))
+        .next(format!(
+            "if the new quorum has never run, make a new plan with this directory as a --source \
+             and with new inventories. If it has, {if_running}"
+        )))
 }

@@ -15,10 +15,13 @@ use serde::{Deserialize, Serialize};
 
 use super::sources::{Source, segment_base};
 use super::{Position, failure, unusable};
+use crate::clock;
 use crate::failure::{Exit, Failure};
 
 const VERSION: u32 = 1;
 const MAX_TEXT_BYTES: u64 = 64 << 20;
+/// A client can write any id. No controller has issued a higher one than this.
+const MAX_PRODUCER_ID: i64 = 1 << 60;
 
 /// The contents of an inventory file.
 #[derive(Serialize, Deserialize)]
@@ -32,11 +35,15 @@ pub(crate) struct Inventory {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Directory {
     pub(crate) path: String,
+    /// The time at which the directory was read, in milliseconds since 1970.
+    pub(crate) taken_ms: i64,
     pub(crate) cluster_id: String,
     pub(crate) node_id: i32,
     pub(crate) directory_id: Option<String>,
     /// The end of the metadata log, if this directory has one.
     pub(crate) metadata_end: Option<Position>,
+    /// The start of the last plan that was installed in this directory.
+    pub(crate) last_recovery: Option<Position>,
     pub(crate) replicas: Vec<Replica>,
 }
 
@@ -51,6 +58,19 @@ pub(crate) struct Replica {
     pub(crate) epochs: Vec<(i32, i64)>,
     /// The time of the last write to the log, in milliseconds since 1970.
     pub(crate) modified_ms: i64,
+    /// The highest producer id in the last segment.
+    pub(crate) producer_id: Option<i64>,
+    pub(crate) damage: Vec<String>,
+}
+
+impl Directory {
+    /// Describes each damaged file.
+    pub(crate) fn damage(&self) -> impl Iterator<Item = String> {
+        self.replicas.iter().flat_map(move |Replica { topic, partition, damage, .. }| {
+            let broker = self.node_id;
+            damage.iter().map(move |it| format!("{topic}-{partition} on broker {broker}: {it}"))
+        })
+    }
 }
 
 impl Replica {
@@ -135,6 +155,8 @@ fn read_directory(dir: &Path, progress: fn(&str)) -> Result<Directory, Failure> 
     reseed::check_unlocked(&RealFs, dir).map_err(unusable)?;
     let mut directory = Directory {
         path: dir.display().to_string(),
+        taken_ms: clock::now_ms(),
+        last_recovery: reseed::marker(&RealFs, dir).map_err(unusable)?.map(|it| it.start.into()),
         cluster_id: meta.cluster,
         node_id: meta.node.0,
         directory_id: meta.directory.map(|id| id.to_string()),
@@ -176,6 +198,10 @@ fn read_replica(dir: &Path, topic: &str, partition: i32) -> Result<Option<Replic
     let entries = checkpoint.lines().skip(2).filter_map(|line| line.split_once(' '));
     let entries = entries.filter_map(|(epoch, at)| Some((epoch.parse().ok()?, at.parse().ok()?)));
     replica.epochs = entries.collect();
+    let declared = checkpoint.lines().nth(1).and_then(|line| line.parse().ok());
+    if !checkpoint.is_empty() && declared != Some(replica.epochs.len()) {
+        replica.damage.push("leader-epoch-checkpoint is malformed".to_owned());
+    }
 
     let names = RealFs.list(dir).map_err(|error| cannot_read(dir, &error))?;
     let mut segments: Vec<_> =
@@ -211,10 +237,18 @@ fn read_segment(path: &Path, replica: &mut Replica) -> Result<bool, Failure> {
     loop {
         let batch = match file.next_batch() {
             Ok(Some(batch)) => batch,
-            Ok(None) | Err(StorageError::Corrupt { .. }) => return Ok(file.position() > 0),
+            Ok(None) => return Ok(file.position() > 0),
+            Err(StorageError::Corrupt { .. }) => {
+                let (name, end) = (path.file_name().unwrap_or_default(), replica.end_offset);
+                replica.damage.push(format!("{} is unreadable from offset {end}", name.display()));
+                return Ok(file.position() > 0);
+            }
             Err(error) => return Err(unusable(error)),
         };
         replica.end_offset = replica.end_offset.max(batch.end().0);
+        let producer = Some(batch.batch().header().producer_id);
+        let producer = producer.filter(|id| (0..=MAX_PRODUCER_ID).contains(id));
+        replica.producer_id = replica.producer_id.max(producer);
         if replica.epochs.last().is_none_or(|(last, _)| *last < batch.epoch().0) {
             replica.epochs.push((batch.epoch().0, batch.base().0));
         }

@@ -59,11 +59,11 @@ impl<'a> Reconciler<'a> {
         for (name, mut by_id) in by_name {
             let recorded = metadata.topic_by_name(name).map(|topic| topic.id());
             // A name has several ids if the topic was created again while a broker was down.
-            let is_known = |id| self.is_complete && Some(id) == recorded;
-            let latest = by_id.iter().max_by_key(|(id, found)| {
-                (is_known(**id), found.values().flatten().map(|it| it.replica.modified_ms).max())
+            let latest = by_id.iter().max_by_key(|(_, found)| {
+                found.values().flatten().map(|it| it.replica.modified_ms).max()
             });
-            let Some(id) = latest.map(|(id, _)| *id).or(recorded) else { continue };
+            let certain = recorded.filter(|_| self.is_complete);
+            let Some(id) = certain.or(latest.map(|(id, _)| *id)).or(recorded) else { continue };
             let found = by_id.remove(&id).unwrap_or_default();
             for Found { broker, replica, .. } in by_id.values().flat_map(|it| it.values().flatten())
             {
@@ -101,7 +101,8 @@ impl<'a> Reconciler<'a> {
     }
 
     fn report_unchecked(&mut self, inspected: &BTreeSet<i32>) {
-        if self.is_complete {
+        // The recorded leaders then stay, and they have every acknowledged message.
+        if self.is_complete && inspected.is_empty() {
             return;
         }
         let given: BTreeSet<_> =
@@ -221,6 +222,13 @@ impl<'a> Reconciler<'a> {
                     self.risks.add(Kind::TruncatedReplicas, item);
                 }
             }
+            if was_lagging(&old, best) {
+                let (broker, end) = (best.broker, best.replica.end_offset);
+                let in_sync = in_sync(&old);
+                let item =
+                    format!("{name}: broker {broker} ends at {end}; {in_sync:?} were in sync");
+                self.risks.add(Kind::UncleanLeader, item);
+            }
             if old.leader != best.broker && old.leader != NO_LEADER {
                 let (from, to) = (old.leader, best.broker);
                 self.changes.push(format!("{name}: broker {to} leads instead of broker {from}"));
@@ -260,12 +268,26 @@ fn replicas(recorded: &[i32], found: &[Found<'_>], inspected: &BTreeSet<i32>) ->
     recorded.iter().filter(|it| !dropped.contains(it)).copied().chain(added).collect()
 }
 
+/// The recorded ISR and ELR.
+fn in_sync(old: &PartitionRecord) -> Vec<i32> {
+    old.isr.iter().chain(old.eligible_leader_replicas.iter().flatten()).copied().collect()
+}
+
+/// Whether a replica is recorded as out of sync, and shows no sign of a later leader epoch.
+fn was_lagging(old: &PartitionRecord, found: &Found<'_>) -> bool {
+    let is_recorded = old.leader_epoch >= 0;
+    is_recorded
+        && found.replica.rank().0 <= old.leader_epoch
+        && !in_sync(old).contains(&found.broker)
+}
+
 /// The only replica that may lead. `None` keeps the recorded candidates.
 fn leader(old: &PartitionRecord, found: &[Found<'_>], inspected: &BTreeSet<i32>) -> Option<i32> {
-    let elr = old.eligible_leader_replicas.iter().flatten();
-    let in_sync: Vec<i32> = old.isr.iter().chain(elr).copied().collect();
+    let in_sync = in_sync(old);
     let recorded = Some(old.leader).filter(|it| *it != NO_LEADER);
-    let preference = |broker| (Some(broker) == recorded, old.replicas.first() == Some(&broker));
+    let preference = |broker| {
+        (Some(broker) == recorded, in_sync.contains(&broker), old.replicas.first() == Some(&broker))
+    };
     let Some(best) = found.iter().max_by_key(|it| (it.replica.rank(), preference(it.broker)))
     else {
         // The recorded leader is the least likely to lag, unless it is known to have no log.
@@ -277,10 +299,10 @@ fn leader(old: &PartitionRecord, found: &[Found<'_>], inspected: &BTreeSet<i32>)
         };
     };
     // An inspected replica that was lagging must not take over from an uninspected one.
-    let was_lagging = best.replica.rank().0 <= old.leader_epoch
-        && !found.iter().any(|it| in_sync.contains(&it.broker));
+    let is_outdated =
+        was_lagging(old, best) && !found.iter().any(|it| in_sync.contains(&it.broker));
     let unchecked = recorded.iter().chain(&in_sync).find(|it| !inspected.contains(it));
-    Some(unchecked.copied().filter(|_| was_lagging).unwrap_or(best.broker))
+    Some(unchecked.copied().filter(|_| is_outdated).unwrap_or(best.broker))
 }
 
 pub(super) fn config(resource_type: i8, resource: &str, name: &str, value: &str) -> MetadataRecord {

@@ -23,7 +23,8 @@ use crate::commands::format::{checkpoint::voters_record, voters::voter};
 use crate::failure::Failure;
 use crate::replay::Replay;
 
-const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+pub(super) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+const PRODUCER_ID_MARGIN: i64 = 1_000_000_000;
 
 /// The amounts by which counters advance beyond the highest known values.
 #[derive(Clone, Copy, Serialize)]
@@ -42,7 +43,7 @@ impl Margins {
             offset: RECOVERY_OFFSET_MARGIN * i64::from(factor),
             epoch: RECOVERY_EPOCH_MARGIN * i32::from(factor),
             partition_epochs: 1_000_000 * i32::from(factor),
-            producer_ids: 1_000_000_000 * i64::from(factor),
+            producer_ids: PRODUCER_ID_MARGIN * i64::from(factor),
         }
     }
 }
@@ -99,24 +100,10 @@ pub(crate) fn listener(replay: &Replay) -> Option<ListenerName> {
     names.pop().filter(|_| names.is_empty())
 }
 
-pub(crate) fn build(base: Base, wanted: &Wanted<'_>) -> Result<Plan, Failure> {
-    let Base { cluster_id, mut replay, mut highest, newest_log, is_complete, mut risks } = base;
+pub(crate) fn build(mut base: Base, wanted: &Wanted<'_>) -> Result<Plan, Failure> {
+    wanted.directories.iter().try_for_each(|dir| review_inventory(&mut base, dir))?;
+    let Base { cluster_id, mut replay, highest, newest_log, is_complete, mut risks, .. } = base;
     let (base, margins) = (Position::from(replay.end), wanted.margins);
-    for dir in wanted.directories {
-        let (path, broker) = (&dir.path, dir.node_id);
-        if dir.cluster_id != cluster_id {
-            let other = &dir.cluster_id;
-            return Err(failure(format!(
-                "{path} of broker {broker} belongs to cluster {other}, not to {cluster_id}"
-            )));
-        }
-        if let Some(end) = dir.metadata_end {
-            highest.cover(end);
-            if end > base {
-                risks.add(Kind::NewerMetadata, format!("{path} of broker {broker} has {end}"));
-            }
-        }
-    }
     let known = wanted.directories.iter().filter_map(|dir| dir.metadata_end);
     let newest_log = newest_log.map(|end| known.fold(end, Ord::max));
     let start = start(highest, margins)?;
@@ -124,7 +111,9 @@ pub(crate) fn build(base: Base, wanted: &Wanted<'_>) -> Result<Plan, Failure> {
     let metadata = replay.metadata();
     let version = metadata.metadata_version().ok_or_else(|| failure("there is no metadata"))?;
     let mut changes = Vec::new();
-    let mut records = cluster_records(metadata, margins, &mut changes)?;
+    let generations = start.generation() - base.generation();
+    let next_producer_id = next_producer_id(metadata, generations, wanted)?;
+    let mut records = cluster_records(metadata, next_producer_id, &mut changes);
     let mut reconciler = Reconciler {
         metadata,
         directories: wanted.directories,
@@ -164,6 +153,7 @@ pub(crate) fn build(base: Base, wanted: &Wanted<'_>) -> Result<Plan, Failure> {
     }
     let manifest = Manifest {
         id: format!("{:016x}", u64::from_be_bytes(uuid::random_bytes()?)),
+        created_ms: now_ms,
         cluster_id,
         start,
         newest_log,
@@ -175,6 +165,56 @@ pub(crate) fn build(base: Base, wanted: &Wanted<'_>) -> Result<Plan, Failure> {
     let (topics, partitions) =
         (replay.metadata().topic_count(), replay.metadata().partition_count());
     Ok(Plan { file, base, risks, changes, topics, partitions })
+}
+
+/// Refuses an inventory that does not fit the metadata, and adds what it knows to `base`.
+fn review_inventory(base: &mut Base, dir: &Directory) -> Result<(), Failure> {
+    let (broker, taken) = (dir.node_id, clock::utc(dir.taken_ms));
+    let name = format!("{} of broker {broker}", dir.path);
+    if dir.cluster_id != base.cluster_id {
+        let (theirs, ours) = (&dir.cluster_id, &base.cluster_id);
+        return Err(failure(format!("{name} belongs to cluster {theirs}, not to {ours}")));
+    }
+    dir.damage().for_each(|item| base.risks.add(Kind::DamagedReplicas, item));
+    base.highest.cover(dir.last_recovery.unwrap_or_default());
+    let Some(end) = dir.metadata_end else { return Ok(()) };
+    if let Some((_, later)) = base.source_ends.iter().find(|it| it.0 == broker && it.1 > end) {
+        return Err(failure(format!(
+            "the inventory of {name} from {taken} is outdated: its metadata ends at {end}, but \
+             a --source of that broker reaches {later}"
+        ))
+        .next("take a new inventory of every broker"));
+    }
+    base.highest.cover(end);
+    let newest = Position::from(base.replay.end);
+    if end > newest {
+        base.is_complete = false;
+        base.risks.add(Kind::NewerMetadata, format!("{name} has {end}"));
+    }
+    // A broker is unfenced only after it has read its registration, whose offset is its epoch.
+    // This is no proof, because a power failure can shorten the broker's metadata log.
+    let registration = base.replay.metadata().broker(broker);
+    let ran_later = registration.is_some_and(|it| !it.is_fenced() && it.epoch() > end.offset);
+    if ran_later || (end.offset > 0 && end.generation() < newest.generation()) {
+        let item = format!("{name}: its inventory from {taken} seems outdated; it ends at {end}");
+        base.risks.add(Kind::UncheckedReplicas, item);
+    }
+    Ok(())
+}
+
+/// Skips one margin for each generation since the metadata, because the quorum of each may have
+/// issued ids. It also stays a margin above the ids on the brokers' disks.
+fn next_producer_id(
+    metadata: &Metadata,
+    generations: i64,
+    wanted: &Wanted<'_>,
+) -> Result<i64, Failure> {
+    let recorded = metadata.next_producer_id();
+    let replicas = wanted.directories.iter().flat_map(|dir| &dir.replicas);
+    let used = replicas.filter_map(|it| it.producer_id).fold(recorded, i64::max);
+    let by_generation = recorded.checked_add(generations * PRODUCER_ID_MARGIN);
+    let both = by_generation.zip(used.checked_add(wanted.margins.producer_ids));
+    both.map(|(a, b)| a.max(b)).ok_or_else(|| overflow(&format!("producer id {used}")))
 }
 
 /// The id of the new snapshot. A random part keeps two plans from sharing it.
@@ -193,13 +233,9 @@ fn start(highest: Position, margins: Margins) -> Result<Position, Failure> {
 /// The changes to everything but topics and partitions.
 fn cluster_records(
     metadata: &Metadata,
-    margins: Margins,
+    next_producer_id: i64,
     changes: &mut Vec<String>,
-) -> Result<Vec<MetadataRecord>, Failure> {
-    let used = metadata.next_producer_id();
-    let next_producer_id = used.checked_add(margins.producer_ids);
-    let next_producer_id =
-        next_producer_id.ok_or_else(|| overflow(&format!("producer id {used}")))?;
+) -> Vec<MetadataRecord> {
     let producer_ids = ProducerIdsRecord { next_producer_id, ..Default::default() };
     let mut records = vec![MetadataRecord::ProducerIds(producer_ids)];
     records.extend(metadata.brokers().map(|broker| {
@@ -226,7 +262,7 @@ fn cluster_records(
             }
         }
     }
-    Ok(records)
+    records
 }
 
 pub(super) fn overflow(what: &str) -> Failure {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -14,6 +15,8 @@ pub(crate) enum Kind {
     DamagedLog,
     NewerMetadata,
     UncheckedReplicas,
+    DamagedReplicas,
+    UncleanLeader,
     RebuiltTopics,
     EmptyPartitions,
     StrayReplicas,
@@ -23,6 +26,12 @@ pub(crate) enum Kind {
 impl Kind {
     pub(crate) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// Parses one entry of `--accept`. An empty entry accepts nothing.
+    pub(crate) fn parser() -> PossibleValuesParser {
+        let kinds = Kind::value_variants().iter().filter_map(Kind::to_possible_value);
+        PossibleValuesParser::new(kinds.chain([PossibleValue::new("").hide(true)]))
     }
 
     pub(crate) fn consequence(self) -> &'static str {
@@ -36,9 +45,18 @@ impl Kind {
                 "A broker has newer metadata. Use its log as a --source of `quorate recover`."
             }
             Kind::UncheckedReplicas => {
-                "Without --broker-data for a broker, its replicas are not compared. It truncates \
-                 messages that the chosen leader lacks, and stops serving partitions that were \
-                 created or moved to it later."
+                "Without current --broker-data for a directory, its replicas are not compared. \
+                 Its broker truncates messages that the chosen leader lacks, and stops serving \
+                 partitions that were created or moved to it later."
+            }
+            Kind::DamagedReplicas => {
+                "These replicas count only up to their damage. If another replica leads, they \
+                 lose the later messages, which may have been acknowledged."
+            }
+            Kind::UncleanLeader => {
+                "The best replica that was found was not in sync, and can lack acknowledged \
+                 messages. The others truncate them. Check that each inventory is current and has \
+                 all of the broker's log.dirs."
             }
             Kind::RebuiltTopics => {
                 "These topics or partitions exist only on the brokers, and are added from there. \
@@ -71,9 +89,9 @@ impl Risks {
         self.0.keys().map(|kind| kind.name()).collect::<Vec<_>>().join(",")
     }
 
-    pub(crate) fn check_accepted(&self, accepted: &[Kind]) -> Result<(), Failure> {
-        let open = self.0.keys().filter(|kind| !accepted.contains(kind));
-        let open: Vec<String> = open.map(|kind| kind.name()).collect();
+    pub(crate) fn check_accepted(&self, accepted: &[String]) -> Result<(), Failure> {
+        let names = self.0.keys().map(|kind| kind.name());
+        let open: Vec<String> = names.filter(|name| !accepted.contains(name)).collect();
         if open.is_empty() {
             return Ok(());
         }

@@ -128,7 +128,9 @@ pub(crate) fn compare(paths: &[PathBuf]) -> Result<(Base, Comparison), Failure> 
         Comparison { sources: compared.collect(), committed_offset, aborted_transaction };
     let cluster_id = best.meta.cluster.clone();
     let newest_log = Some(end);
-    Ok((Base { cluster_id, replay, highest, newest_log, is_complete, risks }, comparison))
+    let source_ends = sources.iter().map(|source| (source.meta.node.0, source.end)).collect();
+    let base = Base { cluster_id, replay, highest, newest_log, source_ends, is_complete, risks };
+    Ok((base, comparison))
 }
 
 fn check_same_history(better: &Source, source: &Source) -> Result<(), Failure> {

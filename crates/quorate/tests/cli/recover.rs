@@ -1,6 +1,7 @@
 //! `quorate recover` and `quorate restore` with real controllers. `cargo xtask drills` adds brokers.
 
 mod fixture;
+mod install;
 mod partitions;
 mod sources;
 
@@ -139,7 +140,7 @@ fn one_survivor_restores_the_quorum_and_a_retired_voter_is_rejected() {
 }
 
 #[test]
-fn a_backup_is_restored_unless_it_is_damaged() {
+fn a_backup_is_restored_unless_it_is_damaged_and_a_second_recovery_follows() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = started(&dir, false);
     let (backup, plan) = (dir.path().join("backup"), dir.path().join("plan"));
@@ -184,4 +185,25 @@ fn a_backup_is_restored_unless_it_is_damaged() {
     wait_until("a refusal", || {
         text(&quorate(install(&cluster, &plan, 3).split(' ')).stderr).contains("as a replaced disk")
     });
+
+    // The restored quorum is lost in turn.
+    let first = cluster.wait_for_leader(0).unwrap();
+    cluster.kill_all();
+    let (survivor, second) = (cluster.node(first.leader).unwrap().data(), dir.path().join("2nd"));
+    fs::remove_dir_all(cluster.node(3 - first.leader).unwrap().data()).unwrap();
+    json(&format!(
+        "recover --source {} --voters {} --output {} --accept lost-metadata,unchecked-replicas",
+        survivor.display(),
+        voters(&cluster),
+        second.display()
+    ));
+    for id in 1..=3 {
+        json(&format!("{} --execute", install(&cluster, &second, id)));
+        assert!(has_alice(&cluster, id));
+        refused(&format!("{} --execute", install(&cluster, &plan, id)), 1, "does not succeed");
+    }
+    cluster.start_controllers().unwrap();
+    wait_for_registrations(&cluster);
+    let new = cluster.wait_for_voters().unwrap();
+    assert!(new.epoch > first.epoch + 900_000 && new.high_watermark > 2 << 48);
 }

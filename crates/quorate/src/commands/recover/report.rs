@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 
 use quorate_server::Config;
-use quorate_storage::reseed;
+use quorate_storage::{RealFs, reseed};
 use serde::Serialize;
 use serde_json::json;
 
@@ -12,7 +12,7 @@ use crate::clock;
 use crate::failure::Failure;
 use crate::recovery::file::Manifest;
 use crate::recovery::install::Action;
-use crate::recovery::inventory::Inventory;
+use crate::recovery::inventory::{Directory, Inventory};
 use crate::recovery::plan::{Margins, Plan};
 use crate::recovery::sources::{Comparison, State};
 use crate::terminal::{say, say_lines};
@@ -32,6 +32,7 @@ pub(super) enum Origin {
 pub(super) struct Report<'a> {
     pub(super) plan: &'a Plan,
     pub(super) origin: Origin,
+    pub(super) directories: &'a [Directory],
     pub(super) margins: Margins,
     /// The file, if it was written.
     pub(super) output: Option<&'a Path>,
@@ -46,8 +47,13 @@ impl Report<'_> {
         let listed = risks.0.iter().map(|(kind, items)| {
             json!({"kind": kind, "consequence": kind.consequence(), "items": items})
         });
+        let inventories = self.directories.iter().map(|dir| {
+            let replicas = dir.replicas.len();
+            json!({"nodeId": dir.node_id, "path": dir.path, "takenMs": dir.taken_ms, "replicas": replicas})
+        });
         let report = json!({
             "origin": self.origin,
+            "inventories": inventories.collect::<Vec<_>>(),
             "base": base,
             "plan": file.manifest,
             "topics": topics,
@@ -75,6 +81,14 @@ impl Report<'_> {
                 "  Old configs return. A shorter retention then deletes messages.".into(),
             ],
         };
+        if !self.directories.is_empty() {
+            lines.push("Inventories, which must be from after the brokers last ran:".to_owned());
+        }
+        lines.extend(self.directories.iter().map(|dir| {
+            let replicas = count(dir.replicas.len() as u64, "replica");
+            let (path, broker, taken) = (&dir.path, dir.node_id, clock::utc(dir.taken_ms));
+            format!("  {path}: broker {broker}, {replicas}, taken at {taken}")
+        }));
         let (topics, partitions) =
             (count(*topics as u64, "topic"), count(*partitions as u64, "partition"));
         lines.extend([
@@ -175,8 +189,9 @@ pub(super) fn install(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let (node, dir) = (config.node.0, config.metadata_dir.to_string_lossy());
-    let old_log = Some(reseed::old_log_path(&config.metadata_dir, &manifest.id));
-    let old_log = old_log.filter(|path| path.exists()).map(|path| path.display().to_string());
+    // A dry run accepts a directory that does not exist yet.
+    let old_log = reseed::old_log_path(&RealFs, &config.metadata_dir, &manifest.id);
+    let old_log = old_log.ok().flatten().map(|path| path.display().to_string());
     if is_json {
         let report = json!({
             "planId": manifest.id,
@@ -195,7 +210,8 @@ pub(super) fn install(
         (Action::MoveLogAside, true) => "will fetch the new metadata when it starts",
         (Action::MoveLogAside, false) => "would have its metadata log moved aside",
     };
-    say(out, &format!("Plan {}: node {node} in {dir} {what}.", manifest.id))?;
+    let (id, created) = (&manifest.id, clock::utc(manifest.created_ms));
+    say(out, &format!("Plan {id} from {created}: node {node} in {dir} {what}."))?;
     if let Some(path) = old_log {
         say(out, &format!("The old log is kept in {path}."))?;
     }

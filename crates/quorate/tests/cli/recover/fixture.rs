@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use super::json;
 
 pub(super) const ALL_RISKS: &str = "lost-metadata,damaged-log,newer-metadata,unchecked-replicas,\
-    rebuilt-topics,empty-partitions,stray-replicas,truncated-replicas";
+    damaged-replicas,unclean-leader,rebuilt-topics,empty-partitions,stray-replicas,truncated-replicas";
 
 pub(super) fn uuid(byte: u8) -> Uuid {
     Uuid([byte; 16])
@@ -104,6 +104,13 @@ impl Site {
         dir
     }
 
+    /// Takes the inventory of a broker, and returns the file's name.
+    pub(super) fn inventory(&self, broker: u8, name: &'static str) -> &'static str {
+        let (data, file) = (self.node(broker), self.path(name));
+        json(&format!("recover inventory {} --output {}", data.display(), file.display()));
+        name
+    }
+
     /// The dry run for these sources and brokers.
     pub(super) fn recover(&self, sources: &[u8], brokers: &[&str]) -> String {
         let sources =
@@ -147,6 +154,14 @@ fn write_segment(dir: &Path, batches: &[Bytes]) -> PathBuf {
     let path = dir.join("00000000000000000000.log");
     fs::write(&path, batches.concat()).unwrap();
     path
+}
+
+pub(super) fn next_producer_id(records: &[MetadataRecord]) -> i64 {
+    let found = records.iter().find_map(|record| match record {
+        MetadataRecord::ProducerIds(it) => Some(it.next_producer_id),
+        _ => None,
+    });
+    found.unwrap()
 }
 
 /// The items of one kind of risk.

@@ -40,6 +40,25 @@ fn site_with(records: impl IntoIterator<Item = MetadataRecord>) -> Site {
     site
 }
 
+/// Two of three voters survive.
+fn complete_site_with(records: impl IntoIterator<Item = MetadataRecord>) -> Site {
+    let site = Site::new();
+    let batches = log(&records.into_iter().map(|record| (1, record)).collect::<Vec<_>>());
+    site.write_log(1, &batches);
+    site.write_log(2, &batches);
+    site
+}
+
+fn broker(id: u8, broker_epoch: i64, directories: &[u8]) -> MetadataRecord {
+    MetadataRecord::RegisterBroker(RegisterBrokerRecord {
+        broker_id: i32::from(id),
+        broker_epoch,
+        fenced: false,
+        log_dirs: directories.iter().map(|id| uuid(*id)).collect(),
+        ..Default::default()
+    })
+}
+
 fn find(records: &[MetadataRecord], topic: u8, index: i32) -> &PartitionRecord {
     let found = records.iter().find_map(|record| match record {
         MetadataRecord::Partition(it) if (it.topic_id, it.partition_id) == (uuid(topic), index) => {
@@ -159,4 +178,86 @@ fn a_lagging_replica_does_not_replace_a_leader_that_was_not_inspected() {
     refused(&site.recover(&[1], &["102"]), 1, "are on no broker");
     site.write_replica(103, "t-2", 1, &[i32::MAX - 5]);
     refused(&site.recover(&[1], &["103"]), 1, "of t-2 is too high");
+}
+
+#[test]
+fn a_lagging_replica_leads_only_as_a_named_risk() {
+    let site = complete_site_with([
+        broker(101, 3, &[101, 111]),
+        topic("t", 1),
+        partition(1, 0, &[101, 102], &[101]),
+        partition(1, 1, &[101, 102], &[101]),
+        partition(1, 2, &[101, 102], &[101]),
+        partition(1, 3, &[101, 102], &[101]),
+    ]);
+    for name in ["t-0", "t-1", "t-2"] {
+        site.write_replica(102, name, 1, &[3, 3]);
+    }
+    // The leader's t-0 is in the omitted directory, its t-1 is damaged, and its t-2 is empty.
+    let damaged = site.write_replica(101, "t-1", 1, &[3; 4]).join("00000000000000000000.log");
+    let mut bytes = fs::read(&damaged).unwrap();
+    let in_second_batch = bytes.len() / 2 - 3;
+    bytes[in_second_batch] ^= 1;
+    fs::write(damaged, bytes).unwrap();
+    site.write_replica(101, "t-2", 1, &[]);
+    // A later epoch shows that the recorded ISR is outdated.
+    site.write_replica(102, "t-3", 1, &[3, 4]);
+
+    let report = json(&site.recover(&[1, 2], &[site.inventory(101, "101.json"), "102"]));
+    let unclean = [0, 1, 2].map(|it| format!("t-{it}: broker 102 ends at 2; [101] were in sync"));
+    assert_eq!(risk(&report, "unclean-leader"), unclean);
+    let omitted = format!("directory {} of broker 101", uuid(111));
+    assert_eq!(risk(&report, "unchecked-replicas"), [omitted]);
+    assert_eq!(
+        risk(&report, "damaged-replicas"),
+        ["t-1 on broker 101: 00000000000000000000.log is unreadable from offset 1"]
+    );
+    assert_eq!(risk(&json(&site.recover(&[1, 2], &["102"])), "unchecked-replicas"), ["broker 101"]);
+    assert_eq!(json(&site.recover(&[1, 2], &[]))["accept"], "");
+}
+
+#[test]
+fn each_kind_of_damage_in_a_replica_is_reported() {
+    let site = site_with([]);
+    let change = |name, edit: fn(&mut Vec<u8>)| {
+        let segment = site.write_replica(101, name, 1, &[0; 4]).join("00000000000000000000.log");
+        let mut bytes = fs::read(&segment).unwrap();
+        edit(&mut bytes);
+        fs::write(segment, bytes).unwrap();
+    };
+    change("t-0", |bytes| bytes.truncate(bytes.len() - 1));
+    change("t-1", |bytes| bytes[..100].fill(0));
+    change("t-2", |_| {});
+    fs::write(site.path("101/t-2/leader-epoch-checkpoint"), "0\n2\n0 0\n").unwrap();
+    // A preallocated segment is not damaged.
+    change("t-3", |bytes| bytes.extend([0; 500]));
+    let report = json(&site.recover(&[1], &["101"]));
+    let damaged = risk(&report, "damaged-replicas");
+    assert_eq!(damaged.iter().map(|it| &it[..3]).collect::<Vec<_>>(), ["t-0", "t-1", "t-2"]);
+}
+
+#[test]
+fn an_inventory_from_before_the_last_run_of_its_broker_is_noticed() {
+    let site = Site::new();
+    site.write_log(101, &log(&[]));
+    let old = site.inventory(101, "old.json");
+    let batches = log(&[(1, topic("t", 1)), (1, broker(101, 4, &[101]))]);
+    site.write_log(1, &batches);
+    site.write_log(101, &batches);
+    refused(&site.recover(&[1, 101], &[old]), 1, "is outdated");
+    let report = json(&site.recover(&[1], &[old]));
+    assert!(risk(&report, "unchecked-replicas")[0].contains("seems outdated"));
+    assert!(report["inventories"][0]["takenMs"].as_i64().unwrap() > 0);
+    let new = site.inventory(101, "new.json");
+    assert_eq!(json(&site.recover(&[1, 101], &[new]))["accept"], "lost-metadata");
+}
+
+#[test]
+fn a_leftover_replica_does_not_replace_a_topic_of_complete_metadata() {
+    let site = complete_site_with([topic("t", 1), partition(1, 0, &[101], &[101])]);
+    site.write_replica(102, "t-0", 2, &[3]);
+    let (report, records) = site.execute(&site.recover(&[1, 2], &["102"]));
+    assert!(records.contains(&topic("t", 1)));
+    assert_eq!(find(&records, 1, 0).isr, [101]);
+    assert_eq!(report["accept"], "unchecked-replicas,stray-replicas");
 }

@@ -1,0 +1,140 @@
+//! Plans that are repeated, mixed up, or follow an earlier one.
+
+use std::fs;
+
+use bytes::Bytes;
+use quorate_storage::LOG_DIR;
+use quorate_wire::batch::encode_data;
+use quorate_wire::crc::crc32c;
+use serde_json::Value;
+
+use super::fixture::{ALL_RISKS, Site, log, next_producer_id, topic};
+use super::{json, refused};
+
+/// Replaces the plan file.
+fn write_plan(site: &Site, dry_run: &str) {
+    let plan = site.path("plan");
+    fs::remove_file(&plan).unwrap();
+    json(&format!("{dry_run} --output {} --accept {ALL_RISKS}", plan.display()));
+}
+
+/// Gives a broker the log of the recovered quorum.
+fn fetch_snapshot(site: &Site, broker: u8) {
+    let to = site.node(broker).join(LOG_DIR);
+    fs::create_dir(&to).unwrap();
+    for entry in fs::read_dir(site.path("7").join(LOG_DIR)).unwrap().map(Result::unwrap) {
+        fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+    }
+}
+
+fn generation(report: &Value) -> i64 {
+    report["plan"]["start"]["offset"].as_i64().unwrap() >> 48
+}
+
+#[test]
+fn a_broker_recognizes_only_its_own_plan() {
+    let site = Site::new();
+    site.write_log(1, &log(&[]));
+    let recover = site.recover(&[1], &[]);
+    site.execute(&recover);
+    site.node(101);
+    site.node(102);
+    for broker in [101, 102] {
+        assert_eq!(json(&site.install(broker, "broker"))["action"], "move-log-aside");
+        assert_eq!(json(&site.install(broker, "broker"))["action"], "nothing");
+    }
+    fetch_snapshot(&site, 101);
+    assert_eq!(json(&site.install(101, "broker"))["action"], "nothing");
+    fetch_snapshot(&site, 103);
+    refused(&site.install(103, "broker"), 1, "needs no plan");
+
+    write_plan(&site, &recover);
+    for broker in [101, 102, 103] {
+        refused(&site.install(broker, "broker"), 1, "does not succeed");
+    }
+    assert!(site.path("101").join(LOG_DIR).exists());
+    write_plan(&site, &site.recover(&[1], &["101", "102"]));
+    for broker in [101, 102, 103] {
+        assert_eq!(json(&site.install(broker, "broker"))["action"], "move-log-aside");
+    }
+}
+
+#[test]
+fn an_old_log_that_a_broker_has_fetched_again_is_moved_again() {
+    let (site, old) = (Site::new(), log(&[]));
+    site.write_log(101, &old);
+    site.execute(&site.recover(&[101], &[]));
+    let first = json(&site.install(101, "broker"))["oldLog"].as_str().unwrap().to_owned();
+    site.write_log(101, &old);
+    let second = json(&site.install(101, "broker"));
+    assert_eq!(second["oldLog"], first.replace("-stray", "-2-stray"));
+    assert!(fs::exists(&first).unwrap() && !site.path("101").join(LOG_DIR).exists());
+
+    site.write_log(101, &log(&[(2, topic("later", 1))]));
+    refused(&site.install(101, "broker"), 1, "out of its data directories, and repeat");
+    fs::rename(site.path("101").join(LOG_DIR), site.path("kept")).unwrap();
+    assert_eq!(json(&site.install(101, "broker"))["action"], "nothing");
+}
+
+#[test]
+fn producer_ids_exceed_all_earlier_ones_when_the_same_metadata_is_used_again() {
+    let site = Site::new();
+    site.write_log(1, &log(&[]));
+    site.node(101);
+    let recover = |inventory| {
+        let (report, records) = site.execute(&site.recover(&[1], &[inventory]));
+        json(&site.install(101, "broker"));
+        fs::remove_file(site.path("plan")).unwrap();
+        (generation(&report), next_producer_id(&records))
+    };
+    let lose_voter = || fs::remove_dir_all(site.path("7")).unwrap();
+    assert_eq!(recover(site.inventory(101, "first")), (1, 1_000_000_000));
+    // Only the broker's marker shows that there was a recovery.
+    lose_voter();
+    assert_eq!(recover(site.inventory(101, "second")), (2, 2_000_000_000));
+    // Only its metadata log does.
+    fetch_snapshot(&site, 101);
+    fs::remove_file(site.path("101/quorate-recovery")).unwrap();
+    lose_voter();
+    assert_eq!(recover(site.inventory(101, "third")), (3, 3_000_000_000));
+
+    // Only its messages do. The second id is a client's invention.
+    let batches = [(0, 3_000_000_007_i64), (1, i64::MAX)].map(|(offset, producer)| {
+        let mut batch = encode_data(offset, 0, 0, &[Bytes::from("message")]).to_vec();
+        batch[43..51].copy_from_slice(&producer.to_be_bytes());
+        let crc = crc32c(&batch[21..]);
+        batch[17..21].copy_from_slice(&crc.to_be_bytes());
+        batch
+    });
+    let segment = site.write_replica(101, "t-0", 1, &[]).join("00000000000000000000.log");
+    fs::write(segment, batches.concat()).unwrap();
+    fs::remove_file(site.path("101/quorate-recovery")).unwrap();
+    lose_voter();
+    assert_eq!(recover(site.inventory(101, "fourth")).1, 4_000_000_007);
+}
+
+#[test]
+fn an_empty_list_accepts_no_risk() {
+    let site = Site::new();
+    site.write_log(1, &log(&[]));
+    site.write_log(2, &log(&[]));
+    let write = |sources: &[u8]| {
+        format!("{} --output {} --accept ", site.recover(sources, &[]), site.path("plan").display())
+    };
+    refused(&write(&[1]), 1, "not accepted: lost-metadata");
+    refused(&format!("{}nonsense", write(&[1, 2])), 1, "invalid value");
+    assert!(json(&write(&[1, 2]))["output"].is_string());
+}
+
+#[test]
+fn a_controller_that_would_elect_any_replica_is_refused() {
+    let site = Site::new();
+    site.write_log(1, &log(&[]));
+    site.execute(&site.recover(&[1], &[]));
+    fs::remove_dir_all(site.path("7")).unwrap();
+    let (install, file) = (site.install(7, "controller"), site.path("node.properties"));
+    let properties = fs::read_to_string(&file).unwrap();
+    fs::write(&file, format!("{properties}unclean.leader.election.enable=TRUE\n")).unwrap();
+    refused(&install, 1, "sets unclean.leader.election.enable=true");
+    assert!(!site.path("7").exists());
+}
