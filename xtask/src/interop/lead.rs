@@ -122,9 +122,11 @@ impl Lead {
         for id in [QUORATE, 2, 3] {
             self.quorum.start(id)?;
         }
-        let now = self.next_leader()?;
+        let mut now = self.next_leader()?;
         if now.leader != QUORATE {
-            bail!("node {} leads epoch {}, not Quorate", now.leader, now.epoch);
+            // A JVM that starts more slowly than its election timeout campaigns at once.
+            now = self.quorum.elect(QUORATE)?;
+            self.epoch = now.epoch;
         }
         logs::compare_committed(&mut self.quorum)?;
         Ok(format!("epoch {}", now.epoch))
