@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_core::io::{Destination, Message, RequestId};
+use quorate_core::io::{Message, RequestId};
 use quorate_core::message::Request;
 use quorate_driver::{CommittedBatch, Leadership, StateMachine};
 use quorate_sim::plan::Plan;
@@ -35,12 +35,7 @@ fn printed(step: &Step, askers: &mut BTreeMap<RequestId, String>) -> Vec<String>
         lines.push(match message {
             Message::Request { to, request, .. } => {
                 let searches = matches!(request, Request::Fetch(_)) && step.leader != Some(to.id);
-                let name = match to.id {
-                    _ if searches => "somebody".to_owned(),
-                    Destination::LEADER => "leader".to_owned(),
-                    id => id.to_string(),
-                };
-                format!("-> {name:<3} {}", print::request(request))
+                print::outgoing(to, request, searches)
             }
             Message::Response { id, response } => {
                 format!("-> {:<3} {}", askers[id], print::response(response))

@@ -12,7 +12,7 @@ use quorate_core::read::{ReadState, ReadTicket};
 use quorate_core::{Epoch, Instant, NodeId, Offset, Replica};
 
 use super::language::{Words, parse, time};
-use super::replica::{Description, description, endpoint, listener, snapshot, snapshot_control};
+use super::replica::{Description, description, listener, snapshot, snapshot_control};
 use super::{peers, print};
 
 /// What a script speaks to.
@@ -308,18 +308,10 @@ impl Harness {
             Message::Request { to, id, request } => {
                 // Which server is asked for the leader is chance.
                 let searches = matches!(request, Request::Fetch(_)) && self.leader() != Some(to.id);
-                let name = match to.id {
-                    _ if searches => "somebody".into(),
-                    Destination::LEADER => "leader".into(),
-                    id => id.to_string(),
-                };
                 if searches {
                     self.somebody = Some(to.id);
                 }
-                let is_elsewhere = matches!(request, Request::Vote(_))
-                    && (!to.id.is_replica() || to.endpoint != endpoint(to.id.0));
-                let at = if is_elsewhere { format!(" at {}", to.endpoint) } else { String::new() };
-                self.line(format!("-> {name:<3} {}{at}", print::request(&request)));
+                self.line(print::outgoing(&to, &request, searches));
                 self.asked.push((to.id, id, request));
             }
             Message::Response { id, response } => {

@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-use quorate_core::io::{Batch, Content, ElectionState, Event, NotAppended, SnapshotWrite, Write};
+use quorate_core::io::{
+    Batch, Content, Destination, ElectionState, Event, NotAppended, SnapshotWrite, Write,
+};
 use quorate_core::message::{
     Changed, ControlRecord, CurrentLeader, ElectionRound, ErrorCode, FetchOutcome,
     FetcherHighWatermark, LogRange, ReplicaDescription, Request, Response, Unreachable,
@@ -396,4 +398,17 @@ pub(crate) fn event(event: &Event) -> String {
         Event::Refused { peer, what } => format!("refused {}: {what}", or_none(*peer)),
         Event::ShutDown => "shut-down".into(),
     }
+}
+
+/// Prints a request with its destination. `searches` is set for a Fetch that looks for the leader.
+pub(crate) fn outgoing(to: &Destination, sent: &Request, searches: bool) -> String {
+    let name = match to.id {
+        _ if searches => "somebody".into(),
+        Destination::LEADER => "leader".into(),
+        id => id.to_string(),
+    };
+    let is_elsewhere = matches!(sent, Request::Vote(_))
+        && (!to.id.is_replica() || to.endpoint != super::replica::endpoint(to.id.0));
+    let at = if is_elsewhere { format!(" at {}", to.endpoint) } else { String::new() };
+    format!("-> {name:<3} {}{at}", request(sent))
 }
