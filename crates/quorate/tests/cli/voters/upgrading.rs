@@ -31,11 +31,11 @@ fn static_voters_are_recorded_while_they_run_and_stay_so() {
     let said = refused("remove 3", &all);
     assert!(said.contains("kraft.version is 0") && said.contains("quorum upgrade"), "{said}");
 
-    // Who is down cannot say what it supports.
-    cluster.end(3, End::Kill).unwrap();
-    let said = refused("upgrade --timeout 1", &all);
+    // A stopped voter cannot report what it supports, and a new leader has no earlier report.
+    cluster.kill_all();
+    [1, 2].into_iter().for_each(|id| cluster.start(id).unwrap());
     let obstacle = "cannot upgrade kraft.version: voter 3 has not reported its directory id";
-    assert!(said.contains(obstacle), "{said}");
+    wait_until(obstacle, || refused("upgrade --timeout 1", &all).contains(obstacle));
     cluster.start(3).unwrap();
     let would = done("upgrade --dry-run", &all);
     assert_eq!(would, "kraft.version can be raised to 1\ndry run: nothing was changed\n");
