@@ -20,6 +20,8 @@ const CHECKS: &[&str] = &[
     "sim --scenario reads-deposed-leader --seeds 300",
     "sim --scenario reads-removed-leader --seeds 300",
     "sim --scenario transfers --seeds 300",
+    "sim --scenario reassignment --seeds 1000",
+    "sim --scenario changing-targets --seeds 1000",
     "sim --scenario app --seeds 1000",
     "explore",
     "explore --bound membership",
