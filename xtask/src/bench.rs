@@ -3,9 +3,12 @@
 //! What they run beside Quorate, and is no part of it, lies in the folder `bench`.
 
 mod commit;
+mod controller;
 mod core;
 pub(crate) mod failover;
 mod growth;
+#[expect(dead_code, reason = "only one benchmark uses it yet")]
+mod harness;
 mod kv;
 mod snapshot;
 
@@ -23,6 +26,8 @@ pub(crate) struct Options {
 enum What {
     /// Measures durable commits on three processes, against a minimal model and Apache Kafka.
     Commit(commit::Options),
+    /// Measures a controller with a million partitions, against Apache Kafka.
+    Controller(controller::Options),
     /// Measures the Raft core alone: three replicas in one thread, without I/O.
     Core(core::Options),
     /// Measures the time without a leader after SIGKILL and SIGTERM, against Apache Kafka.
@@ -40,6 +45,7 @@ impl Options {
     pub(crate) fn name(&self) -> String {
         match &self.what {
             What::Commit(_) => "bench commit".to_owned(),
+            What::Controller(_) => "bench controller".to_owned(),
             What::Core(_) => "bench core".to_owned(),
             What::Failover(_) => "bench failover".to_owned(),
             What::Growth(_) => "bench growth".to_owned(),
@@ -53,6 +59,7 @@ impl Options {
 pub(crate) fn run(options: &Options) -> Result<String> {
     match &options.what {
         What::Commit(options) => commit::run(options),
+        What::Controller(options) => controller::run(options),
         What::Core(options) => core::run(options),
         What::Failover(options) => failover::run(options),
         What::Growth(options) => growth::run(options),

@@ -25,6 +25,8 @@ mod kafka_tests;
 mod kill_loop;
 mod kv;
 mod linearizability;
+#[expect(dead_code, reason = "no benchmark fetches or creates ACLs yet")]
+mod load;
 mod manual;
 mod monitoring;
 mod nightly;

@@ -69,6 +69,7 @@ const CHECKS: &[&str] = &[
     "oracle",
     "kafka-tests --full-baseline",
     "fuzz",
+    "bench controller --rounds 1",
     "bench kv",
     "bench failover --systems paused",
 ];

@@ -1,0 +1,303 @@
+//! The controller at a million partitions: Quorate and Apache Kafka under the same load.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use clap::builder::RangedU64ValueParser;
+use clap::{Args, ValueEnum};
+use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, Signal, stdout_of};
+
+use super::harness::{
+    self, Bound, KAFKA, Output, Plot, Report, Sample, Target, best, machine, median, mib, number,
+    ratios,
+};
+use crate::load::{FIRST_BROKER, Load};
+
+/// Flags of `cargo xtask bench controller`.
+#[derive(Args)]
+pub(crate) struct Options {
+    /// Smoke test: one round of Quorate alone, with 2,000 partitions.
+    #[arg(long, conflicts_with_all = ["systems", "partitions", "topics", "rounds"])]
+    quick: bool,
+    /// What to measure. Ratios use the better Java system of each round.
+    #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',')]
+    #[arg(default_values = ["quorate", "java", "java-no-linger"])]
+    systems: Vec<System>,
+    /// The rows to measure.
+    #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',')]
+    #[arg(default_values = ["create", "memory", "fence", "restart", "failover", "topics"])]
+    rows: Vec<Row>,
+    /// The number of partitions, each with three replicas.
+    #[arg(long, default_value_t = 1_000_000, value_parser = count(100))]
+    partitions: usize,
+    /// The number of partitions in each topic.
+    #[arg(long, default_value_t = 100, value_parser = count(1))]
+    per_topic: usize,
+    /// The number of CreateTopics requests in the `topics` row.
+    #[arg(long, default_value_t = 100_000, value_parser = count(1))]
+    topics: usize,
+    /// The number of rounds.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Measure this `quorate` instead of building it.
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Parses a number of partitions, topics or brokers.
+pub(super) fn count(least: u64) -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(least..=100_000_000)
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum System {
+    Quorate,
+    /// Apache Kafka with its default linger of 25 ms.
+    Java,
+    /// Apache Kafka with `controller.quorum.append.linger.ms=0`.
+    JavaNoLinger,
+}
+
+const NAMES: [&str; 3] = ["Quorate", "Java", "Java, linger 0"];
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum Row {
+    /// Creating the partitions.
+    Create,
+    /// Resident and peak memory, and Java's live heap.
+    Memory,
+    /// Fencing one broker of ten, and the longest wait of another broker's heartbeat.
+    Fence,
+    /// From a start after SIGKILL to the first acknowledged write.
+    Restart,
+    /// From SIGKILL of the active one of three controllers to the first acknowledged write.
+    Failover,
+    /// CreateTopics with 64 requests in flight.
+    Topics,
+}
+
+const TABLE: &str = "Controller";
+const CREATE: &str = "Create partitions, s";
+const FENCE: &str = "Fence one broker of ten, s";
+const WAIT: &str = "Longest heartbeat wait meanwhile, ms";
+const RESTART: &str = "Restart after SIGKILL, s";
+const FAILOVER: &str = "Failover after SIGKILL, ms";
+const HEAP: &str = "Live heap, MiB";
+const RESIDENT: &str = "Resident memory, MiB";
+const PEAK: &str = "Peak memory, MiB";
+const RATE: &str = "CreateTopics/s";
+const CPU: &str = "CPU per CreateTopics, µs";
+
+/// A periodic leader election would add work to whichever measurement is running.
+pub(super) const PROPERTIES: &str = "auto.leader.rebalance.enable=false";
+
+/// The options of Kafka's start script, with a 4 GB heap. They override those for test JVMs. At the
+/// default level, Java would log a line for every partition.
+const JVM: &str = "-Xms4g -Xmx4g -XX:-UseSerialGC -XX:+UseG1GC -XX:TieredStopAtLevel=4 \
+    -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:MaxInlineLevel=15 \
+    -Dorg.slf4j.simpleLogger.defaultLogLevel=warn";
+
+pub(crate) fn run(options: &Options) -> Result<String> {
+    let (systems, partitions, topics, rounds) = match options.quick {
+        true => (&[System::Quorate][..], 2000, 500, 1),
+        false => (&options.systems[..], options.partitions, options.topics, options.rounds),
+    };
+    let has_java = systems.iter().any(|system| *system != System::Quorate);
+    let release = has_java.then(|| Release::installed(KAFKA)).transpose()?;
+    let binary =
+        harness::binary(options.binary.as_ref(), || crate::binary::release("bench controller"))?;
+    let bench = Bench { options, binary, release, partitions, topics };
+    harness::run("controller", &options.output, |report| {
+        report.conditions.extend(has_java.then(machine::of_kafka));
+        report.conditions.push(format!(
+            "{} partitions in topics of {}, 10 brokers, {} CreateTopics requests, rounds: {rounds}",
+            number(partitions as f64),
+            options.per_topic,
+            number(topics as f64),
+        ));
+        for round in 1..=rounds {
+            for &system in systems {
+                let name = NAMES[system as usize];
+                let mut sample = Sample::default().label("System", name);
+                for (part, measure) in bench.parts() {
+                    println!("bench controller: round {round}, {name}: {part} ...");
+                    let measured = report.in_dir(|dir| measure(&bench, system, dir, sample));
+                    sample = measured.with_context(|| format!("{name}, {part}"))?;
+                }
+                report.add(TABLE, round, sample);
+            }
+        }
+        if has_java && systems.contains(&System::Quorate) {
+            judge(report, &options.rows);
+        }
+        Ok(())
+    })
+}
+
+fn judge(report: &mut Report, rows: &[Row]) {
+    use Bound::{AtLeast, AtMost};
+    let mut bars = Vec::new();
+    for (row, name, figure, bound) in [
+        (Row::Create, "Create partitions, times faster", CREATE, AtLeast(7.0)),
+        (Row::Fence, "Fence a broker, times faster", FENCE, AtLeast(10.0)),
+        (Row::Fence, "Heartbeat wait, times shorter", WAIT, AtLeast(100.0)),
+        (Row::Restart, "Restart, times faster", RESTART, AtLeast(10.0)),
+        (Row::Failover, "Failover, times faster", FAILOVER, AtLeast(30.0)),
+        (Row::Memory, "Resident memory / Java's live heap", RESIDENT, AtMost(0.5)),
+        (Row::Memory, "Peak memory / Java's live heap", PEAK, AtMost(0.75)),
+        (Row::Topics, "CreateTopics, times the rate", RATE, AtLeast(4.0)),
+        (Row::Topics, "CreateTopics, times less CPU", CPU, AtLeast(5.0)),
+    ] {
+        if !rows.contains(&row) {
+            continue;
+        }
+        let ours = report.series(TABLE, &NAMES[..1], figure);
+        let java = |figure| [1, 2].map(|index| report.series(TABLE, &[NAMES[index]], figure));
+        let values = match figure {
+            RESIDENT | PEAK => ratios(&ours, &best(java(HEAP), f64::min)),
+            RATE => ratios(&ours, &best(java(RATE), f64::max)),
+            _ => ratios(&best(java(figure), f64::min), &ours),
+        };
+        if row != Row::Memory && figure != WAIT && median(&values).is_finite() {
+            bars.push((name.to_owned(), median(&values)));
+        }
+        report.targets.push(Target::new(name, bound, values));
+    }
+    let (name, title) = ("controller".to_owned(), format!("Quorate against Apache Kafka {KAFKA}"));
+    report.plots.extend((!bars.is_empty()).then_some(Plot::Bars { name, title, bars }));
+}
+
+struct Bench<'a> {
+    options: &'a Options,
+    binary: PathBuf,
+    release: Option<Release>,
+    partitions: usize,
+    topics: usize,
+}
+
+type Part<'a> = fn(&Bench<'a>, System, &Path, Sample) -> Result<Sample>;
+
+impl<'a> Bench<'a> {
+    /// Returns the measurements that the chosen rows need. Each starts new controllers.
+    fn parts(&self) -> Vec<(&'static str, Part<'a>)> {
+        let parts: [(_, Part<'a>, &[Row]); 3] = [
+            (
+                "one controller",
+                Bench::single,
+                &[Row::Create, Row::Memory, Row::Fence, Row::Restart],
+            ),
+            ("failover", Bench::failover, &[Row::Failover]),
+            ("CreateTopics", Bench::create_topics, &[Row::Topics]),
+        ];
+        let needed = parts.into_iter().filter(|(.., rows)| rows.iter().any(|row| self.has(*row)));
+        needed.map(|(name, part, _)| (name, part)).collect()
+    }
+
+    fn has(&self, row: Row) -> bool {
+        self.options.rows.contains(&row)
+    }
+
+    fn start(&self, system: System, dir: &Path, controllers: usize) -> Result<Load> {
+        // Formatting with Quorate gives both the same features, and saves the start of a JVM.
+        let builder = ProcessCluster::builder(&self.binary, dir).properties(PROPERTIES);
+        let mut cluster = builder.controllers(vec![NodeSpec::quorate(); controllers]).format()?;
+        if let Some(release) = self.release.as_ref().filter(|_| system != System::Quorate) {
+            let linger = if system == System::Java { 25 } else { 0 };
+            let linger = format!("controller.quorum.append.linger.ms={linger}");
+            for id in (1..).take(controllers) {
+                cluster.replace(id, NodeSpec::java(release).kafka_opts(JVM).properties(&linger))?;
+            }
+        }
+        Load::start(cluster, 10)
+    }
+
+    fn single(&self, system: System, dir: &Path, mut sample: Sample) -> Result<Sample> {
+        let mut load = self.start(system, dir, 1)?;
+        for _ in 0..2 {
+            let warm_up = load.plan(self.partitions / 10, self.options.per_topic);
+            load.create(&warm_up)?;
+            load.remove_broker(FIRST_BROKER, false)?;
+            load.unfence(FIRST_BROKER)?;
+            load.expand_isrs()?;
+            load.delete(&warm_up)?;
+            load.verify()?;
+        }
+        load.settle()?;
+        let topics = load.plan(self.partitions, self.options.per_topic);
+        let created = load.create(&topics)?;
+        sample = sample.with(CREATE, created.seconds).with("Its CPU time, s", created.cpu_seconds);
+        load.verify()?;
+        if self.has(Row::Memory) {
+            load.settle()?;
+            sample = sample.with(RESIDENT, mib(load.cluster.usage(1)?.resident_kib));
+            // Java has no request for a snapshot, and has written several by itself.
+            match system {
+                System::Quorate => drop(load.snapshot(1)?),
+                _ => sample = sample.with(HEAP, live_heap(load.cluster.process(1)?.id())?),
+            }
+        }
+        if self.has(Row::Fence) {
+            load.settle()?;
+            let fenced = load.remove_broker(FIRST_BROKER, false)?;
+            ensure!(fenced.partitions > 0, "the fenced broker had no replicas");
+            sample = sample
+                .with(FENCE, fenced.elapsed.as_secs_f64())
+                .with("Partitions changed", fenced.partitions as f64)
+                .with(WAIT, fenced.longest_wait.as_secs_f64() * 1e3);
+        }
+        load.settle()?;
+        sample = sample.with(PEAK, mib(load.cluster.usage(1)?.peak_kib));
+        if self.has(Row::Restart) {
+            load.cluster.end(1, End::Kill)?;
+            let start = Instant::now();
+            load.cluster.start(1)?;
+            sample = sample.with(RESTART, load.first_write(start)?.as_secs_f64());
+            load.verify_state(&topics)?;
+        }
+        load.finish().map(|_| sample)
+    }
+
+    fn failover(&self, system: System, dir: &Path, sample: Sample) -> Result<Sample> {
+        let mut load = self.start(system, dir, 3)?;
+        let topics = load.plan(self.partitions, self.options.per_topic);
+        load.create(&topics)?;
+        // Only the failover is measured here, so an election during the creation is accepted.
+        load.first_write(Instant::now())?;
+        load.cluster.wait_for_voters()?;
+        load.settle()?;
+        let leader = load.leader()?;
+        // Ending the process would also wait until the kernel has freed its memory.
+        let mut process = load.cluster.node_mut(leader)?.take_process()?;
+        let start = Instant::now();
+        process.signal(Signal::KILL)?;
+        let elapsed = load.first_write(start)?;
+        load.verify_state(&topics)?;
+        load.finish().map(|_| sample.with(FAILOVER, elapsed.as_secs_f64() * 1e3))
+    }
+
+    fn create_topics(&self, system: System, dir: &Path, sample: Sample) -> Result<Sample> {
+        let mut load = self.start(system, dir, 1)?;
+        let warm_up = load.plan(self.topics / 2, 1);
+        load.create_with(&warm_up, 1, 64)?;
+        load.delete(&warm_up)?;
+        load.settle()?;
+        let topics = load.plan(self.topics, 1);
+        let (cost, count) = (load.create_with(&topics, 1, 64)?, self.topics as f64);
+        load.verify()?;
+        load.finish()?;
+        Ok(sample.with(RATE, count / cost.seconds).with(CPU, cost.cpu_seconds * 1e6 / count))
+    }
+}
+
+/// Returns the size of the objects that survive a full collection, in MiB.
+fn live_heap(pid: u32) -> Result<f64> {
+    let histogram = stdout_of(Command::new("jcmd").args([&pid.to_string(), "GC.class_histogram"]))
+        .context("measuring Java's live heap needs jcmd, which is part of the JDK")?;
+    let total = histogram.lines().find_map(|line| line.strip_prefix("Total"));
+    let bytes = total.and_then(|total| total.split_whitespace().nth(1));
+    Ok(mib(bytes.context("jcmd printed no total")?.parse::<u64>()? / 1024))
+}

@@ -1,0 +1,185 @@
+//! What all benchmarks share. A benchmark adds [`Sample`]s and [`Target`]s to a [`Report`], and
+//! [`run`] turns them into Markdown, JSON, plots and the last line.
+
+pub(super) mod machine;
+mod plot;
+mod render;
+mod target;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+pub(super) use self::plot::Plot;
+pub(super) use self::render::number;
+pub(super) use self::target::{Bound, Target, best, median, ratios};
+use crate::step::{root, target};
+
+/// The Kafka release that the benchmarks compare with.
+pub(super) const KAFKA: &str = "4.4.0";
+
+/// The flags that every benchmark has.
+#[derive(clap::Args)]
+pub(super) struct Output {
+    /// Write every sample and target to this file.
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+    /// Replace this benchmark's tables in bench/RESULTS.md, and its plots in bench/plots.
+    #[arg(long, conflicts_with = "quick")]
+    record: bool,
+}
+
+/// The figures of one row of a table, in one round. A figure's name includes its unit.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct Sample {
+    table: String,
+    labels: Map<String, Value>,
+    round: u32,
+    figures: Map<String, Value>,
+}
+
+impl Sample {
+    /// Adds a figure, unless it is `None` or not finite.
+    pub(super) fn with(mut self, name: &str, figure: impl Into<Option<f64>>) -> Sample {
+        let figure = figure.into().filter(|figure| figure.is_finite());
+        self.figures.extend(figure.map(|figure| (name.to_owned(), figure.into())));
+        self
+    }
+
+    /// Adds a label. The labels identify the row.
+    pub(super) fn label(mut self, name: &str, value: impl Display) -> Sample {
+        self.labels.insert(name.to_owned(), value.to_string().into());
+        self
+    }
+
+    /// Returns a figure, or NaN if it is missing.
+    pub(super) fn get(&self, name: &str) -> f64 {
+        self.figures.get(name).and_then(Value::as_f64).unwrap_or(f64::NAN)
+    }
+
+    fn row(&self) -> Vec<&str> {
+        self.labels.values().filter_map(Value::as_str).collect()
+    }
+}
+
+/// A figure by round. It is NaN where a sample lacks the figure.
+pub(super) type Series = BTreeMap<u32, f64>;
+
+/// The results of one run. Its JSON form is the same for all benchmarks.
+#[derive(Default, Serialize)]
+pub(super) struct Report {
+    benchmark: String,
+    command: String,
+    /// The machine, versions and parameters.
+    pub(super) conditions: Vec<String>,
+    samples: Vec<Sample>,
+    pub(super) targets: Vec<Target>,
+    #[serde(skip)]
+    pub(super) plots: Vec<Plot>,
+    #[serde(skip)]
+    pub(super) plot_dir: PathBuf,
+    #[serde(skip)]
+    dir: PathBuf,
+}
+
+impl Report {
+    /// Adds a sample to a table, and prints it as progress.
+    pub(super) fn add(&mut self, table: &str, round: u32, sample: Sample) {
+        let figures = sample.figures.keys().map(|it| format!("{it} {}", number(sample.get(it))));
+        let (row, figures) = (sample.row().join(", "), figures.collect::<Vec<_>>().join("; "));
+        println!("bench {}: {table}, round {round}, {row}: {figures}", self.benchmark);
+        self.samples.push(Sample { table: table.to_owned(), round, ..sample });
+    }
+
+    /// Returns a figure of the row with these labels.
+    pub(super) fn series(&self, table: &str, row: &[&str], figure: &str) -> Series {
+        let samples = self.samples.iter().filter(|it| it.table == table && it.row() == row);
+        samples.map(|sample| (sample.round, sample.get(figure))).collect()
+    }
+
+    /// Runs one measurement in an empty directory, which remains only after a failure.
+    pub(super) fn in_dir<T>(&self, work: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
+        let dir = &self.dir;
+        fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
+        // Writes that the previous measurement left behind must not slow this one down.
+        rustix::fs::sync();
+        let result = work(dir).with_context(|| format!("see {}", dir.display()))?;
+        fs::remove_dir_all(dir).with_context(|| dir.display().to_string())?;
+        Ok(result)
+    }
+
+    /// Returns the rows of a table, in the order in which they were first measured.
+    fn rows(&self, table: &str) -> Vec<Vec<&str>> {
+        distinct(self.samples.iter().filter(|it| it.table == table).map(Sample::row))
+    }
+}
+
+/// Runs a benchmark and reports its results, even those before a failure.
+pub(super) fn run(
+    name: &str,
+    output: &Output,
+    measure: impl FnOnce(&mut Report) -> Result<()>,
+) -> Result<String> {
+    let base = if output.record { root() } else { target() }.join("bench");
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let mut report = Report {
+        benchmark: name.to_owned(),
+        command: format!("cargo xtask {}", args.join(" ")),
+        conditions: machine::of_quorate(&target()),
+        plot_dir: base.join("plots"),
+        dir: target().join("bench").join(format!("{name}-{}", std::process::id())),
+        ..Report::default()
+    };
+    let outcome = measure(&mut report);
+    let mut markdown = render::markdown(&report);
+    println!("\n{markdown}");
+    if let Some(file) = &output.json {
+        write(file, &(serde_json::to_string_pretty(&report)? + "\n"))?;
+    }
+    outcome?;
+    for plot in &report.plots {
+        fs::create_dir_all(&report.plot_dir)?;
+        let file = report.plot_dir.join(format!("{}.svg", plot.name()));
+        write(&file, &plot.svg(&report)?)?;
+        println!("plot: {}", file.display());
+        markdown += &format!("![{0}](plots/{0}.svg)\n\n", plot.name());
+    }
+    let verdict = render::verdict(&report);
+    ensure!(!report.targets.iter().any(Target::fails_run), verdict);
+    if output.record {
+        let file = base.join("RESULTS.md");
+        write(&file, &render::replace_section(&fs::read_to_string(&file)?, name, &markdown)?)?;
+    }
+    Ok(verdict)
+}
+
+/// Returns the file of a `--binary` flag, or builds the default.
+pub(super) fn binary(
+    flag: Option<&PathBuf>,
+    build: impl FnOnce() -> Result<PathBuf>,
+) -> Result<PathBuf> {
+    flag.map_or_else(build, |path| path.canonicalize().with_context(|| path.display().to_string()))
+}
+
+pub(super) fn mib(kib: u64) -> f64 {
+    kib as f64 / 1024.0
+}
+
+fn write(file: &Path, text: &str) -> Result<()> {
+    fs::write(file, text).with_context(|| file.display().to_string())
+}
+
+fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut found = Vec::new();
+    for item in items {
+        if !found.contains(&item) {
+            found.push(item);
+        }
+    }
+    found
+}
