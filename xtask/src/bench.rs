@@ -1,13 +1,12 @@
-//! Benchmarks: each prints tables in Markdown that can be pasted into `bench/RESULTS.md`.
+//! Benchmarks: each reports through [`harness`], which also generates `bench/RESULTS.md`.
 //!
 //! What they run beside Quorate, and is no part of it, lies in the folder `bench`.
 
 mod commit;
 mod controller;
 mod core;
-pub(crate) mod failover;
+mod failover;
 mod growth;
-#[expect(dead_code, reason = "only one benchmark uses it yet")]
 mod harness;
 mod kv;
 mod snapshot;

@@ -6,14 +6,14 @@
 //!
 //! ```text
 //! floor DIR                                  three rounds of 1, 16, 64, 256, 1024 in flight, each with and without sync
-//! floor DIR CLIENTS RECORD-BYTES SECONDS SYNC     one row; SYNC is fdatasync or nosync
+//! floor DIR CLIENTS RECORD-BYTES SECONDS SYNC     one row; SYNC is fdatasync, preallocate or nosync
 //! ```
 //!
 //! It prints `mode,clients,rec,ops,ops_s,p50us,p90us,p99us,p999us,recs_per_batch`; the last one is records for each
 //! fdatasync of the leader.
 
 use std::{
-    fs::OpenOptions,
+    fs::{File, OpenOptions},
     io::{Read, Write},
     net::{TcpListener, TcpStream},
     sync::{Arc, Condvar, Mutex},
@@ -53,7 +53,20 @@ fn adv(s: &mut S) -> bool {
         false
     }
 }
-fn run(n: u64, rec: usize, secs: u64, sync: bool, dir: &str) {
+/// Quorate's default for `quorate.log.preallocate.bytes`.
+const PREALLOCATE_BYTES: u64 = 4 << 20;
+
+/// Extends a file of `len` bytes as Quorate extends a segment, if it is shorter than `needed`.
+fn preallocate(file: &File, len: &mut u64, needed: u64) {
+    if needed > *len {
+        let more = needed + PREALLOCATE_BYTES - *len;
+        rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), *len, more).unwrap();
+        *len += more;
+    }
+}
+
+fn run(n: u64, rec: usize, secs: u64, mode: &str, dir: &str) {
+    let (sync, preallocates) = (mode != "nosync", mode == "preallocate");
     let sh = Arc::new((
         Mutex::new(S {
             leo: 0,
@@ -81,7 +94,7 @@ fn run(n: u64, rec: usize, secs: u64, sync: bool, dir: &str) {
             s.set_nodelay(true).unwrap();
             let mut file =
                 OpenOptions::new().create(true).write(true).truncate(true).open(p).unwrap();
-            let mut off = 0u64;
+            let (mut off, mut file_len) = (0u64, 0);
             loop {
                 if s.write_all(&off.to_le_bytes()).is_err() {
                     break;
@@ -96,6 +109,9 @@ fn run(n: u64, rec: usize, secs: u64, sync: bool, dir: &str) {
                 }
                 let mut b = vec![0u8; len];
                 s.read_exact(&mut b).unwrap();
+                if preallocates {
+                    preallocate(&file, &mut file_len, off + len as u64);
+                }
                 file.write_all(&b).unwrap();
                 if sync {
                     file.sync_data().unwrap();
@@ -148,7 +164,7 @@ fn run(n: u64, rec: usize, secs: u64, sync: bool, dir: &str) {
         .open(format!("{dir}/l"))
         .unwrap();
     let t0 = Instant::now();
-    let mut batches = 0u64;
+    let (mut batches, mut file_len) = (0u64, 0);
     loop {
         let chunk;
         let end;
@@ -181,6 +197,9 @@ fn run(n: u64, rec: usize, secs: u64, sync: bool, dir: &str) {
             batches += 1;
             data.notify_all();
         }
+        if preallocates {
+            preallocate(&file, &mut file_len, end);
+        }
         file.write_all(&chunk).unwrap();
         if sync {
             file.sync_data().unwrap();
@@ -208,8 +227,7 @@ fn run(n: u64, rec: usize, secs: u64, sync: bool, dir: &str) {
         0.0
     };
     println!(
-        "{},{n},{rec},{tot},{:.0},{:.0},{:.0},{:.0},{:.0},{:.1}",
-        if sync { "fdatasync" } else { "nosync" },
+        "{mode},{n},{rec},{tot},{:.0},{:.0},{:.0},{:.0},{:.0},{:.1}",
         tot as f64 / el,
         q(0.5),
         q(0.9),
@@ -227,7 +245,7 @@ fn main() {
     match words[..] {
         [] => rounds("./floor-data"),
         [dir] => rounds(dir),
-        [dir, clients, rec, secs, mode @ ("fdatasync" | "nosync")] => {
+        [dir, clients, rec, secs, mode @ ("fdatasync" | "preallocate" | "nosync")] => {
             let number = |text: &str| match text.parse::<u64>() {
                 Ok(number) if number > 0 => number,
                 _ => wrong(&format!("{text} is not a number above 0")),
@@ -235,9 +253,9 @@ fn main() {
             let rec = number(rec) as usize;
             std::fs::create_dir_all(dir).unwrap();
             println!("{HEADER}");
-            run(number(clients), rec, number(secs), mode == "fdatasync", dir);
+            run(number(clients), rec, number(secs), mode, dir);
         }
-        _ => wrong("give DIR, or DIR CLIENTS RECORD-BYTES SECONDS fdatasync|nosync"),
+        _ => wrong("give DIR, or DIR CLIENTS RECORD-BYTES SECONDS fdatasync|preallocate|nosync"),
     }
 }
 
@@ -246,8 +264,8 @@ fn rounds(dir: &str) {
     println!("{HEADER}");
     for _ in 0..3 {
         for n in [1u64, 16, 64, 256, 1024] {
-            for sy in [true, false] {
-                run(n, 256, 3, sy, dir);
+            for mode in ["fdatasync", "nosync"] {
+                run(n, 256, 3, mode, dir);
             }
         }
     }

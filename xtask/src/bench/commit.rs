@@ -1,52 +1,35 @@
 //! How fast records commit: closed loops of N records in flight, and open loops at a rate.
 //!
-//! - [`floor`], [`quorate`], [`kafka`]: each runs one system once, from nothing, and gives a
-//!   [`sample::Sample`];
-//! - [`generator`]: what the load generators print;
-//! - [`plan`]: what is measured how often, and in which order;
-//! - [`ceiling`]: the highest rate that a system keeps up with;
-//! - [`report`]: medians and ratios;
-//! - [`targets`]: what they are to be.
-//!
-//! The systems alternate within a round, and each runs alone: a machine that is slow for a minute is slow for all.
+//! [`floor`], [`quorate`] and [`kafka`] each measure one system once, from empty directories. The
+//! systems alternate within a round, and each runs alone.
 
 mod ceiling;
 mod floor;
 pub(super) mod generator;
 mod kafka;
-pub(super) mod machine;
 mod plan;
 mod quorate;
-pub(super) mod report;
-pub(super) mod sample;
-mod targets;
-mod who;
 
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use quorate_testkit::Release;
 
-use self::plan::{Plan, Row};
-use self::report::{Measured, Results};
-use self::sample::{LeadershipLost, Load, Sample, Window};
-use self::targets::Ceiling;
-use self::who::{System, Who};
+use self::generator::{LeadershipLost, Window};
+use self::plan::{Load, Plan, System, Who};
+use super::harness::{self, KAFKA, Output, Report, Sample, machine};
 use crate::binary;
-use crate::step::{step, target};
 
 /// Flags of `cargo xtask bench commit`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Smoke test: one 1-second round of the floor and Quorate, without and with TLS, with 1 and 64
-    /// records in flight.
+    /// Smoke test: one 1-second round without Kafka, with 1 and 64 records in flight.
     #[arg(long)]
     quick: bool,
     /// What to measure.
-    #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["floor", "quorate", "quorate-tls", "kafka"])]
+    #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["floor", "floor-preallocated", "quorate", "quorate-unbatched", "quorate-tls", "kafka"])]
     systems: Vec<System>,
     /// The numbers of records in flight for the closed-loop runs.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', default_values_t = [1, 16, 64, 256, 1024], value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -69,7 +52,7 @@ pub(crate) struct Options {
     /// Records per second for the open-loop runs [default: 100,20000,60000 with Kafka, else none].
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     rates: Option<Vec<u32>>,
-    /// Rounds for Kafka [default: --rounds where a target depends on the result, else 1].
+    /// Rounds for Kafka [default: 1].
     #[arg(long, value_name = "ROUNDS")]
     kafka_rounds: Option<u32>,
     /// The duration of a Kafka run, in seconds. Its metrics cover more than the last minute.
@@ -84,189 +67,151 @@ pub(crate) struct Options {
     /// Measures this `quorate` instead of building it.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Writes every sample to this file.
+    /// Also measure this earlier `quorate` in the closed loop, and check for regressions.
     #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
+    baseline: Option<PathBuf>,
+    #[command(flatten)]
+    output: Output,
 }
 
 const CHECK: &str = "bench commit";
 
+const RATE: &str = "Commits/s";
+const P50: &str = "p50 ms";
+const P75: &str = "p75 ms";
+const P99: &str = "p99 ms";
+const P999: &str = "p99.9 ms";
+const PER_FSYNC: &str = "Records/fsync";
+const CPU: &str = "CPU µs/commit";
+const MEMORY: &str = "MiB";
+const FAILED: &str = "Failed";
+
+/// How long the highest rate of the short trials must hold.
+const HOLD: Duration = Duration::from_secs(30);
+
 /// Measures, and prints the tables.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let plan = Plan::new(options)?;
-    let dir = target().join("bench").join(format!("commit-{}", std::process::id()));
-    fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    let mut bench = Bench {
-        systems: build(&plan, options.binary.as_deref())?,
-        results: Results::of(&plan),
-        plan,
-        dir,
+    let has = |all: &[Who]| {
+        let mut measured = plan.rows.iter().map(|row| &row.who).chain(&plan.ceilings);
+        measured.any(|who| all.contains(who))
     };
-    let measured = bench.measure_all();
-    println!("\n{}", machine::describe(&bench.plan.systems, &bench.dir));
-    // What was measured before a failure is worth seeing too.
-    print!("\n{}", bench.results.tables());
-    if let Some(file) = &options.json {
-        let text = serde_json::to_string_pretty(&bench.results.json())?;
-        fs::write(file, text).with_context(|| file.display().to_string())?;
-    }
-    measured.with_context(|| format!("see {}", bench.dir.display()))?;
-    fs::remove_dir_all(&bench.dir).with_context(|| bench.dir.display().to_string())?;
-    Ok(bench.results.verdict())
+    let kafka = has(&[Who::Kafka, Who::KafkaNoLinger]).then(|| Release::installed(KAFKA));
+    let kafka = kafka.transpose()?;
+    let floor = has(&[Who::Floor, Who::FloorPreallocated]).then(floor::build).transpose()?;
+    let quorate = has(&[Who::Quorate, Who::Unbatched, Who::Tls])
+        .then(|| harness::binary(options.binary.as_ref(), || binary::release(CHECK)))
+        .transpose()?;
+    let baseline = options.baseline.as_ref().map(|path| path.canonicalize());
+    let baseline = baseline.transpose().context("--baseline")?;
+    let bench = Bench { plan, floor, quorate, baseline, kafka };
+    harness::run("commit", &options.output, |report| {
+        report.conditions.extend(bench.kafka.is_some().then(machine::of_kafka));
+        let rows = &bench.plan.rows;
+        for round in 1..=rows.iter().map(|row| row.rounds).max().unwrap_or(0) {
+            for row in rows.iter().filter(|row| round <= row.rounds) {
+                let (who, load) = (row.who, row.load);
+                let sample = report.in_dir(|dir| {
+                    let sample = bench.once(who, load, bench.plan.length(who), dir)?;
+                    check(&sample, load).map(|()| sample)
+                });
+                let sample = sample.with_context(|| format!("{load}, {}", who.name()))?;
+                let sample = sample.label("Load", load).label("System", who.name());
+                report.add(load.table(), round, sample);
+            }
+        }
+        plan::judge(report);
+        bench.plan.ceilings.iter().try_for_each(|&who| bench.ceiling(report, who))
+    })
 }
 
-/// What was built or found of the systems that are measured.
-struct Systems {
+/// Fails if nothing was committed, or if records failed in a closed loop.
+fn check(sample: &Sample, load: Load) -> Result<()> {
+    ensure!(sample.get(RATE) > 0.0, "nothing was committed within the window");
+    let failed = sample.get(FAILED);
+    ensure!(matches!(load, Load::Open(_)) || failed == 0.0, "{failed} records failed");
+    Ok(())
+}
+
+/// The plan, and the programs that it needs.
+struct Bench {
+    plan: Plan,
     floor: Option<PathBuf>,
     quorate: Option<PathBuf>,
+    baseline: Option<PathBuf>,
     kafka: Option<Release>,
 }
 
-fn build(plan: &Plan, binary: Option<&Path>) -> Result<Systems> {
-    // First: it is quick, and what is missing is said before the rest is built.
-    let kafka = plan.has(System::Kafka).then(|| Release::installed(kafka::VERSION)).transpose()?;
-    let mut systems = Systems { floor: None, quorate: None, kafka };
-    if plan.has(System::Floor) {
-        step(CHECK, "build the floor", || {
-            systems.floor = Some(floor::build()?);
-            Ok(String::new())
-        })?;
-    }
-    if plan.has(System::Quorate) || plan.has(System::QuorateTls) {
-        systems.quorate = Some(match binary {
-            Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
-            None => binary::release(CHECK)?,
-        });
-    }
-    Ok(systems)
-}
-
-struct Bench {
-    plan: Plan,
-    systems: Systems,
-    dir: PathBuf,
-    results: Results,
-}
-
-/// For how long a rate is held that shorter trials have found.
-const HOLD: Duration = Duration::from_secs(30);
-
 impl Bench {
-    fn measure_all(&mut self) -> Result<()> {
-        for round in 1..=self.plan.rounds() {
-            for row in self.plan.rows.clone() {
-                if round <= row.rounds {
-                    self.row(round, row)?;
-                }
-            }
-        }
-        for who in self.plan.ceilings.clone() {
-            let ceiling = self.ceiling(who)?;
-            self.results.ceilings.push(ceiling);
-        }
-        Ok(())
-    }
-
-    /// One round of a row.
-    fn row(&mut self, round: u32, row: Row) -> Result<()> {
-        let Row { who, load, .. } = row;
-        let what = format!("round {round}, {load}, {}", who.name());
-        let sample = self.measure(&what, |dir| {
-            let sample = self.once(who, load, self.plan.length(who), dir)?;
-            sample.check(load)?;
-            Ok(sample)
-        })?;
-        self.results.measured.push(Measured { who, load, round, sample });
-        Ok(())
-    }
-
-    /// The highest rate of a system that is driven at a rate.
-    fn ceiling(&self, who: Who) -> Result<Ceiling> {
+    /// Finds the highest rate that a system keeps up with.
+    fn ceiling(&self, report: &mut Report, who: Who) -> Result<()> {
         let trial = self.plan.length(who);
-        let (first, hold) = match who {
-            // Its figures look back so far that each trial is as long.
-            Who::Kafka | Who::KafkaNoLinger => (20_000, trial),
-            _ => (200_000, HOLD.max(trial)),
+        // Kafka's metrics look back so far that every trial is long.
+        let (first, hold) = (if who == Who::Quorate { 200_000 } else { 20_000 }, HOLD.max(trial));
+        let keeps_up = |rate, length| {
+            report.in_dir(|dir| {
+                let disk = rustix::fs::statvfs(dir)?;
+                let needed = ceiling::disk_bytes(rate, &Window { length, ..self.plan.window });
+                if needed > disk.f_bavail as f64 * disk.f_frsize as f64 {
+                    println!("{CHECK}: the disk has no room for {}", Load::Open(rate));
+                    return Ok(false);
+                }
+                let holds = match self.once(who, Load::Open(rate), length, dir) {
+                    Err(error) if error.is::<LeadershipLost>() => false,
+                    sample => ceiling::keeps_up(rate, &sample?),
+                };
+                let outcome = if holds { "sustains" } else { "does not sustain" };
+                println!("{CHECK}: {} {outcome} {} for {length:?}", who.name(), Load::Open(rate));
+                Ok(holds)
+            })
         };
-        let found = ceiling::find(first, |rate| self.keeps_up(who, rate, trial))?;
-        let held = match hold > trial {
-            true => ceiling::hold(found, |rate| {
-                Ok(self.has_room(rate, hold)? && self.keeps_up(who, rate, hold)?)
-            })?,
-            false => found,
-        };
-        Ok(Ceiling { who, found, trial, held, hold })
+        let found = ceiling::find(first, |rate| keeps_up(rate, trial))?;
+        let held =
+            if hold > trial { ceiling::hold(found, |it| keeps_up(it, hold))? } else { found };
+        let sample = Sample::default()
+            .label("System", who.name())
+            .with("Peak records/s", f64::from(found))
+            .with("Trial, s", trial.as_secs_f64())
+            .with("Sustained records/s", f64::from(held))
+            .with("Sustained for, s", hold.as_secs_f64());
+        report.add("Maximum rate", 1, sample);
+        Ok(())
     }
 
-    /// Whether the disk takes a rate for so long; where it does not, a lower one is held.
-    fn has_room(&self, rate: u32, length: Duration) -> Result<bool> {
-        let window = Window { length, ..self.plan.window };
-        let disk =
-            rustix::fs::statvfs(&self.dir).with_context(|| self.dir.display().to_string())?;
-        let free = disk.f_bavail as f64 * disk.f_frsize as f64;
-        let has_room = ceiling::disk_bytes(rate, &window) <= free;
-        if !has_room {
-            println!("{CHECK}: ceiling, {}: the disk has no room for it", Load::Open(rate));
-        }
-        Ok(has_room)
-    }
-
-    fn keeps_up(&self, who: Who, rate: u32, length: Duration) -> Result<bool> {
-        let load = Load::Open(rate);
-        let what = format!("ceiling, {load} for {} s, {}", length.as_secs(), who.name());
-        match self.measure(&what, |dir| self.once(who, load, length, dir)) {
-            Ok(sample) => Ok(ceiling::keeps_up(rate, &sample)),
-            Err(error) if error.is::<LeadershipLost>() => {
-                println!("{CHECK}: {error:#}");
-                self.clear()?;
-                Ok(false)
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Runs one system, from nothing.
     fn once(&self, who: Who, load: Load, length: Duration, dir: &Path) -> Result<Sample> {
-        let window = Window { length, ..self.plan.window };
-        let Systems { floor, quorate, kafka } = &self.systems;
-        let missing = || format!("{} was not built", who.name());
-        let of_kafka = |rate, linger_ms| {
-            let run = kafka::Run { rate, linger_ms, length };
-            kafka::measure(kafka.as_ref().with_context(missing)?, dir, run, &window)
-        };
-        match (who, load) {
-            (Who::Floor, Load::Closed(in_flight)) => {
-                floor::measure(floor.as_ref().with_context(missing)?, dir, in_flight, &window)
+        let batch = if who == Who::Unbatched { Some(1) } else { self.plan.window.batch };
+        let window = Window { length, batch, ..self.plan.window };
+        let (Load::Closed(number) | Load::Open(number)) = load;
+        match who {
+            Who::Floor | Who::FloorPreallocated => {
+                let mode = if who == Who::Floor { "fdatasync" } else { "preallocate" };
+                floor::measure(self.floor.as_ref().context("no floor")?, dir, number, mode, &window)
             }
-            (Who::Quorate | Who::QuorateTls, _) => {
-                let tls = who == Who::QuorateTls;
-                quorate::measure(quorate.as_ref().with_context(missing)?, dir, load, &window, tls)
+            Who::Kafka | Who::KafkaNoLinger => {
+                let linger_ms = (who == Who::KafkaNoLinger).then_some(0);
+                let run = kafka::Run { rate: number, linger_ms, length };
+                kafka::measure(self.kafka.as_ref().context("no Kafka")?, dir, run, &window)
             }
-            (Who::Kafka, Load::Open(rate)) => of_kafka(rate, None),
-            (Who::KafkaNoLinger, Load::Open(rate)) => of_kafka(rate, Some(0)),
-            _ => bail!("{} has no such load", who.name()),
+            Who::Quorate | Who::Unbatched | Who::Tls | Who::Baseline => {
+                let binary = if who == Who::Baseline { &self.baseline } else { &self.quorate };
+                let binary = binary.as_ref().context("no binary")?;
+                quorate::measure(binary, dir, load, &window, who == Who::Tls)
+            }
         }
     }
+}
 
-    /// One measurement, in a directory of its own.
-    fn measure(&self, what: &str, measure: impl FnOnce(&Path) -> Result<Sample>) -> Result<Sample> {
-        let dir = self.sample_dir();
-        fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-        // What others have left for the disk to do is not ours to measure.
-        rustix::fs::sync();
-        let start = Instant::now();
-        let sample = measure(&dir).with_context(|| what.to_owned())?;
-        println!("{CHECK}: {what}: {sample} ({:.0} s)", start.elapsed().as_secs_f64());
-        self.clear()?;
-        Ok(sample)
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    fn sample_dir(&self) -> PathBuf {
-        self.dir.join("sample")
-    }
-
-    fn clear(&self) -> Result<()> {
-        let dir = self.sample_dir();
-        fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())
+    #[test]
+    fn an_empty_or_broken_loop_fails_the_run() {
+        let passes = |rate: f64, failed: f64, load| {
+            check(&Sample::default().with(RATE, rate).with(FAILED, failed), load).is_ok()
+        };
+        assert!(passes(1.0, 0.0, Load::Closed(1)) && passes(1.0, 1.0, Load::Open(1)));
+        assert!(!passes(1.0, 1.0, Load::Closed(1)));
+        assert!(!passes(0.0, 0.0, Load::Open(1)) && !passes(f64::NAN, 0.0, Load::Open(1)));
     }
 }

@@ -14,6 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use serde_json::{Value, json};
 
+use super::harness::{self, Bound, Output, Report, Sample, Target};
 use crate::step::{cargo, output, root, succeed, target};
 
 /// What `--help` ends with.
@@ -45,9 +46,8 @@ pub(crate) struct Options {
     /// Few and short repetitions.
     #[arg(long, conflicts_with = "gate")]
     quick: bool,
-    /// Also writes all figures to this file.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// Records a round.
@@ -79,181 +79,71 @@ const COUNTED: [(&str, u64, &str); 4] = [
 /// Measures the core and compares it with its bounds.
 pub(crate) fn run(options: &Options) -> Result<String> {
     succeed(cargo().args(["build", "--quiet", "--release", "--package", "quorate-bench-core"]))?;
-    let mut figures = json!({});
-    let mut said = Vec::new();
-    let mut wrong = Vec::new();
-    if !options.gate {
-        let times = times(options.quick)?;
-        let at_bound = times.iter().find(|time| time.records == BOUND_SIZE);
-        let a_record = at_bound.context("the size with the bound was not timed")?.a_record();
-        said.push(format!("ns_a_record_at_{BOUND_SIZE}={a_record:.0}"));
-        if a_record > MAX_NANOSECONDS_A_RECORD {
-            wrong.push(format!("more than {MAX_NANOSECONDS_A_RECORD} ns a record"));
+    harness::run("core", &options.output, |report| {
+        if !options.gate {
+            let repetitions: [u32; 2] = if options.quick { [5, 10] } else { [51, 30] };
+            times(report, &lines("bench-core-time", &[&repetitions[..], &SIZES].concat())?)?;
         }
-        figures["time"] = times.iter().map(Time::json).collect();
-    }
-    let allocations = allocations()?;
-    let most = |figure: fn(&Allocations) -> f64| allocations.iter().map(figure).fold(0.0, f64::max);
-    said.push(format!("core_allocations_a_round={:.2}", most(|line| line.core)));
-    said.push(format!("beside_records_with_the_caller={:.2}", most(Allocations::beside_records)));
-    wrong.extend(allocations.iter().filter_map(Allocations::too_many));
-    figures["allocations"] = allocations.iter().map(Allocations::json).collect();
-    let counts = instructions()?;
-    figures["instructions"] = json!(counts);
-    said.extend(counts.iter().map(|(what, count)| format!("{what}={count}")));
-    if options.update {
-        update(&counts)?;
-    } else {
-        wrong.extend(compare(&counts)?);
-    }
-    if let Some(path) = &options.json {
-        let text = serde_json::to_string_pretty(&figures)? + "\n";
-        fs::write(path, text).with_context(|| path.display().to_string())?;
-    }
-    let said = said.join(" ");
-    ensure!(wrong.is_empty(), "{said}\n{}", wrong.join("\n"));
-    Ok(format!("{said} (instructions)"))
-}
-
-/// A line of `bench-core-time`.
-struct Time {
-    records: u32,
-    /// Nanoseconds a round: median and quartiles.
-    median: f64,
-    low: f64,
-    high: f64,
-}
-
-impl Time {
-    fn per_record(&self, round: f64) -> f64 {
-        round / f64::from(self.records)
-    }
-
-    fn a_record(&self) -> f64 {
-        self.per_record(self.median)
-    }
-
-    fn json(&self) -> Value {
-        json!({
-            "records_a_round": self.records,
-            "nanoseconds_a_round": self.median,
-            "nanoseconds_a_round_quartiles": [self.low, self.high],
-            "nanoseconds_a_record": self.a_record(),
-        })
-    }
-}
-
-fn times(quick: bool) -> Result<Vec<Time>> {
-    let repetitions: [u32; 2] = if quick { [5, 10] } else { [51, 30] };
-    let times = times_of(&lines("bench-core-time", &[&repetitions[..], &SIZES].concat())?)?;
-    println!("\n| records a round | ns a record | quartiles | ns a round |\n|--:|--:|--:|--:|");
-    for time in &times {
-        let (low, high) = (time.per_record(time.low), time.per_record(time.high));
-        let (a_record, a_round) = (time.a_record(), time.median);
-        println!("| {} | {a_record:.0} | {low:.0} to {high:.0} | {a_round:.0} |", time.records);
-    }
-    Ok(times)
-}
-
-fn times_of(lines: &[Vec<String>]) -> Result<Vec<Time>> {
-    let times = lines.iter().map(|words| {
-        let [records, median, low, high] = &words[..] else {
-            bail!("bench-core-time says {words:?}");
-        };
-        let (median, low, high) = (median.parse()?, low.parse()?, high.parse()?);
-        Ok(Time { records: records.parse()?, median, low, high })
-    });
-    let times = times.collect::<Result<Vec<Time>>>()?;
-    all_sizes("bench-core-time", times.iter().map(|time| time.records))?;
-    Ok(times)
-}
-
-/// A line of `bench-core-allocations`.
-struct Allocations {
-    records: u32,
-    /// A round: inside of the core, and with what its caller allocates.
-    core: f64,
-    all: f64,
-    inputs: String,
-}
-
-impl Allocations {
-    fn a_record(&self, round: f64) -> f64 {
-        round / f64::from(self.records)
-    }
-
-    /// A round, with what its caller allocates except for a record each.
-    fn beside_records(&self) -> f64 {
-        self.all - f64::from(self.records)
-    }
-
-    /// What is wrong, if there are more than there may be.
-    fn too_many(&self) -> Option<String> {
-        let Allocations { records, core, inputs, .. } = self;
-        if *core > MAX_ALLOCATIONS_A_ROUND {
-            return Some(format!(
-                "{core:.2} allocations a round of {records} in the core, {MAX_ALLOCATIONS_A_ROUND} is allowed: {inputs}"
-            ));
+        allocations(report, &lines("bench-core-allocations", &SIZES)?)?;
+        let counts = instructions()?;
+        if options.update {
+            update(&counts)?;
         }
-        let beside = self.beside_records();
-        (beside > MAX_ALLOCATIONS_A_ROUND_BESIDE_RECORDS).then(|| {
-            format!(
-                "{beside:.2} allocations a round of {records} with the caller's, beside one a record; \
-                 {MAX_ALLOCATIONS_A_ROUND_BESIDE_RECORDS} are allowed"
-            )
-        })
-    }
-
-    fn json(&self) -> Value {
-        json!({
-            "records_a_round": self.records,
-            "core_a_round": self.core,
-            "with_the_caller_a_round": self.all,
-            "core_by_input": self.inputs,
-        })
-    }
+        compare(report, &counts)
+    })
 }
 
-fn allocations() -> Result<Vec<Allocations>> {
-    let allocations = allocations_of(&lines("bench-core-allocations", &SIZES)?)?;
-    println!(
-        "\n| records a round | allocations a round in the core | a record | in which steps | a round with the caller's | a record |"
-    );
-    println!("|--:|--:|--:|:--|--:|--:|");
-    for line in &allocations {
-        let Allocations { records, core, all, inputs } = line;
-        let [core_a_record, all_a_record] = [*core, *all].map(|round| line.a_record(round));
-        println!(
-            "| {records} | {core:.2} | {core_a_record:.3} | {inputs} | {all:.2} | {all_a_record:.3} |"
-        );
-    }
-    println!(
-        "\nAt 1 record a round one allocation a round is one a record: the core's is that of the batch."
-    );
-    Ok(allocations)
+fn require(report: &mut Report, name: String, most: f64, value: f64) {
+    report.targets.push(Target::new(name, Bound::AtMost(most), [value]).required(true));
 }
 
-fn allocations_of(lines: &[Vec<String>]) -> Result<Vec<Allocations>> {
-    let allocations = lines.iter().map(|words| {
-        let [records, core, all, inputs @ ..] = &words[..] else {
+/// Reads the lines of `bench-core-time`: the size, then the median and quartiles of a round in ns.
+fn times(report: &mut Report, lines: &[Vec<String>]) -> Result<()> {
+    for (words, records) in by_size("bench-core-time", lines)? {
+        let [_, median, low, high] = words else { bail!("bench-core-time says {words:?}") };
+        let per_record = |ns: &str| ns.parse::<f64>().map(|ns| ns / f64::from(records));
+        let sample = Sample::default()
+            .label("Records per round", records)
+            .with("ns per record", per_record(median)?)
+            .with("Lower quartile", per_record(low)?)
+            .with("Upper quartile", per_record(high)?);
+        report.add("Time", 1, sample);
+        if records == BOUND_SIZE {
+            let name = format!("ns per record, at {records} per round");
+            require(report, name, MAX_NANOSECONDS_A_RECORD, per_record(median)?);
+        }
+    }
+    Ok(())
+}
+
+/// Reads the lines of `bench-core-allocations`: the size, the allocations of a round in the core and
+/// with its caller, and the inputs that allocate.
+fn allocations(report: &mut Report, lines: &[Vec<String>]) -> Result<()> {
+    for (words, records) in by_size("bench-core-allocations", lines)? {
+        let [_, core, all, inputs @ ..] = words else {
             bail!("bench-core-allocations says {words:?}");
         };
-        let (core, all) = (core.parse()?, all.parse()?);
-        Ok(Allocations { records: records.parse()?, core, all, inputs: inputs.join(" ") })
-    });
-    let allocations = allocations.collect::<Result<Vec<Allocations>>>()?;
-    all_sizes("bench-core-allocations", allocations.iter().map(|line| line.records))?;
-    Ok(allocations)
+        let (core, all): (f64, f64) = (core.parse()?, all.parse()?);
+        let sample =
+            Sample::default().label("Records per round", records).label("Inputs", inputs.join(" "));
+        report.add(
+            "Allocations per round",
+            1,
+            sample.with("Core", core).with("With the caller", all),
+        );
+        let name = format!("The core's allocations per round of {records}");
+        require(report, name, MAX_ALLOCATIONS_A_ROUND, core);
+        let name = format!("All allocations per round of {records}, less one per record");
+        require(report, name, MAX_ALLOCATIONS_A_ROUND_BESIDE_RECORDS, all - f64::from(records));
+    }
+    Ok(())
 }
 
-/// What says nothing of a size would be within every bound.
-fn all_sizes(program: &str, sizes: impl Iterator<Item = u32>) -> Result<()> {
-    let sizes: Vec<u32> = sizes.collect();
-    ensure!(
-        sizes == SIZES,
-        "{program} says something of {sizes:?} records a round, not of {SIZES:?}"
-    );
-    Ok(())
+/// Pairs a program's lines with their sizes. A missing line would otherwise meet every bound.
+fn by_size<'a>(program: &str, lines: &'a [Vec<String>]) -> Result<Vec<(&'a [String], u32)>> {
+    let sizes: Vec<u32> = lines.iter().filter_map(|words| words.first()?.parse().ok()).collect();
+    ensure!(sizes == SIZES, "{program} reports {sizes:?} records per round, not {SIZES:?}");
+    Ok(lines.iter().map(Vec::as_slice).zip(SIZES).collect())
 }
 
 /// What a program prints, by lines and words.
@@ -307,32 +197,31 @@ fn limits_path() -> PathBuf {
     root().join("bench/core/instructions.json")
 }
 
-/// Compares with the file; what is above its margin.
-fn compare(counts: &BTreeMap<&str, u64>) -> Result<Vec<String>> {
+/// Compares the counts with those on file.
+fn compare(report: &mut Report, counts: &BTreeMap<&str, u64>) -> Result<()> {
     let path = limits_path();
     let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     let limits: Value = serde_json::from_str(&text).with_context(|| path.display().to_string())?;
     let (theirs, ours) = (limits["rustc"].as_str().unwrap_or("?"), rustc()?);
-    let mut wrong = Vec::new();
-    println!("\n| instructions of | now | on file | change |\n|:--|--:|--:|--:|");
     for (what, _, told) in COUNTED {
         let now = *counts.get(what).context("everything is counted")?;
         let filed = limits["instructions"][what].as_u64();
         let filed = filed.with_context(|| format!("{}: no {what}", path.display()))?;
         let percent = (now as f64 / filed as f64 - 1.0) * 100.0;
-        println!("| {told} | {now} | {filed} | {percent:+.1} % |");
+        let sample = Sample::default().label("Work", told).with("Now", now as f64);
+        report.add("Instructions", 1, sample.with("On file", filed as f64));
+        require(report, format!("Added instructions of {what}, %"), MARGIN_PERCENT, percent);
         if percent > MARGIN_PERCENT {
-            wrong.push(format!(
-                "{what} takes {now} instructions, {percent:.1} % more than the {filed} in bench/core/instructions.json, \
-                 {MARGIN_PERCENT} % are allowed (counted there with {theirs}, here with {ours}). See what they are spent on: \
-                 callgrind_annotate target/bench-core/{what}.out. If the rise is meant: cargo xtask bench core --gate \
-                 --update, and commit the file"
-            ));
+            println!(
+                "{what} takes more instructions than on file ({theirs} there, {ours} here). See \
+                 `callgrind_annotate target/bench-core/{what}.out`. If the rise is intended, run \
+                 `cargo xtask bench core --gate --update` and commit the file."
+            );
         } else if percent < -MARGIN_PERCENT {
             println!("\n{what} has become cheaper: keep it so with --update");
         }
     }
-    Ok(wrong)
+    Ok(())
 }
 
 fn update(counts: &BTreeMap<&str, u64>) -> Result<()> {
@@ -357,8 +246,13 @@ mod tests {
     #[test]
     fn a_second_allocation_a_proposal_is_too_many() {
         let found = |records: u32, core: f64, all: f64| {
-            let line = Allocations { records, core, all, inputs: String::new() };
-            line.too_many().is_some()
+            let line = |size: u32| match size == records {
+                true => vec![size.to_string(), core.to_string(), all.to_string()],
+                false => vec![size.to_string(), "0".to_owned(), "0".to_owned()],
+            };
+            let mut report = Report::default();
+            allocations(&mut report, &SIZES.map(line)).expect("all sizes");
+            report.targets.iter().any(Target::fails_run)
         };
         for records in SIZES {
             let a_proposal = f64::from(records);
@@ -372,10 +266,9 @@ mod tests {
     fn a_size_without_a_figure_fails() {
         let words = |size: &u32| vec![size.to_string(), "1".into(), "1".into(), "1".into()];
         let all: Vec<Vec<String>> = SIZES.iter().map(words).collect();
-        assert_eq!(times_of(&all).expect("all sizes").len(), SIZES.len());
-        assert_eq!(allocations_of(&all).expect("all sizes").len(), SIZES.len());
-        for few in [&all[..0], &all[1..]] {
-            assert!(times_of(few).is_err() && allocations_of(few).is_err(), "{few:?}");
+        for read in [times, allocations] {
+            let is_read = |lines| read(&mut Report::default(), lines).is_ok();
+            assert!(is_read(&all) && !is_read(&all[..0]) && !is_read(&all[1..]));
         }
     }
 }

@@ -1,31 +1,24 @@
 //! How long a quorum has no leader: from the signal that ends one to the first commit of the next.
 //!
 //! - [`rounds`]: quorums of three of either make, whose leader ends by SIGKILL or SIGTERM, round after round;
-//! - [`paused`]: three Quorate nodes under load, whose leader is paused by SIGSTOP;
 //! - [`watch`]: the two that are left, asked every millisecond whether they lead and have committed.
 //!
 //! All systems run with their defaults, and so with the same timeouts: 1 s for elections, 2 s for Fetch. The measure is the
 //! same for all; for a Quorate leader the first acknowledgement of a record is dated too.
 
-mod paused;
 mod rounds;
 mod watch;
 
-use std::collections::BTreeMap;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use clap::Args;
 use quorate_testkit::End;
-use serde_json::{Value, json};
 
-use self::paused::Paused;
-use self::rounds::{Rounds, Sample, Side, System, find, sides};
-use super::commit::machine;
+use self::rounds::{Rounds, Side, System, find, sides};
+use super::harness::{self, Bound, KAFKA, Output, Report, Sample, Target, machine, median};
 use crate::binary;
-use crate::step::{step, target};
 
 /// Flags of `cargo xtask bench failover`.
 #[derive(Args)]
@@ -38,18 +31,17 @@ pub(crate) struct Options {
     java_rounds: u32,
     /// The quorums to measure. java1 and java2 are mixed quorums with one and two Java nodes.
     /// `paused` is three Quorate nodes under load whose leader gets SIGSTOP.
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', default_values = SYSTEMS.map(|system| system.name).into_iter().chain([paused::NAME]))]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', default_values = SYSTEMS.map(|system| system.name).into_iter().chain([PAUSED]))]
     systems: Vec<String>,
     /// Smoke test: three rounds with only Quorate nodes.
     #[arg(long)]
     quick: bool,
-    /// Writes every round to this file.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
+    #[command(flatten)]
+    output: Output,
 }
 
-/// What is measured beside Quorate.
-const KAFKA: &str = "4.4.0";
+/// The system whose leader gets SIGSTOP, which leaves its connections open.
+const PAUSED: &str = "paused";
 
 /// The system whose nodes use mutual TLS.
 const TLS: &str = "quorate-tls";
@@ -108,366 +100,173 @@ const SYSTEMS: [System; 8] = {
     ]
 };
 
-/// Where the death shows on the socket.
-const KILL_TARGET: Duration = Duration::from_millis(100);
-const TERM_TARGET: Duration = Duration::from_millis(50);
-/// Far above what a median is where a death is seen on the socket, and far below the fetch timeout that it is without.
-const UNSEEN: Duration = Duration::from_secs(1);
-/// Two medians of a few rounds each are compared, whose election timeouts are drawn from a whole second.
-const WORSE: (u32, Duration) = (10, Duration::from_millis(20));
+const TABLE: &str = "Time without a leader";
+const COMMIT: &str = "First commit, ms";
+const EPOCHS: &str = "Epochs";
 
 /// Runs every system in turn, and prints the tables.
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let check = "bench failover";
-    let quick = ["quorate", TLS, paused::NAME].map(str::to_owned);
+    let quick = ["quorate", TLS, PAUSED].map(str::to_owned);
     let names: &[String] = if options.quick { &quick } else { &options.systems };
-    let (pauses, names): (Vec<_>, Vec<_>) = names.iter().partition(|name| *name == paused::NAME);
-    let systems: Vec<System> =
-        names.iter().map(|name| find(&SYSTEMS, name)).collect::<Result<_>>()?;
-    let binary = binary::release(check)?;
-    let dir = target().join("failover").join(std::process::id().to_string());
-    println!("{check}: directories and logs in {}", dir.display());
-    let mut measured = Vec::new();
-    for system in systems {
-        let mut samples = Vec::new();
-        step(check, system.name, || {
-            let (found, figures) = measure(system, options, &binary, &dir.join(system.name))?;
-            samples = found;
-            Ok(figures)
-        })?;
-        measured.push((system, samples));
-    }
-    let mut json = as_json(&measured);
-    let mut verdicts = Vec::new();
-    if !pauses.is_empty() {
-        let count = if options.quick { 3 } else { options.rounds };
-        let paused = Paused::measure(SYSTEMS[0], count, &binary, &dir.join(paused::NAME))?;
-        json[paused::NAME] = paused.as_json();
-        verdicts.push(paused.verdict());
-    }
-    fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    if let Some(path) = &options.json {
-        let text = serde_json::to_string_pretty(&json)?;
-        fs::write(path, text).with_context(|| path.display().to_string())?;
-    }
-    let mut about = machine::of_quorate(&target());
-    if measured.iter().any(|(system, _)| system.nodes.contains(&Side::Java)) {
-        about.push(machine::of_kafka(KAFKA));
-    }
-    println!("\n{}", about.join("\n"));
-    let rows: Vec<Row> =
-        measured.iter().flat_map(|(system, samples)| rows(*system, samples)).collect();
-    if !rows.is_empty() {
-        verdicts.insert(0, report(&rows));
-    }
-    Ok(verdicts.into_iter().collect::<Result<Vec<_>>>()?.join("; "))
-}
-
-/// Prints the tables and returns the figures.
-fn report(rows: &[Row]) -> Result<String> {
-    print_table(rows);
-    print_caution(rows);
-    let missed = print_targets(rows);
-    let figures = figures(rows)?;
-    Ok(match missed.is_empty() {
-        true => figures,
-        false => format!("{figures}; missed: {}", missed.join("; ")),
-    })
-}
-
-fn measure(
-    system: System,
-    options: &Options,
-    binary: &Path,
-    dir: &Path,
-) -> Result<(Vec<Sample>, String)> {
-    let has_java = system.nodes.contains(&Side::Java);
-    let count = match (options.quick, has_java) {
+    let systems = names.iter().filter(|name| *name != PAUSED).map(|name| find(&SYSTEMS, name));
+    let systems = systems.collect::<Result<Vec<System>>>()?;
+    let binary = binary::release("bench failover")?;
+    let count = |has_java| match (options.quick, has_java) {
         (true, _) => 3,
         (false, true) => options.java_rounds,
         (false, false) => options.rounds,
     };
+    harness::run("failover", &options.output, |report| {
+        report.conditions.extend(systems.iter().any(has_java).then(machine::of_kafka));
+        for system in &systems {
+            let samples = report.in_dir(|dir| ends(*system, count(has_java(system)), &binary, dir));
+            for (round, sample) in samples.context(system.name)? {
+                report.add(TABLE, round, sample);
+            }
+        }
+        systems.iter().for_each(|system| judge(report, system));
+        if names.iter().any(|name| name == PAUSED) {
+            let pauses = report.in_dir(|dir| pauses(count(false), &binary, dir));
+            judge_pauses(report, &pauses.context(PAUSED)?);
+        }
+        Ok(())
+    })
+}
+
+fn has_java(system: &System) -> bool {
+    system.nodes.contains(&Side::Java)
+}
+
+fn ends(system: System, count: u32, binary: &Path, dir: &Path) -> Result<Vec<(u32, Sample)>> {
     let mut quorum = Rounds::start(system, rounds::WORKLOAD, binary, dir)?;
     let mut samples = Vec::new();
-    for _ in 0..count {
+    for round in 1..=count {
+        println!("bench failover: {}, round {round} of {count} ...", system.name);
         for side in sides(&system) {
             for how in [End::Kill, End::Terminate] {
-                samples.push(quorum.round(how, side)?);
+                let found = quorum.round(how, side)?;
+                let sample = sample(system.about, &event(side, how), found.commit, found.epochs);
+                let acknowledgement = found.acknowledgement.map(ms);
+                samples.push((round, sample.with("First acknowledgement, ms", acknowledgement)));
             }
         }
     }
     let (pre_votes, votes) = quorum.finish()?;
-    let ends = samples.len();
-    Ok((
-        samples,
-        format!(
-            "{ends} leaders ended; with the elections between rounds Quorate asked for {pre_votes} rounds of pre-votes and {votes} of votes"
-        ),
-    ))
+    println!("bench failover: Quorate ran {pre_votes} pre-vote rounds and {votes} vote rounds");
+    Ok(samples)
 }
 
-/// The rounds of one kind in one system.
-#[derive(Debug)]
-struct Row {
-    system: System,
-    how: End,
-    ended: Side,
-    commit: Spread,
-    acknowledgement: Option<Spread>,
-    /// Of each round, ascending.
-    epochs: Vec<i32>,
-}
-
-/// Some times, ascending, at least one.
-#[derive(Clone, Debug)]
-struct Spread(Vec<Duration>);
-
-impl Spread {
-    fn of(times: impl Iterator<Item = Duration>) -> Option<Spread> {
-        let mut times: Vec<Duration> = times.collect();
-        times.sort_unstable();
-        (!times.is_empty()).then_some(Spread(times))
-    }
-
-    /// The smallest that so many in a hundred do not exceed.
-    fn percentile(&self, percent: usize) -> Duration {
-        let rank = (self.0.len() * percent).div_ceil(100).max(1);
-        self.0.get(rank - 1).copied().unwrap_or_default()
-    }
-
-    fn median(&self) -> Duration {
-        self.percentile(50)
-    }
-
-    fn cells(&self) -> String {
-        let [median, p90, most] = [50, 90, 100].map(|percent| ms(self.percentile(percent)));
-        format!("{median} | {p90} | {most}")
-    }
-}
-
-fn ms(time: Duration) -> String {
-    format!("{:.1}", time.as_secs_f64() * 1e3)
-}
-
-fn rows(system: System, samples: &[Sample]) -> Vec<Row> {
-    let mut rows = Vec::new();
-    for how in [End::Kill, End::Terminate] {
-        for ended in sides(&system) {
-            let of = || samples.iter().filter(|sample| sample.how == how && sample.ended == ended);
-            let Some(commit) = Spread::of(of().map(|sample| sample.commit)) else { continue };
-            let acknowledgement = Spread::of(of().filter_map(|sample| sample.acknowledgement));
-            let mut epochs: Vec<i32> = of().map(|sample| sample.epochs).collect();
-            epochs.sort_unstable();
-            rows.push(Row { system, how, ended, commit, acknowledgement, epochs });
-        }
-    }
-    rows
-}
-
-fn signal(how: End) -> &'static str {
-    match how {
-        End::Kill => "SIGKILL",
-        End::Terminate => "SIGTERM",
-    }
-}
-
-fn print_table(rows: &[Row]) {
-    println!(
-        "\nMilliseconds without a leader, from the signal to the first commit of the next one.\n"
-    );
-    println!(
-        "| quorum | leader ended | rounds | median | p90 | max | first ack: median | p90 | max | epochs until the next round: mean | max |"
-    );
-    println!("|---|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|");
-    for row in rows {
-        let rounds = row.epochs.len();
-        let mean = row.epochs.iter().map(|epochs| f64::from(*epochs)).sum::<f64>() / rounds as f64;
-        println!(
-            "| {} | {:?}, {} | {rounds} | {} | {} | {mean:.2} | {} |",
-            row.system.about,
-            row.ended,
-            signal(row.how),
-            row.commit.cells(),
-            row.acknowledgement.as_ref().map_or("– | – | –".to_owned(), Spread::cells),
-            most_epochs(row),
-        );
-    }
-}
-
-/// What medians of few rounds are not good for.
-fn print_caution(rows: &[Row]) {
-    let is_mixed =
-        |row: &&Row| [Side::Java, Side::Quorate].iter().all(|side| row.system.nodes.contains(side));
-    let rounds = rows.iter().filter(is_mixed).map(|row| row.epochs.len());
-    if let Some(rounds) = rounds.min() {
-        println!(
-            "\nElection timeouts are drawn from a second. Where both makes share a quorum a median, with or without hints, is \
-             of {rounds} such draws: two of them can differ by some hundred milliseconds by chance alone."
-        );
-    }
-}
-
-fn most_epochs(row: &Row) -> i32 {
-    row.epochs.last().copied().unwrap_or_default()
-}
-
-fn row<'a>(rows: &'a [Row], name: &str, how: End, ended: Side) -> Option<&'a Row> {
-    rows.iter().find(|row| row.system.name == name && row.how == how && row.ended == ended)
-}
-
-/// Returns those that are missed.
-fn print_targets(rows: &[Row]) -> Vec<String> {
-    println!("\n| target | measured | met |\n|---|---|---|");
-    let mut missed = Vec::new();
-    let mut say = |target: &str, measured: String, met: bool| {
-        println!("| {target} | {measured} | {} |", if met { "yes" } else { "**no**" });
-        if !met {
-            missed.push(target.to_owned());
-        }
+/// Returns each round's time until the next leader's first commit, and its number of elections.
+fn pauses(count: u32, binary: &Path, dir: &Path) -> Result<Vec<(Duration, i32)>> {
+    let mut quorum = Rounds::start(SYSTEMS[0], "rate=200,inflight=8,size=100", binary, dir)?;
+    let pause = |round| {
+        println!("bench failover: {PAUSED}, round {round} of {count} ...");
+        quorum.pause_leader()
     };
-    if let Some(row) = row(rows, "quorate", End::Kill, Side::Quorate) {
-        let median = row.commit.median();
-        let target =
-            format!("three Quorate, SIGKILL: median at most {} ms", KILL_TARGET.as_millis());
-        say(&target, format!("{} ms", ms(median)), median <= KILL_TARGET);
-    }
-    if let Some(row) = row(rows, "quorate", End::Terminate, Side::Quorate) {
-        let median = row.commit.median();
-        let target = format!("three Quorate, SIGTERM: median under {} ms", TERM_TARGET.as_millis());
-        say(&target, format!("{} ms", ms(median)), median < TERM_TARGET);
-        let most = most_epochs(row);
-        say("three Quorate, SIGTERM: always one epoch", format!("at most {most}"), most == 1);
-    }
-    for tls in rows.iter().filter(|row| row.system.name == TLS) {
-        let Some(plaintext) = row(rows, "quorate", tls.how, tls.ended) else { continue };
-        let (theirs, ours) = (plaintext.commit.median(), tls.commit.median());
-        let target = format!(
-            "{}, {}: median at most twice that of plaintext",
-            tls.system.about,
-            signal(tls.how)
-        );
-        say(&target, format!("{} ms, plaintext {} ms", ms(ours), ms(theirs)), ours <= theirs * 2);
-    }
-    for with in rows.iter().filter(|row| row.system.hints) {
-        let name = format!("{}-no-hints", with.system.name);
-        let Some(without) = row(rows, &name, with.how, with.ended) else { continue };
-        let (theirs, ours) = (without.commit.median(), with.commit.median());
-        let (percent, slack) = WORSE;
-        let met = ours <= theirs + theirs * percent / 100 + slack;
-        let target = format!(
-            "{}, {:?} ended by {}: median no worse than without hints (by {percent} % and {} ms)",
-            with.system.about,
-            with.ended,
-            signal(with.how),
-            slack.as_millis(),
-        );
-        say(&target, format!("{} ms, without {} ms", ms(ours), ms(theirs)), met);
-    }
-    println!();
-    missed
+    let pauses = (1..=count).map(pause).collect::<Result<_>>()?;
+    quorum.finish().map(|_| pauses)
 }
 
-/// The last line; fails if a hand-over among Quorate's took two epochs, or their hints do not tell of deaths.
-fn figures(rows: &[Row]) -> Result<String> {
-    let mut figures = Vec::new();
-    for row in rows {
-        let (name, signal) = (row.system.name, signal(row.how));
-        let is_quorate = !row.system.nodes.contains(&Side::Java);
-        if is_quorate && row.how == End::Terminate && most_epochs(row) != 1 {
-            bail!("{name}: a hand-over on SIGTERM took {} epochs", most_epochs(row));
-        }
-        if is_quorate && row.system.hints && row.how == End::Kill && row.commit.median() > UNSEEN {
-            let median = ms(row.commit.median());
-            bail!(
-                "{name}: no leader for {median} ms after SIGKILL: the death is not seen on the socket"
-            );
-        }
-        let side = if sides(&row.system).len() > 1 {
-            format!(" of {:?}", row.ended)
-        } else {
-            String::new()
-        };
-        figures.push(format!("{name} {signal}{side} {} ms", ms(row.commit.median())));
-    }
-    Ok(format!("medians: {}", figures.join(", ")))
+fn sample(quorum: &str, event: &str, commit: Duration, epochs: i32) -> Sample {
+    let sample = Sample::default().label("Quorum", quorum).label("Leader, signal", event);
+    sample.with(COMMIT, ms(commit)).with(EPOCHS, f64::from(epochs))
 }
 
-fn as_json(measured: &[(System, Vec<Sample>)]) -> Value {
-    let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-    let systems = measured.iter().map(|(system, samples)| {
-        let samples = samples.iter().map(|sample| {
-            json!({
-                "signal": signal(sample.how),
-                "ended": format!("{:?}", sample.ended),
-                "commit_us": micros(sample.commit),
-                "acknowledgement_us": sample.acknowledgement.map(micros),
-                "epochs": sample.epochs,
-            })
-        });
-        (system.name, samples.collect::<Vec<_>>())
-    });
-    json!(systems.collect::<BTreeMap<_, _>>())
+fn ms(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e3
+}
+
+fn event(side: Side, how: End) -> String {
+    format!("{side:?}, {}", if how == End::Kill { "SIGKILL" } else { "SIGTERM" })
+}
+
+fn judge(report: &mut Report, system: &System) {
+    for side in sides(system) {
+        for how in [End::Kill, End::Terminate] {
+            let event = event(side, how);
+            let of = |name: &str, figure| match find(&SYSTEMS, name) {
+                Ok(it) => report.series(TABLE, &[it.about, &event], figure).into_values().collect(),
+                Err(_) => Vec::new(),
+            };
+            let times = of(system.name, COMMIT);
+            let mut targets = Vec::new();
+            let mut add = |what: &str, most, values: &[f64], required| {
+                let name = format!("{}; {event}: {what}", system.about);
+                let target = Target::new(name, Bound::AtMost(most), values.to_vec());
+                targets.push(target.required(required));
+            };
+            if system.name == "quorate" {
+                add("ms", if how == End::Kill { 100.0 } else { 50.0 }, &times, false);
+            }
+            if !has_java(system) && how == End::Terminate {
+                let most = of(system.name, EPOCHS).into_iter().fold(f64::NAN, f64::max);
+                add("most epochs", 1.0, &[most], true);
+            } else if !has_java(system) && system.hints {
+                // Far above a failover on a closed connection, and far below the fetch timeout.
+                add("ms, if the closed connection is noticed", 1000.0, &times, true);
+            }
+            let plaintext = median(&of("quorate", COMMIT));
+            if system.name == TLS && plaintext.is_finite() {
+                add("median / that of plaintext", 2.0, &[median(&times) / plaintext], false);
+            }
+            // The margin is for election timeouts, which are random.
+            let limit = median(&of(&format!("{}-no-hints", system.name), COMMIT)) * 1.1 + 20.0;
+            if limit.is_finite() {
+                add("ms, against no hints plus 10% and 20 ms", limit.round(), &times, false);
+            }
+            report.targets.extend(targets);
+        }
+    }
+}
+
+fn judge_pauses(report: &mut Report, pauses: &[(Duration, i32)]) {
+    for (round, &(time, epochs)) in (1..).zip(pauses) {
+        report.add(TABLE, round, sample(SYSTEMS[0].about, "Quorate, SIGSTOP", time, epochs));
+    }
+    let single = pauses.iter().filter(|(_, epochs)| *epochs == 1).count();
+    let share = single as f64 / pauses.len() as f64;
+    let targets = [
+        Target::new("SIGSTOP: share with one election", Bound::AtLeast(0.96), [share]),
+        // The default fetch timeout plus 100 ms.
+        Target::new("SIGSTOP: ms", Bound::AtMost(2100.0), pauses.iter().map(|it| ms(it.0))),
+    ];
+    // In fewer rounds, a miss can be noise.
+    report.targets.extend(targets.map(|target| target.required(pauses.len() >= 50)));
 }
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
 
-    #[test]
-    fn percentiles_are_ranks() {
-        let ms = Duration::from_millis;
-        let spread = Spread::of([5, 1, 4, 2, 3].into_iter().map(ms)).expect("five times");
-        assert_eq!([50, 90, 100].map(|p| spread.percentile(p)), [ms(3), ms(5), ms(5)]);
-        let one = Spread::of([ms(7)].into_iter()).expect("one time");
-        assert_eq!([50, 90, 100].map(|p| one.percentile(p)), [ms(7); 3]);
-        assert!(Spread::of([].into_iter()).is_none());
-    }
-
-    fn sample(how: End, ms: u64, epochs: i32) -> Sample {
-        Sample {
-            how,
-            ended: Side::Quorate,
-            commit: Duration::from_millis(ms),
-            acknowledgement: None,
-            epochs,
+    /// Judges rounds of SIGKILL by their time, and rounds of SIGTERM by their epochs.
+    fn passes(name: &str, kill_ms: &[u64], term_epochs: &[i32]) -> bool {
+        let (system, mut report) = (find(&SYSTEMS, name).expect(name), Report::default());
+        let kills = kill_ms.iter().map(|&ms| (End::Kill, ms, 2));
+        let terms = term_epochs.iter().map(|&epochs| (End::Terminate, 20, epochs));
+        for (round, (how, ms, epochs)) in (1..).zip(kills.chain(terms)) {
+            let (event, time) = (event(Side::Quorate, how), Duration::from_millis(ms));
+            report.add(TABLE, round, sample(system.about, &event, time, epochs));
         }
-    }
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        _options: Options,
+        judge(&mut report, &system);
+        !report.targets.iter().any(Target::fails_run)
     }
 
     #[test]
-    fn no_rounds_are_refused() {
-        let is_taken = |flag, count| Line::try_parse_from(["failover", flag, count]).is_ok();
-        for flag in ["--rounds", "--java-rounds"] {
-            assert!(is_taken(flag, "1") && !is_taken(flag, "0"), "{flag}");
-        }
-    }
-
-    fn figures_of(system: &str, samples: &[Sample]) -> Result<String> {
-        figures(&rows(find(&SYSTEMS, system)?, samples))
+    fn a_second_epoch_or_an_unnoticed_death_fails_a_quorate_quorum() {
+        assert!(passes("quorate", &[20, 1001], &[1]));
+        assert!(!passes("quorate", &[20], &[1, 1, 2]) && passes("java1", &[20], &[1, 1, 2]));
+        assert!(!passes("quorate", &[20, 1001, 1900], &[1]));
+        assert!(passes("quorate-no-hints", &[1900], &[1]) && passes("java2", &[1900], &[1]));
     }
 
     #[test]
-    fn a_hand_over_of_two_epochs_fails() {
-        let (kill, terminate) = (sample(End::Kill, 20, 2), sample(End::Terminate, 20, 1));
-        assert!(figures_of("quorate", &[kill, terminate]).is_ok());
-        let two = sample(End::Terminate, 20, 2);
-        assert!(figures_of("quorate", &[terminate, two]).is_err());
-        assert!(figures_of("java1", &[terminate, two]).is_ok());
-    }
-
-    #[test]
-    fn deaths_that_are_not_seen_fail() {
-        let rounds = [20, 1001, 1900].map(|ms| sample(End::Kill, ms, 1));
-        assert!(figures_of("quorate", &rounds).is_err());
-        assert!(figures_of("quorate", &rounds[..2]).is_ok());
-        assert!(figures_of("quorate-no-hints", &rounds).is_ok());
-        assert!(figures_of("java2", &rounds).is_ok());
+    fn a_full_run_of_pauses_must_meet_both_targets() {
+        let passes = |ms, splits| {
+            let pause = |round| (Duration::from_millis(ms), 1 + i32::from(round < splits));
+            let mut report = Report::default();
+            judge_pauses(&mut report, &(0..50).map(pause).collect::<Vec<_>>());
+            !report.targets.iter().any(Target::fails_run)
+        };
+        assert_eq!([passes(2100, 2), passes(2100, 3), passes(2101, 0)], [true, false, false]);
     }
 }

@@ -1,33 +1,22 @@
-//! What grows with the log, the observers, the voters and the records: a table and a plot of each.
-//!
-//! - [`records`], [`observers`], [`voters`], [`sizes`]: one sweep each, which fills a [`table::Table`];
-//! - [`load`]: a quorum under a measured load, [`start`]: one node's start, [`crowd`]: the observers;
-//! - [`plot`]: a table as SVG.
-//!
-//! All processes share one machine. A point is the median of its rounds, a ratio that of the ratios of the rounds.
+//! How the log scales with its length, observers, voters and record size.
 
 mod crowd;
 mod load;
 mod observers;
-mod plot;
 mod records;
-mod sizes;
 mod start;
-pub(super) mod table;
-mod voters;
 
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, ProcessCluster};
-use serde_json::Value;
 
-use self::table::{Table, Target};
+use self::load::{CPU, Load, P50, P99, RATE};
+use super::harness::{self, Output, Plot, Report, number};
 use crate::binary;
-use crate::step::{root, target};
+use crate::step::root;
 
 /// Flags of `cargo xtask bench growth`.
 #[derive(Args)]
@@ -68,12 +57,11 @@ pub(crate) struct Options {
     /// Measures this `quorate` instead of building it.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Writes every figure of every round to this file.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
-    /// The output directory for plots.
-    #[arg(long, value_name = "DIR", default_value = "bench/plots")]
-    out: PathBuf,
+    #[command(flatten)]
+    output: Output,
+    /// The output directory for plots [default: target/bench/plots].
+    #[arg(long, value_name = "DIR", conflicts_with = "record")]
+    out: Option<PathBuf>,
 }
 
 /// What grows.
@@ -104,57 +92,53 @@ const CHECK: &str = "bench growth";
 
 /// Measures, prints the tables, and draws the plots.
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let dir = target().join("bench").join(format!("growth-{}", std::process::id()));
-    fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    let binary = match &options.binary {
-        Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
-        None => binary::release(CHECK)?,
-    };
-    let bench = Bench {
-        binary,
-        plan: plan(options)?,
-        dir,
-        out: if options.quick && options.out == Path::new("bench/plots") {
-            // Hardly what anybody wants to show.
-            target().join("bench").join("plots")
-        } else {
-            root().join(&options.out)
-        },
-    };
-    let (mut targets, mut json) = (Vec::new(), Vec::new());
-    for sweep in &options.only {
-        let found = match sweep {
-            Sweep::Records => records::run(&bench),
-            Sweep::Observers => observers::run(&bench),
-            Sweep::Voters => voters::run(&bench),
-            Sweep::Sizes => sizes::run(&bench),
-        };
-        let Found { tables, targets: more } =
-            found.with_context(|| format!("see {}", bench.dir.display()))?;
-        for table in &tables {
-            bench.show(table)?;
-            json.push(table.json());
+    let binary = harness::binary(options.binary.as_ref(), || binary::release(CHECK))?;
+    let bench = Bench { binary, plan: plan(options)? };
+    harness::run("growth", &options.output, |report| {
+        report
+            .conditions
+            .push("By default three voters, and 64 records of 256 bytes in flight".into());
+        if let Some(out) = &options.out {
+            report.plot_dir = root().join(out);
         }
-        targets.extend(more);
-    }
-    let tables = json.len();
-    if let Some(file) = &options.json {
-        let text = serde_json::to_string_pretty(&Value::Array(json))?;
-        fs::write(file, text).with_context(|| file.display().to_string())?;
-    }
-    fs::remove_dir_all(&bench.dir).with_context(|| bench.dir.display().to_string())?;
-    print!("{}", Target::table(&targets));
-    let met = targets.iter().filter(|target| target.is_met()).count();
-    let judged = targets.iter().filter(|target| target.found.is_some()).count();
-    let figures: Vec<String> = targets.iter().map(Target::figure).collect();
-    Ok(format!("{tables} tables, {met} of {judged} measured targets met: {}", figures.join(", ")))
+        options.only.iter().try_for_each(|sweep| match sweep {
+            Sweep::Records => records::run(&bench, report),
+            Sweep::Observers => observers::run(&bench, report),
+            Sweep::Voters => voters(&bench, report),
+            Sweep::Sizes => sizes(&bench, report),
+        })
+    })
 }
 
-/// What a sweep brings.
-#[derive(Default)]
-struct Found {
-    tables: Vec<Table>,
-    targets: Vec<Target>,
+fn voters(bench: &Bench, report: &mut Report) -> Result<()> {
+    let load = bench.load("inflight=64,size=256");
+    for round in 1..=bench.plan.rounds {
+        for &voters in &bench.plan.voters {
+            let sample = report
+                .in_dir(|dir| load::measure(&mut bench.quorum(dir, voters, "")?, &load, None))?;
+            report.add("Voters", round, sample.label("Voters", voters));
+        }
+    }
+    report.plots.push(Plot::lines("growth-voters", "Voters", &[&[RATE], &[P50, P99], &[CPU]]));
+    Ok(())
+}
+
+fn sizes(bench: &Bench, report: &mut Report) -> Result<()> {
+    let table = "Record size";
+    for round in 1..=bench.plan.rounds {
+        for &size in &bench.plan.sizes {
+            // Half of the limits on uncommitted bytes (64 MiB) and on a batch (8 MiB).
+            let (in_flight, batch) = (((32 << 20) / size).min(64), ((4 << 20) / size).clamp(1, 64));
+            let load = bench.load(&format!("inflight={in_flight},size={size},batch={batch}"));
+            let sample =
+                report.in_dir(|dir| load::measure(&mut bench.quorum(dir, 3, "")?, &load, None))?;
+            let speed = sample.get(RATE) * f64::from(size) / 1e6;
+            let sample = sample.with("MB/s", speed).with("In flight", f64::from(in_flight));
+            report.add(table, round, sample.label("Bytes", number(size.into())));
+        }
+    }
+    report.plots.push(Plot::lines("growth-sizes", table, &[&[RATE], &["MB/s"], &[P50, P99]]));
+    Ok(())
 }
 
 /// The points that are measured.
@@ -212,22 +196,12 @@ fn plan(options: &Options) -> Result<Points> {
 struct Bench {
     binary: PathBuf,
     plan: Points,
-    dir: PathBuf,
-    out: PathBuf,
 }
 
 impl Bench {
-    /// Says how one point of one round went, and how long it took.
-    fn point<T>(&self, what: &str, work: impl FnOnce(&Path) -> Result<(T, String)>) -> Result<T> {
-        let dir = self.dir.join("point");
-        fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-        // What others have left for the disk to do is not ours to measure.
-        rustix::fs::sync();
-        let start = Instant::now();
-        let (found, figures) = work(&dir).with_context(|| what.to_owned())?;
-        println!("{CHECK}: {what}: {figures} ({:.1} s)", start.elapsed().as_secs_f64());
-        fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
-        Ok(found)
+    fn load(&self, spec: &str) -> Load {
+        let Points { window, warm_up, .. } = self.plan;
+        Load { spec: spec.to_owned(), window, warm_up, rest: None }
     }
 
     /// So many voters, formatted. `properties` are lines for the configuration of all.
@@ -237,17 +211,5 @@ impl Bench {
             .properties(NO_SNAPSHOTS)
             .properties(properties)
             .format()
-    }
-
-    fn show(&self, table: &Table) -> Result<()> {
-        print!("\n{}\n", table.markdown());
-        fs::create_dir_all(&self.out).with_context(|| self.out.display().to_string())?;
-        for plot in &table.plots {
-            let file = self.out.join(format!("{}.svg", plot.name));
-            fs::write(&file, plot::svg(table, plot)).with_context(|| file.display().to_string())?;
-            println!("plot: {}", file.display());
-        }
-        println!();
-        Ok(())
     }
 }

@@ -1,9 +1,7 @@
 //! Writes and linearizable reads of `examples/kv` and etcd, from the same client program.
 
 mod etcd;
-mod report;
 
-use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,15 +11,34 @@ use anyhow::{Context, Result};
 use clap::Args;
 use quorate_testkit::{Process, free_ports};
 
-use self::report::{LOADS, Load, Results, SYSTEMS, Sample, System};
-use super::commit::generator::{Generators, Report};
-use super::commit::machine;
-use super::commit::sample::{Window, number};
+use super::commit::generator::{Generators, Report, Window, number};
+use super::harness::{self, Bound, Output, Sample, Target, best, ratios};
 use crate::go;
 use crate::kv::{self, Layout, Member};
-use crate::step::{step, target};
+use crate::step::step;
 
 const CHECK: &str = "bench kv";
+
+const RATE: &str = "Operations/s";
+
+/// Each system's name, and for etcd the number of connections to a node, or 0 for one per client.
+/// gRPC batches the requests that share a connection, so etcd also runs that way.
+const SYSTEMS: [(&str, Option<u8>); 3] =
+    [("Quorate", None), ("etcd", Some(0)), ("etcd, shared connections", Some(1))];
+
+struct Load {
+    name: &'static str,
+    reads: bool,
+    /// Whether the clients use all nodes, rather than the leader.
+    spread: bool,
+}
+
+const LOADS: [Load; 4] = [
+    Load { name: "writes on the leader", reads: false, spread: false },
+    Load { name: "reads on the leader", reads: true, spread: false },
+    Load { name: "writes on all nodes", reads: false, spread: true },
+    Load { name: "reads on all nodes", reads: true, spread: true },
+];
 
 /// Flags of `cargo xtask bench kv`.
 #[derive(Args)]
@@ -44,17 +61,13 @@ pub(crate) struct Options {
     /// Measure this `kv` instead of building it.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Write every sample to this file.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// Measures, and prints the tables.
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let kv = match &options.binary {
-        Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
-        None => kv::build(CHECK, "release", None)?,
-    };
+    let kv = harness::binary(options.binary.as_ref(), || kv::build(CHECK, "release", None))?;
     let mut go_programs = PathBuf::new();
     step(CHECK, "build etcd", || {
         go_programs = go::build("bench/etcd")?;
@@ -69,29 +82,30 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         length: Duration::from_secs(seconds),
     };
     let bench = Bench { kv, go_programs, clients: options.clients, window };
-    let dir = target().join("bench").join(format!("kv-{}", std::process::id()));
-    let mut results = Results::default();
-    for round in 1..=rounds {
-        for load in LOADS.into_iter().filter(|load| !(options.quick && load.spread)) {
-            // Each system takes its turn at going first.
-            for system in SYSTEMS.into_iter().cycle().skip(round as usize - 1).take(SYSTEMS.len()) {
-                let what = format!("round {round}, {load}, {system}");
-                let sample = (bench.measure(system, load, &dir))
-                    .with_context(|| format!("{what}; see {}", dir.display()))?;
-                println!("{CHECK}: {what}: {sample}");
-                results.add(round, load, system, sample);
+    let loads = &LOADS[..if options.quick { 2 } else { 4 }];
+    harness::run("kv", &options.output, |report| {
+        let (Options { clients, value_bytes, .. }, table) = (options, "Key-value store");
+        report.conditions.push(format!("etcd {}", etcd::version()?));
+        report.conditions.push(format!("{clients} clients, {value_bytes}-byte values"));
+        for round in 1..=rounds {
+            for load in loads {
+                // Each system takes its turn at going first.
+                for (name, etcd) in SYSTEMS.into_iter().cycle().skip(round as usize - 1).take(3) {
+                    let sample = report.in_dir(|dir| bench.measure(etcd, load, dir));
+                    let sample = sample.with_context(|| format!("{}, {name}", load.name))?;
+                    report.add(table, round, sample.label("Load", load.name).label("System", name));
+                }
             }
         }
-    }
-    println!("\n{}\n- etcd {}", machine::of_quorate(&dir).join("\n"), etcd::version()?);
-    let Options { clients, value_bytes, .. } = options;
-    println!("- {clients} clients, {value_bytes}-byte values, {rounds} rounds of {seconds} s\n");
-    println!("{}", results.tables());
-    if let Some(file) = &options.json {
-        let text = serde_json::to_string_pretty(&results)?;
-        fs::write(file, text).with_context(|| file.display().to_string())?;
-    }
-    Ok(results.verdict())
+        for load in loads {
+            let [ours, etcd @ ..] =
+                SYSTEMS.map(|it| report.series(table, &[load.name, it.0], RATE));
+            let name = format!("{}: Quorate / the faster etcd", load.name);
+            let bound = Bound::AtLeast(if load.reads { 3.0 } else { 5.0 });
+            report.targets.push(Target::new(name, bound, ratios(&ours, &best(etcd, f64::max))));
+        }
+        Ok(())
+    })
 }
 
 struct Bench {
@@ -102,11 +116,8 @@ struct Bench {
 }
 
 impl Bench {
-    /// Measures a new cluster of three nodes. `dir` remains only after a failure.
-    fn measure(&self, system: System, load: Load, dir: &Path) -> Result<Sample> {
-        fs::create_dir_all(dir)?;
-        // Writes that the previous system left behind must not slow this one down.
-        rustix::fs::sync();
+    /// Measures a new cluster of three nodes.
+    fn measure(&self, etcd: Option<u8>, load: &Load, dir: &Path) -> Result<Sample> {
         let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let member = |(id, ports): (u8, &[u16])| Member {
             id,
@@ -116,13 +127,13 @@ impl Bench {
         let members: Vec<Member> = (1..).zip(free_ports(6)?.chunks(2)).map(member).collect();
         let endpoints: Vec<_> = members.iter().map(|member| member.client.to_string()).collect();
         let mut client = Command::new(self.go_programs.join("load"));
-        let nodes = match system {
-            System::Kv => {
+        let nodes = match etcd {
+            None => {
                 client.arg("--system=kv");
                 let layout = Layout::format(&self.kv, dir, members, 3)?;
                 (1..=3).map(|id| layout.start(id, None, &[])).collect::<Result<_>>()?
             }
-            System::Etcd { shared } => {
+            Some(shared) => {
                 client.args(["--system=etcd", &format!("--shared={shared}")]);
                 etcd::start(&self.go_programs.join("server"), dir, &members)?
             }
@@ -142,14 +153,12 @@ impl Bench {
         generators.listen(&mut client)?;
         generators.add_other(client);
         let Report { report, before, after } = generators.measure(&self.window)?;
-        fs::remove_dir_all(dir)?;
         let operations = number(&report, "/operations")?;
-        Ok(Sample {
-            per_second: operations / self.window.length.as_secs_f64(),
-            p50_us: number(&report, "/p50_us")?,
-            p99_us: number(&report, "/p99_us")?,
-            cpu_us: after.cpu_us_since(before, operations),
-            memory_mib: after.peak_mib,
-        })
+        Ok(Sample::default()
+            .with(RATE, operations / self.window.length.as_secs_f64())
+            .with("p50 ms", number(&report, "/p50_us")? / 1e3)
+            .with("p99 ms", number(&report, "/p99_us")? / 1e3)
+            .with("CPU µs/operation", after.cpu_us_since(before, operations))
+            .with("MiB", after.peak_mib))
     }
 }

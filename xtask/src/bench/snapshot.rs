@@ -10,16 +10,13 @@ mod nodes;
 mod start;
 mod transfer;
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 
-use super::commit::machine;
-use super::growth::table::median;
-use crate::step::target;
+use super::harness::{self, Output, Sample};
 
 /// Flags of `cargo xtask bench snapshot`.
 #[derive(Args)]
@@ -51,6 +48,8 @@ pub(crate) struct Options {
     /// Runs this `snapshot-node` instead of building it.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// What is measured.
@@ -69,61 +68,26 @@ const CHECK: &str = "bench snapshot";
 /// Measures, prints the tables, and fails where something that has to hold does not; how long things take fails nothing.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let plan = Plan::of(options);
-    let dir = target().join("bench").join(format!("snapshot-{}", std::process::id()));
-    fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    let binary = match &options.binary {
-        Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
-        None => nodes::build()?,
-    };
-    let mut found = Found::default();
-    for what in &options.what {
-        let dir = dir.join("quorum");
-        fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-        let part = match what {
-            What::Transfer => transfer::run(&binary, &dir, &plan),
-            What::Bounded => bounded::run(&binary, &dir, &plan),
-            What::Start => start::run(&binary, &dir, &plan),
-        };
-        let Found { tables, figures, problems } =
-            part.with_context(|| format!("see {}", dir.display()))?;
-        found.tables.extend(tables);
-        found.figures.extend(figures);
-        found.problems.extend(problems);
-        // What is not needed to look into a failure takes gigabytes.
-        if found.problems.is_empty() {
-            fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
+    let binary = harness::binary(options.binary.as_ref(), nodes::build)?;
+    harness::run("snapshot", &options.output, |report| {
+        for what in &options.what {
+            let samples = report.in_dir(|dir| match what {
+                What::Transfer => transfer::run(&binary, dir, &plan),
+                What::Bounded => bounded::run(&binary, dir, &plan),
+                What::Start => start::run(&binary, dir, &plan),
+            })?;
+            samples.into_iter().for_each(|(table, round, sample)| report.add(table, round, sample));
         }
-    }
-    println!("\n{}", machine::of_quorate(&dir).join("\n"));
-    for table in &found.tables {
-        print!("\n{table}\n");
-    }
-    println!();
-    let figures = found.figures.join("; ");
-    if !found.problems.is_empty() {
-        bail!("{}; {figures}; see {}", found.problems.join("; "), dir.display());
-    }
-    fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    Ok(figures)
+        Ok(())
+    })
 }
 
-/// What a part brings.
-#[derive(Default)]
-struct Found {
-    /// In Markdown.
-    tables: Vec<String>,
-    figures: Vec<String>,
-    /// What has to hold and does not.
-    problems: Vec<String>,
-}
+/// Samples with their table and round.
+type Found = Vec<(&'static str, u32, Sample)>;
 
-impl Found {
-    /// Notes what does not hold.
-    fn hold(&mut self, holds: bool, problem: impl FnOnce() -> String) {
-        if !holds {
-            self.problems.push(problem());
-        }
-    }
+/// Starts a sample about this many bytes.
+fn sample(bytes: u64) -> Sample {
+    Sample::default().label("Size", format!("{:.0} MiB", mib(bytes)))
 }
 
 /// What is measured, and how long.
@@ -182,17 +146,6 @@ fn bytes(text: &str) -> Result<u64> {
     Ok(bytes)
 }
 
-/// `median (least to most)`.
-fn spread(figures: &[f64], decimals: usize) -> String {
-    let Some(median) = median(figures.to_vec()) else { return "–".to_owned() };
-    let least = figures.iter().copied().fold(f64::INFINITY, f64::min);
-    let most = figures.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-    match figures.len() {
-        1 => format!("{median:.decimals$}"),
-        _ => format!("{median:.decimals$} ({least:.decimals$} to {most:.decimals$})"),
-    }
-}
-
 fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
@@ -216,12 +169,5 @@ mod tests {
         for text in ["", "GiB", "1GB", "0", "-1", "1 GiB", "99999999999999999999", "2000GiB"] {
             assert!(bytes(text).is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn a_spread_names_the_middle_and_both_ends() {
-        assert_eq!(spread(&[3.0, 1.0, 8.0], 1), "3.0 (1.0 to 8.0)");
-        assert_eq!(spread(&[2.0], 0), "2");
-        assert_eq!(spread(&[], 0), "–");
     }
 }

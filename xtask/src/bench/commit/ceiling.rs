@@ -2,19 +2,21 @@
 
 use anyhow::Result;
 
+use super::generator::Window;
 use super::quorate::NODES;
-use super::sample::{Sample, Window};
+use super::{FAILED, P99, RATE};
+use crate::bench::harness::Sample;
 
-/// p99 is to be below this, in microseconds.
-const P99_US: f64 = 50_000.0;
+/// p99 must be below this.
+const P99_MS: f64 = 50.0;
 
 /// A system that commits a smaller part of what is offered does not keep up, whatever it says of latencies.
 const COMMITTED: f64 = 0.95;
 
 /// Whether a system kept up with a rate.
 pub(super) fn keeps_up(rate: u32, sample: &Sample) -> bool {
-    let enough = sample.commits_per_second >= f64::from(rate) * COMMITTED;
-    enough && sample.failed == 0 && sample.p99_us.is_some_and(|p99| p99 < P99_US)
+    let enough = sample.get(RATE) >= f64::from(rate) * COMMITTED;
+    enough && sample.get(FAILED) == 0.0 && sample.get(P99) < P99_MS
 }
 
 /// The lowest and highest rates that are tried.
@@ -139,11 +141,10 @@ mod tests {
 
     #[test]
     fn what_falls_behind_does_not_keep_up() {
-        let sample =
-            Sample { commits_per_second: 960.0, p99_us: Some(49_000.0), ..Sample::default() };
+        let sample = Sample::default().with(RATE, 960.0).with(P99, 49.0).with(FAILED, 0.0);
         assert!(keeps_up(1000, &sample));
         assert!(!keeps_up(1100, &sample));
-        assert!(!keeps_up(1000, &Sample { p99_us: Some(51_000.0), ..sample.clone() }));
-        assert!(!keeps_up(1000, &Sample { failed: 1, ..sample }));
+        assert!(!keeps_up(1000, &sample.clone().with(P99, 51.0)));
+        assert!(!keeps_up(1000, &sample.with(FAILED, 1.0)));
     }
 }

@@ -8,7 +8,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use quorate_testkit::{Process, usage};
 
-use super::sample::{Sample, Used, Window};
+use super::generator::{Used, Window};
+use super::{CPU, FAILED, MEMORY, P50, P99, P999, PER_FSYNC, RATE};
+use crate::bench::harness::Sample;
 use crate::step::{cargo, root, succeed, target};
 
 /// Builds it, in a target folder of its own.
@@ -29,13 +31,14 @@ pub(super) fn measure(
     binary: &Path,
     dir: &Path,
     in_flight: u32,
+    mode: &str,
     window: &Window,
 ) -> Result<Sample> {
     let mut command = std::process::Command::new(binary);
     let seconds = window.length.as_secs().max(1);
     command.arg(dir.join("files"));
     command.args([in_flight, window.record_bytes].map(|number| number.to_string()));
-    command.args([&seconds.to_string(), "fdatasync"]);
+    command.args([&seconds.to_string(), mode]);
     let log = dir.join("floor.log");
     let mut process = Process::start_piped("floor", &mut command, &log)?;
     let mut stdout = process.take_stdout()?;
@@ -68,17 +71,15 @@ fn parse(row: &str, used: Used) -> Result<Sample> {
     let field = |at: usize| -> Result<f64> {
         Ok(fields.get(at).context("it is too short")?.parse::<f64>()?)
     };
-    Ok(Sample {
-        commits_per_second: field(4)?,
-        p50_us: Some(field(5)?),
-        p75_us: None,
-        p99_us: Some(field(7)?),
-        p999_us: Some(field(8)?),
-        records_per_fsync: Some(field(9)?),
-        cpu_us_per_commit: used.cpu_us_since(Used::default(), field(3)?),
-        memory_mib: Some(used.peak_mib),
-        failed: 0,
-    })
+    Ok(Sample::default()
+        .with(RATE, field(4)?)
+        .with(P50, field(5)? / 1e3)
+        .with(P99, field(7)? / 1e3)
+        .with(P999, field(8)? / 1e3)
+        .with(PER_FSYNC, field(9)?)
+        .with(CPU, used.cpu_us_since(Used::default(), field(3)?))
+        .with(MEMORY, used.peak_mib)
+        .with(FAILED, 0.0))
 }
 
 #[cfg(test)]
@@ -89,8 +90,8 @@ mod tests {
     fn a_row_is_read() {
         let row = "fdatasync,64,256,360512,180212,338,390,447,604,64.0";
         let sample = parse(row, Used::default()).expect("a row");
-        assert_eq!((sample.commits_per_second, sample.p50_us), (180_212.0, Some(338.0)));
-        assert_eq!((sample.p99_us, sample.records_per_fsync), (Some(447.0), Some(64.0)));
+        let figures = [RATE, P50, P99, PER_FSYNC].map(|name| sample.get(name));
+        assert_eq!(figures, [180_212.0, 0.338, 0.447, 64.0]);
         assert!(parse("fdatasync,64", Used::default()).is_err());
     }
 }

@@ -4,10 +4,64 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use quorate_testkit::Process;
+use quorate_testkit::{Process, usage};
 use serde_json::Value;
 
-use super::sample::{LeadershipLost, Used, Window};
+use crate::bench::harness::mib;
+
+/// The size of the records, and the duration of a measurement.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::bench) struct Window {
+    pub(in crate::bench) record_bytes: u32,
+    /// The maximum number of records per append.
+    pub(in crate::bench) batch: Option<u32>,
+    pub(in crate::bench) warm_up: Duration,
+    pub(in crate::bench) length: Duration,
+}
+
+/// The node that measured is no longer the leader.
+#[derive(Debug)]
+pub(super) struct LeadershipLost;
+
+impl std::fmt::Display for LeadershipLost {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("leadership was lost")
+    }
+}
+
+impl std::error::Error for LeadershipLost {}
+
+/// The combined resource usage of several processes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::bench) struct Used {
+    pub(super) cpu_seconds: f64,
+    pub(in crate::bench) peak_mib: f64,
+}
+
+impl Used {
+    pub(super) fn of(pids: &[u32]) -> Result<Used> {
+        let all = pids.iter().map(|&pid| usage::of(pid)).collect::<Result<Vec<_>>>()?;
+        let cpu_seconds = all.iter().map(|usage| usage.cpu_seconds).sum();
+        Ok(Used { cpu_seconds, peak_mib: mib(all.iter().map(|usage| usage.peak_kib).sum()) })
+    }
+
+    /// Returns the CPU time per commit, unless it is based on fewer than 100 ticks of 10 ms.
+    pub(in crate::bench) fn cpu_us_since(&self, before: Used, commits: f64) -> Option<f64> {
+        let seconds = self.cpu_seconds - before.cpu_seconds;
+        (commits > 0.0 && seconds >= 1.0).then(|| seconds * 1e6 / commits)
+    }
+}
+
+/// Reads a number from a load generator's report.
+pub(in crate::bench) fn number(report: &Value, path: &str) -> Result<f64> {
+    let number = report.pointer(path).and_then(Value::as_f64);
+    number.with_context(|| format!("there is no number {path} in {report}"))
+}
+
+/// Counts the records that a workload has not seen committed.
+pub(in crate::bench) fn failed(report: &Value) -> Result<f64> {
+    ["/not_appended", "/unknown", "/unfinished"].iter().map(|path| number(report, path)).sum()
+}
 
 /// How long an election may take, or what the load leaves to be done.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -103,13 +157,7 @@ mod tests {
         for line in lines {
             generators.sender.send((*line).to_owned()).expect("there is room");
         }
-        let window = Window {
-            record_bytes: 256,
-            batch: None,
-            warm_up: Duration::ZERO,
-            length: Duration::from_secs(1),
-        };
-        generators.measure(&window)
+        generators.measure(&Window::default())
     }
 
     #[test]

@@ -11,10 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use quorate_testkit::{Process, Release, free_ports};
 
-use super::sample::{Sample, Used, Window};
-
-/// The release that is measured.
-pub(super) const VERSION: &str = "4.4.0";
+use super::generator::{Used, Window};
+use super::{CPU, FAILED, MEMORY, P75, P99, P999, RATE};
+use crate::bench::harness::Sample;
 
 const CLASS: &str = "kafka.tools.TestRaftServer";
 
@@ -127,19 +126,14 @@ impl Printed {
             }
             _ => (None, recent.last().map(|(_, used)| used.peak_mib)),
         };
-        // Where it has counted nothing it prints NaN.
-        let micros = |millis: f64| millis.is_finite().then_some(millis * 1000.0);
-        Sample {
-            commits_per_second,
-            p50_us: None,
-            p75_us: micros(self.p75),
-            p99_us: micros(self.p99),
-            p999_us: micros(self.p999),
-            records_per_fsync: None,
-            cpu_us_per_commit,
-            memory_mib,
-            failed: 0,
-        }
+        Sample::default()
+            .with(RATE, commits_per_second)
+            .with(P75, self.p75)
+            .with(P99, self.p99)
+            .with(P999, self.p999)
+            .with(CPU, cpu_us_per_commit)
+            .with(MEMORY, memory_mib)
+            .with(FAILED, 0.0)
     }
 }
 
@@ -152,21 +146,16 @@ mod tests {
         let line =
             "Throughput (bytes/second): 2560000.00, Latency (ms): 52.0 p75 241.0 p99 249.0 p999";
         let printed = parse(line).expect("a line");
-        let window = Window {
-            record_bytes: 256,
-            batch: None,
-            warm_up: Duration::ZERO,
-            length: Duration::from_secs(3),
-        };
+        let window = Window { record_bytes: 256, ..Window::default() };
         let start = Instant::now();
         let used = Used { cpu_seconds: 2.0, peak_mib: 1.0 };
         let read = [(start, Used::default()), (start + EVERY, used)];
         let sample = printed.sample(&window, &read);
-        assert_eq!((sample.commits_per_second, sample.p75_us), (10_000.0, Some(52_000.0)));
-        assert_eq!((sample.p99_us, sample.cpu_us_per_commit), (Some(241_000.0), Some(40.0)));
-        assert_eq!(printed.sample(&window, &read[..1]).cpu_us_per_commit, None);
+        let figures = [RATE, P75, P99, CPU].map(|name| sample.get(name));
+        assert_eq!(figures, [10_000.0, 52.0, 241.0, 40.0]);
+        assert!(printed.sample(&window, &read[..1]).get(CPU).is_nan());
         let nothing = "Throughput (bytes/second): NaN, Latency (ms): NaN p75 NaN p99 NaN p999";
-        assert_eq!(parse(nothing).expect("a line").sample(&window, &read).p75_us, None);
+        assert!(parse(nothing).expect("a line").sample(&window, &read).get(P75).is_nan());
         assert!(parse("Throughput: 1").is_err());
     }
 }

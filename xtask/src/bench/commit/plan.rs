@@ -1,126 +1,186 @@
-//! What is measured how often, and in which order.
+//! What is measured how often, and the targets.
 
+use std::fmt;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result};
+use clap::ValueEnum;
 
-use super::Options;
-use super::sample::{Load, Window};
-use super::targets;
-use super::who::{System, Who};
+use super::generator::Window;
+use super::{Options, P50, P99, RATE};
+use crate::bench::harness::{Bound, Report, Sample, Target, number, ratios};
 
-/// A row of a table: one system under one load.
+/// A name in `--systems`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum System {
+    /// A minimal model of replication, which gives a lower bound.
+    Floor,
+    /// The floor, with its files preallocated as Quorate's are.
+    FloorPreallocated,
+    Quorate,
+    /// Quorate with one call per record. It is skipped at 1 in flight.
+    QuorateUnbatched,
+    /// Quorate with mutual TLS between the voters.
+    QuorateTls,
+    Kafka,
+}
+
+/// A system in a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Who {
+    Floor,
+    FloorPreallocated,
+    Quorate,
+    Unbatched,
+    Tls,
+    Baseline,
+    Kafka,
+    KafkaNoLinger,
+}
+
+impl Who {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Who::Floor => "floor",
+            Who::FloorPreallocated => "preallocated floor",
+            Who::Quorate => "Quorate",
+            Who::Unbatched => "Quorate, unbatched",
+            Who::Tls => "Quorate, mutual TLS",
+            Who::Baseline => "baseline",
+            Who::Kafka => "Kafka",
+            Who::KafkaNoLinger => "Kafka, linger 0",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Load {
+    /// This many records are always in flight.
+    Closed(u32),
+    /// This many records arrive per second.
+    Open(u32),
+}
+
+impl Load {
+    pub(super) fn table(self) -> &'static str {
+        if matches!(self, Load::Closed(_)) { "Closed loop" } else { "Fixed rate" }
+    }
+}
+
+impl fmt::Display for Load {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Load::Closed(in_flight) => write!(f, "{in_flight} in flight"),
+            Load::Open(rate) => write!(f, "{} records/s", number(f64::from(*rate))),
+        }
+    }
+}
+
 pub(super) struct Row {
     pub(super) who: Who,
     pub(super) load: Load,
-    /// How often it is measured, at least once.
     pub(super) rounds: u32,
 }
 
-/// All that is measured.
 pub(super) struct Plan {
-    pub(super) systems: Vec<System>,
-    /// As they follow one another in a round. What is divided by another stands before it, with nothing longer between.
+    /// In their order within a round, which keeps the two sides of a ratio close in time.
     pub(super) rows: Vec<Row>,
-    /// Whose highest rate is looked for.
+    /// The systems whose highest rate is searched.
     pub(super) ceilings: Vec<Who>,
     pub(super) window: Window,
     kafka_length: Duration,
 }
 
-/// Rates of the open loop, if Kafka is measured.
-const RATES: [u32; 3] = [100, 20_000, 60_000];
-
 impl Plan {
     pub(super) fn new(options: &Options) -> Result<Plan> {
-        let Ok(warm_up) = Duration::try_from_secs_f64(options.warm_up) else {
-            bail!("--warm-up {}: give seconds", options.warm_up);
+        let Options { quick, record_bytes, batch, .. } = *options;
+        let (in_flight, rounds, warm_up, seconds) = match quick {
+            true => (&[1, 64][..], 1, 0.3, 1),
+            false => (&options.inflight[..], options.rounds, options.warm_up, options.seconds),
         };
-        let window = Window {
-            record_bytes: options.record_bytes,
-            batch: options.batch,
-            warm_up,
-            length: Duration::from_secs(options.seconds),
+        let warm_up = Duration::try_from_secs_f64(warm_up)
+            .with_context(|| format!("--warm-up {warm_up}: give seconds"))?;
+        let has = |system| options.systems.contains(&system);
+        let has_kafka = has(System::Kafka) && !quick;
+        let mut rows = Vec::new();
+        let mut add = |who, load, rounds, is_measured: bool| {
+            rows.extend(is_measured.then_some(Row { who, load, rounds }));
         };
-        let kafka_length = Duration::from_secs(options.kafka_seconds);
-        if options.quick {
-            let systems = vec![System::Floor, System::Quorate, System::QuorateTls];
-            let rows = closed(&systems, &[1, 64], 1);
-            let (warm_up, length) = (Duration::from_millis(300), Duration::from_secs(1));
-            let window = Window { warm_up, length, ..window };
-            return Ok(Plan { systems, rows, ceilings: Vec::new(), window, kafka_length });
+        for &count in in_flight {
+            let load = Load::Closed(count);
+            add(Who::FloorPreallocated, load, rounds, has(System::FloorPreallocated));
+            add(Who::Floor, load, rounds, has(System::Floor));
+            add(Who::Unbatched, load, rounds, has(System::QuorateUnbatched) && count > 1);
+            add(Who::Quorate, load, rounds, has(System::Quorate));
+            add(Who::Baseline, load, rounds, options.baseline.is_some());
+            add(Who::Tls, load, rounds, has(System::QuorateTls));
         }
-        let systems = options.systems.clone();
-        let has_kafka = systems.contains(&System::Kafka);
-        let rates: &[u32] = match &options.rates {
-            Some(rates) => rates,
-            None if has_kafka => &RATES,
-            None => &[],
-        };
-        let mut rows = closed(&systems, &options.inflight, options.rounds);
-        rows.extend(open(&systems, rates, options.rounds, options.kafka_rounds));
-        let looks = options.ceiling || (has_kafka && !options.no_ceiling);
+        let default: &[u32] = if has_kafka { &[100, 20_000, 60_000] } else { &[] };
+        for &rate in options.rates.as_deref().filter(|_| !quick).unwrap_or(default) {
+            let (load, kafka_rounds) = (Load::Open(rate), options.kafka_rounds.unwrap_or(1));
+            add(Who::Quorate, load, rounds, has(System::Quorate));
+            add(Who::KafkaNoLinger, load, kafka_rounds, has_kafka);
+            add(Who::Kafka, load, kafka_rounds, has_kafka);
+        }
+        let searches = !quick && (options.ceiling || (has_kafka && !options.no_ceiling));
         let ceilings = [(System::Quorate, Who::Quorate), (System::Kafka, Who::KafkaNoLinger)];
-        let ceilings = ceilings.iter().filter(|(system, _)| looks && systems.contains(system));
-        let ceilings = ceilings.map(|(_, who)| *who).collect();
-        Ok(Plan { systems, rows, ceilings, window, kafka_length })
+        let ceilings = ceilings.into_iter().filter(|(system, _)| searches && has(*system));
+        Ok(Plan {
+            rows,
+            ceilings: ceilings.map(|(_, who)| who).collect(),
+            window: Window { record_bytes, batch, warm_up, length: Duration::from_secs(seconds) },
+            kafka_length: Duration::from_secs(options.kafka_seconds),
+        })
     }
 
-    pub(super) fn has(&self, system: System) -> bool {
-        self.systems.contains(&system)
-    }
-
-    /// How many rounds there are.
-    pub(super) fn rounds(&self) -> u32 {
-        self.rows.iter().map(|row| row.rounds).max().unwrap_or(0)
-    }
-
-    /// How long a system is measured each time.
+    /// Returns the duration of one measurement.
     pub(super) fn length(&self, who: Who) -> Duration {
-        match who {
-            Who::Kafka | Who::KafkaNoLinger => self.kafka_length,
-            Who::Floor | Who::Quorate | Who::QuorateTls => self.window.length,
+        let is_kafka = matches!(who, Who::Kafka | Who::KafkaNoLinger);
+        if is_kafka { self.kafka_length } else { self.window.length }
+    }
+}
+
+/// Adds the ratios to the preallocated floor, and the targets whose two sides were measured.
+pub(super) fn judge(report: &mut Report) {
+    use Bound::{AtLeast, AtMost};
+    use Who::{Baseline, Floor, FloorPreallocated, Quorate, Tls, Unbatched};
+    let divide = |report: &Report, figure, load: Load, who: Who, over: Who| {
+        let of = |who: Who| report.series(load.table(), &[&load.to_string(), who.name()], figure);
+        ratios(&of(who), &of(over))
+    };
+    for load in [1, 64, 256].map(Load::Closed) {
+        for who in [Quorate, Unbatched] {
+            let [rate, p50, p99] =
+                [RATE, P50, P99].map(|figure| divide(report, figure, load, who, FloorPreallocated));
+            for (round, index) in (1..).zip(0..rate.len()) {
+                let sample = Sample::default().label("Load", load).label("System", who.name());
+                let sample = sample.with(RATE, rate[index]).with("p50", p50[index]);
+                report.add(
+                    "Relative to the preallocated floor",
+                    round,
+                    sample.with("p99", p99[index]),
+                );
+            }
         }
     }
-}
-
-fn closed(systems: &[System], in_flight: &[u32], rounds: u32) -> Vec<Row> {
-    let has = |system| systems.contains(&system);
-    let mut rows = Vec::new();
-    for number in in_flight {
-        let all = [
-            (Who::Floor, has(System::Floor)),
-            (Who::Quorate, has(System::Quorate)),
-            (Who::QuorateTls, has(System::QuorateTls)),
-        ];
-        let load = Load::Closed(*number);
-        let measured = all.into_iter().filter(|(_, is_measured)| *is_measured);
-        rows.extend(measured.map(|(who, _)| Row { who, load, rounds }));
+    for (figure, in_flight, who, over, bound) in [
+        (P50, &[1][..], Quorate, Floor, AtMost(1.5)),
+        (RATE, &[64, 256], Quorate, Floor, AtLeast(0.5)),
+        (P99, &[64], Quorate, Floor, AtMost(2.0)),
+        (RATE, &[64], Tls, Quorate, AtLeast(0.85)),
+        (RATE, &[64, 256], Unbatched, Quorate, AtLeast(0.9)),
+        (P99, &[64, 256], Unbatched, Floor, AtMost(2.0)),
+        // The margin is for noise.
+        (P50, &[1], Quorate, Baseline, AtMost(1.05)),
+        (RATE, &[64, 256], Quorate, Baseline, AtLeast(0.95)),
+    ] {
+        for load in in_flight.iter().copied().map(Load::Closed) {
+            let values = divide(report, figure, load, who, over);
+            let figure = figure.trim_end_matches(" ms");
+            let name = format!("{figure} at {load}: {} / {}", who.name(), over.name());
+            report.targets.extend((!values.is_empty()).then(|| Target::new(name, bound, values)));
+        }
     }
-    rows
-}
-
-/// Kafka takes long: unless told otherwise only what a target is judged by is measured more than once.
-fn open(systems: &[System], rates: &[u32], rounds: u32, kafka_rounds: Option<u32>) -> Vec<Row> {
-    let has = |system| systems.contains(&system);
-    let mut rows = Vec::new();
-    for rate in rates {
-        let load = Load::Open(*rate);
-        let of_kafka = |who| match kafka_rounds {
-            _ if !has(System::Kafka) => 0,
-            Some(rounds) => rounds,
-            None if targets::is_judged_by(who, load) => rounds,
-            None => 1,
-        };
-        let (no_linger, linger) = (of_kafka(Who::KafkaNoLinger), of_kafka(Who::Kafka));
-        let of_quorate = if has(System::Quorate) { rounds.max(no_linger) } else { 0 };
-        let all =
-            [(Who::Quorate, of_quorate), (Who::KafkaNoLinger, no_linger), (Who::Kafka, linger)];
-        let measured = all.into_iter().filter(|(_, rounds)| *rounds > 0);
-        rows.extend(measured.map(|(who, rounds)| Row { who, load, rounds }));
-    }
-    rows
 }
 
 #[cfg(test)]
@@ -136,39 +196,22 @@ mod tests {
     }
 
     fn plan(flags: &str) -> Plan {
-        let words = std::iter::once("bench").chain(flags.split_ascii_whitespace());
-        let line = Line::try_parse_from(words).expect(flags);
-        Plan::new(&line.options).expect(flags)
-    }
-
-    fn of(plan: &Plan, load: Load) -> Vec<(Who, u32)> {
-        let rows = plan.rows.iter().filter(|row| row.load == load);
-        rows.map(|row| (row.who, row.rounds)).collect()
-    }
-
-    #[test]
-    fn what_a_target_is_judged_by_is_measured_in_each_round() {
-        let all = plan("");
-        let judged = vec![(Who::Quorate, 5), (Who::KafkaNoLinger, 5), (Who::Kafka, 1)];
-        assert_eq!(of(&all, Load::Open(100)), judged);
-        assert_eq!(of(&all, Load::Open(20_000)), judged);
-        let other = vec![(Who::Quorate, 5), (Who::KafkaNoLinger, 1), (Who::Kafka, 1)];
-        assert_eq!(of(&all, Load::Open(60_000)), other);
-        assert_eq!(all.ceilings, [Who::Quorate, Who::KafkaNoLinger]);
-        assert_eq!(all.rounds(), 5);
-
-        let told = plan("--rounds 2 --kafka-rounds 3 --no-ceiling");
-        let each = vec![(Who::Quorate, 3), (Who::KafkaNoLinger, 3), (Who::Kafka, 3)];
-        assert_eq!(of(&told, Load::Open(60_000)), each);
-        assert_eq!((told.rounds(), told.ceilings.len()), (3, 0));
+        let line = Line::try_parse_from(["bench"].into_iter().chain(flags.split_whitespace()));
+        Plan::new(&line.expect(flags).options).expect(flags)
     }
 
     #[test]
     fn only_the_named_systems_are_measured() {
-        let alone = plan("--systems floor,quorate --ceiling");
-        assert_eq!(of(&alone, Load::Closed(64)).len(), 2);
-        assert_eq!(alone.ceilings, [Who::Quorate]);
-        assert!(alone.rows.iter().all(|row| matches!(row.load, Load::Closed(_))));
-        assert_eq!((plan("--quick").rows.len(), plan("--quick").rounds()), (6, 1));
+        let rows = |flags, load| -> Vec<(Who, u32)> {
+            let rows = plan(flags).rows.into_iter().filter(|row| row.load == load);
+            rows.map(|row| (row.who, row.rounds)).collect()
+        };
+        let open = [(Who::Quorate, 5), (Who::KafkaNoLinger, 1), (Who::Kafka, 1)];
+        assert_eq!(rows("", Load::Open(100)), open);
+        assert_eq!(plan("").ceilings, [Who::Quorate, Who::KafkaNoLinger]);
+        let two = "--systems floor,quorate --rounds 2 --ceiling";
+        assert_eq!(rows(two, Load::Closed(64)), [(Who::Floor, 2), (Who::Quorate, 2)]);
+        assert_eq!((rows(two, Load::Open(100)), plan(two).ceilings), (vec![], vec![Who::Quorate]));
+        assert!(rows("--quick", Load::Open(100)).is_empty() && plan("--quick").ceilings.is_empty());
     }
 }

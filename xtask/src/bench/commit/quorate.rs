@@ -5,8 +5,10 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, Process, ProcessCluster};
 
-use super::generator::{Generators, Report};
-use super::sample::{LeadershipLost, Load, Sample, Window, count, number};
+use super::generator::{Generators, LeadershipLost, Report, Window, failed, number};
+use super::plan::Load;
+use super::{CPU, FAILED, MEMORY, P50, P75, P99, P999, PER_FSYNC, RATE};
+use crate::bench::harness::Sample;
 use crate::secure::pki;
 
 /// The number of voters.
@@ -36,7 +38,7 @@ pub(super) fn measure(
         generators.listen(&mut process)?;
         generators.add(process);
     }
-    sample(&generators.measure(window)?)
+    sample(&generators.measure(window)?, load)
 }
 
 fn spec(load: Load, window: &Window) -> String {
@@ -53,7 +55,7 @@ fn spec(load: Load, window: &Window) -> String {
     )
 }
 
-fn sample(measured: &Report) -> Result<Sample> {
+fn sample(measured: &Report, load: Load) -> Result<Sample> {
     let Report { report, before, after } = measured;
     match report["ended_early"].as_str() {
         None => {}
@@ -61,20 +63,18 @@ fn sample(measured: &Report) -> Result<Sample> {
         Some(why) => bail!("the measurement ended early: {why}"),
     }
     let records = number(report, "/records")?;
-    let groups = number(report, "/durable_groups")?;
-    let latency = |name: &str| number(report, &format!("/latency_us/{name}")).map(Some);
-    let failed = ["not_appended", "unknown", "unfinished"].map(|name| count(report, name));
-    Ok(Sample {
-        commits_per_second: number(report, "/records_per_second")?,
-        p50_us: latency("p50")?,
-        p75_us: latency("p75")?,
-        p99_us: latency("p99")?,
-        p999_us: latency("p999")?,
-        records_per_fsync: (groups > 0.0).then(|| records / groups),
-        cpu_us_per_commit: after.cpu_us_since(*before, records),
-        memory_mib: Some(after.peak_mib),
-        failed: failed.into_iter().sum::<Result<u64>>()?,
-    })
+    let ms = |name: &str| number(report, &format!("/latency_us/{name}")).map(|us| us / 1e3);
+    Ok(Sample::default()
+        .with(RATE, number(report, "/records_per_second")?)
+        .with(P50, ms("p50")?)
+        // Kafka reports no median, so the open loop compares this percentile.
+        .with(P75, matches!(load, Load::Open(_)).then_some(ms("p75")?))
+        .with(P99, ms("p99")?)
+        .with(P999, ms("p999")?)
+        .with(PER_FSYNC, records / number(report, "/durable_groups")?)
+        .with(CPU, after.cpu_us_since(*before, records))
+        .with(MEMORY, after.peak_mib)
+        .with(FAILED, failed(report)?))
 }
 
 #[cfg(test)]
@@ -84,7 +84,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::bench::commit::sample::Used;
+    use crate::bench::commit::generator::Used;
 
     #[test]
     fn the_load_becomes_a_workload() {
@@ -112,10 +112,10 @@ mod tests {
             before: Used::default(),
             after: Used::default(),
         };
-        let read = sample(&report(None)).expect("a report");
-        assert_eq!((read.commits_per_second, read.failed), (100.0, 6));
-        assert_eq!((read.p99_us, read.records_per_fsync), (Some(4.0), Some(30.0)));
-        let early = |why| sample(&report(Some(why))).expect_err("early");
+        let read = sample(&report(None), Load::Open(1)).expect("a report");
+        let figures = [RATE, FAILED, P99, PER_FSYNC].map(|name| read.get(name));
+        assert_eq!(figures, [100.0, 6.0, 0.004, 30.0]);
+        let early = |why| sample(&report(Some(why)), Load::Open(1)).expect_err("early");
         assert!(early("leadership was lost").is::<LeadershipLost>());
         let error = early("the node has stopped");
         assert!(!error.is::<LeadershipLost>() && error.to_string().contains("stopped"), "{error}");

@@ -36,9 +36,6 @@ pub(super) struct System {
 /// One leader's end.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
-    pub(super) how: End,
-    /// Whose leader it was.
-    pub(super) ended: Side,
     /// From the signal to the first commit that the new leader owns up to, when it is asked.
     pub(super) commit: Duration,
     /// From the signal to the first acknowledgement; if the new leader is Quorate's.
@@ -109,8 +106,6 @@ impl Rounds {
         self.quorum.start(before.leader)?;
         let after = self.rest()?;
         Ok(Sample {
-            how,
-            ended: side,
             commit: commit.at.saturating_duration_since(start),
             acknowledgement: acknowledgement.map(|seen| seen.at.saturating_duration_since(start)),
             epochs: after.epoch - before.epoch,

@@ -11,8 +11,18 @@ use quorate_testkit::usage::Usage;
 use quorate_testkit::{NodeSpec, ProcessCluster, wait_for};
 use serde_json::Value;
 
-use super::crowd::{Crowd, Served};
-use super::table::number as shown;
+use super::crowd::Crowd;
+use crate::bench::commit::generator::{failed, number};
+use crate::bench::harness::{Sample, mib};
+
+pub(super) const RATE: &str = "Commits/s";
+pub(super) const P50: &str = "p50 ms";
+pub(super) const P99: &str = "p99 ms";
+/// The CPU time of all voters.
+pub(super) const CPU: &str = "CPU µs/commit";
+pub(super) const LEADER_CPU: &str = "Leader CPU %";
+pub(super) const LEADER_MIB: &str = "Leader MiB";
+pub(super) const FAILED: &str = "Failed";
 
 /// What is appended, and how it is measured.
 #[derive(Clone, Debug)]
@@ -25,41 +35,6 @@ pub(super) struct Load {
     pub(super) rest: Option<Duration>,
 }
 
-/// One measurement.
-#[derive(Clone, Debug)]
-pub(super) struct Measured {
-    pub(super) commits_per_second: f64,
-    pub(super) p50_ms: f64,
-    pub(super) p99_ms: f64,
-    /// Records that were not committed, or not seen to be.
-    pub(super) failed: u64,
-    /// Of a core, over the window.
-    pub(super) leader_cpu_percent: f64,
-    /// At its end.
-    pub(super) leader_mib: f64,
-    /// Microseconds of processor for each commit, of all voters.
-    pub(super) cpu_us_per_commit: f64,
-    /// What the observers did in the window.
-    pub(super) served: Option<Served>,
-    /// Of the node that has most, after its rest; NaN without one.
-    pub(super) rested_mib: f64,
-}
-
-impl Measured {
-    /// For a line of progress.
-    pub(super) fn figures(&self) -> String {
-        let commits = shown(self.commits_per_second, 0);
-        let failed = match self.failed {
-            0 => String::new(),
-            failed => format!(", {failed} not committed"),
-        };
-        format!(
-            "{commits} commits/s, p50 {:.2} ms, p99 {:.2} ms{failed}, leader {:.0} % of a core and {:.1} MiB",
-            self.p50_ms, self.p99_ms, self.leader_cpu_percent, self.leader_mib
-        )
-    }
-}
-
 /// How long an election may take, or what the load leaves to be done.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -68,7 +43,7 @@ pub(super) fn measure(
     quorum: &mut ProcessCluster,
     load: &Load,
     crowd: Option<&Crowd>,
-) -> Result<Measured> {
+) -> Result<Sample> {
     let Load { spec, window, warm_up, rest } = load;
     let (seconds, warm) = (window.as_secs_f64(), warm_up.as_secs_f64());
     let mut lines = start(quorum, &format!("{spec},seconds={seconds},warmup={warm}"))?;
@@ -83,7 +58,7 @@ pub(super) fn measure(
             let now = observers.look()?;
             // Afterwards: what is committed in between counts as lacking.
             let known = wait_for("a high watermark", PATIENCE, || quorum.describe())?;
-            Some(now.since(&before, known.high_watermark)?)
+            Some((before, now, known.high_watermark))
         }
         _ => None,
     };
@@ -101,14 +76,7 @@ pub(super) fn measure(
     if let Some(why) = report["ended_early"].as_str() {
         bail!("the measurement ended early: {why}");
     }
-    let figure = |path: &str| {
-        let figure = report.pointer(path).and_then(Value::as_f64);
-        figure.with_context(|| format!("no number {path} in {report}"))
-    };
-    let count = |name: &str| {
-        let count = report[name].as_u64();
-        count.with_context(|| format!("there is no count {name} in {report}"))
-    };
+    let figure = |path| number(&report, path);
     let cpu: f64 =
         before.iter().zip(&after).map(|((_, b), (_, a))| a.cpu_seconds - b.cpu_seconds).sum();
     let of_leader = |usages: &[(i32, Usage)]| {
@@ -118,18 +86,20 @@ pub(super) fn measure(
     let (leader_before, leader_after) = (of_leader(&before)?, of_leader(&after)?);
     let commits_per_second = figure("/records_per_second")?;
     ensure!(commits_per_second > 0.0, "nothing was committed: {report}");
-    Ok(Measured {
-        commits_per_second,
-        p50_ms: figure("/latency_us/p50")? / 1e3,
-        p99_ms: figure("/latency_us/p99")? / 1e3,
-        failed: count("not_appended")? + count("unknown")? + count("unfinished")?,
-        leader_cpu_percent: (leader_after.cpu_seconds - leader_before.cpu_seconds) / elapsed
-            * 100.0,
-        leader_mib: mib(leader_after.resident_kib),
-        cpu_us_per_commit: cpu * 1e6 / figure("/records")?,
-        served,
-        rested_mib,
-    })
+    let leader_cpu = leader_after.cpu_seconds - leader_before.cpu_seconds;
+    let sample = Sample::default()
+        .with(RATE, commits_per_second)
+        .with(P50, figure("/latency_us/p50")? / 1e3)
+        .with(P99, figure("/latency_us/p99")? / 1e3)
+        .with(CPU, cpu * 1e6 / figure("/records")?)
+        .with(LEADER_CPU, leader_cpu / elapsed * 100.0)
+        .with(LEADER_MIB, mib(leader_after.resident_kib))
+        .with("MiB idle after the load", rested_mib)
+        .with(FAILED, failed(&report)?);
+    match served {
+        Some((before, now, high_watermark)) => now.since(&before, high_watermark, sample),
+        None => Ok(sample),
+    }
 }
 
 /// Appends until the log has so many records, and ends all at once, whatever they are at.
@@ -169,10 +139,6 @@ fn start(quorum: &mut ProcessCluster, spec: &str) -> Result<Lines> {
 
 pub(super) fn ids(quorum: &ProcessCluster) -> Vec<i32> {
     quorum.nodes().map(|node| node.id).collect()
-}
-
-pub(super) fn mib(kib: u64) -> f64 {
-    kib as f64 / 1024.0
 }
 
 fn usages(quorum: &ProcessCluster) -> Result<Vec<(i32, Usage)>> {

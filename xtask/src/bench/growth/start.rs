@@ -8,7 +8,7 @@ use quorate_admin::{BlockingConnection, Endpoint};
 use quorate_testkit::{End, NodeSpec, ProcessCluster};
 use quorate_wire::message::{VoteRequest, VoteRequestPartition, VoteRequestTopic};
 
-use super::load::mib;
+use crate::bench::harness::mib;
 
 /// A start.
 #[derive(Clone, Copy, Debug)]

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use quorate_testkit::End;
 
 use super::nodes::{Cluster, NODES, PATIENCE, RECORD_BYTES, files};
-use super::{CHECK, Found, Plan, mib};
+use super::{Found, Plan, mib, sample};
 
 /// Far below the defaults, so that all of them work many times.
 const SEGMENT: u64 = 4 << 20;
@@ -39,43 +39,34 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
     let leader = cluster.leader()?;
     cluster.fill(leader, STATE)?;
     cluster.bulk(leader, 1000)?;
-    let before = listing(&cluster.log_dir(leader)?)?;
 
     let start = Instant::now();
     cluster.ask(leader, &format!("bulk {} {RECORD_BYTES}", plan.records))?;
-    let mut sizes: Vec<(u64, u64)> = Vec::new();
     let mut most = 0;
     loop {
         for id in NODES {
             most = most.max(size(&cluster.log_dir(id)?)?);
         }
         let said = cluster.describe(leader)?;
-        sizes.push((said.number("committed")?, size(&cluster.log_dir(leader)?)?));
         if !said.flag("is_appending")? {
             break;
         }
-        anyhow::ensure!(start.elapsed() < PATIENCE, "not all is committed: {said:?}");
+        ensure!(start.elapsed() < PATIENCE, "not all is committed: {said:?}");
         thread::sleep(LOOK_EVERY);
     }
     let took = start.elapsed();
     let said = cluster.level(leader)?;
     said.check_appends()?;
-    let after = listing(&cluster.log_dir(leader)?)?;
 
-    let mut found = Found::default();
-    found.hold(most <= BOUND, || {
-        format!("a log directory had {:.1} MiB, more than {:.0}", mib(most), mib(BOUND))
-    });
+    ensure!(most <= BOUND, "a log directory had {:.1} MiB, more than {:.0}", mib(most), mib(BOUND));
     let mut starts = Vec::new();
     for id in NODES {
         let other = cluster.describe(id)?;
         starts.push(other.number("log_start")?);
-        found.hold(other.state()? == said.state()?, || {
-            format!("node {id} has {other:?}, the leader {said:?}")
-        });
+        ensure!(other.state()? == said.state()?, "node {id} has {other:?}, the leader {said:?}");
     }
     let records = u64::from(plan.records);
-    found.hold(starts.iter().all(|start| *start > 0), || format!("a log begins at 0: {starts:?}"));
+    ensure!(starts.iter().all(|start| *start > 0), "a log begins at 0: {starts:?}");
     // What is left is worth what has gone.
     let again = NODES.into_iter().find(|id| *id != leader).context("no follower")?;
     cluster.nodes.end(again, End::Terminate)?;
@@ -83,46 +74,16 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
     let next = said.number("next")?;
     let other =
         cluster.wait(again, "its state again", |other| Ok(other.number("next")? == next))?;
-    found.hold(other.state()? == said.state()?, || format!("node {again} starts with {other:?}"));
+    ensure!(other.state()? == said.state()?, "node {again} starts with {other:?}");
 
-    let went = records * RECORD_BYTES;
-    println!(
-        "{CHECK}: {records} records in {:.1} s, at most {:.1} MiB",
-        took.as_secs_f64(),
-        mib(most)
-    );
-    let mut text = format!(
-        "{records} records of {RECORD_BYTES} bytes ({:.0} MiB) in {:.1} s. Segments of {:.0} MiB, a snapshot of {:.0} MiB after each {:.0} MiB, \
-         {:.0} MiB are kept. The most that a directory had: {:.1} MiB; the limits add up to {:.0}.\n\n",
-        mib(went),
-        took.as_secs_f64(),
-        mib(SEGMENT),
-        mib(STATE),
-        mib(BETWEEN),
-        mib(RETENTION),
-        mib(most),
-        mib(BOUND),
-    );
-    text.push_str("| records committed | leader's directory, MiB |\n|--:|--:|\n");
-    let step = sizes.len().div_ceil(12).max(1);
-    for (committed, size) in sizes.iter().step_by(step).chain(sizes.last()) {
-        text.push_str(&format!("| {committed} | {:.1} |\n", mib(*size)));
-    }
-    text.push_str(&format!("\nThe leader's files before:\n\n{before}\nand after:\n\n{after}"));
-    found.tables.push(text);
-    found.figures.push(format!(
-        "{records} records: at most {:.1} MiB in a log directory (bound {:.0}), logs begin at {starts:?}",
-        mib(most),
-        mib(BOUND)
-    ));
-    Ok(found)
+    let sample = sample(records * RECORD_BYTES)
+        .with("Records", records as f64)
+        .with("Time, s", took.as_secs_f64())
+        .with("Largest directory, MiB", mib(most))
+        .with("Limit, MiB", mib(BOUND));
+    Ok(vec![("Retention", 1, sample)])
 }
 
 fn size(log_dir: &Path) -> Result<u64> {
     Ok(files(log_dir)?.iter().map(|(_, size)| size).sum())
-}
-
-fn listing(log_dir: &Path) -> Result<String> {
-    let lines = files(log_dir)?.into_iter().map(|(name, size)| format!("    {size:>10} {name}\n"));
-    Ok(lines.collect())
 }

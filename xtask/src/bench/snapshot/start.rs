@@ -11,22 +11,10 @@ use quorate_testkit::End;
 use rustix::fs::{Advice, fadvise};
 
 use super::nodes::{Cluster, NODES, PATIENCE, RECORD_BYTES, files};
-use super::{CHECK, Found, Plan, mib, rate, spread};
+use super::{CHECK, Found, Plan, rate, sample};
 use crate::step::succeed;
 
 const LOOK_EVERY: Duration = Duration::from_millis(2);
-
-/// One start; times are from before the process was made.
-struct Start {
-    /// It has read its directory and fetches from the leader.
-    follower: Duration,
-    /// The state machine has the snapshot.
-    loaded: Duration,
-    /// And all that the log has.
-    caught_up: Duration,
-    /// Reading the same files.
-    cat: Duration,
-}
 
 pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
     let mut cluster = Cluster::start(binary, dir, &[])?;
@@ -70,44 +58,19 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
             thread::sleep(LOOK_EVERY);
         };
         cluster.nodes.end(node, End::Terminate)?;
-        let start = Start {
-            follower: follower.context("it never followed")?,
-            loaded: loaded.context("it never loaded its snapshot")?,
-            caught_up,
-            cat,
-        };
-        println!(
-            "{CHECK}: start {number} of {}: follower after {:.2} s, cat {:.2} s",
-            plan.starts,
-            start.follower.as_secs_f64(),
-            start.cat.as_secs_f64()
-        );
-        starts.push(start);
+        let follower = follower.context("it never followed")?.as_secs_f64();
+        let loaded = loaded.context("it never loaded its snapshot")?;
+        println!("{CHECK}: start {number} of {}: follower after {follower:.2} s", plan.starts);
+        let sample = sample(bytes)
+            .with("`cat` of the same files, s", cat.as_secs_f64())
+            .with("`cat`, MB/s", rate(bytes, cat))
+            .with("Time to follower, s", follower)
+            .with("Relative to `cat`", follower / cat.as_secs_f64())
+            .with("Time to snapshot loaded, s", loaded.as_secs_f64())
+            .with("Time to log applied, s", caught_up.as_secs_f64());
+        starts.push(("Startup with a cold page cache", number, sample));
     }
-    let of = |figure: fn(&Start) -> f64, decimals| {
-        spread(&starts.iter().map(figure).collect::<Vec<f64>>(), decimals)
-    };
-    let speed: Vec<f64> = starts.iter().map(|start| rate(bytes, start.cat)).collect();
-    let ratio = of(|start| start.follower.as_secs_f64() / start.cat.as_secs_f64(), 2);
-    let rows = [
-        ("`cat` of the same files, s", of(|start| start.cat.as_secs_f64(), 2)),
-        ("the same in MB/s", spread(&speed, 0)),
-        ("follower, s", of(|start| start.follower.as_secs_f64(), 2)),
-        ("follower, of cat's time", ratio.clone()),
-        ("snapshot loaded by the state machine, s", of(|start| start.loaded.as_secs_f64(), 2)),
-        ("log applied too, s", of(|start| start.caught_up.as_secs_f64(), 2)),
-    ];
-    let mut text = format!(
-        "A start with {:.0} MiB of snapshot and log, {} times, nothing of them in the page cache.\n\n| figure | measured |\n|---|--:|\n",
-        mib(bytes),
-        starts.len()
-    );
-    for (name, figure) in rows {
-        text.push_str(&format!("| {name} | {figure} |\n"));
-    }
-    let figures =
-        vec![format!("follower after {} of the time of cat on {:.0} MiB", ratio, mib(bytes))];
-    Ok(Found { tables: vec![text], figures, problems: Vec::new() })
+    Ok(starts)
 }
 
 /// What it takes to read these files from disk.
