@@ -9,7 +9,9 @@ mod failover;
 mod growth;
 mod harness;
 mod kv;
+mod sizing;
 mod snapshot;
+mod soak;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -35,6 +37,10 @@ enum What {
     Growth(growth::Options),
     /// Measures writes and linearizable reads of examples/kv, against etcd.
     Kv(kv::Options),
+    /// Measures how the controller scales with partitions, topics, brokers, ACLs and clients.
+    Sizing(sizing::Options),
+    /// Checks that the controller's memory, file descriptors and disk use level off under churn.
+    Soak(soak::Options),
     /// Measures creating, transferring and loading large snapshots, and checks log retention.
     Snapshot(snapshot::Options),
 }
@@ -49,6 +55,8 @@ impl Options {
             What::Failover(_) => "bench failover".to_owned(),
             What::Growth(_) => "bench growth".to_owned(),
             What::Kv(_) => "bench kv".to_owned(),
+            What::Sizing(_) => "bench sizing".to_owned(),
+            What::Soak(_) => "bench soak".to_owned(),
             What::Snapshot(_) => "bench snapshot".to_owned(),
         }
     }
@@ -63,6 +71,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         What::Failover(options) => failover::run(options),
         What::Growth(options) => growth::run(options),
         What::Kv(options) => kv::run(options),
+        What::Sizing(options) => sizing::run(options),
+        What::Soak(options) => soak::run(options),
         What::Snapshot(options) => snapshot::run(options),
     }
 }

@@ -99,6 +99,7 @@ impl Load {
     /// Makes every broker fetch the log, and waits until all have caught up.
     pub(crate) fn start_fetching(&mut self) -> Result<()> {
         self.brokers.values_mut().filter(|it| it.fetches.is_none()).for_each(Broker::fetch);
+        self.mark_committed()?;
         self.wait_for_brokers()
     }
 
@@ -132,6 +133,23 @@ impl Load {
         self.mark_committed()
     }
 
+    /// Starts a new incarnation of a broker that has shut down. It fetches the log from the start.
+    pub(crate) fn restart_broker(&mut self, id: i32) -> Result<()> {
+        let mut previous = self.brokers.remove(&id).with_context(|| format!("no broker {id}"))?;
+        Task::stop_all(previous.fetches.take())?;
+        self.brokers.insert(id, Broker::register(self.client.fork(), id, previous.epoch)?);
+        self.start_fetching()?;
+        self.unfence(id)
+    }
+
+    /// Returns the size of a controller's log directory.
+    pub(crate) fn disk_mib(&self, id: i32) -> Result<f64> {
+        // A file may be deleted between the listing and the reading.
+        let files = std::fs::read_dir(self.cluster.node(id)?.log_dir())?;
+        let bytes: u64 = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum();
+        Ok(bytes as f64 / f64::from(1 << 20))
+    }
+
     /// Stops a broker's heartbeats, like a crash. Returns their longest response time.
     pub(crate) fn silence(&mut self, id: i32) -> Result<Duration> {
         Task::stop_all(self.broker(id)?.heartbeats.take())
@@ -140,6 +158,24 @@ impl Load {
     /// Replays the log as it was when the latest work was acknowledged. Fails on missing work, an
     /// unplanned election or a fenced live broker. Returns the number of ISRs that lack a broker.
     pub(crate) fn verify(&mut self) -> Result<usize> {
+        self.replay()?;
+        self.brokers.values_mut().try_for_each(Broker::check)?;
+        self.check_epoch()?;
+        let acls = self.view.acls;
+        ensure!(acls == self.acls, "the log has {acls} ACLs, expected {}", self.acls);
+        self.view.check(self.partitions, self.absent)
+    }
+
+    /// Verifies the state that a new broker would get: the latest snapshot and the log after it.
+    pub(crate) fn verify_from_start(&mut self) -> Result<()> {
+        (self.observer, self.view) = (Observer::new(self.client.fork(), VERIFIER), View::default());
+        self.replay()?;
+        // These were checked when they were new.
+        self.view.fencings.clear();
+        self.verify().map(drop)
+    }
+
+    fn replay(&mut self) -> Result<()> {
         let Load { observer, view, committed, .. } = self;
         let mut progress = (observer.offset, Instant::now());
         while observer.offset < *committed {
@@ -157,11 +193,7 @@ impl Load {
             }
             ensure!(progress.1.elapsed() < TIMEOUT, "cannot fetch offset {}", observer.offset);
         }
-        self.brokers.values_mut().try_for_each(Broker::check)?;
-        self.check_epoch()?;
-        let acls = self.view.acls;
-        ensure!(acls == self.acls, "the log has {acls} ACLs, expected {}", self.acls);
-        self.view.check(self.partitions, self.absent)
+        Ok(())
     }
 
     /// Fails if there was an election since the start or the last [`Load::first_write`].

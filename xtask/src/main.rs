@@ -25,7 +25,6 @@ mod kafka_tests;
 mod kill_loop;
 mod kv;
 mod linearizability;
-#[expect(dead_code, reason = "no benchmark fetches or creates ACLs yet")]
 mod load;
 mod manual;
 mod monitoring;

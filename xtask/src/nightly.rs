@@ -70,6 +70,8 @@ const CHECKS: &[&str] = &[
     "kafka-tests --full-baseline",
     "fuzz",
     "bench controller --rounds 1",
+    "bench sizing --rounds 1",
+    "bench soak",
     "bench kv",
     "bench failover --systems paused",
 ];

@@ -22,7 +22,7 @@ pub(super) struct View {
     pub(super) topics: HashMap<Uuid, Vec<Partition>>,
     pub(super) acls: usize,
     /// The brokers of the fencing records since the last check.
-    fencings: Vec<i32>,
+    pub(super) fencings: Vec<i32>,
 }
 
 impl View {

@@ -5,10 +5,14 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use bytes::{Bytes, BytesMut};
+use quorate_wire::Message;
+use quorate_wire::frame::SIZE_LEN;
 use quorate_wire::message::{
     AclCreation, AlterPartitionRequest, AlterPartitionRequestPartition, AlterPartitionRequestTopic,
     CreatableTopic, CreateAclsRequest, CreatePartitionsRequest, CreatePartitionsTopic,
-    CreateTopicsRequest, DeleteTopicState, DeleteTopicsRequest, IsrBrokerState, Request,
+    CreateTopicsRequest, DefaultPrincipalData, DeleteTopicState, DeleteTopicsRequest,
+    EnvelopeRequest, IsrBrokerState, Request,
 };
 
 use super::Load;
@@ -20,6 +24,7 @@ const PARTITIONS_PER_REQUEST: usize = 5000;
 const ENTRIES_PER_REQUEST: usize = 1000;
 const ACLS_PER_REQUEST: usize = 100;
 const TIMEOUT_MS: i32 = 180_000;
+const UNKNOWN_SERVER_ERROR: i16 = -1;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
 /// The elapsed time of some work, and the CPU time that the active controller used in it.
@@ -82,6 +87,29 @@ impl Load {
         self.send(requests, in_flight, |it| it.topics.iter().map(|it| it.error_code).collect())
     }
 
+    /// Creates topics one by one, in envelopes that a broker forwards for an ordinary user.
+    pub(crate) fn create_forwarded(&mut self, topics: &[Topic], in_flight: usize) -> Result<Cost> {
+        let (kind, name) = ("User".to_owned(), "user-1".to_owned());
+        // The principal's version comes first.
+        let mut principal = BytesMut::zeroed(2);
+        DefaultPrincipalData { kind, name, ..Default::default() }.encode(0, &mut principal)?;
+        let mut requests = Vec::new();
+        for topic in topics.chunks(1) {
+            requests.push(EnvelopeRequest {
+                request_data: Bytes::from(encode(&self.creation(topic))?).slice(SIZE_LEN..),
+                request_principal: Some(principal.clone().freeze()),
+                client_host_address: Bytes::from_static(&[127, 0, 0, 1]),
+                ..Default::default()
+            });
+        }
+        self.send(requests, in_flight, |envelope| {
+            match envelope.response_data.clone().map(decode::<CreateTopicsRequest>) {
+                Some(Ok(response)) => response.topics.iter().map(|it| it.error_code).collect(),
+                _ => vec![envelope.error_code, UNKNOWN_SERVER_ERROR],
+            }
+        })
+    }
+
     /// Creates a topic on whichever controller becomes active. Returns the time since `start`.
     pub(crate) fn first_write(&mut self, start: Instant) -> Result<Duration> {
         let topics = self.plan(1, 1);
@@ -96,6 +124,11 @@ impl Load {
         let now = self.cluster.wait_for_leader(0)?;
         (self.epoch, self.committed) = (now.epoch, now.high_watermark);
         Ok(elapsed)
+    }
+
+    /// Returns the topic that [`Load::first_write`] has just created.
+    pub(crate) fn last_write(&self) -> Topic {
+        (format!("topic-{}", self.names), 1)
     }
 
     /// Like [`Load::verify`], and also checks that a new active controller knows all `topics`.
