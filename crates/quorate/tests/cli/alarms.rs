@@ -103,6 +103,9 @@ fn copy_data(quorum: &Quorum, id: i32, to: &Home) {
 #[test]
 fn a_restart_and_a_move_raise_no_alarm() {
     let mut quorum = Quorum::start();
+    quorum.cluster.wait_for_clean_start().unwrap();
+    let alarms = |quorum: &Quorum| [1, 2, 3].map(|id| quorum.count_in_log(id, "alarm="));
+    let before = alarms(&quorum);
     let [restarted, moved] = quorum.followers;
     quorum.kill(restarted);
     quorum.restart(restarted, "");
@@ -113,7 +116,7 @@ fn a_restart_and_a_move_raise_no_alarm() {
     let all = quorum.cluster.bootstrap();
     shows(&all, &[&format!("CONTROLLER://{}", elsewhere.endpoint()), "Tolerated:      1"]);
     assert_eq!(report(&all)["findings"], json!([]));
-    assert_eq!([1, 2, 3].map(|id| quorum.count_in_log(id, "alarm=")), [0; 3]);
+    assert_eq!(alarms(&quorum), before);
 }
 
 #[test]
