@@ -88,10 +88,15 @@ impl Replica {
     }
 
     /// Asks each idle server its next question.
+    #[inline]
     pub(crate) fn send_identity_probes(&mut self, turn: &mut Turn<'_>) {
-        if self.discovery.questions.is_empty() {
-            return;
+        if !self.discovery.questions.is_empty() {
+            self.ask_servers(turn);
         }
+    }
+
+    #[cold]
+    fn ask_servers(&mut self, turn: &mut Turn<'_>) {
         if self.leading_epoch().is_some() || self.responding_leader().is_some() {
             // The remaining voters find the leader through their own bootstrap servers.
             return self.discovery.questions.clear();

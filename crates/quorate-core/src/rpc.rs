@@ -49,8 +49,10 @@ impl Replica {
         self.send_own_voter(turn);
         match &self.role {
             Role::Prospective(_) | Role::Candidate(_) => self.send_votes(turn),
-            Role::Leader(_) => {
-                self.go_on_reassigning(turn);
+            Role::Leader(leader) => {
+                if leader.reassignment.is_some() || leader.target_request.is_some() {
+                    self.go_on_reassigning(turn);
+                }
                 self.send_begin_quorum_epochs(turn);
                 if let Role::Leader(leader) = &self.role
                     && (leader.rounds.is_pending() || leader.transfer.is_some())

@@ -17,8 +17,12 @@ impl Replica {
             self.cut_open_batch(turn);
         }
         self.expire_parked(turn);
-        self.expire_change(turn);
-        self.expire_target_request(turn);
+        if let Role::Leader(leader) = &self.role
+            && (leader.change.is_some() || leader.target_request.is_some())
+        {
+            self.expire_change(turn);
+            self.expire_target_request(turn);
+        }
         // One timeout may lead to another that is due at once: Resigned, Unattached, Prospective.
         for _ in 0..4 {
             if !self.expire_role(turn) {
@@ -228,9 +232,10 @@ impl Replica {
         let change = match &self.role {
             Role::Leader(role) => {
                 let under_way = role.change.as_ref().map(|change| change.deadline);
-                let request = role.target_request.as_ref().map(|request| request.deadline);
-                let change =
-                    under_way.into_iter().chain(request).min().or(self.reassignment_deadline());
+                let change = match &role.target_request {
+                    Some(it) => Some(under_way.map_or(it.deadline, |at| at.min(it.deadline))),
+                    None => under_way.or_else(|| self.reassignment_deadline()),
+                };
                 let at = match &role.transfer {
                     Some(it) => Some(change.map_or(it.deadline, |at| at.min(it.deadline))),
                     None => change,
