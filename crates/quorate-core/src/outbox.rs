@@ -83,6 +83,8 @@ pub(crate) enum RequestKind {
     BeginQuorumEpoch,
     EndQuorumEpoch,
     Fetch,
+    /// A Fetch that was sent before a snapshot replaced the log.
+    StaleFetch,
     FetchSnapshot,
     ApiVersions,
     UpdateVoter,
@@ -95,7 +97,7 @@ pub(crate) enum RequestKind {
 impl RequestKind {
     /// Whether it asks for records or for a snapshot: one of the two at a time.
     pub(crate) fn is_fetch(self) -> bool {
-        matches!(self, RequestKind::Fetch | RequestKind::FetchSnapshot)
+        matches!(self, RequestKind::Fetch | RequestKind::StaleFetch | RequestKind::FetchSnapshot)
     }
 }
 
@@ -316,6 +318,15 @@ impl Outbox {
             }
             _ => None,
         })
+    }
+
+    /// Makes the response to the Fetch in flight, if there is one, count for nothing.
+    pub(crate) fn invalidate_fetch(&mut self) {
+        for slot in self.slots.values_mut() {
+            if let Slot::Awaiting { kind: kind @ RequestKind::Fetch, .. } = slot {
+                *kind = RequestKind::StaleFetch;
+            }
+        }
     }
 
     pub(crate) fn end_backoff(&mut self, to: NodeId) {

@@ -110,6 +110,7 @@ impl Replica {
                     (RequestKind::Fetch, Response::Fetch(response)) => {
                         self.on_fetch_response(turn, from, response)
                     }
+                    (RequestKind::StaleFetch, Response::Fetch(_)) => return,
                     (RequestKind::FetchSnapshot, Response::FetchSnapshot(response)) => {
                         self.on_fetch_snapshot_response(turn, from, response)
                     }

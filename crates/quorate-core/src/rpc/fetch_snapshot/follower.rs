@@ -315,5 +315,7 @@ impl Replica {
         let generation = self.log.generation();
         turn.output.events.push(Event::Installed { id, generation });
         self.forget_download();
+        // A divergence from the replaced log would look like a loss of committed records.
+        self.outbox.invalidate_fetch();
     }
 }
