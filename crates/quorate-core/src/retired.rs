@@ -26,7 +26,7 @@ pub const RECOVERY_EPOCH_MARGIN: i32 = 1_000_000;
 /// The top-level error for a node from before a recovery.
 pub(crate) const REJECTION: ErrorCode = ErrorCode::INVALID_VOTER_KEY;
 
-/// What a replica has learned since it started.
+/// The evidence of a recovery that a replica has seen since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Retirement {
     /// The node of a recovered quorum that has rejected this replica. The replica does not

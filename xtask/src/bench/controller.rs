@@ -21,7 +21,7 @@ pub(crate) struct Options {
     /// Smoke test: one round of Quorate alone, with 2,000 partitions.
     #[arg(long, conflicts_with_all = ["systems", "partitions", "topics", "rounds"])]
     quick: bool,
-    /// What to measure. Ratios use the better Java system of each round.
+    /// The systems to measure. Ratios use the better Java system of each round.
     #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',')]
     #[arg(default_values = ["quorate", "java", "java-no-linger"])]
     systems: Vec<System>,

@@ -1,4 +1,4 @@
-//! What all benchmarks share. A benchmark adds [`Sample`]s and [`Target`]s to a [`Report`], and
+//! The benchmark harness. A benchmark adds [`Sample`]s and [`Target`]s to a [`Report`], and
 //! [`run`] turns them into Markdown, JSON, plots and the last line.
 
 pub(super) mod machine;

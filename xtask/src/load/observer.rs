@@ -14,7 +14,7 @@ use super::client::Client;
 const MAX_WAIT_MS: i32 = 500;
 const MAX_BYTES: i32 = 8 << 20;
 
-/// What an observer has received.
+/// The data that an observer has received.
 pub(super) enum Fetched {
     /// A snapshot begins, which replaces all earlier batches.
     Snapshot,

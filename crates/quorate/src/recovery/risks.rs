@@ -1,4 +1,4 @@
-//! What a recovery can lose. The operator accepts each kind by name.
+//! The risks of a recovery. The operator accepts each kind by name.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What is measured how often, and the targets.
+//! The measurements, their rounds and the targets.
 
 use std::fmt;
 use std::time::Duration;

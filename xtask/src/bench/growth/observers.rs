@@ -1,4 +1,4 @@
-//! What observers cost the leader's commits. Their clients share the machine with it.
+//! The effect of observers on the leader's commits. Their clients share the machine with it.
 
 use anyhow::Result;
 
