@@ -181,10 +181,7 @@ pub trait Message: Wire + Default {
     /// If the input is malformed. The error names the field and position, and `bytes` is unchanged.
     fn decode(version: i16, bytes: &mut Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes.clone());
-        let message = check_version::<Self>(version)
-            .map_err(|()| reader.error(DecodeErrorKind::UnsupportedVersion { version }))
-            .and_then(|()| Self::read(Self::ctx(version), &mut reader))
-            .map_err(|error| error.of(Self::NAME))?;
+        let message = read_message(version, &mut reader)?;
         *bytes = reader.into_rest();
         Ok(message)
     }
@@ -193,17 +190,22 @@ pub trait Message: Wire + Default {
     ///
     /// # Errors
     /// If [`Message::decode`] fails, or there are trailing bytes.
-    fn decode_exact(version: i16, mut bytes: Bytes) -> Result<Self, DecodeError> {
-        let whole = bytes.len();
-        let message = Self::decode(version, &mut bytes)?;
-        match bytes.len() {
+    fn decode_exact(version: i16, bytes: Bytes) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(bytes);
+        let message = read_message(version, &mut reader)?;
+        match reader.left() {
             0 => Ok(message),
-            left => {
-                let kind = DecodeErrorKind::TrailingBytes { left };
-                Err(DecodeError::new(kind, whole - left).of(Self::NAME))
-            }
+            left => Err(reader.error(DecodeErrorKind::TrailingBytes { left }).of(Self::NAME)),
         }
     }
+}
+
+#[inline]
+fn read_message<M: Message>(version: i16, reader: &mut Reader) -> Result<M, DecodeError> {
+    check_version::<M>(version)
+        .map_err(|()| reader.error(DecodeErrorKind::UnsupportedVersion { version }))
+        .and_then(|()| M::read(M::ctx(version), reader))
+        .map_err(|error| error.of(M::NAME))
 }
 
 fn check_version<M: Message>(version: i16) -> Result<(), ()> {

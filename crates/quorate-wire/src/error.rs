@@ -99,6 +99,7 @@ impl DecodeError {
     /// Names the field that the error came up in; called from the inside out.
     #[doc(hidden)]
     #[must_use]
+    #[cold]
     pub fn within(mut self, field: &str) -> DecodeError {
         prepend(&mut self.field, field);
         self
@@ -170,6 +171,7 @@ impl EncodeError {
     /// Names the field that the error came up in; called from the inside out.
     #[doc(hidden)]
     #[must_use]
+    #[cold]
     pub fn within(mut self, outer: &str) -> EncodeError {
         let (EncodeError::UnsupportedVersion { field, .. }
         | EncodeError::TooLong { field, .. }

@@ -63,8 +63,18 @@ macro_rules! records {
             /// # Errors
             /// If the record cannot be encoded at `version`.
             pub fn encode(&self, version: i16) -> Result<Bytes, EncodeError> {
+                let mut buf = BytesMut::new();
+                self.encode_to(version, &mut buf)?;
+                Ok(buf.freeze())
+            }
+
+            /// Like [`MetadataRecord::encode`], but appends to `buf`.
+            ///
+            /// # Errors
+            /// If the record cannot be encoded at `version`. `buf` is then unchanged.
+            pub fn encode_to(&self, version: i16, buf: &mut BytesMut) -> Result<(), EncodeError> {
                 match self {
-                    $(MetadataRecord::$kind(record) => encode(record, version),)*
+                    $(MetadataRecord::$kind(record) => encode(record, version, buf),)*
                 }
             }
 
@@ -177,15 +187,17 @@ pub fn split(value: Bytes) -> Result<(i16, i16, Bytes), DecodeError> {
     Ok((key, version, reader.into_rest()))
 }
 
-fn encode<M: Message>(record: &M, version: i16) -> Result<Bytes, EncodeError> {
+fn encode<M: Message>(record: &M, version: i16, buf: &mut BytesMut) -> Result<(), EncodeError> {
     let number = |number: i16| u32::try_from(number).unwrap_or_default();
     let key = number(M::KEY.unwrap_or_default());
     let len = record.encoded_len(version)?;
     let head = uvarint_len(FRAME_VERSION) + uvarint_len(key) + uvarint_len(number(version));
-    let mut writer = Writer::contiguous(BytesMut::with_capacity(head + len));
+    buf.reserve(head + len);
+    let mut writer = Writer::contiguous(core::mem::take(buf));
     writer.uvarint(FRAME_VERSION);
     writer.uvarint(key);
     writer.uvarint(number(version));
     record.write(M::ctx(version), &mut writer);
-    Ok(writer.into_buf().freeze())
+    *buf = writer.into_buf();
+    Ok(())
 }

@@ -66,6 +66,7 @@ pub fn data_batch_len(value_lens: impl IntoIterator<Item = usize>) -> usize {
 }
 
 /// The exact encoded size of a data record at index `offset_delta` in its batch.
+#[inline]
 pub fn record_len(offset_delta: i32, value_len: usize) -> usize {
     framed_len(body_len(offset_delta, None, value_len))
 }
@@ -94,8 +95,9 @@ fn body_len(offset_delta: i32, key_len: Option<usize>, value_len: usize) -> usiz
 }
 
 /// What precedes a record's value, but for the record's length.
+#[inline]
 fn put_record(buf: &mut BytesMut, offset_delta: i32, key: Option<&[u8]>, value_len: usize) {
-    buf.put_i8(0);
+    buf.extend_from_slice(&[0]);
     put_varint(buf, 0);
     put_varint(buf, offset_delta);
     match key {
@@ -142,13 +144,14 @@ fn close(mut buf: BytesMut, len: usize) -> Bytes {
     buf.freeze()
 }
 
+#[inline]
 fn put_varint(buf: &mut BytesMut, value: i32) {
     let mut raw = zigzag(value);
     while raw > 0x7f {
-        buf.put_u8(low_bits(raw) | 0x80);
+        buf.extend_from_slice(&[low_bits(raw) | 0x80]);
         raw >>= 7;
     }
-    buf.put_u8(low_bits(raw));
+    buf.extend_from_slice(&[low_bits(raw)]);
 }
 
 fn varint_len(value: i32) -> usize {

@@ -211,6 +211,7 @@ impl<'a> Cursor<'a> {
         Ok(Header { key, value: self.nullable()? })
     }
 
+    #[inline]
     fn varint(&mut self) -> Result<i32, Reason> {
         let raw = self.unsigned(5)?;
         let raw = u32::try_from(raw).map_err(|_| "varint overflow")?;
@@ -224,6 +225,7 @@ impl<'a> Cursor<'a> {
         Ok(if raw & 1 == 0 { magnitude } else { !magnitude })
     }
 
+    #[inline]
     fn unsigned(&mut self, max_bytes: u32) -> Result<u64, Reason> {
         let mut value = 0u64;
         for index in 0..max_bytes {

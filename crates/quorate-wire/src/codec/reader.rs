@@ -1,6 +1,6 @@
 //! A cursor over the bytes of one message.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use super::{Ctx, MAX_ARRAY_ELEMENTS, MAX_STRING_LEN, MAX_TAGS, Wire};
 use crate::error::{DecodeError, DecodeErrorKind};
@@ -37,7 +37,8 @@ impl Reader {
 
     /// Returns the unread bytes.
     pub fn into_rest(mut self) -> Bytes {
-        self.bytes.split_off(self.position)
+        self.bytes.advance(self.position);
+        self.bytes
     }
 
     /// The number of bytes remaining.
@@ -114,6 +115,7 @@ impl Reader {
     ///
     /// # Errors
     /// If the length itself does not decode.
+    #[inline]
     pub(super) fn length(&mut self, ctx: Ctx) -> Result<Option<usize>, DecodeError> {
         if ctx.flexible {
             let len = self.uvarint()?;
@@ -127,6 +129,7 @@ impl Reader {
     ///
     /// # Errors
     /// If the length is malformed, or exceeds [`MAX_ARRAY_ELEMENTS`] or the remaining bytes.
+    #[inline]
     pub fn array_length(&mut self, ctx: Ctx) -> Result<Option<usize>, DecodeError> {
         let Some(count) = self.length(ctx)? else { return Ok(None) };
         if count > MAX_ARRAY_ELEMENTS {
@@ -157,6 +160,7 @@ impl Reader {
     }
 
     /// Takes the memory of one element off the budget.
+    #[inline]
     pub(super) fn charge(&mut self, size: usize) -> Result<(), DecodeError> {
         self.budget = self
             .budget
@@ -169,6 +173,7 @@ impl Reader {
     ///
     /// # Errors
     /// If the count exceeds [`MAX_TAGS`] or the remaining bytes.
+    #[inline]
     pub fn tag_count(&mut self) -> Result<usize, DecodeError> {
         let count = usize::try_from(self.uvarint()?).unwrap_or(usize::MAX);
         if count > MAX_TAGS {
@@ -227,6 +232,7 @@ impl Reader {
         Ok(from)
     }
 
+    #[cold]
     fn truncated(&self, needed: usize) -> DecodeError {
         self.error(DecodeErrorKind::Truncated { needed, left: self.left() })
     }

@@ -30,11 +30,13 @@ impl UnknownTags {
     }
 
     /// The number of fields.
+    #[inline]
     pub fn count(&self) -> usize {
         self.0.as_ref().map_or(0, |tags| tags.len())
     }
 
     /// Whether the collection is empty.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.count() == 0
     }
@@ -49,6 +51,7 @@ impl UnknownTags {
 
     /// Puts in order what was read in any.
     #[doc(hidden)]
+    #[inline]
     pub fn sort(&mut self) {
         if let Some(tags) = &mut self.0 {
             tags.sort_by_key(|(tag, _)| *tag);
@@ -56,6 +59,7 @@ impl UnknownTags {
     }
 
     #[doc(hidden)]
+    #[inline]
     pub fn wire_len(&self, ctx: Ctx, known: &[u32]) -> Result<usize, EncodeError> {
         let mut len = 0;
         for (tag, data) in self.iter() {

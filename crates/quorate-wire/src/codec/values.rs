@@ -1,5 +1,6 @@
 //! How plain values stand on the wire.
 
+use core::cmp::Ordering;
 use core::fmt;
 use core::str::FromStr;
 
@@ -13,8 +14,23 @@ use super::{Ctx, MAX_ARRAY_ELEMENTS, MAX_STRING_LEN, Nullable, Reader, Wire, Wri
 use crate::error::{DecodeError, EncodeError};
 
 /// A 128-bit id of a topic or log directory.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Uuid(pub [u8; 16]);
+
+/// The order of the bytes, without a call to `memcmp`.
+impl Ord for Uuid {
+    #[inline]
+    fn cmp(&self, other: &Uuid) -> Ordering {
+        u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
+    }
+}
+
+impl PartialOrd for Uuid {
+    #[inline]
+    fn partial_cmp(&self, other: &Uuid) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl Uuid {
     /// The id that means unknown or absent.
@@ -145,14 +161,17 @@ impl Wire for bool {
 }
 
 impl Wire for Uuid {
+    #[inline]
     fn wire_len(&self, _: Ctx) -> Result<usize, EncodeError> {
         Ok(16)
     }
 
+    #[inline]
     fn write(&self, _: Ctx, writer: &mut Writer) {
         writer.slice(&self.0);
     }
 
+    #[inline]
     fn read(_: Ctx, reader: &mut Reader) -> Result<Uuid, DecodeError> {
         reader.array().map(Uuid)
     }
@@ -260,13 +279,14 @@ impl<T: Wire> Wire for Vec<T> {
 }
 
 impl<T: Wire> Nullable for Vec<T> {
+    #[inline]
     fn nullable_len(value: Option<&Vec<T>>, ctx: Ctx) -> Result<usize, EncodeError> {
         let count = value.map_or(0, Vec::len);
         if count > MAX_ARRAY_ELEMENTS {
             return Err(EncodeError::too_long(count));
         }
         let mut len = length_len(ctx, value.map(Vec::len))?;
-        for (index, element) in value.iter().flat_map(|elements| elements.iter()).enumerate() {
+        for (index, element) in value.map_or(&[][..], Vec::as_slice).iter().enumerate() {
             len += element.wire_len(ctx).map_err(|error| error.within(&format!("[{index}]")))?;
         }
         Ok(len)
@@ -274,7 +294,7 @@ impl<T: Wire> Nullable for Vec<T> {
 
     fn write_nullable(value: Option<&Vec<T>>, ctx: Ctx, writer: &mut Writer) {
         writer.length(ctx, value.map(Vec::len));
-        for element in value.iter().flat_map(|elements| elements.iter()) {
+        for element in value.map_or(&[][..], Vec::as_slice) {
             element.write(ctx, writer);
         }
     }

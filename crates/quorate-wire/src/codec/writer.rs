@@ -40,7 +40,8 @@ impl Writer {
     /// Writes raw bytes.
     #[inline]
     pub fn slice(&mut self, bytes: &[u8]) {
-        self.buf.put_slice(bytes);
+        // Unlike `put_slice`, this is inlined, so that a number needs no call to `memcpy`.
+        self.buf.extend_from_slice(bytes);
     }
 
     /// Writes raw bytes. A vectored writer shares the buffer instead of copying it.
@@ -61,13 +62,14 @@ impl Writer {
     #[inline]
     pub fn uvarint(&mut self, mut value: u32) {
         while value > 0x7f {
-            self.buf.put_u8(low_bits(value) | 0x80);
+            self.slice(&[low_bits(value) | 0x80]);
             value >>= 7;
         }
-        self.buf.put_u8(low_bits(value));
+        self.slice(&[low_bits(value)]);
     }
 
     /// Writes the number of tagged fields.
+    #[inline]
     pub fn tag_count(&mut self, count: usize) {
         self.uvarint(fit(count));
     }
@@ -88,6 +90,7 @@ impl Writer {
     }
 
     /// Writes the length of an array or byte field, or null.
+    #[inline]
     pub fn length(&mut self, ctx: Ctx, len: Option<usize>) {
         match (ctx.flexible, len) {
             (true, None) => self.uvarint(0),
@@ -123,6 +126,7 @@ pub fn uvarint_len(value: u32) -> usize {
 }
 
 /// The encoded size of a tagged field with a content of `size` bytes.
+#[inline]
 pub fn tag_len(tag: u32, size: usize) -> usize {
     uvarint_len(tag) + uvarint_len(u32::try_from(size).unwrap_or(u32::MAX)) + size
 }
@@ -131,6 +135,7 @@ pub fn tag_len(tag: u32, size: usize) -> usize {
 ///
 /// # Errors
 /// If `count` exceeds [`MAX_TAGS`].
+#[inline]
 pub fn tag_count_len(count: usize) -> Result<usize, EncodeError> {
     match u32::try_from(count) {
         Ok(small) if count <= MAX_TAGS => Ok(uvarint_len(small)),
@@ -139,6 +144,7 @@ pub fn tag_count_len(count: usize) -> Result<usize, EncodeError> {
 }
 
 /// The encoded size of a length, without what it is the length of.
+#[inline]
 pub(super) fn length_len(ctx: Ctx, len: Option<usize>) -> Result<usize, EncodeError> {
     let Some(len) = len else { return Ok(if ctx.flexible { 1 } else { 4 }) };
     match i32::try_from(len).ok().and_then(|len| u32::try_from(len).ok()) {
