@@ -32,6 +32,32 @@ pub struct MetadataImage {
     failure: Option<ApplyError>,
 }
 
+/// Takes the records of [`MetadataImage::stage_with`].
+pub struct Stager<'a> {
+    image: &'a mut MetadataImage,
+    /// A lower bound of the next record's offset.
+    offset: Offset,
+    failure: Option<ApplyError>,
+}
+
+impl Stager<'_> {
+    /// Replays a record whose [encoding](encode_record) is `value`.
+    ///
+    /// # Errors
+    /// This record or an earlier one cannot be replayed. The whole call then stages nothing.
+    pub fn push(&mut self, record: &MetadataRecord, value: Bytes) -> Result<(), ApplyError> {
+        let MetadataImage { state, staged, transaction, .. } = self.image;
+        if self.failure.is_none()
+            && !matches!(record, MetadataRecord::NoOp(_))
+            && let Err(error) = staged.push(state, transaction.as_ref(), self.offset, record, value)
+        {
+            self.failure = Some(error);
+        }
+        self.offset = self.offset.plus(1);
+        self.failure.as_ref().map_or(Ok(()), |error| Err(error.clone()))
+    }
+}
+
 impl MetadataImage {
     /// Applies the data records of a committed batch that ends at `end`.
     ///
@@ -56,6 +82,7 @@ impl MetadataImage {
             }
         }
         self.staged.restage(&mut self.state, self.transaction.as_ref());
+        self.state.settle();
         if self.transaction.is_none() {
             self.state_end = Some(end);
         }
@@ -75,7 +102,7 @@ impl MetadataImage {
             _ => self.staged.rewind(&mut self.state),
         }
         self.staged.commit_rewound(value);
-        Replay::new(&mut self.state).log_record(&mut self.transaction, offset, record, value)
+        Replay::new(&mut self.state).log_record(&mut self.transaction, offset, &record, value)
     }
 
     /// Replays uncommitted records into the [latest](MetadataImage::latest) state, and returns
@@ -91,13 +118,15 @@ impl MetadataImage {
         first: Offset,
         records: impl IntoIterator<Item = MetadataRecord>,
     ) -> Result<Vec<Bytes>, ApplyError> {
-        let records = records.into_iter();
-        let mut values = Vec::with_capacity(records.size_hint().0);
-        self.stage_each(first, records, |state, record| {
-            let version = state.metadata_version().unwrap_or(features::MINIMUM);
-            let value = encode_record(&record, version)?;
-            values.push(value.clone());
-            Ok((record, value))
+        let mut values = Vec::new();
+        self.stage_with(first, |stager| {
+            records.into_iter().try_for_each(|record| {
+                let version = stager.image.state.metadata_version().unwrap_or(features::MINIMUM);
+                let value = encode_record(&record, version)
+                    .map_err(|error| ApplyError { offset: stager.offset, kind: error.into() })?;
+                values.push(value.clone());
+                stager.push(&record, value)
+            })
         })?;
         Ok(values)
     }
@@ -111,24 +140,27 @@ impl MetadataImage {
         first: Offset,
         records: impl IntoIterator<Item = (MetadataRecord, Bytes)>,
     ) -> Result<(), ApplyError> {
-        self.stage_each(first, records, |_, pair| Ok(pair))
+        self.stage_with(first, |stager| {
+            records.into_iter().try_for_each(|(record, value)| stager.push(&record, value))
+        })
     }
 
-    fn stage_each<T>(
+    /// Like [`MetadataImage::stage_encoded`], for the records that `fill` pushes. They need not be
+    /// in memory at the same time.
+    ///
+    /// # Errors
+    /// The error of `fill`, or the first record that cannot be replayed. The image is then
+    /// unchanged.
+    pub fn stage_with<E: From<ApplyError>>(
         &mut self,
         first: Offset,
-        items: impl IntoIterator<Item = T>,
-        mut encode: impl FnMut(&Metadata, T) -> Result<(MetadataRecord, Bytes), ApplyErrorKind>,
-    ) -> Result<(), ApplyError> {
+        fill: impl FnOnce(&mut Stager<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
         self.check_usable()?;
-        let (before, open) = (self.staged.len(), self.transaction.as_ref());
-        let result = items.into_iter().enumerate().try_for_each(|(index, item)| {
-            let offset = first.plus(index);
-            match encode(&self.state, item).map_err(|kind| ApplyError { offset, kind })? {
-                (MetadataRecord::NoOp(_), _) => Ok(()),
-                (record, value) => self.staged.push(&mut self.state, open, offset, record, value),
-            }
-        });
+        let before = self.staged.len();
+        let mut stager = Stager { image: self, offset: first, failure: None };
+        let result = fill(&mut stager).and(stager.failure.map_or(Ok(()), |it| Err(it.into())));
+        self.state.settle();
         self.last_staged = self.staged.len() - before;
         result.inspect_err(|_| self.unstage_last())
     }
@@ -139,11 +171,13 @@ impl MetadataImage {
     pub fn unstage_last(&mut self) {
         let len = self.staged.len() - mem::take(&mut self.last_staged);
         self.staged.truncate(&mut self.state, self.transaction.as_ref(), len);
+        self.state.settle();
     }
 
     /// Undoes all staged records. Call it when leadership ends, before applying a later epoch.
     pub fn rollback(&mut self) {
         self.staged.rewind(&mut self.state);
+        self.state.settle();
         self.staged = Staged::default();
         self.last_staged = 0;
     }
@@ -193,9 +227,10 @@ impl MetadataImage {
             })?;
             let last_offset = Offset(id.offset.0.saturating_sub(1));
             decode(value.as_ref())
-                .and_then(|record| Replay::new(&mut self.state).record(last_offset, record))
+                .and_then(|record| Replay::new(&mut self.state).record(last_offset, &record))
                 .map_err(|kind| self.fail(offset, kind))?;
         }
+        self.state.settle();
         self.state_end = Some(id);
         Ok(())
     }

@@ -38,6 +38,8 @@ pub struct Metadata {
     pub(crate) index: PartitionIndex,
     /// Each registered log directory with its broker.
     directories: Map<(Uuid, i32), ()>,
+    /// An empty buffer in which replay builds partition rows.
+    pub(crate) row_buffer: Vec<i32>,
 }
 
 impl Metadata {

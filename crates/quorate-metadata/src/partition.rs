@@ -1,20 +1,20 @@
 //! A partition, and the row of 32-bit words that stores it.
 //!
 //! ```text
-//! leader | leader epoch | partition epoch | flags | (length, broker ids)* | directories
+//! leader | leader epoch | partition epoch | flags | (length, broker ids)* | directories | padding
 //! ```
 //!
-//! The flags say which of the six broker lists are present; an empty list takes no space. The rest
-//! of the row is four words per replica for its directory, or nothing if no directory is known.
+//! The flags say which of the six broker lists are present; an empty list takes no space. The
+//! directories have four words per replica, and are absent if none is known. The padding has a zero
+//! for each replica outside the ISR, so that a change of the ISR moves no other row.
 
 pub(crate) mod change;
 pub(crate) mod index;
 
-use std::cmp::Ordering;
 use std::fmt;
 
+use quorate_wire::Uuid;
 use quorate_wire::metadata::PartitionRecord;
-use quorate_wire::{UnknownTags, Uuid};
 
 /// The leader of an offline partition.
 pub const NO_LEADER: i32 = -1;
@@ -24,9 +24,11 @@ const HEADER: usize = 4;
 const LISTS: usize = 6;
 /// The flag for leader recovery state 1 (KIP-704). Replay accepts only 0 and 1.
 const RECOVERING: i32 = 1 << LISTS;
+const HAS_DIRECTORIES: i32 = 2 << LISTS;
 
-/// Identifies a partition. It is also the cursor of the partition iterators.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+/// Identifies a partition. It is also the cursor of the partition iterators. Ids are ordered by
+/// topic id, then by index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct PartitionId {
     /// The topic id.
@@ -39,23 +41,6 @@ impl PartitionId {
     /// Creates an id.
     pub fn new(topic: Uuid, index: i32) -> PartitionId {
         PartitionId { topic, index }
-    }
-}
-
-/// Orders by topic id, then by index.
-impl Ord for PartitionId {
-    #[inline]
-    fn cmp(&self, other: &Self) -> Ordering {
-        // The same order as `Uuid`'s, without a call to `memcmp`.
-        let topic = |id: &Self| u128::from_be_bytes(id.topic.0);
-        topic(self).cmp(&topic(other)).then(self.index.cmp(&other.index))
-    }
-}
-
-impl PartialOrd for PartitionId {
-    #[inline]
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
     }
 }
 
@@ -103,83 +88,98 @@ impl<'a> Partition<'a> {
     }
 
     /// The replicas, with the preferred leader first.
+    #[inline]
     pub fn replicas(&self) -> &'a [i32] {
         self.list(0)
     }
 
     /// The in-sync replicas.
+    #[inline]
     pub fn isr(&self) -> &'a [i32] {
         self.list(1)
     }
 
     /// The replicas that a reassignment is adding.
+    #[inline]
     pub fn adding_replicas(&self) -> &'a [i32] {
         self.list(2)
     }
 
     /// The replicas that a reassignment is removing.
+    #[inline]
     pub fn removing_replicas(&self) -> &'a [i32] {
         self.list(3)
     }
 
     /// The eligible leader replicas (KIP-966).
+    #[inline]
     pub fn elr(&self) -> &'a [i32] {
         self.list(4)
     }
 
     /// The last known eligible leader replicas. Kafka stores the last known leader here.
+    #[inline]
     pub fn last_known_elr(&self) -> &'a [i32] {
         self.list(5)
     }
 
     /// Whether a reassignment is in progress.
+    #[inline]
     pub fn is_reassigning(&self) -> bool {
         !self.adding_replicas().is_empty() || !self.removing_replicas().is_empty()
     }
 
     /// The log directory of each replica (KIP-858), or [`Uuid::ZERO`] where it is unknown.
     pub fn directories(&self) -> impl ExactSizeIterator<Item = Uuid> + use<'a> {
-        let (directories, _) = self.skip_lists(LISTS).as_chunks::<4>();
-        (0..self.replicas().len()).map(move |at| {
-            let mut id = Uuid::ZERO;
-            if let Some(words) = directories.get(at) {
-                id.0.copy_from_slice(words.map(i32::to_ne_bytes).as_flattened());
-            }
-            id
-        })
+        let words = self.directory_words();
+        (0..self.replicas().len()).map(move |at| directory(words, at))
     }
 
     /// The log directory of a broker's replica, or `None` if the broker is not a replica.
+    #[inline]
     pub fn directory_of(&self, broker: i32) -> Option<Uuid> {
-        self.directories().nth(self.replicas().iter().position(|id| *id == broker)?)
+        let at = self.replicas().iter().position(|id| *id == broker)?;
+        Some(directory(self.directory_words(), at))
     }
 
     /// Copies the state into a record, without unknown tagged fields.
     ///
     /// Its directories are empty if none is known, and an empty ELR is `None`.
     pub fn to_record(&self) -> PartitionRecord {
+        let mut record = PartitionRecord::default();
+        self.copy_to(&mut record);
+        record
+    }
+
+    /// Like [`Partition::to_record`], but reuses the lists of `record` and keeps its unknown fields.
+    pub(crate) fn copy_to(&self, record: &mut PartitionRecord) {
         let optional = |list: &[i32]| (!list.is_empty()).then(|| list.to_vec());
-        PartitionRecord {
-            partition_id: self.id.index,
-            topic_id: self.id.topic,
-            replicas: self.replicas().to_vec(),
-            isr: self.isr().to_vec(),
-            removing_replicas: self.removing_replicas().to_vec(),
-            adding_replicas: self.adding_replicas().to_vec(),
-            leader: self.leader(),
-            leader_recovery_state: self.leader_recovery_state(),
-            leader_epoch: self.leader_epoch(),
-            partition_epoch: self.partition_epoch(),
-            directories: match self.skip_lists(LISTS) {
-                [] => Vec::new(),
-                _ => self.directories().collect(),
-            },
-            eligible_leader_replicas: optional(self.elr()),
-            last_known_elr: optional(self.last_known_elr()),
-            unknown: UnknownTags::default(),
+        (record.topic_id, record.partition_id) = (self.id.topic, self.id.index);
+        self.replicas().clone_into(&mut record.replicas);
+        self.isr().clone_into(&mut record.isr);
+        self.removing_replicas().clone_into(&mut record.removing_replicas);
+        self.adding_replicas().clone_into(&mut record.adding_replicas);
+        record.leader = self.leader();
+        record.leader_recovery_state = self.leader_recovery_state();
+        record.leader_epoch = self.leader_epoch();
+        record.partition_epoch = self.partition_epoch();
+        record.directories.clear();
+        if self.row[FLAGS] & HAS_DIRECTORIES != 0 {
+            record.directories.extend(self.directories());
+        }
+        record.eligible_leader_replicas = optional(self.elr());
+        record.last_known_elr = optional(self.last_known_elr());
+    }
+
+    #[inline]
+    fn directory_words(&self) -> &'a [i32] {
+        match self.row[FLAGS] & HAS_DIRECTORIES {
+            0 => &[],
+            _ => &self.skip_lists(LISTS)[..4 * self.replicas().len()],
         }
     }
 
+    #[inline]
     fn list(&self, number: usize) -> &'a [i32] {
         match self.row[FLAGS] & (1 << number) {
             0 => &[],
@@ -188,9 +188,13 @@ impl<'a> Partition<'a> {
     }
 
     /// Returns the words after the first `count` lists.
+    #[inline]
     fn skip_lists(&self, count: usize) -> &'a [i32] {
-        let present = (self.row[FLAGS] & ((1 << count) - 1)).count_ones();
-        (0..present).fold(&self.row[HEADER..], |rest, _| split_list(rest).1)
+        let (mut flags, mut rest) = (self.row[FLAGS] & ((1 << count) - 1), &self.row[HEADER..]);
+        while flags != 0 {
+            (flags, rest) = (flags & (flags - 1), split_list(rest).1);
+        }
+        rest
     }
 }
 
@@ -200,31 +204,16 @@ impl fmt::Debug for Partition<'_> {
     }
 }
 
-fn split_list(words: &[i32]) -> (&[i32], &[i32]) {
-    words[1..].split_at(words[0].cast_unsigned() as usize)
+#[inline]
+fn directory(words: &[i32], at: usize) -> Uuid {
+    let mut id = Uuid::ZERO;
+    if let Some(words) = words.as_chunks::<4>().0.get(at) {
+        id.0.copy_from_slice(words.map(i32::to_ne_bytes).as_flattened());
+    }
+    id
 }
 
-/// Builds the row of a record that [`change`] has validated and normalized.
-pub(crate) fn row(record: &PartitionRecord) -> Vec<i32> {
-    let lists: [&[i32]; LISTS] = [
-        &record.replicas,
-        &record.isr,
-        &record.adding_replicas,
-        &record.removing_replicas,
-        record.eligible_leader_replicas.as_deref().unwrap_or_default(),
-        record.last_known_elr.as_deref().unwrap_or_default(),
-    ];
-    let list_words: usize = lists.iter().map(|list| 1 + list.len()).sum();
-    let mut row = Vec::with_capacity(HEADER + list_words + 4 * record.directories.len());
-    let flags = if record.leader_recovery_state == 0 { 0 } else { RECOVERING };
-    row.extend([record.leader, record.leader_epoch, record.partition_epoch, flags]);
-    for (number, list) in lists.into_iter().enumerate().filter(|(_, list)| !list.is_empty()) {
-        row[FLAGS] |= 1 << number;
-        row.push(i32::try_from(list.len()).expect("a record is smaller than 2 GiB"));
-        row.extend_from_slice(list);
-    }
-    for directory in &record.directories {
-        row.extend(directory.0.as_chunks().0.iter().copied().map(i32::from_ne_bytes));
-    }
-    row
+#[inline]
+fn split_list(words: &[i32]) -> (&[i32], &[i32]) {
+    words[1..].split_at(words[0].cast_unsigned() as usize)
 }

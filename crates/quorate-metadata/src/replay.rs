@@ -1,6 +1,7 @@
 //! The effect of each record on the tables (KIP-631). Leaders and standbys run the same code.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,9 +14,9 @@ use crate::error::ApplyErrorKind;
 use crate::features::{KRAFT_VERSION, METADATA_VERSION};
 use crate::key::{ConfigKey, Key, TOPIC_RESOURCE, TagsKey};
 use crate::metadata::Write;
-use crate::partition::{self, change};
+use crate::partition::change;
 use crate::summary::Cluster;
-use crate::{Broker, Metadata, MetadataVersion, PartitionId, PartitionSet, broker};
+use crate::{Broker, Metadata, MetadataVersion, Partition, PartitionId, PartitionSet, broker};
 
 type Result<T = ()> = std::result::Result<T, ApplyErrorKind>;
 
@@ -42,7 +43,17 @@ impl<'a> Replay<'a> {
     }
 
     /// Replays a record that does not begin, end or abort a transaction.
-    pub(crate) fn record(&mut self, offset: Offset, record: MetadataRecord) -> Result {
+    pub(crate) fn record(&mut self, offset: Offset, record: &MetadataRecord) -> Result {
+        // Nearly all records are of these two types, which are not stored and need no copy.
+        match record {
+            MetadataRecord::Partition(record) => self.partition(record),
+            MetadataRecord::PartitionChange(record) => self.change_partition(record),
+            MetadataRecord::NoOp(_) => Ok(()),
+            _ => self.owned_record(offset, record.clone()),
+        }
+    }
+
+    fn owned_record(&mut self, offset: Offset, record: MetadataRecord) -> Result {
         let name = record.name();
         match record {
             MetadataRecord::FeatureLevel(record) => self.feature_level(offset, record),
@@ -79,11 +90,8 @@ impl<'a> Replay<'a> {
                 check_known(name, &record.unknown)?;
                 self.remove_topic(record.topic_id)
             }
-            MetadataRecord::Partition(record) => self.partition(record),
-            MetadataRecord::PartitionChange(record) => {
-                check_known(name, &record.unknown)?;
-                self.change_partition(record)
-            }
+            MetadataRecord::Partition(record) => self.partition(&record),
+            MetadataRecord::PartitionChange(record) => self.change_partition(&record),
             MetadataRecord::ClearElr(record) => {
                 check_known(name, &record.unknown)?;
                 self.clear_elr(&record.topic_name)
@@ -217,29 +225,31 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    fn partition(&mut self, record: PartitionRecord) -> Result {
-        let topic = record.topic_id;
-        if self.state.topics.rows.get(&topic).is_none() {
-            return missing("PartitionRecord", format!("topic {topic}"));
+    fn partition(&mut self, record: &PartitionRecord) -> Result {
+        let id = PartitionId::new(record.topic_id, record.partition_id);
+        if !self.state.topics.contains(id.topic) {
+            return missing("PartitionRecord", format!("topic {}", id.topic));
         }
-        check_encodable(&record)?;
-        let record = change::validated(record)?;
-        self.put_partition(&record);
-        self.put_tags((topic, Some(record.partition_id)), record.unknown);
+        // The known fields have been decoded or encoded before, and fit the newest version.
+        if !record.unknown.is_empty() {
+            check_encodable(record)?;
+        }
+        self.put_partition(id, |_, row| change::create(record, row))?;
+        self.put_tags((id.topic, Some(id.index)), record.unknown.clone());
         Ok(())
     }
 
-    fn change_partition(&mut self, change: PartitionChangeRecord) -> Result {
+    fn change_partition(&mut self, change: &PartitionChangeRecord) -> Result {
+        const NAME: &str = "PartitionChangeRecord";
+        check_known(NAME, &change.unknown)?;
         let id = PartitionId::new(change.topic_id, change.partition_id);
-        let mut record = self.existing_partition("PartitionChangeRecord", id)?;
-        change::merge(&mut record, change)?;
-        if let Some(tags) = self.state.tags.get(&(id.topic, Some(id.index))) {
+        self.put_partition(id, |state, row| {
+            change::merge(existing_partition(state, NAME, id)?, change, row)?;
+            let Some(tags) = state.tags.get(&(id.topic, Some(id.index))) else { return Ok(()) };
             // The change can add tagged fields, and their number is limited.
-            record.unknown = tags.clone();
-            check_encodable(&record)?;
-        }
-        self.put_partition(&record);
-        Ok(())
+            let merged = Partition::new(id, row).to_record();
+            check_encodable(&PartitionRecord { unknown: tags.clone(), ..merged })
+        })
     }
 
     /// An empty name means all topics.
@@ -250,27 +260,33 @@ impl<'a> Replay<'a> {
             (_, Some(topic)) => Some(topic.id()),
             (_, None) => return missing(NAME, format!("topic {}", topic.escape_debug())),
         };
+        self.state.settle();
         let first = only.map(|topic| PartitionId::new(topic, i32::MIN));
         let ids = self.state.index.members(PartitionSet::WithElr, first);
         let ids: Vec<_> = ids.take_while(|id| only.is_none_or(|only| only == id.topic)).collect();
         for id in ids {
-            let mut record = self.existing_partition(NAME, id)?;
-            change::clear_elr(&mut record)?;
-            self.put_partition(&record);
+            self.put_partition(id, |state, row| {
+                change::clear_elr(existing_partition(state, NAME, id)?, row)
+            })?;
         }
         Ok(())
     }
 
-    fn existing_partition(&self, name: &'static str, id: PartitionId) -> Result<PartitionRecord> {
-        match self.state.partition(id) {
-            Some(partition) => Ok(partition.to_record()),
-            None => missing(name, format!("partition {} of topic {}", id.index, id.topic)),
+    /// Stores the row that `build` appends to an empty buffer.
+    fn put_partition(
+        &mut self,
+        id: PartitionId,
+        build: impl FnOnce(&Metadata, &mut Vec<i32>) -> Result,
+    ) -> Result {
+        let mut row = mem::take(&mut self.state.row_buffer);
+        build(self.state, &mut row)?;
+        let old = self.state.set_partition(id, Some(&row));
+        if let Some(undo) = &mut self.undo {
+            undo.push_back(Write::Partition(id, old));
         }
-    }
-
-    fn put_partition(&mut self, record: &PartitionRecord) {
-        let id = PartitionId::new(record.topic_id, record.partition_id);
-        self.write(Write::Partition(id, Some(partition::row(record))));
+        row.clear();
+        self.state.row_buffer = row;
+        Ok(())
     }
 
     fn put_tags(&mut self, key: TagsKey, tags: UnknownTags) {
@@ -355,6 +371,17 @@ pub(crate) fn decode(value: &[u8]) -> Result<MetadataRecord> {
 fn check_encodable<M: Message>(record: &M) -> Result {
     record.encoded_len(*M::VERSIONS.end())?;
     Ok(())
+}
+
+fn existing_partition<'a>(
+    state: &'a Metadata,
+    record: &'static str,
+    id: PartitionId,
+) -> Result<Partition<'a>> {
+    match state.partition(id) {
+        Some(partition) => Ok(partition),
+        None => missing(record, format!("partition {} of topic {}", id.index, id.topic)),
+    }
 }
 
 fn fencing(broker_id: i32, broker_epoch: i64, fenced: i8) -> BrokerRegistrationChangeRecord {

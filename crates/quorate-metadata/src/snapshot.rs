@@ -15,7 +15,9 @@ use crate::features::METADATA_VERSION;
 use crate::key::{ConfigKey, Key, TagsKey};
 use crate::metadata::ConfigValue;
 use crate::tree::{Map, Packed, Reader};
-use crate::{Broker, Metadata, MetadataVersion, Partition, PartitionId, Topic, versions};
+use crate::{
+    Broker, Metadata, MetadataVersion, Partition, PartitionId, RecordEncoder, Topic, versions,
+};
 
 /// An iterator over the encoded data records of a snapshot, in Kafka's order of record types.
 ///
@@ -23,6 +25,7 @@ use crate::{Broker, Metadata, MetadataVersion, Partition, PartitionId, Topic, ve
 pub struct Snapshot {
     id: OffsetAndEpoch,
     left: usize,
+    encoder: RecordEncoder,
     metadata_version: i16,
     has_elr: bool,
     features: vec::IntoIter<FeatureLevelRecord>,
@@ -31,6 +34,8 @@ pub struct Snapshot {
     topics: Reader<Uuid, Packed<u8>>,
     /// The number of partitions before the next topic.
     partitions_left: usize,
+    /// The last partition, whose lists the next one reuses.
+    partition: MetadataRecord,
     partitions: Reader<PartitionId, Packed<i32>>,
     tags: Map<TagsKey, UnknownTags>,
     configs: Reader<ConfigKey, Vec<ConfigValue>>,
@@ -45,6 +50,7 @@ impl Snapshot {
         Snapshot {
             id,
             left: state.record_count(),
+            encoder: RecordEncoder::new(state.record_count().min(64)),
             metadata_version: state.metadata_version().map_or(0, MetadataVersion::level),
             has_elr: state.elr_enabled(),
             features: features.into_iter(),
@@ -52,6 +58,7 @@ impl Snapshot {
             controllers: state.controllers().cloned().collect::<Vec<_>>().into_iter(),
             topics: state.topics.rows.reader(),
             partitions_left: 0,
+            partition: MetadataRecord::Partition(PartitionRecord::default()),
             partitions: state.partitions.reader(),
             tags: state.tags.clone(),
             configs: state.configs.reader(),
@@ -65,10 +72,6 @@ impl Snapshot {
     }
 
     fn next_typed(&mut self) -> Option<MetadataRecord> {
-        if self.partitions_left > 0 {
-            self.partitions_left -= 1;
-            return self.next_partition().map(MetadataRecord::Partition);
-        }
         if let Some(feature) = self.features.next() {
             return Some(MetadataRecord::FeatureLevel(feature));
         }
@@ -97,19 +100,21 @@ impl Snapshot {
         }))
     }
 
-    fn next_partition(&mut self) -> Option<PartitionRecord> {
+    fn read_partition(&mut self) -> Option<()> {
+        let MetadataRecord::Partition(record) = &mut self.partition else { return None };
         let (id, row) = self.partitions.read()?;
-        let mut record = Partition::new(*id, row).to_record();
+        self.partitions_left -= 1;
+        Partition::new(*id, row).copy_to(record);
         record.unknown = self.tags.get(&(id.topic, Some(id.index))).cloned().unwrap_or_default();
         if !self.has_elr {
             // Kafka omits the lists while the feature is off.
             record.eligible_leader_replicas = None;
             record.last_known_elr = None;
         }
-        if versions::partition(&record, self.metadata_version) > 0 {
+        if versions::partition(record, self.metadata_version) > 0 {
             record.directories.resize(record.replicas.len(), Uuid::ZERO);
         }
-        Some(record)
+        Some(())
     }
 }
 
@@ -117,9 +122,18 @@ impl Iterator for Snapshot {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        let value = match self.next_typed() {
-            Some(record) => record
-                .encode(versions::to_write(&record, self.metadata_version))
+        let other;
+        let record = if self.partitions_left > 0 {
+            self.read_partition()?;
+            Some(&self.partition)
+        } else {
+            other = self.next_typed();
+            other.as_ref()
+        };
+        let value = match record {
+            Some(record) => self
+                .encoder
+                .encode_at(record, versions::to_write(record, self.metadata_version))
                 .expect("replay accepts only records that can be encoded"),
             None => self.encoded.read()?.1.clone(),
         };

@@ -71,6 +71,7 @@ impl Staged {
         for write in self.undo.iter().rev() {
             state.write(write.clone());
         }
+        state.settle();
         state.summary = self.committed_summary(latest).clone();
         state
     }
@@ -81,7 +82,7 @@ impl Staged {
         state: &mut Metadata,
         open: Option<&Transaction>,
         offset: Offset,
-        record: MetadataRecord,
+        record: &MetadataRecord,
         value: Bytes,
     ) -> Result<(), ApplyError> {
         if self.records.is_empty() {
@@ -163,7 +164,7 @@ impl Staged {
             // An error here is not final. The record is replayed again if it is committed, and
             // then fails exactly as it does on a standby.
             if let Ok(record) = decode(&value)
-                && self.push(state, open, offset, record, value).is_err()
+                && self.push(state, open, offset, &record, value).is_err()
                 && let Some(failed) = self.records.back_mut()
             {
                 failed.validity = Validity::Never;

@@ -45,11 +45,17 @@ pub(crate) struct Topics {
     pub(crate) rows: Tree<Uuid, Packed<u8>>,
     /// Keyed by [`hashes`], so that a name is stored only once. Lookups compare the real names.
     pub(crate) names: Map<((u32, u32), Uuid), ()>,
+    /// A topic, and a change of its partition count that [`Topics::settle`] has yet to write.
+    pending: Option<(Uuid, isize)>,
 }
 
 impl Topics {
     pub(crate) fn get(&self, id: Uuid) -> Option<Topic<'_>> {
         self.rows.get(&id).map(|row| Topic::new(id, row))
+    }
+
+    pub(crate) fn contains(&self, id: Uuid) -> bool {
+        self.pending.is_some_and(|(pending, _)| pending == id) || self.rows.get(&id).is_some()
     }
 
     pub(crate) fn by_name(&self, name: &str) -> Option<Topic<'_>> {
@@ -65,6 +71,7 @@ impl Topics {
 
     /// Creates or removes a topic that has no partitions. Returns the previous name.
     pub(crate) fn set(&mut self, id: Uuid, name: Option<&str>) -> Option<String> {
+        self.settle();
         let row = name.map(|name| [&[0; COUNT_BYTES], name.as_bytes()].concat());
         let old = self.rows.set(&id, row.as_deref());
         let old = old.map(|row| Topic::new(id, &row).name.to_owned());
@@ -78,7 +85,19 @@ impl Topics {
     }
 
     pub(crate) fn add_to_partition_count(&mut self, id: Uuid, change: isize) {
-        if let Some(count) = self.rows.get_mut(&id).and_then(|row| row.first_chunk_mut()) {
+        match &mut self.pending {
+            Some((topic, pending)) if *topic == id => *pending += change,
+            _ => {
+                self.settle();
+                self.pending = Some((id, change));
+            }
+        }
+    }
+
+    pub(crate) fn settle(&mut self) {
+        if let Some((id, change)) = self.pending.take()
+            && let Some(count) = self.rows.get_mut(&id).and_then(|row| row.first_chunk_mut())
+        {
             *count = usize::from_ne_bytes(*count).strict_add_signed(change).to_ne_bytes();
         }
     }

@@ -45,7 +45,7 @@ impl Replay<'_> {
         &mut self,
         open: &mut Option<Transaction>,
         offset: Offset,
-        record: MetadataRecord,
+        record: &MetadataRecord,
         value: &[u8],
     ) -> Result<bool, ApplyError> {
         let at = |kind| ApplyError { offset, kind };
@@ -62,7 +62,7 @@ impl Replay<'_> {
             (MetadataRecord::AbortTransaction(_), Some(_)) => *open = None,
             (MetadataRecord::EndTransaction(_), Some(_)) => {
                 for (offset, value) in open.take().into_iter().flat_map(|open| open.records) {
-                    let replayed = decode(&value).and_then(|record| self.record(offset, record));
+                    let replayed = decode(&value).and_then(|record| self.record(offset, &record));
                     replayed.map_err(|kind| ApplyError { offset, kind })?;
                 }
                 return Ok(true);

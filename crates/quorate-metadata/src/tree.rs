@@ -3,18 +3,24 @@
 //! A clone shares every node. A write copies the shared nodes on its path, and changes unshared
 //! nodes in place. A leaf stores its values in one [`Column`], so an entry needs no allocation of
 //! its own, even if values differ in length.
+//!
+//! Most work visits neighboring keys. A search therefore starts where the node's last one ended, and
+//! a leaf that receives a run of ascending keys is split at the end of the run.
 
 mod column;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use self::column::reserve;
 pub(crate) use self::column::{Column, Packed};
 
 /// A node with more keys is split. Unit tests use small nodes to get deep trees.
 const MAX_KEYS: usize = if cfg!(test) { 4 } else { 64 };
-/// A node with fewer keys is merged with a sibling.
+/// A node that a removal leaves with fewer keys is merged with a sibling.
 const MIN_KEYS: usize = MAX_KEYS / 4;
+/// The number of neighboring keys that a search compares one by one.
+const SCAN: usize = MAX_KEYS.isqrt();
 
 /// A sorted map from `K` to the items of the column `C`.
 #[derive(Clone)]
@@ -34,12 +40,33 @@ struct Node<K, C> {
     values: C,
     /// Empty in a leaf.
     children: Vec<Arc<Node<K, C>>>,
+    last_search: Hint,
+    /// The position after the leaf's last insertion.
+    inserted: usize,
+    /// Whether the last insertion came right after the one before.
+    is_in_run: bool,
+}
+
+/// A position that lookups can update. Any value is valid.
+#[derive(Default)]
+struct Hint(AtomicUsize);
+
+impl Clone for Hint {
+    fn clone(&self) -> Hint {
+        Hint(self.0.load(Relaxed).into())
+    }
+}
+
+impl<K, C> Node<K, C> {
+    fn new(keys: Vec<K>, values: C, children: Vec<Arc<Self>>) -> Arc<Self> {
+        let last_search = Hint::default();
+        Arc::new(Node { keys, values, children, last_search, inserted: 0, is_in_run: false })
+    }
 }
 
 impl<K, C: Default> Default for Tree<K, C> {
     fn default() -> Self {
-        let root = Node { keys: Vec::new(), values: C::default(), children: Vec::new() };
-        Tree { root: Arc::new(root), len: 0 }
+        Tree { root: Node::new(Vec::new(), C::default(), Vec::new()), len: 0 }
     }
 }
 
@@ -53,7 +80,7 @@ impl<K: Ord + Clone, C: Column> Tree<K, C> {
         while !node.is_leaf() {
             node = &node.children[node.child_for(key)];
         }
-        node.keys.binary_search(key).ok().map(|at| node.values.item(at))
+        node.find(key).ok().map(|at| node.values.item(at))
     }
 
     /// Copies shared nodes even if the key is absent.
@@ -63,7 +90,7 @@ impl<K: Ord + Clone, C: Column> Tree<K, C> {
             let at = node.child_for(key);
             node = Arc::make_mut(&mut node.children[at]);
         }
-        node.keys.binary_search(key).ok().map(|at| node.values.item_mut(at))
+        node.find(key).ok().map(|at| node.values.item_mut(at))
     }
 
     /// Inserts, replaces or (for `None`) removes an entry. Returns the previous value.
@@ -73,7 +100,7 @@ impl<K: Ord + Clone, C: Column> Tree<K, C> {
         if self.root.keys.len() > MAX_KEYS {
             let (bound, upper) = Arc::make_mut(&mut self.root).split();
             let children = vec![Arc::clone(&self.root), upper];
-            self.root = Arc::new(Node { keys: vec![bound], values: C::default(), children });
+            self.root = Node::new(vec![bound], C::default(), children);
         } else if let [only] = self.root.children.as_slice() {
             self.root = Arc::clone(only);
         }
@@ -120,8 +147,25 @@ impl<K: Ord + Clone, C: Column> Node<K, C> {
         self.children.is_empty()
     }
 
+    /// Counts the keys up to and including `key`. In a branch, that is the index of its child.
     fn child_for(&self, key: &K) -> usize {
-        self.keys.partition_point(|bound| bound <= key)
+        let hint = self.last_search.0.load(Relaxed).min(self.keys.len());
+        let at = match self.keys.split_at(hint) {
+            ([lower @ .., last], _) if last > key => count_up_to(lower, key),
+            (_, [next, upper @ ..]) if next <= key => {
+                let near = upper.iter().take(SCAN).position(|other| other > key);
+                hint + 1 + near.unwrap_or_else(|| count_up_to(upper, key))
+            }
+            _ => return hint,
+        };
+        self.last_search.0.store(at, Relaxed);
+        at
+    }
+
+    /// Returns the position of a key in a leaf, or the position at which to insert it.
+    fn find(&self, key: &K) -> Result<usize, usize> {
+        let end = self.child_for(key);
+        end.checked_sub(1).filter(|&at| self.keys[at] == *key).ok_or(end)
     }
 
     fn seek(&self, skip: &impl Fn(&K) -> bool) -> Option<(&Self, usize)> {
@@ -136,10 +180,10 @@ impl<K: Ord + Clone, C: Column> Node<K, C> {
         if !self.is_leaf() {
             let at = self.child_for(key);
             let old = Arc::make_mut(&mut self.children[at]).set(key, value);
-            self.rebalance(at);
+            self.rebalance(at, value.is_none());
             return old;
         }
-        match (self.keys.binary_search(key), value) {
+        match (self.find(key), value) {
             (Ok(at), Some(value)) => Some(self.values.replace(at, value)),
             (Ok(at), None) => {
                 self.keys.remove(at);
@@ -149,6 +193,8 @@ impl<K: Ord + Clone, C: Column> Node<K, C> {
                 reserve(&mut self.keys, 1);
                 self.keys.insert(at, key.clone());
                 self.values.insert(at, value);
+                (self.is_in_run, self.inserted) = (at == self.inserted, at + 1);
+                *self.last_search.0.get_mut() = at + 1;
                 None
             }
             (Err(_), None) => None,
@@ -156,8 +202,8 @@ impl<K: Ord + Clone, C: Column> Node<K, C> {
     }
 
     /// Brings the size of a child back within its limits.
-    fn rebalance(&mut self, mut at: usize) {
-        if self.children[at].keys.len() < MIN_KEYS {
+    fn rebalance(&mut self, mut at: usize, is_removal: bool) {
+        if is_removal && self.children[at].keys.len() < MIN_KEYS {
             at = at.saturating_sub(1);
             let bound = self.keys.remove(at);
             let upper = Arc::unwrap_or_clone(self.children.remove(at + 1));
@@ -176,16 +222,28 @@ impl<K: Ord + Clone, C: Column> Node<K, C> {
         }
     }
 
-    /// Splits off the upper half, and returns it with its lower bound.
+    /// Splits off the upper part, and returns it with its lower bound.
     fn split(&mut self) -> (K, Arc<Self>) {
-        let at = self.keys.len() / 2;
+        // The rest of a run is then appended, and moves no other rows.
+        let at = match self.is_in_run {
+            true => self.inserted.clamp(MIN_KEYS, MAX_KEYS),
+            false => self.keys.len() / 2,
+        };
         let mut keys = Column::split(&mut self.keys, at);
         let (bound, values, children) = match self.is_leaf() {
             true => (keys[0].clone(), self.values.split(at), Vec::new()),
             false => (keys.remove(0), C::default(), self.children.split_off(at + 1)),
         };
-        (bound, Arc::new(Node { keys, values, children }))
+        (bound, Node::new(keys, values, children))
     }
+}
+
+/// Counts the sorted keys up to and including `key`. The loads of each pass are independent, so it
+/// waits for memory twice, where a binary search would wait at nearly every step.
+fn count_up_to<K: Ord>(keys: &[K], key: &K) -> usize {
+    let (blocks, _) = keys.as_chunks::<SCAN>();
+    let start = SCAN * blocks.iter().filter(|block| block[SCAN - 1] <= *key).count();
+    start + keys[start..].iter().take(SCAN - 1).filter(|other| *other <= key).count()
 }
 
 /// A borrowing iterator. It does not allocate: it finds each leaf from the root.

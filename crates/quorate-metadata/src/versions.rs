@@ -1,6 +1,6 @@
 //! Selects the version at which a record is written.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_wire::EncodeError;
 use quorate_wire::metadata::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord,
@@ -18,14 +18,50 @@ pub fn encode_record(
     record: &MetadataRecord,
     version: MetadataVersion,
 ) -> Result<Bytes, EncodeError> {
-    record.encode(match record {
+    record.encode(for_log(record, version))
+}
+
+/// Encodes many records into shared buffers, which saves two allocations for each.
+#[derive(Debug)]
+pub struct RecordEncoder(BytesMut);
+
+impl RecordEncoder {
+    /// Creates an encoder for about this many records.
+    pub fn new(records: usize) -> RecordEncoder {
+        RecordEncoder(BytesMut::with_capacity(records.min(512) * 128))
+    }
+
+    /// Like [`encode_record`]. The result keeps up to 64 KiB of other records in memory.
+    ///
+    /// # Errors
+    /// See [`encode_record`].
+    pub fn encode(
+        &mut self,
+        record: &MetadataRecord,
+        version: MetadataVersion,
+    ) -> Result<Bytes, EncodeError> {
+        self.encode_at(record, for_log(record, version))
+    }
+
+    pub(crate) fn encode_at(
+        &mut self,
+        record: &MetadataRecord,
+        version: i16,
+    ) -> Result<Bytes, EncodeError> {
+        record.encode_to(version, &mut self.0)?;
+        Ok(self.0.split().freeze())
+    }
+}
+
+fn for_log(record: &MetadataRecord, version: MetadataVersion) -> i16 {
+    match record {
         MetadataRecord::RegisterBroker(_) => broker_version(version),
         MetadataRecord::BrokerRegistrationChange(change) => broker_change_version(change, version),
         MetadataRecord::Partition(_) | MetadataRecord::PartitionChange(_) => {
             partition_version(version)
         }
         _ => 0,
-    })
+    }
 }
 
 fn broker_version(version: MetadataVersion) -> i16 {

@@ -52,6 +52,7 @@ impl Metadata {
         for (key, value) in self.encoded.iter() {
             rebuilt.write(Write::Encoded(key.clone(), Some(value.clone())));
         }
+        rebuilt.settle();
         match self.index_difference(&rebuilt) {
             Some(index) => Err(format!("{index} does not match the tables")),
             None => Ok(()),

@@ -22,7 +22,14 @@ pub(crate) enum Write {
 }
 
 impl Metadata {
-    /// Performs a write, and returns the write that undoes it.
+    /// Brings the partition index and the topics' partition counts up to date after writes.
+    pub(crate) fn settle(&mut self) {
+        self.index.settle();
+        self.topics.settle();
+    }
+
+    /// Performs a write, and returns the write that undoes it. Call [`Metadata::settle`] after the
+    /// last of a series.
     pub(crate) fn write(&mut self, mut write: Write) -> Write {
         match &mut write {
             Write::Broker(id, broker) => *broker = self.set_broker(*id, broker.as_ref()),
@@ -65,21 +72,30 @@ impl Metadata {
         old
     }
 
-    fn set_partition(&mut self, id: PartitionId, new: Option<&[i32]>) -> Option<Vec<i32>> {
+    /// Returns the previous row.
+    pub(crate) fn set_partition(
+        &mut self,
+        id: PartitionId,
+        new: Option<&[i32]>,
+    ) -> Option<Vec<i32>> {
         let old = self.partitions.set(&id, new);
         let view = |row| Partition::new(id, row);
         self.index.update(id, old.as_deref().map(view), new.map(view));
-        let imbalanced = |row: Option<&[i32]>| {
-            let partition = row.map(|row| Partition::new(id, row));
-            usize::from(partition.is_some_and(|it| it.replicas().first() != Some(&it.leader())))
-        };
-        self.summary.counts.imbalanced_partitions += imbalanced(new);
-        self.summary.counts.imbalanced_partitions -= imbalanced(old.as_deref());
+        let counts = &mut self.summary.counts;
+        for (row, change) in [(new, 1), (old.as_deref(), -1)] {
+            let Some(partition) = row.map(|row| Partition::new(id, row)) else { continue };
+            if partition.replicas().first() != Some(&partition.leader()) {
+                counts.imbalanced_partitions =
+                    counts.imbalanced_partitions.strict_add_signed(change);
+            }
+            if partition.leader() == NO_LEADER {
+                counts.offline_partitions = counts.offline_partitions.strict_add_signed(change);
+            }
+        }
         if old.is_some() != new.is_some() {
             self.topics.add_to_partition_count(id.topic, if new.is_some() { 1 } else { -1 });
         }
         self.summary.counts.partitions = self.partitions.len();
-        self.summary.counts.offline_partitions = self.index.leader_count(NO_LEADER);
         old
     }
 }

@@ -1,11 +1,11 @@
-//! Validates partition records and merges changes into them.
+//! Builds rows from partition records and changes, and validates them.
 //!
-//! The result is normalized, so that equal states have equal rows: the directories are empty if
-//! none is known.
+//! Equal states have equal rows: the directories are left out if none is known.
 
 use quorate_wire::Uuid;
 use quorate_wire::metadata::{PartitionChangeRecord, PartitionRecord};
 
+use super::{FLAGS, HAS_DIRECTORIES, LISTS, Partition, RECOVERING};
 use crate::error::ApplyErrorKind;
 
 /// In a change: keep the leader and the leader epoch.
@@ -13,60 +13,134 @@ const SAME_LEADER: i32 = -2;
 /// In a change: keep the leader recovery state.
 const SAME_RECOVERY_STATE: i8 = -1;
 
-/// Validates and normalizes a partition.
-pub(crate) fn validated(mut record: PartitionRecord) -> Result<PartitionRecord, ApplyErrorKind> {
-    const NAME: &str = "PartitionRecord";
-    check_recovery_state(NAME, record.leader_recovery_state)?;
-    check_directories(NAME, &record.directories, &record.replicas)?;
-    normalize(NAME, &mut record)?;
-    Ok(record)
+/// The fields of a row.
+struct Fields<'a> {
+    leader: i32,
+    leader_epoch: i32,
+    partition_epoch: i32,
+    recovery_state: i8,
+    /// Replicas, ISR, adding, removing, ELR and last known ELR.
+    lists: [&'a [i32]; LISTS],
+    directories: Directories<'a>,
 }
 
-/// Merges a change into a normalized partition.
+enum Directories<'a> {
+    New(&'a [Uuid]),
+    /// The words of the previous row.
+    Stored(&'a [i32]),
+}
+
+/// Validates a partition, and appends its row to the empty `row`.
+pub(crate) fn create(record: &PartitionRecord, row: &mut Vec<i32>) -> Result<(), ApplyErrorKind> {
+    const NAME: &str = "PartitionRecord";
+    check_recovery_state(NAME, record.leader_recovery_state)?;
+    check_directories(NAME, record.directories.len(), &record.replicas)?;
+    let fields = Fields {
+        leader: record.leader,
+        leader_epoch: record.leader_epoch,
+        partition_epoch: record.partition_epoch,
+        recovery_state: record.leader_recovery_state,
+        lists: [
+            &record.replicas,
+            &record.isr,
+            &record.adding_replicas,
+            &record.removing_replicas,
+            record.eligible_leader_replicas.as_deref().unwrap_or_default(),
+            record.last_known_elr.as_deref().unwrap_or_default(),
+        ],
+        directories: Directories::New(&record.directories),
+    };
+    fields.write(NAME, row)
+}
+
+/// Merges a change into a partition, and appends the result to the empty `row`.
 pub(crate) fn merge(
-    partition: &mut PartitionRecord,
-    change: PartitionChangeRecord,
+    partition: Partition<'_>,
+    change: &PartitionChangeRecord,
+    row: &mut Vec<i32>,
 ) -> Result<(), ApplyErrorKind> {
     const NAME: &str = "PartitionChangeRecord";
     if let (Some(directories), Some(replicas)) = (&change.directories, &change.replicas) {
-        check_directories(NAME, directories, replicas)?;
+        check_directories(NAME, directories.len(), replicas)?;
     }
-    replace(&mut partition.isr, change.isr);
-    replace(&mut partition.replicas, change.replicas);
-    replace(&mut partition.removing_replicas, change.removing_replicas);
-    replace(&mut partition.adding_replicas, change.adding_replicas);
-    replace(&mut partition.directories, change.directories);
-    if change.eligible_leader_replicas.is_some() {
-        partition.eligible_leader_replicas = change.eligible_leader_replicas;
+    let mut fields = Fields::of(partition);
+    let changed_lists = [
+        &change.replicas,
+        &change.isr,
+        &change.adding_replicas,
+        &change.removing_replicas,
+        &change.eligible_leader_replicas,
+        &change.last_known_elr,
+    ];
+    for (list, changed) in fields.lists.iter_mut().zip(changed_lists) {
+        *list = changed.as_deref().unwrap_or(list);
     }
-    if change.last_known_elr.is_some() {
-        partition.last_known_elr = change.last_known_elr;
+    if let Some(directories) = &change.directories {
+        fields.directories = Directories::New(directories);
     }
     if change.leader != SAME_LEADER {
         // The epoch grows even if the leader is the same.
-        partition.leader = change.leader;
-        partition.leader_epoch = next(NAME, "leaderEpoch", partition.leader_epoch)?;
+        fields.leader = change.leader;
+        fields.leader_epoch = next(NAME, "leaderEpoch", fields.leader_epoch)?;
     }
     if change.leader_recovery_state != SAME_RECOVERY_STATE {
         check_recovery_state(NAME, change.leader_recovery_state)?;
-        partition.leader_recovery_state = change.leader_recovery_state;
+        fields.recovery_state = change.leader_recovery_state;
     }
-    partition.partition_epoch = next(NAME, "partitionEpoch", partition.partition_epoch)?;
-    normalize(NAME, partition)
+    fields.partition_epoch = next(NAME, "partitionEpoch", fields.partition_epoch)?;
+    fields.write(NAME, row)
 }
 
-/// Clears the ELR and the last known ELR of a partition that has either.
-pub(crate) fn clear_elr(partition: &mut PartitionRecord) -> Result<(), ApplyErrorKind> {
-    partition.eligible_leader_replicas = None;
-    partition.last_known_elr = None;
-    partition.partition_epoch =
-        next("ClearElrRecord", "partitionEpoch", partition.partition_epoch)?;
-    Ok(())
+/// Like [`merge`], for clearing the ELR and the last known ELR of a partition that has either.
+pub(crate) fn clear_elr(
+    partition: Partition<'_>,
+    row: &mut Vec<i32>,
+) -> Result<(), ApplyErrorKind> {
+    const NAME: &str = "ClearElrRecord";
+    let mut fields = Fields::of(partition);
+    let [.., elr, last_known_elr] = &mut fields.lists;
+    (*elr, *last_known_elr) = (&[], &[]);
+    fields.partition_epoch = next(NAME, "partitionEpoch", fields.partition_epoch)?;
+    fields.write(NAME, row)
 }
 
-fn replace<T>(field: &mut T, change: Option<T>) {
-    if let Some(value) = change {
-        *field = value;
+impl<'a> Fields<'a> {
+    fn of(partition: Partition<'a>) -> Fields<'a> {
+        Fields {
+            leader: partition.leader(),
+            leader_epoch: partition.leader_epoch(),
+            partition_epoch: partition.partition_epoch(),
+            recovery_state: partition.leader_recovery_state(),
+            lists: std::array::from_fn(|number| partition.list(number)),
+            directories: Directories::Stored(partition.directory_words()),
+        }
+    }
+
+    fn write(&self, record: &'static str, row: &mut Vec<i32>) -> Result<(), ApplyErrorKind> {
+        let flags = if self.recovery_state == 0 { 0 } else { RECOVERING };
+        row.extend([self.leader, self.leader_epoch, self.partition_epoch, flags]);
+        for (number, list) in self.lists.iter().enumerate().filter(|(_, list)| !list.is_empty()) {
+            row[FLAGS] |= 1 << number;
+            row.push(i32::try_from(list.len()).expect("a record is smaller than 2 GiB"));
+            row.extend_from_slice(list);
+        }
+        let lists_end = row.len();
+        match self.directories {
+            Directories::Stored(words) => row.extend_from_slice(words),
+            Directories::New(ids) if ids.iter().all(|id| *id == Uuid::ZERO) => {}
+            Directories::New(ids) => {
+                for id in ids {
+                    row.extend(id.0.as_chunks().0.iter().copied().map(i32::from_ne_bytes));
+                }
+            }
+        }
+        let [replicas, isr, ..] = self.lists;
+        if row.len() > lists_end {
+            check_directories(record, (row.len() - lists_end) / 4, replicas)?;
+            row[FLAGS] |= HAS_DIRECTORIES;
+        }
+        row.resize(row.len() + replicas.len().saturating_sub(isr.len()), 0);
+        Ok(())
     }
 }
 
@@ -89,19 +163,12 @@ fn check_recovery_state(record: &'static str, state: i8) -> Result<(), ApplyErro
 
 fn check_directories(
     record: &'static str,
-    directories: &[Uuid],
+    count: usize,
     replicas: &[i32],
 ) -> Result<(), ApplyErrorKind> {
-    if directories.is_empty() || directories.len() == replicas.len() {
+    if count == 0 || count == replicas.len() {
         return Ok(());
     }
-    let value = i64::try_from(directories.len()).unwrap_or(i64::MAX);
+    let value = i64::try_from(count).unwrap_or(i64::MAX);
     Err(ApplyErrorKind::Invalid { record, field: "directories", value })
-}
-
-fn normalize(name: &'static str, record: &mut PartitionRecord) -> Result<(), ApplyErrorKind> {
-    if record.directories.iter().all(|directory| *directory == Uuid::ZERO) {
-        record.directories = Vec::new();
-    }
-    check_directories(name, &record.directories, &record.replicas)
 }

@@ -1,12 +1,18 @@
 //! Indexes of partitions by broker and by state.
+//!
+//! Neighboring partitions change the same few entries, so changes are collected and then written
+//! together. [`PartitionIndex::settle`] must run before the next read.
+
+mod slots;
 
 use std::iter;
 
+use self::slots::Slots;
 use super::{NO_LEADER, Partition, PartitionId};
 use crate::tree::Map;
 
 /// The low bits of a partition index select a bit within an index entry.
-const BIT: i32 = 31;
+const BIT: i32 = 63;
 
 /// A set of partitions that [`Metadata::partitions_in`](crate::Metadata::partitions_in) lists
 /// without scanning the others.
@@ -25,16 +31,31 @@ pub enum PartitionSet {
     WithElr,
 }
 
+/// Bitmaps of 64 consecutive partitions, keyed by the first. No entry is zero.
+type Members = Map<(PartitionSet, PartitionId), u64>;
+
 #[derive(Clone, Default)]
 pub(crate) struct PartitionIndex {
-    /// A bitmap of 32 consecutive partitions, keyed by the first. No entry is zero.
-    members: Map<(PartitionSet, PartitionId), u32>,
+    members: Members,
     /// The number of partitions per leader. No entry is zero.
     leaders: Map<i32, usize>,
+    /// The first partition of the entries in `pending_members`.
+    pending_entry: Option<PartitionId>,
+    pending_members: Slots<PartitionSet, BitChange>,
+    /// The changes of the leader counts.
+    pending_leaders: Slots<i32, isize>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct BitChange {
+    changed: u64,
+    /// The new values of the changed bits.
+    bits: u64,
 }
 
 impl PartitionIndex {
     pub(crate) fn leader_count(&self, broker: i32) -> usize {
+        debug_assert!(self.pending_leaders.is_empty(), "the index is settled");
         self.leaders.get(&broker).copied().unwrap_or(0)
     }
 
@@ -44,6 +65,7 @@ impl PartitionIndex {
         set: PartitionSet,
         first: Option<PartitionId>,
     ) -> impl Iterator<Item = PartitionId> {
+        debug_assert!(self.pending_members.is_empty(), "the index is settled");
         let start = (set, first.map(entry_of));
         self.members
             .seek_past(move |(set, entry)| (*set, Some(*entry)) < start)
@@ -79,16 +101,22 @@ impl PartitionIndex {
         let [old, new] = both.map(|partition| partition.map(|partition| partition.leader()));
         if old != new {
             if let Some(old) = old {
-                adjust(&mut self.leaders, &old, |count| count - 1);
+                self.count_leader(old, -1);
             }
             if let Some(new) = new {
-                adjust(&mut self.leaders, &new, |count| count + 1);
+                self.count_leader(new, 1);
             }
         }
     }
 
+    /// Writes the collected changes.
+    pub(crate) fn settle(&mut self) {
+        self.settle_members();
+        self.pending_leaders.drain(|broker, change| add(&mut self.leaders, broker, change));
+    }
+
     pub(crate) fn difference(&self, other: &PartitionIndex) -> Option<String> {
-        if let Some((set, entry)) = self.members.first_difference(&other.members, u32::eq) {
+        if let Some((set, entry)) = self.members.first_difference(&other.members, u64::eq) {
             return Some(format!("the index {set:?} near partition {entry}"));
         }
         let broker = self.leaders.first_difference(&other.leaders, usize::eq)?;
@@ -101,6 +129,9 @@ impl PartitionIndex {
         set: fn(i32) -> PartitionSet,
         [old, new]: [&[i32]; 2],
     ) {
+        if old.is_empty() && new.is_empty() {
+            return;
+        }
         // Comparing long lists would take quadratic time, so those are removed and added again.
         let compare = old.len().min(new.len()) <= 32;
         for (brokers, others, member) in [(old, new, false), (new, old, true)] {
@@ -111,10 +142,43 @@ impl PartitionIndex {
     }
 
     fn mark(&mut self, set: PartitionSet, id: PartitionId, member: bool) {
-        let bit = 1 << (id.index & BIT);
-        let change = |bits: u32| if member { bits | bit } else { bits & !bit };
-        adjust(&mut self.members, &(set, entry_of(id)), change);
+        let entry = entry_of(id);
+        if self.pending_entry != Some(entry) {
+            self.settle_members();
+            self.pending_entry = Some(entry);
+        }
+        let slot = match set {
+            PartitionSet::Isr(broker) => broker,
+            PartitionSet::Elr(broker) => !broker,
+            PartitionSet::Leaderless => 29,
+            PartitionSet::Reassigning => 30,
+            PartitionSet::WithElr => 31,
+        };
+        let evict = |set, change: BitChange| change.write(&mut self.members, set, entry);
+        let (pending, bit) = (self.pending_members.get(slot, set, evict), 1 << (id.index & BIT));
+        pending.changed |= bit;
+        pending.bits = if member { pending.bits | bit } else { pending.bits & !bit };
     }
+
+    fn count_leader(&mut self, broker: i32, change: isize) {
+        let evict = |broker, change| add(&mut self.leaders, broker, change);
+        *self.pending_leaders.get(broker, broker, evict) += change;
+    }
+
+    fn settle_members(&mut self) {
+        let Some(entry) = self.pending_entry.take() else { return };
+        self.pending_members.drain(|set, change| change.write(&mut self.members, set, entry));
+    }
+}
+
+impl BitChange {
+    fn write(self, members: &mut Members, set: PartitionSet, entry: PartitionId) {
+        adjust(members, &(set, entry), |old| old & !self.changed | self.bits);
+    }
+}
+
+fn add(leaders: &mut Map<i32, usize>, broker: i32, change: isize) {
+    adjust(leaders, &broker, |count| count.strict_add_signed(change));
 }
 
 fn entry_of(id: PartitionId) -> PartitionId {

@@ -95,6 +95,11 @@ impl<T: Copy + Default> Column for Packed<T> {
 
     fn insert(&mut self, at: usize, item: &[T]) {
         let start = self.start(at);
+        if at == self.ends.len() {
+            reserve(&mut self.data, item.len());
+            self.data.extend_from_slice(item);
+            return Column::insert(&mut self.ends, at, &self.data.len());
+        }
         Column::insert(&mut self.ends, at, &start);
         self.replace(at, item);
     }

@@ -156,3 +156,34 @@ fn a_change_that_no_snapshot_could_encode_is_rejected() {
     }));
     assert!(matches!(error, ApplyErrorKind::Encode(_)), "{error}");
 }
+
+#[test]
+fn indexes_are_right_after_batches_that_touch_many_brokers_and_topics() {
+    // Brokers whose ids are equal modulo 32 displace each other's collected index changes.
+    let records = |shift: i32| {
+        let ids = (0..600).map(|number| (uuid(1 + u8::from(number % 150 > 99)), number));
+        ids.map(move |(topic_id, index)| {
+            let replicas = [0, 32, 29].map(|broker| (index * shift) % 70 + broker);
+            let record = partition(topic_id, index, &replicas);
+            let leader = if index % 7 == shift { NO_LEADER } else { record.leader };
+            MetadataRecord::Partition(PartitionRecord { leader, ..record })
+        })
+    };
+    let check = |state: &Metadata| {
+        assert_queries_match_scans(state);
+        for id in 0..102 {
+            let scan = state.partitions(None).filter(|it| it.isr().contains(&id));
+            assert!(state.partitions_in(PartitionSet::Isr(id), None).eq(scan), "broker {id}");
+            let led = state.partitions(None).filter(|it| it.leader() == id).count();
+            assert_eq!(state.leader_count(id), led, "broker {id}");
+        }
+    };
+    let mut log = Log::at(NEWEST);
+    log.append([topic("a", 1), topic("b", 2)].into_iter().chain(records(1)));
+    check(log.image.latest());
+    log.image.stage(Offset(log.next), records(3).chain(records(0))).unwrap();
+    check(log.image.latest());
+    check(&log.image.committed());
+    log.image.rollback();
+    check(log.image.latest());
+}

@@ -245,3 +245,16 @@ fn another_thread_writes_the_committed_state_while_the_image_changes() {
     assert!(writer.join().unwrap() == expected);
     assert_eq!(log.image.latest().check_indexes(), Ok(()));
 }
+
+#[test]
+fn a_record_that_fails_stages_nothing_even_if_its_error_is_ignored() {
+    let mut log = Log::at(NEWEST);
+    let result = log.image.stage_with(Offset(1), |stager| {
+        let records = [topic("a", 1), topic("a", 2), topic("b", 3)];
+        let pushed = records.map(|it| stager.push(&it, encoded(it.clone())).is_ok());
+        assert_eq!(pushed, [true, false, false]);
+        Ok::<_, ApplyError>(())
+    });
+    assert_eq!(result.unwrap_err().offset, Offset(2));
+    assert_eq!((log.image.staged_count(), log.image.latest().topic_count()), (0, 0));
+}
