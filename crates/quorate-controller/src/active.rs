@@ -11,6 +11,7 @@ use tracing::warn;
 use crate::brokers::Brokers;
 use crate::features::PendingUpdates;
 use crate::tokens::Tokens;
+use crate::topics::TopicDefaults;
 use crate::turn::Turn;
 
 /// The state of the active controller that is not in the log.
@@ -18,6 +19,7 @@ pub(crate) struct Active {
     pub(crate) brokers: Brokers,
     pub(crate) feature_updates: PendingUpdates,
     pub(crate) tokens: Tokens,
+    pub(crate) topic_defaults: TopicDefaults,
     next_no_op: Option<Instant>,
 }
 
@@ -27,6 +29,7 @@ impl Active {
             brokers: Brokers::new(turn),
             feature_updates: PendingUpdates::new(),
             tokens: Tokens::new(turn),
+            topic_defaults: TopicDefaults::default(),
             next_no_op: next_no_op(turn),
         }
     }

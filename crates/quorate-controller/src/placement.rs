@@ -80,6 +80,8 @@ pub(crate) struct Placer {
     rack_shift: usize,
     broker_shift: usize,
     random: SplitMix64,
+    /// The racks of the partition being placed.
+    chosen: Vec<usize>,
 }
 
 impl Placer {
@@ -105,7 +107,8 @@ impl Placer {
         let start = random_shift(&mut random) % leaders.len().max(1);
         leaders.rotate_left(start);
         let brokers = candidates.len();
-        Placer { racks, leaders, brokers, placed: 0, rack_shift: 0, broker_shift: 0, random }
+        let (rack_shift, broker_shift, chosen) = (0, 0, Vec::new());
+        Placer { racks, leaders, brokers, placed: 0, rack_shift, broker_shift, random, chosen }
     }
 
     /// Checks that there are enough brokers. The error is Kafka's message.
@@ -126,8 +129,8 @@ impl Placer {
         Ok(())
     }
 
-    /// Returns the replicas of the next partition. [`Placer::check`] must have passed.
-    pub(crate) fn place(&mut self, replication_factor: usize) -> Vec<i32> {
+    /// Sets `replicas` to those of the next partition. [`Placer::check`] must have passed.
+    pub(crate) fn place(&mut self, replication_factor: usize, replicas: &mut Vec<i32>) {
         let position = self.placed % self.leaders.len();
         self.placed += 1;
         if position == 0 {
@@ -136,13 +139,15 @@ impl Placer {
         }
         let (leader, home) = self.leaders[position];
         let count = self.racks.len();
-        let mut racks: Vec<usize> = (0..count.min(replication_factor))
-            .map(|nth| nth_index(home, nth, self.rack_shift + leader, count))
-            .collect();
+        let (racks, shift) = (&mut self.chosen, self.rack_shift + leader);
+        racks.clear();
+        racks.extend(
+            (0..count.min(replication_factor)).map(|nth| nth_index(home, nth, shift, count)),
+        );
         racks.iter().skip(1).for_each(|rack| self.racks[*rack].visits += 1);
 
         // Take one broker from each rack per pass, and drop the racks that have no more.
-        let mut replicas = Vec::with_capacity(replication_factor);
+        replicas.clear();
         for nth in 0..replication_factor {
             racks.retain(|&rack| {
                 let leader = (rack == home).then_some(leader);
@@ -152,7 +157,6 @@ impl Placer {
                 replica.is_some()
             });
         }
-        replicas
     }
 }
 

@@ -10,7 +10,7 @@ use quorate_core::Instant;
 use quorate_driver::service::{CallId, Context, ReplyId, ResponseFormat, ServiceRequest};
 use quorate_wire::codec::Reader;
 use quorate_wire::message::{ApiKey, Request};
-use quorate_wire::{DecodeError, DecodeErrorKind};
+use quorate_wire::{DecodeError, DecodeErrorKind, Message};
 use tracing::{error, warn};
 
 use crate::authorizer::{Access, StandardAuthorizer};
@@ -209,6 +209,15 @@ impl<R: Api> Responder<R> {
 
     /// Responds once every append so far is committed.
     pub(crate) fn respond(self, turn: &mut Turn<'_, '_>, result: Result<R::Response, ApiError>) {
+        self.respond_as(turn, result);
+    }
+
+    /// Like [`Responder::respond`], with a message that has the encoding of the API's response.
+    pub(crate) fn respond_as(
+        self,
+        turn: &mut Turn<'_, '_>,
+        result: Result<impl Message, ApiError>,
+    ) {
         match self.finish(turn, result) {
             (reply, Some(frame)) => turn.cx.reply_when_committed(reply.id, frame, move || {
                 reply.error_frame(&ApiError::not_controller(None))
@@ -230,7 +239,7 @@ impl<R: Api> Responder<R> {
     fn finish(
         self,
         turn: &mut Turn<'_, '_>,
-        result: Result<R::Response, ApiError>,
+        result: Result<impl Message, ApiError>,
     ) -> (Reply, Option<Bytes>) {
         let Responder { request, reply } = self;
         drop(request);

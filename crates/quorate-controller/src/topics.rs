@@ -3,6 +3,7 @@
 mod assignment;
 mod create;
 mod create_partitions;
+mod defaults;
 mod delete;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use quorate_wire::Uuid;
 pub(crate) use self::assignment::Assigner;
 pub(crate) use self::create::create;
 pub(crate) use self::create_partitions::create_partitions;
+pub(crate) use self::defaults::TopicDefaults;
 pub(crate) use self::delete::delete;
 use crate::error::{ApiError, code};
 use crate::turn::{MAX_BATCH_RECORDS, Turn};

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use quorate_core::{Instant, Offset};
 use quorate_driver::service::{Context, Ticket};
-use quorate_metadata::{Metadata, MetadataImage, MetadataVersion, encode_record, features};
+use quorate_metadata::{
+    ApplyError, Metadata, MetadataImage, MetadataVersion, RecordEncoder, features,
+};
 use quorate_wire::Uuid;
 use quorate_wire::metadata::MetadataRecord;
 use tracing::error;
@@ -26,7 +28,11 @@ pub(crate) struct Turn<'a, 'c> {
     pub(crate) leader: Option<i32>,
 }
 
-type Batch = Vec<(MetadataRecord, Bytes)>;
+/// The encoded records of one batch.
+type Batch = Vec<Bytes>;
+
+/// Takes the records of [`Turn::append_generated`].
+pub(crate) type Sink<'a> = &'a mut dyn FnMut(&MetadataRecord) -> Result<(), ApiError>;
 
 impl<'a> Turn<'a, '_> {
     pub(crate) fn config(&self) -> &'a ControllerConfig {
@@ -88,13 +94,47 @@ impl<'a> Turn<'a, '_> {
         &mut self,
         records: impl Into<Vec<MetadataRecord>>,
     ) -> Result<Option<Ticket>, ApiError> {
-        let batch = self.encode_atomic(records.into())?;
-        batch.map(|batch| self.write(batch)).transpose()
+        let records = records.into();
+        let batch = self.encode_atomic(&records)?;
+        batch.map(|batch| self.write(&records, batch)).transpose()
     }
 
     /// Checks that the records fit into one batch, without writing them.
     pub(crate) fn check_atomic(&self, records: Vec<MetadataRecord>) -> Result<(), ApiError> {
-        self.encode_atomic(records).map(drop)
+        self.encode_atomic(&records).map(drop)
+    }
+
+    /// Like [`Turn::append_atomic`], for about `count` records that `generate` passes to a sink one
+    /// at a time, so that they stay in the CPU's cache. With `validate_only`, nothing changes.
+    pub(crate) fn append_generated(
+        &mut self,
+        count: usize,
+        validate_only: bool,
+        generate: impl FnOnce(Sink<'_>) -> Result<(), ApiError>,
+    ) -> Result<(), ApiError> {
+        let first = self.cx.next_offset().ok_or_else(|| ApiError::not_controller(None))?;
+        let (version, limit) = (self.metadata_version(), self.cx.max_append_bytes());
+        let (mut encoder, mut bytes) = (RecordEncoder::new(count), 0);
+        let mut values = Vec::with_capacity(count);
+        self.image.stage_with(first, |stager| {
+            generate(&mut |record| {
+                let value = encoder.encode(record, version).map_err(internal_error)?;
+                bytes += value.len() + Context::RECORD_OVERHEAD;
+                if values.len() == MAX_BATCH_RECORDS {
+                    return Err(ApiError::too_many_records());
+                } else if bytes > limit {
+                    return Err(ApiError::too_large(limit, "bytes"));
+                } else if !validate_only {
+                    stager.push(record, value.clone())?;
+                }
+                values.push(value);
+                Ok(())
+            })
+        })?;
+        if !validate_only && !values.is_empty() {
+            self.append_staged(values)?;
+        }
+        Ok(())
     }
 
     /// Replays and appends the records in as many batches as needed, and returns the last ticket.
@@ -103,15 +143,18 @@ impl<'a> Turn<'a, '_> {
         &mut self,
         records: impl Into<Vec<MetadataRecord>>,
     ) -> Result<Option<Ticket>, ApiError> {
-        let mut last = None;
-        for batch in self.encode(records.into(), usize::MAX)? {
+        let records = records.into();
+        let batches = self.encode(&records, usize::MAX)?;
+        let (mut rest, mut last) = (records.as_slice(), None);
+        for batch in batches {
+            let records = rest.split_off(..batch.len()).unwrap_or_default();
             // The operation may be half done, so the soft state can no longer be trusted.
-            last = Some(self.write(batch).inspect_err(|_| self.cx.resign())?);
+            last = Some(self.write(records, batch).inspect_err(|_| self.cx.resign())?);
         }
         Ok(last)
     }
 
-    fn encode_atomic(&self, records: Vec<MetadataRecord>) -> Result<Option<Batch>, ApiError> {
+    fn encode_atomic(&self, records: &[MetadataRecord]) -> Result<Option<Batch>, ApiError> {
         if records.len() > MAX_BATCH_RECORDS {
             return Err(ApiError::too_many_records());
         }
@@ -120,24 +163,24 @@ impl<'a> Turn<'a, '_> {
 
     fn encode(
         &self,
-        records: Vec<MetadataRecord>,
+        records: &[MetadataRecord],
         max_batches: usize,
     ) -> Result<Vec<Batch>, ApiError> {
         let (version, limit) = (self.metadata_version(), self.cx.max_append_bytes());
         let mut batches: Vec<Batch> = Vec::new();
-        let mut free = 0;
+        let (mut encoder, mut free) = (RecordEncoder::new(records.len()), 0);
         for record in records {
-            let value = encode_record(&record, version).map_err(internal_error)?;
+            let value = encoder.encode(record, version).map_err(internal_error)?;
             let size = value.len() + Context::RECORD_OVERHEAD;
             let is_last = batches.len() == max_batches;
             match batches.last_mut() {
                 Some(batch) if size <= free && batch.len() < MAX_BATCH_RECORDS => {
-                    batch.push((record, value));
+                    batch.push(value);
                     free -= size;
                 }
                 _ if size > limit || is_last => return Err(ApiError::too_large(limit, "bytes")),
                 _ => {
-                    batches.push(vec![(record, value)]);
+                    batches.push(vec![value]);
                     free = limit - size;
                 }
             }
@@ -146,17 +189,29 @@ impl<'a> Turn<'a, '_> {
     }
 
     /// Replays before appending: a record that does not replay would stop every controller.
-    fn write(&mut self, batch: Batch) -> Result<Ticket, ApiError> {
+    fn write(&mut self, records: &[MetadataRecord], values: Batch) -> Result<Ticket, ApiError> {
         let first = self.cx.next_offset().ok_or_else(|| ApiError::not_controller(None))?;
-        let values = batch.iter().map(|(_, value)| value.clone()).collect();
-        for (record, _) in &batch {
+        for record in records {
             self.requests.counters.on_record(self.image.latest(), record);
         }
-        self.image.stage_encoded(first, batch).map_err(internal_error)?;
+        self.image.stage_with(first, |stager| {
+            let mut pairs = records.iter().zip(&values);
+            pairs.try_for_each(|(record, value)| stager.push(record, value.clone()))
+        })?;
+        self.append_staged(values)
+    }
+
+    fn append_staged(&mut self, values: Batch) -> Result<Ticket, ApiError> {
         self.cx.append(values).map_err(|error| {
             self.image.unstage_last();
             internal_error(error)
         })
+    }
+}
+
+impl From<ApplyError> for ApiError {
+    fn from(error: ApplyError) -> ApiError {
+        internal_error(error)
     }
 }
 

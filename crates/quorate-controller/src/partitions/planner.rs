@@ -1,6 +1,6 @@
 //! Builds partition change records from the latest state and the broker removals in progress.
 
-use quorate_metadata::{Broker, Partition, PartitionId};
+use quorate_metadata::{Broker, Partition, PartitionId, TOPIC_RESOURCE};
 use quorate_wire::Uuid;
 use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord};
 use tracing::warn;
@@ -46,12 +46,15 @@ pub(crate) struct Planner<'t, 'a, 'b> {
     unfenced: Option<i32>,
     /// The rules of the most recent topic.
     rules: Option<(Uuid, Rules)>,
+    /// The rules of topics without configs.
+    inherited_rules: Option<Rules>,
     records: Vec<MetadataRecord>,
 }
 
 impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
     pub(crate) fn new(turn: &'t Turn<'a, 'b>, removals: &'t Removals) -> Self {
-        Planner { turn, removals, unfenced: None, rules: None, records: Vec::new() }
+        let records = Vec::new();
+        Planner { turn, removals, unfenced: None, rules: None, inherited_rules: None, records }
     }
 
     pub(super) fn with_unfenced(self, broker: i32) -> Self {
@@ -182,11 +185,15 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             return rules;
         }
         let name = self.topic_name(topic);
-        let rules = Rules {
+        let look_up = || Rules {
             min_isr: configs::min_insync_replicas(self.turn, name),
             elr_enabled: self.turn.latest().elr_enabled()
                 && self.turn.metadata_version().supports_elr(),
             allows_unclean: configs::unclean_election_enabled(self.turn, name),
+        };
+        let rules = match self.turn.latest().configs(TOPIC_RESOURCE, name).next() {
+            Some(_) => look_up(),
+            None => *self.inherited_rules.get_or_insert_with(look_up),
         };
         self.rules = Some((topic, rules));
         rules

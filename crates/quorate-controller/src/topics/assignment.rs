@@ -1,6 +1,6 @@
 //! The replicas of new partitions: given in the request, or chosen by the placer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorate_wire::Uuid;
 use quorate_wire::message::{CreatableTopic, CreatePartitionsTopic};
@@ -10,7 +10,7 @@ use crate::ControllerConfig;
 use crate::active::Active;
 use crate::error::{ApiError, code};
 use crate::placement::{Candidate, Placer, default_directory, is_cordoned};
-use crate::turn::Turn;
+use crate::turn::{Sink, Turn};
 
 /// The partition count or replication factor that selects the default.
 const DEFAULT: i16 = -1;
@@ -27,10 +27,21 @@ pub(super) struct Layout<'a> {
 
 /// The registered brokers, as read once for a request.
 pub(crate) struct Assigner {
-    registered: BTreeSet<i32>,
-    cordoned: BTreeSet<i32>,
-    active: BTreeSet<i32>,
+    /// Sorted by id.
+    brokers: Vec<Registered>,
+    has_directories: bool,
     placer: Placer,
+    /// The last partition, whose lists the next one reuses.
+    partition: MetadataRecord,
+}
+
+#[derive(Clone, Copy)]
+struct Registered {
+    id: i32,
+    is_active: bool,
+    is_cordoned: bool,
+    /// The directory of its new replicas.
+    directory: Uuid,
 }
 
 /// The number of partitions that a topic asks for, or 0 if that number is invalid.
@@ -47,22 +58,27 @@ impl Assigner {
     pub(crate) fn new(controller: &Active, turn: &mut Turn<'_, '_>) -> Assigner {
         let seed = turn.random();
         let latest = turn.latest();
-        let [mut registered, mut cordoned, mut active] = [const { BTreeSet::new() }; 3];
-        let mut candidates = Vec::new();
+        let count = latest.summary().broker_count();
+        let (mut brokers, mut candidates) = (Vec::with_capacity(count), Vec::with_capacity(count));
         for broker in latest.brokers() {
-            let id = broker.id();
+            let (id, is_cordoned) = (broker.id(), is_cordoned(broker));
             let is_active = controller.is_active_broker(latest, id);
-            registered.insert(id);
-            active.extend(is_active.then_some(id));
+            let directory = default_directory(latest, id);
+            brokers.push(Registered { id, is_active, is_cordoned, directory });
             // The flag stays set after the shutdown, when the broker counts as any fenced one.
             let is_shutting_down = broker.in_controlled_shutdown() && !broker.is_fenced();
-            if is_cordoned(broker) {
-                cordoned.insert(id);
-            } else if !is_shutting_down {
+            if !is_cordoned && !is_shutting_down {
                 candidates.push(Candidate { id, rack: broker.rack(), is_active });
             }
         }
-        Assigner { registered, cordoned, active, placer: Placer::new(candidates.into_iter(), seed) }
+        let partition =
+            PartitionRecord { leader_epoch: 0, partition_epoch: 0, ..Default::default() };
+        Assigner {
+            brokers,
+            has_directories: turn.metadata_version().supports_directories(),
+            placer: Placer::new(candidates.into_iter(), seed),
+            partition: MetadataRecord::Partition(partition),
+        }
     }
 
     pub(super) fn layout<'a>(
@@ -108,32 +124,28 @@ impl Assigner {
     /// Places the partitions of a layout and adds their records. No ISR is empty.
     pub(super) fn add_records(
         &mut self,
-        turn: &Turn<'_, '_>,
         topic_id: Uuid,
         layout: &Layout<'_>,
-        records: &mut Vec<MetadataRecord>,
-    ) {
-        let has_directories = turn.metadata_version().supports_directories();
-        for partition_id in (layout.first..).take(layout.partitions) {
-            let replicas = match layout.manual.get(&partition_id) {
-                Some(replicas) => replicas.to_vec(),
-                None => self.placer.place(layout.replication_factor),
-            };
-            let mut isr = replicas.clone();
-            isr.retain(|id| self.active.contains(id));
-            let directories = replicas.iter().map(|id| default_directory(turn.latest(), *id));
-            records.push(MetadataRecord::Partition(PartitionRecord {
-                partition_id,
-                topic_id,
-                directories: if has_directories { directories.collect() } else { Vec::new() },
-                leader: isr[0],
-                replicas,
-                isr,
-                leader_epoch: 0,
-                partition_epoch: 0,
-                ..Default::default()
-            }));
+        sink: Sink<'_>,
+    ) -> Result<(), ApiError> {
+        for index in (layout.first..).take(layout.partitions) {
+            if let MetadataRecord::Partition(record) = &mut self.partition {
+                match layout.manual.get(&index) {
+                    Some(replicas) => (*replicas).clone_into(&mut record.replicas),
+                    None => self.placer.place(layout.replication_factor, &mut record.replicas),
+                }
+                record.isr.clear();
+                record.directories.clear();
+                for broker in record.replicas.iter().filter_map(|&id| find(&self.brokers, id)) {
+                    record.isr.extend(broker.is_active.then_some(broker.id));
+                    record.directories.extend(self.has_directories.then_some(broker.directory));
+                }
+                (record.topic_id, record.partition_id) = (topic_id, index);
+                record.leader = record.isr[0];
+            }
+            sink(&self.partition)?;
         }
+        Ok(())
     }
 
     fn automatic(
@@ -187,7 +199,7 @@ impl Assigner {
         expected: usize,
     ) -> Result<(), ApiError> {
         self.check_replicas(replicas, expected)?;
-        if replicas.iter().any(|id| self.active.contains(id)) {
+        if replicas.iter().any(|&id| find(&self.brokers, id).is_some_and(|it| it.is_active)) {
             return Ok(());
         }
         Err(invalid(format!(
@@ -210,10 +222,10 @@ impl Assigner {
         sorted.sort_unstable();
         let mut previous = None;
         for id in sorted {
-            if !self.registered.contains(&id) {
+            let Some(broker) = find(&self.brokers, id) else {
                 return Err(format!("broker {id}, but no such broker is registered"));
-            }
-            if self.cordoned.contains(&id) {
+            };
+            if broker.is_cordoned {
                 return Err(format!("broker {id}, but all its log directories are cordoned"));
             }
             if previous.replace(id) == Some(id) {
@@ -229,6 +241,10 @@ impl Assigner {
         }
         Ok(())
     }
+}
+
+fn find(brokers: &[Registered], id: i32) -> Option<&Registered> {
+    brokers.binary_search_by_key(&id, |broker| broker.id).ok().map(|at| &brokers[at])
 }
 
 fn invalid(message: impl Into<String>) -> ApiError {

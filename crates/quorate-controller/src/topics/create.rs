@@ -10,6 +10,7 @@ use quorate_wire::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord, Topic
 use tracing::info;
 
 use super::assignment::{Assigner, Layout, requested_partitions};
+use super::defaults::{INHERITED, Response, config_entry};
 use super::{check_batch_size, check_new_name, check_partition_count, deduplicate};
 use crate::active::Active;
 use crate::authorizer::{Operation, Resource};
@@ -18,7 +19,7 @@ use crate::configs::{self, Source, TopicConfigs, check_topic_configs};
 use crate::error::{ApiError, code};
 use crate::quotas::MutationQuota;
 use crate::request::Responder;
-use crate::turn::Turn;
+use crate::turn::{Sink, Turn};
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
@@ -37,17 +38,20 @@ pub(crate) fn create(
     responder: Responder<CreateTopicsRequest>,
 ) {
     let mut quota = responder.mutation_quota(turn);
-    let result = create_all(active, turn, &responder, &mut quota);
+    let mut result = create_all(active, turn, &responder, &mut quota);
     let throttle_time_ms = quota.finish(turn);
-    responder.respond(turn, result.map(|it| CreateTopicsResponse { throttle_time_ms, ..it }));
+    if let Ok(created) = &mut result {
+        created.response.throttle_time_ms = throttle_time_ms;
+    }
+    responder.respond_as(turn, result);
 }
 
 fn create_all(
-    active: &Active,
+    active: &mut Active,
     turn: &mut Turn<'_, '_>,
     responder: &Responder<CreateTopicsRequest>,
     quota: &mut MutationQuota,
-) -> Result<CreateTopicsResponse, ApiError> {
+) -> Result<Response, ApiError> {
     let (request, access) = (responder.request(), responder.access(turn));
     check_partition_count([request.topics.len()], "partitions")?;
     let may_create_all = access.allows_quietly(Operation::Create, Resource::Cluster);
@@ -83,22 +87,20 @@ fn create_all(
 
     let valid: Vec<_> = outcomes.iter().filter_map(|(_, outcome)| outcome.as_ref().ok()).collect();
     check_size(turn, &valid)?;
-    let defaults = default_configs(turn);
-    check_response_size(&defaults, valid.len())?;
-    let mut records = Vec::new();
-    for topic in &valid {
-        topic.add_records(turn, &mut assigner, &mut records);
-    }
-    if request.validate_only {
-        turn.check_atomic(records)?;
-    } else if let Some(first) = valid.first() {
-        turn.append_atomic(records)?;
+    let defaults = active.topic_defaults.refresh(turn);
+    check_response_size(defaults.entries(), valid.len())?;
+    let count = valid.iter().map(|topic| 1 + topic.layout.partitions).sum();
+    let has_elr = turn.latest().elr_enabled();
+    turn.append_generated(count, request.validate_only, |sink| {
+        valid.iter().try_for_each(|topic| topic.add_records(has_elr, &mut assigner, sink))
+    })?;
+    if let Some(first) = valid.first().filter(|_| !request.validate_only) {
         info!(topics = valid.len(), first = first.name, "creating topics");
     }
 
     let results = outcomes.into_iter().chain(refused).map(|(name, outcome)| match outcome {
         Ok(topic) if access.allows_quietly(Operation::DescribeConfigs, Resource::Topic(name)) => {
-            topic.result(&defaults)
+            topic.result(defaults.entries())
         }
         Ok(topic) => CreatableTopicResult {
             name: name.clone(),
@@ -114,7 +116,8 @@ fn create_all(
             ..Default::default()
         },
     });
-    Ok(CreateTopicsResponse { topics: results.collect(), ..Default::default() })
+    let response = CreateTopicsResponse { topics: results.collect(), ..Default::default() };
+    Ok(Response { response, inherited: defaults.encoded() })
 }
 
 fn validate<'a>(
@@ -159,49 +162,30 @@ fn check_response_size(defaults: &[CreatableTopicConfigs], topics: usize) -> Res
     Ok(())
 }
 
-/// The effective configs of a topic that sets none, in the order of [`TOPIC_CONFIGS`].
-fn default_configs(turn: &Turn<'_, '_>) -> Vec<CreatableTopicConfigs> {
-    let entries = TOPIC_CONFIGS.iter().map(|definition| {
-        let (value, source) = configs::inherited(turn, definition);
-        config_entry(definition.name, &value, source)
-    });
-    entries.collect()
-}
-
-fn config_entry(name: &str, value: &str, source: Source) -> CreatableTopicConfigs {
-    CreatableTopicConfigs {
-        name: name.to_owned(),
-        value: Some(value.to_owned()),
-        config_source: source as i8,
-        ..Default::default()
-    }
-}
-
 impl NewTopic<'_> {
     fn add_records(
         &self,
-        turn: &Turn<'_, '_>,
+        has_elr: bool,
         assigner: &mut Assigner,
-        records: &mut Vec<MetadataRecord>,
-    ) {
-        let (latest, topic_id) = (turn.latest(), self.id);
-        let name = self.name.to_owned();
-        records.push(MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() }));
+        sink: Sink<'_>,
+    ) -> Result<(), ApiError> {
+        let (name, topic_id) = (self.name.to_owned(), self.id);
+        sink(&MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() }))?;
         for (&name, &value) in &self.configs {
-            records.push(MetadataRecord::Config(ConfigRecord {
+            sink(&MetadataRecord::Config(ConfigRecord {
                 resource_type: TOPIC_RESOURCE,
                 resource_name: self.name.to_owned(),
                 name: name.to_owned(),
                 value: Some(value.to_owned()),
                 ..Default::default()
-            }));
+            }))?;
         }
         // Kafka writes this after every change of the minimum, also for a new topic (KIP-966).
-        if latest.elr_enabled() && self.configs.contains_key(MIN_INSYNC_REPLICAS.name) {
+        if has_elr && self.configs.contains_key(MIN_INSYNC_REPLICAS.name) {
             let clear = ClearElrRecord { topic_name: self.name.to_owned(), ..Default::default() };
-            records.push(MetadataRecord::ClearElr(clear));
+            sink(&MetadataRecord::ClearElr(clear))?;
         }
-        assigner.add_records(turn, topic_id, &self.layout, records);
+        assigner.add_records(topic_id, &self.layout, sink)
     }
 
     /// Describes the topic with all its effective configs (KIP-525).
@@ -218,7 +202,7 @@ impl NewTopic<'_> {
             error_message: None,
             num_partitions: self.layout.partitions.try_into().unwrap_or(i32::MAX),
             replication_factor: self.layout.replication_factor.try_into().unwrap_or(i16::MAX),
-            configs: Some(configs.collect()),
+            configs: if self.configs.is_empty() { INHERITED } else { Some(configs.collect()) },
             ..Default::default()
         }
     }

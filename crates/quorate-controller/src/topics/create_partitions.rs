@@ -68,14 +68,14 @@ fn create_all(
     let partitions: usize = valid.iter().map(|(_, layout)| layout.partitions).sum();
     let replicas = valid.iter().map(|(_, it)| it.partitions * it.replication_factor).sum();
     check_batch_size(turn, partitions, replicas, 0)?;
-    let mut records = Vec::new();
-    for (topic_id, layout) in &valid {
-        assigner.add_records(turn, *topic_id, layout, &mut records);
-    }
-    if request.validate_only {
-        turn.check_atomic(records)?;
-    } else if let Some(first) = results.iter().find(|result| result.error_code == code::NONE) {
-        turn.append_atomic(records)?;
+    turn.append_generated(partitions, request.validate_only, |sink| {
+        valid
+            .iter()
+            .try_for_each(|(topic_id, layout)| assigner.add_records(*topic_id, layout, sink))
+    })?;
+    if !request.validate_only
+        && let Some(first) = results.iter().find(|result| result.error_code == code::NONE)
+    {
         info!(partitions, topics = valid.len(), first = first.name, "adding partitions");
     }
     Ok(CreatePartitionsResponse { results, ..Default::default() })

@@ -1,6 +1,6 @@
 //! Topic configs, compared with the results of Kafka 4.4.0, and the controller's own settings.
 
-use quorate_wire::message::{CreatableTopicResult, CreateTopicsRequest};
+use quorate_wire::message::*;
 
 use crate::fixtures::*;
 use crate::harness::*;
@@ -95,4 +95,34 @@ fn an_invalid_property_is_named_and_changes_nothing() {
         assert!(error.contains(key) && error.contains(value), "{error}");
     }
     assert_eq!(changed, config());
+}
+
+#[test]
+fn new_topics_follow_dynamic_defaults_within_one_leadership() {
+    let mut h = with_property("log.retention.ms", "1");
+    let node = NODE.to_string();
+    assert_eq!(effective(&mut h, &[], "retention.ms"), ("1".into(), 4));
+    for (resource, value, expected) in [
+        ("", Some("2"), ("2", 3)),
+        ("", Some("3"), ("3", 3)),
+        (&node, Some("4"), ("4", 2)),
+        (&node, None, ("3", 3)),
+        ("", None, ("1", 4)),
+    ] {
+        let config = IncrementalAlterConfigsRequestConfig {
+            name: "log.retention.ms".into(),
+            config_operation: i8::from(value.is_none()),
+            value: value.map(String::from),
+            ..Default::default()
+        };
+        let resources = vec![IncrementalAlterConfigsRequestResource {
+            resource_type: 4,
+            resource_name: resource.into(),
+            configs: vec![config],
+            ..Default::default()
+        }];
+        let response = h.call(&IncrementalAlterConfigsRequest { resources, ..Default::default() });
+        assert_eq!(response.responses[0].error_code, 0);
+        assert_eq!(effective(&mut h, &[], "retention.ms"), (expected.0.into(), expected.1));
+    }
 }
