@@ -126,7 +126,8 @@ pub struct Output {
     pub messages: Vec<Message>,
     /// Events to deliver to the listeners, in order.
     pub events: Vec<Event>,
-    /// The latest time for the next step, and its purpose. Each step replaces this value.
+    /// The latest time for the next step, and its purpose. Each step replaces this value,
+    /// except that a proposal keeps a [`Timeout::Linger`] that is already due.
     pub deadline: Option<(Instant, Timeout)>,
 }
 

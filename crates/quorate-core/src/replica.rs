@@ -477,7 +477,13 @@ impl Replica {
                 }
             },
             Input::Response { id, response } => self.on_response(turn, id, response),
-            Input::Propose { id, epoch, records } => self.on_propose(turn, id, epoch, records),
+            Input::Propose { id, epoch, records } => {
+                self.on_propose(turn, id, epoch, records);
+                // The tick that seals the open batch is already due, and runs the other timers too.
+                if matches!(turn.output.deadline, Some((at, Timeout::Linger)) if at <= now) {
+                    return;
+                }
+            }
             Input::Resign { epoch } => self.on_resign(turn, epoch),
             Input::Durable { through } => self.on_durable(turn, through),
             Input::SnapshotFrozen { snapshot } => self.on_snapshot_frozen(snapshot),
