@@ -19,6 +19,10 @@ use crate::leadership::Publisher;
 use crate::service_link::ServiceMessage;
 use crate::statistics::Meters;
 
+/// The service handles queued requests for this long before their actions are sent. Their appends
+/// then share one wake-up of the driver and one sync.
+const ROUND: Duration = Duration::from_micros(400);
+
 /// The driver's handle to the thread.
 pub(crate) struct ApplyThread {
     shared: Arc<Shared>,
@@ -34,6 +38,7 @@ struct State {
     queue: ApplyQueue,
     /// The time at which the waiting thread should wake up.
     due: Option<Instant>,
+    is_waiting: bool,
     is_stopping: bool,
     failure: Option<StorageError>,
 }
@@ -51,7 +56,9 @@ impl ApplyThread {
         // It holds at most one snapshot, one result per request from the driver, and reports of
         // damage, after each of which the applier pauses.
         let (reports, receiver) = mpsc::unbounded_channel();
-        let state = Mutex::new(State { queue, due: None, is_stopping: false, failure: None });
+        let state =
+            State { queue, due: None, is_waiting: false, is_stopping: false, failure: None };
+        let state = Mutex::new(state);
         let shared = Arc::new(Shared { state, changed: Condvar::new() });
         let worker = Worker {
             shared: shared.clone(),
@@ -77,8 +84,10 @@ impl ApplyThread {
         if has_work {
             state.due = Some(state.due.map_or(now, |due| due.min(now)));
         }
+        // A notification is a system call, even if nobody waits.
+        let must_wake = has_work && std::mem::take(&mut state.is_waiting);
         drop(state);
-        if has_work {
+        if must_wake {
             self.shared.changed.notify_one();
         }
     }
@@ -153,15 +162,22 @@ impl<S: Service, F: FileSystem> Worker<S, F> {
             self.applied.send_if_modified(|at| std::mem::replace(at, position) != position);
             // Responses that the task released do not wait for the next request to be handled.
             self.send_actions();
-            let is_due = self.applier.state_machine().deadline().is_some_and(|at| at <= now);
-            let began = is_due.then(|| self.clock.now());
-            self.applier.state_machine_mut().poll(now);
+            self.poll_service(now);
             self.send_actions();
-            let ended = self.clock.now();
-            if let Some(began) = began {
-                self.meters.service_latency.record(ended.since(began));
+            self.meters.apply.end(self.clock.now());
+        }
+    }
+
+    /// Runs the service until it has no work at `now`, or for one [`ROUND`].
+    fn poll_service(&mut self, now: Instant) {
+        let mut first = None;
+        while self.applier.state_machine().deadline().is_some_and(|at| at <= now) {
+            let began = self.clock.now();
+            if began.since(*first.get_or_insert(began)) >= ROUND {
+                break;
             }
-            self.meters.apply.end(ended);
+            self.applier.state_machine_mut().poll(now);
+            self.meters.service_latency.record(self.clock.now().since(began));
         }
     }
 
@@ -186,6 +202,7 @@ impl<S: Service, F: FileSystem> Worker<S, F> {
             }
             let due = self.applier.deadline().into_iter().chain(service).min();
             state.due = due.map(|at| at.max(now));
+            state.is_waiting = true;
             state = match due {
                 Some(at) => {
                     let woken = self.shared.changed.wait_timeout(state, at.since(now));
@@ -193,6 +210,7 @@ impl<S: Service, F: FileSystem> Worker<S, F> {
                 }
                 None => self.shared.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
             };
+            state.is_waiting = false;
         }
         None
     }

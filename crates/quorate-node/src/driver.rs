@@ -25,18 +25,23 @@ use crate::disk::{DiskThreads, Reopen, StoreState};
 use crate::extension_link::{ExtensionLink, LinkInput};
 use crate::handle::Command;
 use crate::monitor::Monitor;
+use crate::pending::{self, OutcomeSender};
 use crate::service_link::{ServiceLink, ServiceMessage};
 use crate::statistics::{Meters, NodeStatistics};
 
 /// The number of inputs taken from one channel in one turn.
 const MAX_INPUTS: usize = 4096;
 
+/// The least number of callers for which the driver yields. On a saturated machine, a yield can
+/// cost a time slice.
+const MANY_APPENDS: usize = 16;
+
 /// The reply tokens of a node.
 pub(crate) struct Channels;
 
 impl Replies for Channels {
     type Request = Reply;
-    type Append = oneshot::Sender<Outcome>;
+    type Append = OutcomeSender;
     type Snapshot = oneshot::Sender<Result<Snapshot, NotTaken>>;
     type CreateSnapshot = oneshot::Sender<SnapshotAnswer>;
 
@@ -67,6 +72,10 @@ pub(crate) struct DriverThread {
     pub(crate) meters: Arc<Meters>,
     pub(crate) was_damaged_at_start: bool,
     pub(crate) commands: mpsc::Receiver<Command>,
+    /// The number of appends in this turn.
+    pub(crate) appends: usize,
+    /// The number of appends that were completed together, until a turn has new ones.
+    pub(crate) completed_appends: usize,
     pub(crate) apply_thread: ApplyThread,
     pub(crate) reports: mpsc::UnboundedReceiver<Report>,
     pub(crate) service: ServiceLink,
@@ -137,12 +146,28 @@ impl DriverThread {
         self.take(|this| this.peer_events.try_recv().ok(), Self::on_peer_event);
         self.take(|this| this.requests.try_recv().ok(), Self::on_request);
         self.take(|this| this.service.messages.try_recv().ok(), Self::on_service);
-        self.take(|this| this.commands.try_recv().ok(), Self::on_command);
+        self.take_commands();
         self.take(|this| this.extensions.try_next(), Self::on_extension);
         self.take(|this| this.disk.finished_reads.try_recv().ok(), Self::on_read);
         self.take(|this| this.disk.snapshot_events.try_recv().ok(), Self::on_snapshot_event);
         self.take(|this| this.reports.try_recv().ok(), Self::on_report);
         self.take(|this| this.snapshot_requests.try_recv().ok(), Self::on_create_snapshot);
+    }
+
+    /// Callers whose appends have just committed often append again, one by one. The first of those
+    /// wakes this thread, which can preempt the caller. Yielding lets the rest join the batch.
+    fn take_commands(&mut self) {
+        self.take(|this| this.commands.try_recv().ok(), Self::on_command);
+        let mut before = 0;
+        let expected = Some(self.completed_appends).filter(|count| *count >= MANY_APPENDS);
+        while self.appends > before && Some(self.appends) < expected {
+            before = self.appends;
+            std::thread::yield_now();
+            self.take(|this| this.commands.try_recv().ok(), Self::on_command);
+        }
+        if std::mem::take(&mut self.appends) > 0 {
+            self.completed_appends = 0;
+        }
     }
 
     fn take<T>(&mut self, next: impl Fn(&mut Self) -> Option<T>, handle: impl Fn(&mut Self, T)) {
@@ -191,6 +216,7 @@ impl DriverThread {
         let now = self.clock.now();
         match command {
             Command::Propose { epoch, records, outcome } => {
+                self.appends += 1;
                 self.driver.on_append(now, epoch, records, outcome);
             }
             Command::Resign { epoch } => self.driver.on_resign(now, epoch),
@@ -325,7 +351,10 @@ impl DriverThread {
         }
         self.service.dispatch(actions);
         self.extensions.dispatch(actions);
-        send_all(&mut actions.outcomes);
+        if !actions.outcomes.is_empty() {
+            self.completed_appends = actions.outcomes.len();
+        }
+        pending::send_all(actions.outcomes.drain(..));
         send_all(&mut actions.snapshot_results);
         send_all(&mut actions.snapshot_responses);
     }
@@ -362,7 +391,7 @@ impl DriverThread {
         self.commands.close();
         while let Ok(command) = self.commands.try_recv() {
             if let Command::Propose { outcome, .. } = command {
-                let _ = outcome.send(Outcome::NotAppended(NotAppended::Stopped));
+                outcome.send(Outcome::NotAppended(NotAppended::Stopped));
             }
         }
         self.driver.close();

@@ -1,10 +1,7 @@
 //! The handle through which a program uses a running node.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,13 +16,14 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::NodeStatistics;
 use crate::extension_link::Call;
+use crate::pending::{self, OutcomeSender, Pending};
 
 /// The time that the target of a transfer has to catch up.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What is asked of the driver.
 pub(crate) enum Command {
-    Propose { epoch: Epoch, records: Vec<Bytes>, outcome: oneshot::Sender<Outcome> },
+    Propose { epoch: Epoch, records: Vec<Bytes>, outcome: OutcomeSender },
     Resign { epoch: Epoch },
     Describe(oneshot::Sender<ReplicaDescription>),
     Snapshot(oneshot::Sender<Result<Snapshot, NotTaken>>),
@@ -44,24 +42,6 @@ pub struct Handle {
     pub(crate) applied: watch::Receiver<Offset>,
 }
 
-/// The future outcome of an append. Dropping it does not cancel the append.
-#[derive(Debug)]
-pub struct Pending {
-    outcome: oneshot::Receiver<Outcome>,
-    epoch: Epoch,
-}
-
-impl Future for Pending {
-    type Output = Outcome;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
-        let epoch = self.epoch;
-        Pin::new(&mut self.outcome)
-            .poll(context)
-            .map(|outcome| outcome.unwrap_or(Outcome::OutcomeUnknown { offset: Offset(-1), epoch }))
-    }
-}
-
 impl Handle {
     /// Subscribes to leader changes, in the order in which the state machine sees them. The token
     /// is withdrawn as soon as this node loses leadership or stops, even if the state machine is
@@ -74,8 +54,8 @@ impl Handle {
     ///
     /// Never blocks. If the queue is full, the outcome is [`NotAppended::QueueFull`].
     pub fn append(&self, token: &LeaderToken, records: Vec<Bytes>) -> Pending {
-        let (outcome, pending) = oneshot::channel();
         let epoch = token.epoch();
+        let (outcome, pending) = pending::channel(epoch);
         let command = Command::Propose { epoch, records, outcome };
         if let Err(refused) = self.commands.try_send(command) {
             let (command, reason) = match refused {
@@ -83,10 +63,10 @@ impl Handle {
                 mpsc::error::TrySendError::Closed(command) => (command, NotAppended::Stopped),
             };
             if let Command::Propose { outcome, .. } = command {
-                let _ = outcome.send(Outcome::NotAppended(reason));
+                outcome.send(Outcome::NotAppended(reason));
             }
         }
-        Pending { outcome: pending, epoch }
+        pending
     }
 
     /// Subscribes to the end of the last batch or snapshot that the state machine has applied.

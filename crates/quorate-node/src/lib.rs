@@ -37,6 +37,7 @@ mod handle;
 mod leadership;
 mod monitor;
 mod node;
+mod pending;
 mod security;
 mod service_link;
 mod snapshots;
@@ -45,8 +46,9 @@ pub mod testing;
 
 pub use bytes::Bytes;
 pub use config::NodeConfig;
-pub use handle::{Handle, Pending};
+pub use handle::Handle;
 pub use node::{Node, NodeBuilder, StartError};
+pub use pending::Pending;
 pub use quorate_admin as admin;
 pub use quorate_core::config::Config;
 pub use quorate_core::io::Snapshot;

@@ -337,6 +337,8 @@ async fn build<F: FileSystem>(
         applied,
     )?;
     Ok(DriverThread {
+        appends: 0,
+        completed_appends: 0,
         driver,
         clock,
         disk: threads,
