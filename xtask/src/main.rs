@@ -45,6 +45,10 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
+/// The load generator decodes millions of records.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Development tasks for Quorate.
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]

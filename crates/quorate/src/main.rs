@@ -25,6 +25,10 @@ use crate::commands::{config, dev, format, info, log, metadata, migrate, quorum,
 use crate::failure::{Exit, Failure};
 use crate::terminal::say;
 
+#[cfg(feature = "mimalloc")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// A KRaft controller for Apache Kafka brokers.
 #[derive(Debug, Parser)]
 #[command(

@@ -6,6 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 const MAX_BYTES: usize = 1 << 20;
+/// The writer's pause after its writes, so that a burst of lines does not wake it for each.
+const PAUSE: Duration = Duration::from_millis(1);
 
 /// Lines that do not fit, or cannot be written, are dropped and counted.
 #[derive(Default)]
@@ -44,7 +46,9 @@ impl Queue {
         } else {
             state.bytes += line.len();
             state.lines.push(line);
-            self.changed.notify_all();
+            if state.lines.len() == 1 {
+                self.changed.notify_all();
+            }
         }
     }
 
@@ -75,6 +79,7 @@ impl Queue {
                 report(dropped);
             }
             self.changed.notify_all();
+            thread::sleep(PAUSE);
         }
     }
 }
