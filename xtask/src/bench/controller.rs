@@ -35,6 +35,9 @@ pub(crate) struct Options {
     /// The number of partitions in each topic.
     #[arg(long, default_value_t = 100, value_parser = count(1))]
     per_topic: usize,
+    /// The number of requests in flight in the `create` row.
+    #[arg(long, default_value_t = 1, value_parser = count(1))]
+    in_flight: usize,
     /// The number of CreateTopics requests in the `topics` row.
     #[arg(long, default_value_t = 100_000, value_parser = count(1))]
     topics: usize,
@@ -228,7 +231,7 @@ impl<'a> Bench<'a> {
         }
         load.settle()?;
         let topics = load.plan(self.partitions, self.options.per_topic);
-        let created = load.create(&topics)?;
+        let created = load.create_over(&topics, self.options.in_flight)?;
         sample = sample.with(CREATE, created.seconds).with("Its CPU time, s", created.cpu_seconds);
         load.verify()?;
         if self.has(Row::Memory) {

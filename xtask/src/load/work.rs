@@ -49,8 +49,13 @@ impl Load {
 
     /// Creates topics in large requests, one at a time. Huge topics grow with CreatePartitions.
     pub(crate) fn create(&mut self, topics: &[Topic]) -> Result<Cost> {
+        self.create_over(topics, 1)
+    }
+
+    /// Like [`Load::create`], with CreateTopics requests on `in_flight` connections.
+    pub(crate) fn create_over(&mut self, topics: &[Topic], in_flight: usize) -> Result<Cost> {
         let per_request = topics.first().map_or(1, |(_, size)| PARTITIONS_PER_REQUEST / size);
-        let created = self.create_with(topics, per_request.max(1), 1)?;
+        let created = self.create_with(topics, per_request.max(1), in_flight)?;
         let mut requests = Vec::new();
         for (name, size) in topics {
             for current in (PARTITIONS_PER_REQUEST..*size).step_by(PARTITIONS_PER_REQUEST) {
