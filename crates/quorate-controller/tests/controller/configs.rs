@@ -109,13 +109,13 @@ fn new_topics_follow_dynamic_defaults_within_one_leadership() {
         (&node, None, ("3", 3)),
         ("", None, ("1", 4)),
     ] {
-        let config = IncrementalAlterConfigsRequestConfig {
+        let config = IncrementalAlterableConfig {
             name: "log.retention.ms".into(),
             config_operation: i8::from(value.is_none()),
             value: value.map(String::from),
             ..Default::default()
         };
-        let resources = vec![IncrementalAlterConfigsRequestResource {
+        let resources = vec![IncrementalAlterConfigsResource {
             resource_type: 4,
             resource_name: resource.into(),
             configs: vec![config],
