@@ -170,15 +170,17 @@ impl<S: Service, F: FileSystem> Worker<S, F> {
 
     /// Runs the service until it has no work at `now`, or for one [`ROUND`].
     fn poll_service(&mut self, now: Instant) {
-        let mut first = None;
+        let mut until = None;
         while self.applier.state_machine().deadline().is_some_and(|at| at <= now) {
             let began = self.clock.now();
-            if began.since(*first.get_or_insert(began)) >= ROUND {
-                break;
+            if began >= *until.get_or_insert(began + ROUND) {
+                return;
             }
             self.applier.state_machine_mut().poll(now);
             self.meters.service_latency.record(self.clock.now().since(began));
         }
+        // Under back-pressure nothing is due, but a poll still drops abandoned requests.
+        self.applier.state_machine_mut().poll(now);
     }
 
     fn send_actions(&mut self) {

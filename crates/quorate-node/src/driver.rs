@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use quorate_core::Instant;
 use quorate_core::io::{CorrelationId, Snapshot};
@@ -35,6 +36,8 @@ const MAX_INPUTS: usize = 4096;
 /// The least number of callers for which the driver yields. On a saturated machine, a yield can
 /// cost a time slice.
 const MANY_APPENDS: usize = 16;
+/// The time after which the driver stops yielding. One lost time slice exceeds it.
+const MAX_YIELD: Duration = Duration::from_micros(250);
 
 /// The reply tokens of a node.
 pub(crate) struct Channels;
@@ -74,8 +77,8 @@ pub(crate) struct DriverThread {
     pub(crate) commands: mpsc::Receiver<Command>,
     /// The number of appends in this turn.
     pub(crate) appends: usize,
-    /// The number of appends that were completed together, until a turn has new ones.
-    pub(crate) completed_appends: usize,
+    /// The number of appends that were committed together, until a turn has new ones.
+    pub(crate) committed_appends: usize,
     pub(crate) apply_thread: ApplyThread,
     pub(crate) reports: mpsc::UnboundedReceiver<Report>,
     pub(crate) service: ServiceLink,
@@ -158,15 +161,19 @@ impl DriverThread {
     /// wakes this thread, which can preempt the caller. Yielding lets the rest join the batch.
     fn take_commands(&mut self) {
         self.take(|this| this.commands.try_recv().ok(), Self::on_command);
-        let mut before = 0;
-        let expected = Some(self.completed_appends).filter(|count| *count >= MANY_APPENDS);
+        let (mut before, mut until) = (0, None);
+        let expected = Some(self.committed_appends).filter(|count| *count >= MANY_APPENDS);
         while self.appends > before && Some(self.appends) < expected {
+            let now = self.clock.now();
+            if now >= *until.get_or_insert(now + MAX_YIELD) {
+                break;
+            }
             before = self.appends;
             std::thread::yield_now();
             self.take(|this| this.commands.try_recv().ok(), Self::on_command);
         }
         if std::mem::take(&mut self.appends) > 0 {
-            self.completed_appends = 0;
+            self.committed_appends = 0;
         }
     }
 
@@ -352,7 +359,9 @@ impl DriverThread {
         self.service.dispatch(actions);
         self.extensions.dispatch(actions);
         if !actions.outcomes.is_empty() {
-            self.completed_appends = actions.outcomes.len();
+            let outcomes = actions.outcomes.iter();
+            self.committed_appends =
+                outcomes.filter(|(_, it)| matches!(it, Outcome::Committed { .. })).count();
         }
         pending::send_all(actions.outcomes.drain(..));
         send_all(&mut actions.snapshot_results);

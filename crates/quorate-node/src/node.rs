@@ -338,7 +338,7 @@ async fn build<F: FileSystem>(
     )?;
     Ok(DriverThread {
         appends: 0,
-        completed_appends: 0,
+        committed_appends: 0,
         driver,
         clock,
         disk: threads,
