@@ -93,6 +93,9 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    // With mimalloc, transparent huge pages add 10 MiB to an idle node. A failure costs only that.
+    #[cfg(all(feature = "mimalloc", target_os = "linux"))]
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) if error.use_stderr() => {
