@@ -6,7 +6,7 @@
 //!
 //! The flags say which of the six broker lists are present; an empty list takes no space. The
 //! directories have four words per replica, and are absent if none is known. The padding has a zero
-//! for each replica outside the ISR, so that a change of the ISR moves no other row.
+//! for each replica outside the ISR, so that a change of only the ISR moves no other row.
 
 pub(crate) mod change;
 pub(crate) mod index;

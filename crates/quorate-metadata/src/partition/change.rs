@@ -172,3 +172,20 @@ fn check_directories(
     let value = i64::try_from(count).unwrap_or(i64::MAX);
     Err(ApplyErrorKind::Invalid { record, field: "directories", value })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::PartitionId;
+
+    #[test]
+    fn a_row_keeps_its_length_when_the_isr_shrinks() {
+        let (replicas, isr) = (vec![1, 2, 3], vec![1, 2, 3]);
+        let (mut before, mut after) = (Vec::new(), Vec::new());
+        create(&PartitionRecord { replicas, isr, ..Default::default() }, &mut before).unwrap();
+        let id = PartitionId::new(Uuid::ZERO, 0);
+        let change = PartitionChangeRecord { isr: Some(vec![2]), ..Default::default() };
+        merge(Partition::new(id, &before), &change, &mut after).unwrap();
+        assert_eq!((Partition::new(id, &after).isr(), after.len()), (&[2][..], before.len()));
+    }
+}
