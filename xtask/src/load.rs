@@ -8,12 +8,13 @@ mod view;
 mod work;
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use quorate_admin::{Endpoint, block_on, create_snapshot};
 use quorate_storage::checkpoint;
 use quorate_testkit::{ProcessCluster, TIMEOUT, wait_for};
@@ -145,7 +146,7 @@ impl Load {
     /// Returns the size of a controller's log directory.
     pub(crate) fn disk_mib(&self, id: i32) -> Result<f64> {
         // A file may be deleted between the listing and the reading.
-        let files = std::fs::read_dir(self.cluster.node(id)?.log_dir())?;
+        let files = fs::read_dir(self.cluster.node(id)?.log_dir())?;
         let bytes: u64 = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum();
         Ok(bytes as f64 / f64::from(1 << 20))
     }
@@ -203,19 +204,35 @@ impl Load {
         Ok(())
     }
 
-    /// Waits up to a minute until replay, snapshots and compilation leave the controllers idle.
+    /// Waits until replay, snapshots and compilation leave the controllers below a fifth of a core.
     pub(crate) fn settle(&mut self) -> Result<()> {
         let cpu = |cluster: &ProcessCluster| -> Result<f64> {
             cluster.running().into_iter().map(|id| Ok(cluster.usage(id)?.cpu_seconds)).sum()
         };
-        for _ in 0..240 {
+        wait_for("the controllers to become idle", TIMEOUT, || {
             let before = cpu(&self.cluster)?;
             thread::sleep(Duration::from_millis(250));
-            if cpu(&self.cluster)? - before < 0.05 {
-                break;
-            }
+            Ok((cpu(&self.cluster)? - before < 0.05).then_some(()))
+        })
+    }
+
+    /// Fences a broker as soon as a Quorate controller has begun a requested snapshot.
+    pub(crate) fn fence_during_snapshot(&mut self, controller: i32, broker: i32) -> Result<()> {
+        // Without a new record there would be no new snapshot.
+        self.first_write(Instant::now())?;
+        let endpoint = Endpoint::new("127.0.0.1", self.cluster.port(controller)?);
+        let dir = self.cluster.node(controller)?.log_dir();
+        let interval = Duration::from_millis(100);
+        let snapshot = thread::spawn(move || {
+            block_on(create_snapshot(&endpoint, TIMEOUT, interval, |_, _| {})).map(drop)
+        });
+        let start = Instant::now();
+        let is_part = |file: fs::DirEntry| file.path().extension().is_some_and(|it| it == "part");
+        while !snapshot.is_finished() && !fs::read_dir(&dir)?.flatten().any(is_part) {
+            client::back_off(start);
         }
-        Ok(())
+        self.remove_broker(broker, false)?;
+        Ok(snapshot.join().map_err(|_| anyhow!("the snapshot request panicked"))??)
     }
 
     /// Has a Quorate controller write a snapshot that goes beyond the leader's current log end.

@@ -237,10 +237,8 @@ impl<'a> Bench<'a> {
         if self.has(Row::Memory) {
             load.settle()?;
             sample = sample.with(RESIDENT, mib(load.cluster.usage(1)?.resident_kib));
-            // Java has no request for a snapshot, and has written several by itself.
-            match system {
-                System::Quorate => drop(load.snapshot(1)?),
-                _ => sample = sample.with(HEAP, live_heap(load.cluster.process(1)?.id())?),
+            if system != System::Quorate {
+                sample = sample.with(HEAP, live_heap(load.cluster.process(1)?.id())?);
             }
         }
         if self.has(Row::Fence) {
@@ -253,7 +251,7 @@ impl<'a> Bench<'a> {
                 .with(WAIT, fenced.longest_wait.as_secs_f64() * 1e3);
         }
         load.settle()?;
-        sample = sample.with(PEAK, mib(load.cluster.usage(1)?.peak_kib));
+        let peak_kib = load.cluster.usage(1)?.peak_kib;
         if self.has(Row::Restart) {
             load.cluster.end(1, End::Kill)?;
             let start = Instant::now();
@@ -261,6 +259,16 @@ impl<'a> Bench<'a> {
             sample = sample.with(RESTART, load.first_write(start)?.as_secs_f64());
             load.verify_state(&topics)?;
         }
+        // Java has no request for a snapshot. This comes last, so that it affects no other row.
+        if self.has(Row::Memory) && system == System::Quorate {
+            if self.has(Row::Fence) {
+                load.unfence(FIRST_BROKER)?;
+                load.expand_isrs()?;
+            }
+            load.settle()?;
+            load.fence_during_snapshot(1, FIRST_BROKER)?;
+        }
+        sample = sample.with(PEAK, mib(peak_kib.max(load.cluster.usage(1)?.peak_kib)));
         load.finish().map(|_| sample)
     }
 

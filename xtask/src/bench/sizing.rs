@@ -55,6 +55,10 @@ enum Dimension {
 }
 
 impl Dimension {
+    fn has_constant_work(self) -> bool {
+        matches!(self, Dimension::TopicSize | Dimension::Clients)
+    }
+
     /// Returns the name, the default sizes and those of `--quick`.
     fn describe(self) -> (&'static str, &'static [usize], &'static [usize]) {
         match self {
@@ -109,6 +113,10 @@ pub(crate) fn run(options: &Options) -> Result<String> {
                 report.add(name, round, sample.label(name, label));
             }
             judge(report, name, sizes, &[&times[..], &[MEMORY]].concat());
+            if !dimension.has_constant_work() {
+                let with_fixed_costs = times.iter().filter(|it| **it == DELIVER).chain([&MEMORY]);
+                with_fixed_costs.for_each(|figure| judge_marginal(report, name, sizes, figure));
+            }
             let file = format!("sizing-{}", name.to_lowercase().replace(' ', "-"));
             report.plots.push(Plot::lines(&file, name, &[&times, &[MEMORY]]));
         }
@@ -131,6 +139,29 @@ fn judge(report: &mut Report, table: &str, sizes: &[usize], figures: &[&str]) {
     }
 }
 
+/// Fixed costs make a cost per item fall with the size, and can hide its growth. This compares the
+/// cost of the items that one step adds with that of the step before.
+fn judge_marginal(report: &mut Report, table: &str, sizes: &[usize], figure: &str) {
+    for steps in sizes.windows(3) {
+        let totals = [0, 1, 2].map(|at| {
+            let size = steps[at] as f64;
+            let per_item = report.series(table, &[&number(size)], figure).into_values();
+            (size, Vec::from_iter(per_item.map(|cost| cost * size)))
+        });
+        let marginal = |step: usize, round: usize| {
+            let ((from, before), (to, after)) = (&totals[step], &totals[step + 1]);
+            let cost = (after[round] - before[round]) / (to - from);
+            if cost > 0.0 { cost } else { f64::NAN }
+        };
+        let decades = (totals[2].0 / totals[1].0).log10();
+        let growth = (0..totals[0].1.len())
+            .map(|round| (marginal(1, round) / marginal(0, round)).powf(decades.recip()));
+        let [from, to] = [totals[0].0, totals[2].0].map(number);
+        let name = format!("{table}, {from} to {to}: marginal growth of \"{figure}\"");
+        report.targets.push(Target::new(name, Bound::AtMost(LIMIT), growth));
+    }
+}
+
 fn measure(
     cluster: ProcessCluster,
     dimension: Dimension,
@@ -140,8 +171,7 @@ fn measure(
     let mut load = Load::start(cluster, if dimension == Dimension::Brokers { size } else { 10 })?;
     let leader = load.leader()?;
     let empty_kib = load.cluster.usage(leader)?.resident_kib;
-    let is_constant = matches!(dimension, Dimension::TopicSize | Dimension::Clients);
-    let items = if is_constant { partitions } else { size };
+    let items = if dimension.has_constant_work() { partitions } else { size };
     let per_item = |seconds: f64| seconds * 1e6 / items as f64;
     let topics = match dimension {
         Dimension::Partitions | Dimension::Clients => load.plan(items, 100),
@@ -150,7 +180,7 @@ fn measure(
         Dimension::Brokers => load.plan(partitions / 10, 100),
         Dimension::Acls => load.plan(partitions / 100, 1),
     };
-    let mut sample = Sample::default();
+    let (mut sample, mut usage) = (Sample::default(), None);
     sample = match dimension {
         Dimension::Brokers => {
             load.start_fetching()?;
@@ -161,6 +191,7 @@ fn measure(
         }
         Dimension::Acls => {
             let created = load.create_acls(size)?.seconds;
+            usage = Some(load.cluster.usage(leader)?);
             let requests = load.create_forwarded(&topics, 64)?.seconds;
             load.delete(&topics)?;
             let each = requests * 1e6 / topics.len() as f64;
@@ -171,9 +202,12 @@ fn measure(
         }
         _ => sample.with(CREATE, per_item(load.create(&topics)?.seconds)),
     };
-    load.settle()?;
+    // Many fetching brokers never leave a controller idle.
+    if dimension != Dimension::Brokers {
+        load.settle()?;
+    }
     // Before the verification, whose fetches need memory too.
-    let usage = load.cluster.usage(leader)?;
+    let usage = usage.map_or_else(|| load.cluster.usage(leader), Ok)?;
     let grown = usage.peak_kib.saturating_sub(empty_kib) as f64 * 1024.0;
     load.verify()?;
     if matches!(dimension, Dimension::Partitions | Dimension::Topics | Dimension::TopicSize) {
@@ -221,5 +255,19 @@ mod tests {
         };
         assert!(is_met(50, 14.9) && !is_met(50, 15.1));
         assert!(is_met(500, 22.0) && !is_met(500, 23.0));
+    }
+
+    #[test]
+    fn a_fixed_cost_does_not_hide_quadratic_growth() {
+        let is_met = |total: fn(f64) -> f64| {
+            let mut report = Report::default();
+            for size in [1.0, 10.0, 100.0] {
+                let sample = Sample::default().label("Size", number(size));
+                report.add("T", 1, sample.with(MEMORY, total(size) / size));
+            }
+            judge_marginal(&mut report, "T", &[1, 10, 100], MEMORY);
+            !report.targets.pop().expect("one target").required(true).fails_run()
+        };
+        assert!(is_met(|size| 1e6 + size) && !is_met(|size| 1e6 + size * size));
     }
 }
