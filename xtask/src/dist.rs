@@ -81,7 +81,8 @@ fn stage(binary: &Path, prefix: &Path) -> Result<()> {
     let docs =
         ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "docs"];
     copy(&docs, &share.join("doc/quorate"))?;
-    copy(&["bench/README.md", "bench/RESULTS.md"], &share.join("doc/quorate/bench"))?;
+    let results = ["bench/README.md", "bench/RESULTS.md", "bench/plots"];
+    copy(&results, &share.join("doc/quorate/bench"))?;
     copy(&["packaging/monitoring"], &share.join("quorate"))?;
     let examples = ["packaging/controller.properties", "packaging/quorate.service"];
     copy(&examples, &share.join("doc/quorate/examples"))
