@@ -14,7 +14,7 @@ use quorate_node::{
 };
 use quorate_storage::mem_fs::{Fault, MemFs, OperationKind};
 use quorate_storage::{LOG_DIR, Options, RollLimits, read_log};
-use quorate_testkit::local::{LocalCluster, run};
+use quorate_testkit::local::{LocalCluster, run, until};
 
 const DIR: &str = "/disk";
 const SEGMENT_BYTES: u64 = 64 << 10;
@@ -168,8 +168,12 @@ fn a_node_that_was_away_catches_up_from_its_leaders_disk() {
         cluster.start(away);
         applied(&cluster, away, &values).await;
         assert!(reads(cluster.fs(leader)) > 0, "memory had nothing of it");
-        let away = log(cluster.fs(away));
-        assert!(log(cluster.fs(leader)).starts_with(&away) && away.len() >= 60);
+        let written = log(cluster.fs(leader));
+        assert!(written.len() >= 60);
+        // The other two have committed the records, so it can apply them before it writes them.
+        let on_disk = || read_log(cluster.fs(away), &Path::new(DIR).join(LOG_DIR)).unwrap();
+        until(|| on_disk().map_while(Result::ok).count() >= written.len()).await;
+        assert!(log(cluster.fs(away)).starts_with(&written));
     });
 }
 
