@@ -25,7 +25,8 @@ pub(crate) use self::queue::{Notice, Requester};
 pub use self::trigger::SnapshotTriggers;
 use self::trigger::Trigger;
 use crate::damage::{Damage, Place};
-use crate::{CommittedBatch, Leadership, SnapshotRecords, StateMachine, load_snapshot};
+use crate::snapshots::load_sized;
+use crate::{CommittedBatch, Leadership, SnapshotRecords, StateMachine};
 
 const TARGET: &str = "quorate_node::apply";
 
@@ -171,6 +172,9 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
         if queue.catch_up.take_if(|at| *at <= self.position).is_some() {
             self.state_machine.caught_up();
         }
+        if let Some(size) = queue.snapshot_size.take() {
+            self.trigger.on_written(size);
+        }
         if let Some(has_failed) = queue.snapshot_failed.take() {
             self.trigger.on_ended(!has_failed, now);
         }
@@ -220,7 +224,7 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
                 let capture = self.take_snapshot(now, by);
                 Ok(capture.map(|capture| Report::Taken(Taken { capture, last_local })))
             }
-            Work::Apply(bytes) => Ok(self.apply(bytes).map(Report::Applied)),
+            Work::Apply(bytes) => Ok(self.apply(now, bytes).map(Report::Applied)),
             Work::Read { to, max_bytes } => self.read(now, to, max_bytes).inspect_err(|error| {
                 tracing::error!(
                     target: TARGET, %error,
@@ -259,12 +263,12 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
         (self.position < to).then_some(Work::Read { to, max_bytes: queue.limits.apply_read_bytes })
     }
 
-    fn apply(&mut self, bytes: Bytes) -> Option<CommittedBatch> {
+    fn apply(&mut self, now: Instant, bytes: Bytes) -> Option<CommittedBatch> {
         let batch = batches(bytes).next()?.ok()?;
         self.position = Offset(batch.end_offset());
         (self.epoch, self.timestamp) = (Epoch(batch.leader_epoch()), batch.max_timestamp());
-        self.trigger.on_applied(batch.bytes().len());
-        self.trigger.on_applied(std::mem::take(&mut self.skipped_bytes));
+        self.trigger.on_applied(batch.bytes().len(), now);
+        self.trigger.on_applied(std::mem::take(&mut self.skipped_bytes), now);
         let Some(batch) = CommittedBatch::new(batch) else {
             self.state_machine.skip_control_batch(OffsetAndEpoch::new(self.position, self.epoch));
             return None;
@@ -302,16 +306,16 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
         id: OffsetAndEpoch,
         since: Instant,
     ) -> Result<Option<Report>, StorageError> {
-        if !load_snapshot(&self.snapshots, id, &mut self.state_machine)? {
+        let Some(size) = load_sized(&self.snapshots, id, &mut self.state_machine)? else {
             if now.since(since) > MISSING_SNAPSHOT_TIMEOUT {
                 let path = checkpoint::file_name(id).into();
                 return Err(StorageError::MissingSnapshot { path, start: id.offset.0 });
             }
             self.retry_at = Some(now + LOAD_BACKOFF);
             return Ok(None);
-        }
+        };
         (self.position, self.epoch, self.loading) = (id.offset, id.epoch, None);
-        self.trigger.on_loaded(id.offset, now);
+        self.trigger.on_loaded(id.offset, size, now);
         Ok(Some(Report::Loaded(id)))
     }
 

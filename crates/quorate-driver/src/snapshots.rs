@@ -82,13 +82,22 @@ pub fn load_snapshot<F: FileSystem>(
     id: OffsetAndEpoch,
     state_machine: &mut impl StateMachine,
 ) -> Result<bool, StorageError> {
+    load_sized(snapshots, id, state_machine).map(|size| size.is_some())
+}
+
+/// Like [`load_snapshot`], but returns the size of the file.
+pub(crate) fn load_sized<F: FileSystem>(
+    snapshots: &Snapshots<F>,
+    id: OffsetAndEpoch,
+    state_machine: &mut impl StateMachine,
+) -> Result<Option<u64>, StorageError> {
     // Open first: what is open stays readable.
-    let Some(file) = snapshots.open(id)? else { return Ok(false) };
-    let Some(header) = snapshots.header(id)? else { return Ok(false) };
+    let Some(file) = snapshots.open(id)? else { return Ok(None) };
+    let Some(header) = snapshots.header(id)? else { return Ok(None) };
     let mut batches = file.batches().map(|batch| values(&file, &batch?));
     let mut reader = SnapshotReader::new(id, header.last_contained_log_timestamp, &mut batches);
     state_machine.load(&mut reader);
-    reader.into_result().map(|()| true)
+    reader.into_result().map(|()| Some(file.snapshot().size))
 }
 
 /// The values of a batch, none of a control batch.

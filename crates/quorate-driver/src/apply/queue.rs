@@ -29,6 +29,8 @@ pub(crate) enum Notice {
     SnapshotRequested(Requester),
     /// Withdraws the snapshot requests so far. The driver repeats those that are still open.
     SnapshotRequestsServed,
+    /// The snapshot that was taken last is on disk, and has this size.
+    SnapshotWritten(u64),
     /// The snapshot that was taken last is no longer being written.
     SnapshotEnded {
         has_failed: bool,
@@ -81,6 +83,8 @@ pub struct ApplyQueue {
     pub(super) requester: Option<Requester>,
     /// The number of the latest local snapshot request.
     pub(super) last_local: u64,
+    /// The size of the last snapshot, once it is written.
+    pub(super) snapshot_size: Option<u64>,
     /// Whether the last snapshot failed, once it has ended.
     pub(super) snapshot_failed: Option<bool>,
 }
@@ -132,6 +136,7 @@ impl ApplyQueue {
                 }
             }
             Notice::SnapshotRequestsServed => self.requester = None,
+            Notice::SnapshotWritten(size) => self.snapshot_size = Some(size),
             Notice::SnapshotEnded { has_failed } => self.snapshot_failed = Some(has_failed),
         }
     }

@@ -107,10 +107,14 @@ impl Fixture {
     }
 
     fn install(&mut self, end: i64) {
+        self.install_records(end, vec![Bytes::from("state")]);
+    }
+
+    fn install_records(&mut self, end: i64, records: Vec<Bytes>) {
         let id = id(end);
         let content = SnapshotContent { id, last_contained_log_timestamp: 0, control: Vec::new() };
         let mut writer = self.store.snapshots().create(id).unwrap();
-        for batch in content.batches([Bytes::from("state")], || 0) {
+        for batch in content.batches(records, || 0) {
             writer.append(&batch.unwrap()).unwrap();
         }
         writer.freeze().unwrap();
@@ -209,6 +213,23 @@ fn a_snapshot_that_falls_due_during_another_is_taken_afterwards() {
         }
         assert_eq!(node.run(99), [Snapshot(35)]);
     }
+}
+
+#[test]
+fn the_snapshot_after_a_large_one_waits_until_no_batch_arrives() {
+    let mut node = Fixture::new(99, 10);
+    node.install_records(5, vec![Bytes::from(vec![1; 1 << 20]); 16]);
+    assert_eq!(node.run(99), [Loaded(5)]);
+    for end in [20, 35] {
+        node.commit(15);
+        assert_eq!(node.run(99).last(), Some(&Applied(end - 1)));
+        node.now = node.applier.deadline().unwrap();
+        assert_eq!(node.run(99), [Snapshot(end)]);
+        node.queue.push(Notice::SnapshotWritten(if end == 20 { 16 << 20 } else { 100 }));
+        node.queue.push(Notice::SnapshotEnded { has_failed: false });
+    }
+    node.commit(15);
+    assert!(node.run(99).contains(&Snapshot(45)), "the state has become small");
 }
 
 // KAFKA-14300

@@ -185,6 +185,7 @@ impl<R: Replies> Driver<R> {
 
     fn on_frozen(&mut self, now: Instant, snapshot: Snapshot) {
         self.recorder.on_snapshot_created(now, snapshot.size);
+        self.notices.push(Notice::SnapshotWritten(snapshot.size));
         let took = now.since(self.snapshots.requests.writing_since().unwrap_or(now));
         tracing::info!(
             target: snapshot_worker::TARGET,
