@@ -62,21 +62,64 @@ impl<T: Clone> Column for Vec<T> {
     }
 }
 
-/// Slices of any length, stored back to back.
+/// Slices of any length, stored back to back in one array.
+///
+/// A new slice goes to the end of the array, wherever its position is, so it moves no others.
 #[derive(Clone, Default)]
 pub(crate) struct Packed<T> {
-    /// The end of each slice in `data`.
-    ends: Vec<usize>,
+    spans: Vec<Span>,
     data: Vec<T>,
 }
 
-impl<T> Packed<T> {
-    fn start(&self, at: usize) -> usize {
-        at.checked_sub(1).map_or(0, |previous| self.ends[previous])
+/// The place of a slice in the array.
+#[derive(Clone, Copy)]
+struct Span {
+    start: u32,
+    end: u32,
+}
+
+impl Span {
+    fn range(self) -> Range<usize> {
+        self.start as usize..self.end as usize
+    }
+}
+
+impl<T: Copy> Packed<T> {
+    /// Adds a slice to the end of the array.
+    fn store(&mut self, item: &[T]) -> Span {
+        let index = |len| u32::try_from(len).expect("the rows of a leaf are a few batches long");
+        let start = index(self.data.len());
+        reserve(&mut self.data, item.len());
+        self.data.extend_from_slice(item);
+        Span { start, end: index(self.data.len()) }
     }
 
-    fn range(&self, at: usize) -> Range<usize> {
-        self.start(at)..self.ends[at]
+    /// Removes a slice from the array, and closes the gap.
+    fn release(&mut self, gap: Span) -> Vec<T> {
+        let len = gap.end - gap.start;
+        for span in self.spans.iter_mut().filter(|span| span.start >= gap.end) {
+            *span = Span { start: span.start - len, end: span.end - len };
+        }
+        self.data.drain(gap.range()).collect()
+    }
+
+    /// Copies slices into a column without spare capacity.
+    fn gather<'a>(items: impl Iterator<Item = &'a [T]> + Clone) -> Self
+    where
+        T: 'a,
+    {
+        let spans = Vec::with_capacity(items.clone().count());
+        let data = Vec::with_capacity(items.clone().map(<[T]>::len).sum());
+        let mut column = Packed { spans, data };
+        for item in items {
+            let span = column.store(item);
+            column.spans.push(span);
+        }
+        column
+    }
+
+    fn items(&self, positions: Range<usize>) -> impl Iterator<Item = &[T]> + Clone {
+        self.spans[positions].iter().map(|span| &self.data[span.range()])
     }
 }
 
@@ -85,59 +128,43 @@ impl<T: Copy + Default> Column for Packed<T> {
     type Owned = Vec<T>;
 
     fn item(&self, at: usize) -> &[T] {
-        &self.data[self.range(at)]
+        &self.data[self.spans[at].range()]
     }
 
     fn item_mut(&mut self, at: usize) -> &mut [T] {
-        let range = self.range(at);
-        &mut self.data[range]
+        &mut self.data[self.spans[at].range()]
     }
 
     fn insert(&mut self, at: usize, item: &[T]) {
-        let start = self.start(at);
-        if at == self.ends.len() {
-            reserve(&mut self.data, item.len());
-            self.data.extend_from_slice(item);
-            return Column::insert(&mut self.ends, at, &self.data.len());
-        }
-        Column::insert(&mut self.ends, at, &start);
-        self.replace(at, item);
+        let span = self.store(item);
+        Column::insert(&mut self.spans, at, &span);
     }
 
     fn replace(&mut self, at: usize, item: &[T]) -> Vec<T> {
-        let Range { start, end } = self.range(at);
-        let old = self.data[start..end].to_vec();
-        if item.len() != old.len() {
-            let len = self.data.len();
-            let growth = item.get(old.len()..).unwrap_or_default();
-            reserve(&mut self.data, growth.len());
-            self.data.extend_from_slice(growth);
-            self.data.copy_within(end..len, start + item.len());
-            self.data.truncate(len + item.len() - old.len());
-            for end in &mut self.ends[at..] {
-                *end = *end + item.len() - old.len();
-            }
+        let stored = self.item_mut(at);
+        if stored.len() == item.len() {
+            let old = stored.to_vec();
+            stored.copy_from_slice(item);
+            return old;
         }
-        self.item_mut(at).copy_from_slice(item);
+        let old = self.release(self.spans[at]);
+        self.spans[at] = self.store(item);
         old
     }
 
     fn remove(&mut self, at: usize) -> Vec<T> {
-        let old = self.replace(at, &[]);
-        self.ends.remove(at);
-        old
+        let span = self.spans.remove(at);
+        self.release(span)
     }
 
     fn split(&mut self, at: usize) -> Self {
-        let start = self.start(at);
-        let mut ends = Column::split(&mut self.ends, at);
-        ends.iter_mut().for_each(|end| *end -= start);
-        Packed { ends, data: Column::split(&mut self.data, start) }
+        let upper = Packed::gather(self.items(at..self.spans.len()));
+        *self = Packed::gather(self.items(0..at));
+        upper
     }
 
-    fn append(&mut self, mut upper: Self) {
-        upper.ends.iter_mut().for_each(|end| *end += self.data.len());
-        Column::append(&mut self.ends, upper.ends);
-        Column::append(&mut self.data, upper.data);
+    fn append(&mut self, upper: Self) {
+        let items = self.items(0..self.spans.len()).chain(upper.items(0..upper.spans.len()));
+        *self = Packed::gather(items);
     }
 }
