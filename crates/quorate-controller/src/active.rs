@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use quorate_core::{Instant, Offset};
 use quorate_driver::service::Ticket;
-use quorate_metadata::Metadata;
+use quorate_metadata::Broker;
 use quorate_wire::metadata::{MetadataRecord, NoOpRecord};
 use tracing::warn;
 
@@ -59,8 +59,8 @@ impl Active {
     }
 
     /// Whether a broker can be in the ISR of a new partition.
-    pub(crate) fn is_active_broker(&self, latest: &Metadata, id: i32) -> bool {
-        self.brokers.is_active(latest, id)
+    pub(crate) fn is_active_broker(&self, broker: &Broker) -> bool {
+        self.brokers.is_active(broker)
     }
 }
 

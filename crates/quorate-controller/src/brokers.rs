@@ -109,8 +109,8 @@ impl Brokers {
     }
 
     /// Whether a broker may lead partitions and join ISRs.
-    pub(crate) fn is_active(&self, latest: &Metadata, id: i32) -> bool {
-        self.removals.is_active(latest, id)
+    pub(crate) fn is_active(&self, broker: &Broker) -> bool {
+        self.removals.is_active(broker)
     }
 
     /// Returns the registration of a request's sender, unless a new incarnation replaces it.

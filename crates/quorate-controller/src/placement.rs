@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_metadata::{Broker, Metadata};
+use quorate_metadata::Broker;
 use quorate_wire::Uuid;
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
@@ -19,8 +19,8 @@ pub(crate) const UNASSIGNED_DIRECTORY: Uuid = Uuid(1u128.to_be_bytes());
 const MIGRATING_DIRECTORY: Uuid = Uuid::ZERO;
 
 /// Returns the log directory to record for a new replica.
-pub(crate) fn default_directory(latest: &Metadata, broker: i32) -> Uuid {
-    match latest.broker(broker).map(Broker::directories) {
+pub(crate) fn default_directory(broker: Option<&Broker>) -> Uuid {
+    match broker.map(Broker::directories) {
         Some([]) => MIGRATING_DIRECTORY,
         Some([only]) => *only,
         _ => UNASSIGNED_DIRECTORY,

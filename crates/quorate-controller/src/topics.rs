@@ -23,13 +23,15 @@ const MAX_NAME_LENGTH: usize = 249;
 
 /// Checks that a name is valid and available for a new topic.
 fn check_new_name(latest: &Metadata, name: &str) -> Result<(), ApiError> {
-    if latest.topic_by_name(name).is_some() {
+    // A name collides with itself, so a new name needs only this lookup.
+    let colliding = latest.colliding_topic(name);
+    if colliding.is_some() && latest.topic_by_name(name).is_some() {
         let message = format!("Topic '{name}' already exists.");
         return Err(ApiError::new(code::TOPIC_ALREADY_EXISTS, message));
     }
     let message = if let Some(reason) = name_error(name) {
         format!("Topic name is invalid: {reason}")
-    } else if let Some(other) = latest.colliding_topic(name) {
+    } else if let Some(other) = colliding {
         // Metric names do not distinguish '.' from '_'.
         format!("Topic '{name}' collides with existing topic: {}", other.name())
     } else {

@@ -108,11 +108,9 @@ impl Brokers {
 
     /// Whether all active brokers have applied the records that moved a broker's leaderships.
     fn others_have_taken_over(&self, latest: &Metadata, id: i32) -> bool {
-        latest.brokers().map(Broker::id).filter(|&other| self.is_active(latest, other)).all(
-            |other| {
-                !self.offsets.is_ahead_of(Mark::HandedOver(id), self.sessions.applied_offset(other))
-            },
-        )
+        latest.brokers().filter(|other| self.is_active(other)).map(Broker::id).all(|other| {
+            !self.offsets.is_ahead_of(Mark::HandedOver(id), self.sessions.applied_offset(other))
+        })
     }
 
     /// Unfences a fenced broker once its removal has ended.

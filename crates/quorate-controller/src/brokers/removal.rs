@@ -70,14 +70,13 @@ impl Removals {
     }
 
     /// Whether a broker is unfenced, not in controlled shutdown, and not being fenced or removed.
-    pub(crate) fn is_active(&self, latest: &Metadata, broker: i32) -> bool {
+    pub(crate) fn is_active(&self, broker: &Broker) -> bool {
         let stays = |removal: &Removal| {
             removal.fence.is_none()
                 && removal.registration.is_none()
                 && removal.unregistrations.is_empty()
         };
-        latest.broker(broker).is_some_and(Broker::is_active)
-            && self.by_broker.get(&broker).is_none_or(stays)
+        broker.is_active() && self.by_broker.get(&broker.id()).is_none_or(stays)
     }
 
     /// Whether a directory has failed but is still in the broker's registration.

@@ -1,5 +1,8 @@
 //! Builds partition change records from the latest state and the broker removals in progress.
 
+use std::cell::Cell;
+use std::hint::black_box;
+
 use quorate_metadata::{Broker, Partition, PartitionId, TOPIC_RESOURCE};
 use quorate_wire::Uuid;
 use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord};
@@ -38,6 +41,17 @@ pub(super) enum Election {
     Unclean,
 }
 
+/// A planner remembers this many brokers, each in the slot that its id selects.
+const BROKER_SLOTS: usize = 32;
+
+/// The result of looking up a broker id.
+#[derive(Clone, Copy)]
+struct Replica<'t> {
+    id: i32,
+    broker: Option<&'t Broker>,
+    is_active: bool,
+}
+
 /// Collects the records of one step. They are not replayed yet, so change each partition once.
 pub(crate) struct Planner<'t, 'a, 'b> {
     turn: &'t Turn<'a, 'b>,
@@ -48,13 +62,22 @@ pub(crate) struct Planner<'t, 'a, 'b> {
     rules: Option<(Uuid, Rules)>,
     /// The rules of topics without configs.
     inherited_rules: Option<Rules>,
+    /// A partition needs about eight lookups, and its neighbors use the same brokers.
+    replicas: [Cell<Option<Replica<'t>>>; BROKER_SLOTS],
     records: Vec<MetadataRecord>,
 }
 
 impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
     pub(crate) fn new(turn: &'t Turn<'a, 'b>, removals: &'t Removals) -> Self {
-        let records = Vec::new();
-        Planner { turn, removals, unfenced: None, rules: None, inherited_rules: None, records }
+        Planner {
+            turn,
+            removals,
+            unfenced: None,
+            rules: None,
+            inherited_rules: None,
+            replicas: Default::default(),
+            records: Vec::new(),
+        }
     }
 
     pub(super) fn with_unfenced(self, broker: i32) -> Self {
@@ -80,14 +103,16 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         mut partitions: impl Iterator<Item = Partition<'p>>,
         target: impl Fn(Partition<'p>) -> Option<Target<'p>>,
     ) -> Option<PartitionId> {
-        let mut last = None;
-        for partition in partitions.by_ref().take(self.turn.config().step_partitions.max(1)) {
+        let limit = self.turn.config().step_partitions.max(1);
+        let step: Vec<_> = partitions.by_ref().take(limit).collect();
+        // The cache misses of a short loop overlap. Between changes, each would be waited for.
+        step.iter().for_each(|partition| _ = black_box(partition.directories().last()));
+        for &partition in &step {
             if let Some(target) = target(partition) {
                 self.change(partition, target);
             }
-            last = Some(partition.id());
         }
-        partitions.next().and(last)
+        partitions.next().and(step.last().map(Partition::id))
     }
 
     /// Adds and returns the record that moves a partition to the target, if anything changes.
@@ -109,7 +134,7 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             Some((moved, directory)) if moved == replica => directory,
             _ => partition
                 .directory_of(replica)
-                .unwrap_or_else(|| default_directory(self.turn.latest(), replica)),
+                .unwrap_or_else(|| default_directory(self.broker(replica))),
         };
         let is_online = |id| self.broker(id).is_some_and(|it| is_online(it, directory(id)));
         let is_available = |replica| self.is_available(replica, directory(replica));
@@ -172,12 +197,23 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
 
     /// Whether a broker's replica in this directory may be in an ISR.
     pub(super) fn is_available(&self, broker: i32, directory: Uuid) -> bool {
-        (self.unfenced == Some(broker) || self.removals.is_active(self.turn.latest(), broker))
+        (self.unfenced == Some(broker) || self.replica(broker).is_active)
             && !self.removals.has_failed(broker, directory)
     }
 
     pub(super) fn broker(&self, id: i32) -> Option<&'t Broker> {
-        self.turn.latest().broker(id)
+        self.replica(id).broker
+    }
+
+    fn replica(&self, id: i32) -> Replica<'t> {
+        let slot = &self.replicas[id.cast_unsigned() as usize % BROKER_SLOTS];
+        slot.get().filter(|replica| replica.id == id).unwrap_or_else(|| {
+            let broker = self.turn.latest().broker(id);
+            let is_active = broker.is_some_and(|broker| self.removals.is_active(broker));
+            let replica = Replica { id, broker, is_active };
+            slot.set(Some(replica));
+            replica
+        })
     }
 
     fn rules(&mut self, topic: Uuid) -> Rules {

@@ -62,8 +62,8 @@ impl Assigner {
         let (mut brokers, mut candidates) = (Vec::with_capacity(count), Vec::with_capacity(count));
         for broker in latest.brokers() {
             let (id, is_cordoned) = (broker.id(), is_cordoned(broker));
-            let is_active = controller.is_active_broker(latest, id);
-            let directory = default_directory(latest, id);
+            let is_active = controller.is_active_broker(broker);
+            let directory = default_directory(Some(broker));
             brokers.push(Registered { id, is_active, is_cordoned, directory });
             // The flag stays set after the shutdown, when the broker counts as any fenced one.
             let is_shutting_down = broker.in_controlled_shutdown() && !broker.is_fenced();
@@ -244,7 +244,10 @@ impl Assigner {
 }
 
 fn find(brokers: &[Registered], id: i32) -> Option<&Registered> {
-    brokers.binary_search_by_key(&id, |broker| broker.id).ok().map(|at| &brokers[at])
+    // Ids are usually consecutive.
+    let guess = id.wrapping_sub(brokers.first()?.id).cast_unsigned() as usize;
+    let search = || brokers.get(brokers.binary_search_by_key(&id, |broker| broker.id).ok()?);
+    brokers.get(guess).filter(|broker| broker.id == id).or_else(search)
 }
 
 fn invalid(message: impl Into<String>) -> ApiError {

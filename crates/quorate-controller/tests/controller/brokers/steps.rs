@@ -179,3 +179,14 @@ fn the_next_leader_finishes_a_directory_failure() {
         assert_all(&cluster, "leader 2 isr [2]");
     }
 }
+
+#[test]
+fn a_step_tells_apart_brokers_whose_ids_have_equal_low_bits() {
+    let mut cluster = Cluster::new();
+    for id in [33, 65] {
+        cluster.start(id, false);
+    }
+    cluster.create(1, (0..COUNT).map(|_| partition(&[33, 1, 65], &[33, 1, 65])).collect());
+    assert!(cluster.beat(33, |it| it.want_fence = true).is_fenced);
+    assert_all(&cluster, "leader 1 isr [1, 65]");
+}
