@@ -21,7 +21,7 @@ use crate::statistics::Meters;
 
 /// The service handles queued requests for this long before their actions are sent. Their appends
 /// then share one wake-up of the driver and one sync.
-const ROUND: Duration = Duration::from_micros(400);
+const ROUND: Duration = Duration::from_millis(1);
 
 /// The driver's handle to the thread.
 pub(crate) struct ApplyThread {
