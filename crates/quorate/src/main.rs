@@ -9,6 +9,7 @@ mod counts;
 mod directories;
 mod failure;
 mod kerberos;
+mod memory;
 mod recovery;
 mod replay;
 mod secrets;
@@ -93,9 +94,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    // With mimalloc, transparent huge pages add 10 MiB to an idle node. A failure costs only that.
-    #[cfg(all(feature = "mimalloc", target_os = "linux"))]
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    memory::suspend_huge_pages();
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) if error.use_stderr() => {

@@ -12,8 +12,8 @@ use quorate_server::{Config, Server, Workload};
 use tracing::{info, warn};
 
 use self::levels::Levels;
-use crate::counts;
 use crate::failure::{Exit, Failure};
+use crate::{counts, memory};
 
 /// Runs a controller until SIGTERM, SIGINT or SIGHUP.
 ///
@@ -108,6 +108,7 @@ async fn serve(args: &Args, config: &Config, levels: Levels) -> Result<StopReaso
     let mut stop_signals = signals::StopSignals::install()
         .map_err(|error| internal(format!("cannot install signal handlers: {error}")))?;
     let server = Server::start_with_loggers(config, disk(), Some(Box::new(levels)))?;
+    tokio::spawn(memory::resume_huge_pages(server.statistics()));
     if let Some(file) = &args.counts_file {
         tokio::spawn(counts::publish(file.clone(), server.statistics()));
     }
