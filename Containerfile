@@ -3,7 +3,7 @@ FROM rust:1.95-slim-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN CARGO_PROFILE_RELEASE_DEBUG=none CARGO_PROFILE_RELEASE_STRIP=symbols \
-    cargo install --locked --path crates/quorate --root /install
+    cargo install --locked --profile lto --path crates/quorate --root /install
 
 FROM debian:bookworm-slim
 # The user id and the volumes are those of the apache/kafka image. Group 0 may write too, for

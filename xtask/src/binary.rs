@@ -19,6 +19,16 @@ pub(crate) fn release(check: &str) -> Result<PathBuf> {
     overridden(check)?.map_or_else(|| build(check, None, &target(), &[]), Ok)
 }
 
+/// Returns the binary with link-time optimization, as the packages have it.
+pub(crate) fn lto(check: &str) -> Result<PathBuf> {
+    overridden(check)?.map_or_else(|| build_as("lto", check, None, &target(), &[]), Ok)
+}
+
+/// Returns the binary for a benchmark. A smoke test does not wait for link-time optimization.
+pub(crate) fn measured(check: &str, is_quick: bool) -> Result<PathBuf> {
+    if is_quick { release(check) } else { lto(check) }
+}
+
 /// Returns the debug binary.
 pub(crate) fn debug(check: &str) -> Result<PathBuf> {
     if let Some(path) = overridden(check)? {
@@ -66,10 +76,21 @@ fn overridden(check: &str) -> Result<Option<PathBuf>> {
 }
 
 fn build(check: &str, source: Option<&Path>, target: &Path, features: &[&str]) -> Result<PathBuf> {
-    let path = target.join("release").join("quorate");
+    build_as("release", check, source, target, features)
+}
+
+fn build_as(
+    profile: &str,
+    check: &str,
+    source: Option<&Path>,
+    target: &Path,
+    features: &[&str],
+) -> Result<PathBuf> {
+    let path = target.join(profile).join("quorate");
     step(check, "build", || {
         let mut command = cargo();
-        command.args(["build", "--release", "--locked", "--package", "quorate"]).args(features);
+        command.args(["build", "--profile", profile, "--locked", "--package", "quorate"]);
+        command.args(features);
         command.arg("--target-dir").arg(target);
         match source {
             Some(source) => command.current_dir(source),

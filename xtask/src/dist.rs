@@ -37,7 +37,7 @@ pub(crate) struct Options {
 
 /// Builds the files in `target/dist`.
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let binary = binary::release("dist")?;
+    let binary = binary::lto("dist")?;
     let out = target().join("dist");
     fs::create_dir_all(&out).with_context(|| out.display().to_string())?;
     let work = tempfile::tempdir_in(&out)?;

@@ -100,7 +100,9 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let kafka = kafka.transpose()?;
     let floor = has(&[Who::Floor, Who::FloorPreallocated]).then(floor::build).transpose()?;
     let quorate = has(&[Who::Quorate, Who::Unbatched, Who::Tls])
-        .then(|| harness::binary(options.binary.as_ref(), || binary::release(CHECK)))
+        .then(|| {
+            harness::binary(options.binary.as_ref(), || binary::measured(CHECK, options.quick))
+        })
         .transpose()?;
     let baseline = options.baseline.as_ref().map(|path| path.canonicalize());
     let baseline = baseline.transpose().context("--baseline")?;

@@ -111,8 +111,9 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     };
     let has_java = systems.iter().any(|system| *system != System::Quorate);
     let release = has_java.then(|| Release::installed(KAFKA)).transpose()?;
-    let binary =
-        harness::binary(options.binary.as_ref(), || crate::binary::release("bench controller"))?;
+    let binary = harness::binary(options.binary.as_ref(), || {
+        crate::binary::measured("bench controller", options.quick)
+    })?;
     let bench = Bench { options, binary, release, partitions, topics };
     harness::run("controller", &options.output, |report| {
         report.conditions.extend(has_java.then(machine::of_kafka));
@@ -207,7 +208,8 @@ impl<'a> Bench<'a> {
     fn start(&self, system: System, dir: &Path, controllers: usize) -> Result<Load> {
         // Formatting with Quorate gives both the same features, and saves the start of a JVM.
         let builder = ProcessCluster::builder(&self.binary, dir).properties(PROPERTIES);
-        let mut cluster = builder.controllers(vec![NodeSpec::quorate(); controllers]).format()?;
+        let quorate = NodeSpec::quorate().args(&["--log", "warn"]);
+        let mut cluster = builder.controllers(vec![quorate; controllers]).format()?;
         if let Some(release) = self.release.as_ref().filter(|_| system != System::Quorate) {
             let linger = if system == System::Java { 25 } else { 0 };
             let linger = format!("controller.quorum.append.linger.ms={linger}");

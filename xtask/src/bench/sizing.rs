@@ -89,8 +89,9 @@ const AUTHORIZER: &str = "super.users=User:ANONYMOUS\nallow.everyone.if.no.acl.f
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let binary =
-        harness::binary(options.binary.as_ref(), || crate::binary::release("bench sizing"))?;
+    let binary = harness::binary(options.binary.as_ref(), || {
+        crate::binary::measured("bench sizing", options.quick)
+    })?;
     let (partitions, rounds) =
         if options.quick { (6000, 1) } else { (options.partitions, options.rounds) };
     harness::run("sizing", &options.output, |report| {

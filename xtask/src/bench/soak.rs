@@ -52,7 +52,9 @@ const FIGURES: [&str; 4] =
 type Reading = (f64, [f64; 4]);
 
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let binary = harness::binary(options.binary.as_ref(), || crate::binary::release("bench soak"))?;
+    let binary = harness::binary(options.binary.as_ref(), || {
+        crate::binary::measured("bench soak", options.quick)
+    })?;
     let (partitions, duration) =
         if options.quick { (1000, Duration::ZERO) } else { (options.partitions, options.duration) };
     harness::run("soak", &options.output, |report| {
