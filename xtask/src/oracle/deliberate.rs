@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::View;
 use super::call::Call;
 use super::compare::{Difference, Outcome};
+use super::mask::uuid;
 use super::state::{State, entity};
 
 pub(super) const RESULT_ORDER: &str = "Results can be in another order";
@@ -168,6 +169,16 @@ const RULES: &[Rule] = &[
     }),
     rule("UpdateRaftVoter does not name the leader to a node of another cluster", |it| {
         it.is(UpdateRaftVoter) && it.field() == "currentLeader" && it.is_rejected(104)
+    }),
+    rule("A pre-vote request that names the receiver's directory id but not the sender's", |it| {
+        let asked = &it.body()["topics"][0]["partitions"][0];
+        let [java, quorate] = it.at.parents;
+        it.is(Vote)
+            && it.field() == "errorCode"
+            && asked["preVote"] == true
+            && asked["replicaDirectoryId"] == uuid(0)
+            && (java["errorCode"] == 74 && quorate["errorCode"] == 0)
+            && quorate["voteGranted"] == false
     }),
     rule("FetchSnapshot reports the error of its partition", |it| {
         it.is(FetchSnapshot)
