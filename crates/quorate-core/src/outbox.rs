@@ -290,6 +290,11 @@ impl Outbox {
         self.held.retain(|(_, message)| matches!(message, Message::Response { .. }));
     }
 
+    /// Ignores the response to the request in flight, so that the destination is asked again.
+    pub(crate) fn forget_request(&mut self, to: NodeId) {
+        self.slots.remove(&to);
+    }
+
     /// Takes the request that this answer belongs to, if it still counts.
     pub(crate) fn take(&mut self, answered: CorrelationId) -> Option<Answered> {
         let answered = self.slots.iter().find_map(|(to, slot)| match slot {

@@ -8,11 +8,15 @@
 //! 2. A voter that grants a pre-vote gives the sender time to win. If both are campaigning, the
 //!    longer log goes first, and then the lower id.
 //! 3. A voter that rejects a pre-vote for its short log repeats its own failed campaign. The sender
-//!    has given up the leader by now, and may be unable to win itself.
+//!    has given up the leader by now, and may be unable to win itself. If its response is still
+//!    on the way, the voter asks it again.
+//!
+//! Two campaigns can still begin at the same moment. The better of two such candidates then ends
+//! its election after a round of turns, instead of the election timeout, and requests pre-votes.
 //!
 //! The rules only move pre-votes in time, by a bounded amount, so safety does not depend on them.
 //!
-//! Differs from Kafka, which resolves a split vote with another election.
+//! Differs from Kafka, which resolves a split vote after the election timeout.
 
 use core::time::Duration;
 
@@ -58,10 +62,30 @@ impl Replica {
                     self.outbox.forget_requests();
                     self.pre_votes_at = turn_at;
                     self.delay_pre_votes(now);
+                } else if is_ahead
+                    && now >= self.pre_votes_at
+                    && role.tally.unanswered().any(|id| id == rival.replica.id)
+                {
+                    self.outbox.forget_request(rival.replica.id);
                 }
             }
             _ if granted => self.pre_votes_at = turn_at,
             _ => {}
+        }
+    }
+
+    /// Shortens the election of a candidate that has a worse rival in its epoch.
+    pub(crate) fn on_split_vote(&mut self, now: Instant, rival: &VoteRequest) {
+        let (me, log_end) = (self.config.node, self.log.end_and_epoch());
+        let is_better =
+            log_end > rival.log_end || (log_end == rival.log_end && me < rival.replica.id);
+        // Either may still win, which takes about two turns.
+        let retry_at = now + self.turn_length() * (self.contender_count() + self.rank(me));
+        if let Role::Candidate(role) = &mut self.role
+            && is_better
+            && self.voters.voters().contains(&rival.replica)
+        {
+            role.election_deadline = role.election_deadline.min(retry_at);
         }
     }
 

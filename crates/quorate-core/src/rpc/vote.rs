@@ -80,6 +80,8 @@ impl Replica {
         self.audit_vote(turn.now, &request, granted);
         if request.pre_vote {
             self.adjust_turn(turn.now, &request, granted);
+        } else {
+            self.on_split_vote(turn.now, &request);
         }
         if granted && !request.pre_vote {
             self.record_vote(turn, &request);
