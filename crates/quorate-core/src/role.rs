@@ -173,7 +173,8 @@ impl Replica {
         self.voted = Some(self.config.key());
         let election_deadline = self.fresh_election_deadline(turn.now);
         let tally = Tally::new(self.config.node, self.voters.voters());
-        self.enter(turn, Role::Candidate(Candidate { tally, election_deadline }), reason);
+        let candidate = Candidate { tally, election_deadline, has_worse_rival: false };
+        self.enter(turn, Role::Candidate(candidate), reason);
         self.begin_round(false);
         self.try_leadership(turn);
     }

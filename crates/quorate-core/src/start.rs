@@ -38,6 +38,7 @@ impl Replica {
                 Role::Candidate(Candidate {
                     tally: Tally::new(me.id, self.voters.voters()),
                     election_deadline: self.fresh_election_deadline(now),
+                    has_worse_rival: false,
                 })
             }
             leader => {

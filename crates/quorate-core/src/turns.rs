@@ -11,17 +11,17 @@
 //!    has given up the leader by now, and may be unable to win itself. If its response is still
 //!    on the way, the voter asks it again.
 //!
-//! Two campaigns can still begin at the same moment. The better of two such candidates then ends
-//! its election after a round of turns, instead of the election timeout, and requests pre-votes.
+//! Two campaigns can still begin at the same moment. If neither candidate can win with the voters
+//! that are reachable, the better one waits for a round of turns instead of the election timeout.
 //!
-//! The rules only move pre-votes in time, by a bounded amount, so safety does not depend on them.
+//! The rules only move pre-votes and timeouts, by a bounded amount, so safety does not depend on them.
 //!
 //! Differs from Kafka, which resolves a split vote after the election timeout.
 
 use core::time::Duration;
 
 use crate::ids::{Instant, NodeId};
-use crate::message::VoteRequest;
+use crate::message::{VoteRequest, VoterAnswer};
 use crate::replica::Replica;
 use crate::role::{Role, Tally};
 
@@ -74,17 +74,31 @@ impl Replica {
         }
     }
 
-    /// Shortens the election of a candidate that has a worse rival in its epoch.
-    pub(crate) fn on_split_vote(&mut self, now: Instant, rival: &VoteRequest) {
-        let (me, log_end) = (self.config.node, self.log.end_and_epoch());
-        let is_better =
-            log_end > rival.log_end || (log_end == rival.log_end && me < rival.replica.id);
-        // Either may still win, which takes about two turns.
-        let retry_at = now + self.turn_length() * (self.contender_count() + self.rank(me));
-        if let Role::Candidate(role) = &mut self.role
-            && is_better
-            && self.voters.voters().contains(&rival.replica)
+    /// Notes the Vote request of another candidate in this epoch.
+    pub(crate) fn on_rival(&mut self, now: Instant, rival: &VoteRequest) {
+        let log_end = self.log.end_and_epoch();
+        let is_worse = (rival.log_end, self.config.node) < (log_end, rival.replica.id);
+        if let Role::Candidate(role) = &mut self.role {
+            role.has_worse_rival |= is_worse && self.voters.voters().contains(&rival.replica);
+        }
+        self.check_split_vote(now);
+    }
+
+    /// Shortens an election that nobody can win. While a slow voter may still decide it, a new
+    /// campaign could depose the winner.
+    pub(crate) fn check_split_vote(&mut self, now: Instant) {
+        let (Role::Candidate(role), Some(round)) = (&self.role, &self.last_round) else { return };
+        let is_unreachable =
+            |id| matches!(round.answers.get(&id), Some(VoterAnswer::Unreachable(_)));
+        if !role.has_worse_rival
+            || role.tally.is_rejected_by_majority()
+            || !role.tally.unanswered().all(is_unreachable)
         {
+            return;
+        }
+        let turns = self.contender_count() + self.rank(self.config.node);
+        let retry_at = now + self.turn_length() * turns;
+        if let Role::Candidate(role) = &mut self.role {
             role.election_deadline = role.election_deadline.min(retry_at);
         }
     }

@@ -9,4 +9,6 @@ use crate::ids::Instant;
 pub(crate) struct Candidate {
     pub(crate) tally: Tally,
     pub(crate) election_deadline: Instant,
+    /// Whether a candidate with a shorter log, or an equal log and a higher id, has asked for votes.
+    pub(crate) has_worse_rival: bool,
 }

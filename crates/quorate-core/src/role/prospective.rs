@@ -80,6 +80,11 @@ impl Tally {
         possible < self.majority()
     }
 
+    /// Whether the voters that have rejected this nominee could elect another.
+    pub(crate) fn is_rejected_by_majority(&self) -> bool {
+        self.0.values().filter(|vote| **vote == Some(false)).count() >= self.majority()
+    }
+
     pub(crate) fn has_rejected(&self, voter: NodeId) -> bool {
         self.0.get(&voter) == Some(&Some(false))
     }

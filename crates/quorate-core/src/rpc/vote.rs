@@ -81,7 +81,7 @@ impl Replica {
         if request.pre_vote {
             self.adjust_turn(turn.now, &request, granted);
         } else {
-            self.on_split_vote(turn.now, &request);
+            self.on_rival(turn.now, &request);
         }
         if granted && !request.pre_vote {
             self.record_vote(turn, &request);
@@ -203,6 +203,7 @@ impl Replica {
                 self.try_leadership(turn);
             }
         }
+        self.check_split_vote(turn.now);
         Handled::Done
     }
 
@@ -215,6 +216,7 @@ impl Replica {
         why: Unreachable,
     ) {
         self.note_answer(from, VoterAnswer::Unreachable(why));
+        self.check_split_vote(turn.now);
         let has_no_pre_vote = matches!(
             why,
             Unreachable::UnsupportedVersion | Unreachable::TopLevel(ErrorCode::UNSUPPORTED_VERSION)
