@@ -225,12 +225,12 @@ impl Window<'_> {
     fn assign(&self, broker: i32, directory: &AssignReplicasToDirsResponseDirectory) -> bool {
         let (topic, result) = (&directory.topics[0], &directory.topics[0].partitions[0]);
         // The assignment's record can complete a reassignment that removes this replica. All added
-        // replicas were then in sync already.
+        // replicas that it does not also remove were then in sync already.
         let key = (topic.topic_id, result.partition_index);
         let states = || self.timeline.since(self.start).filter_map(|it| it.partitions.get(&key));
         let is_removed = states().zip(states().skip(1)).any(|(old, new)| {
             old.removing.contains(&broker)
-                && old.adding.iter().all(|id| old.isr.contains(id))
+                && old.adding.iter().all(|id| old.isr.contains(id) || old.removing.contains(id))
                 && !new.replicas.contains(&broker)
         });
         if result.error_code == code::NONE && is_removed {
