@@ -177,6 +177,7 @@ const RULES: &[Rule] = &[
             && it.field() == "errorCode"
             && asked["preVote"] == true
             && asked["replicaDirectoryId"] == uuid(0)
+            && asked["voterDirectoryId"] != uuid(0)
             && (java["errorCode"] == 74 && quorate["errorCode"] == 0)
             && quorate["voteGranted"] == false
     }),
