@@ -1,11 +1,12 @@
-//! `leader-epoch-checkpoint`: the first offset of each epoch, for Kafka's eyes.
+//! `leader-epoch-checkpoint`: the first offset of each epoch.
 //!
-//! Never trusted: recovery takes the epochs from the batches. It may lag behind the log and
-//! never names an epoch that the log does not have, since Kafka believes it.
+//! Recovery takes the epochs from the batches, and uses this file only to check them. It may lag
+//! behind the log. Kafka trusts it, so it names no epoch that the log lacks, except one that is about
+//! to begin at the log end. Kafka drops such an entry at startup.
 
 use std::path::{Path, PathBuf};
 
-use quorate_core::{Epoch, Offset};
+use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 
 use crate::error::StorageError;
 use crate::fs::FileSystem;
@@ -39,12 +40,14 @@ pub(crate) fn begin_at(epochs: &mut Vec<(Epoch, Offset)>, start: Offset) {
     }
 }
 
-/// Whether the entries of the file are the first of these epochs, those of a log that begins at `start`. Above 0, they may
-/// begin earlier, if the log has lost its beginning since, or later: Kafka keeps them from its oldest snapshot on.
+/// Whether the entries of the file are the first of these epochs, those of a log that begins at
+/// `start`. They may begin earlier, if segments were deleted since. Given a snapshot they may begin
+/// later: Kafka keeps them from its oldest snapshot on, even while it keeps the first segment.
 pub(crate) fn follows(
     entries: &[(Epoch, Offset)],
     epochs: &[(Epoch, Offset)],
     start: Offset,
+    snapshot: Option<OffsetAndEpoch>,
 ) -> bool {
     let mut entries = entries.to_vec();
     begin_at(&mut entries, start);
@@ -56,7 +59,8 @@ pub(crate) fn follows(
     let Some(((_, begins), rest)) = epochs.get(at..).and_then(<[_]>::split_first) else {
         return false;
     };
-    let fits = if start > Offset::ZERO { offset >= begins } else { at == 0 && offset == begins };
+    let is_trimmed = start > Offset::ZERO || snapshot.is_some_and(|id| *offset <= id.offset);
+    let fits = if is_trimmed { offset >= begins } else { at == 0 && offset == begins };
     fits && rest.starts_with(later)
 }
 
@@ -121,10 +125,14 @@ mod tests {
             let later = of(&[(4, 10)]);
             for entries in [&whole[..], &whole[..2], &left[..], &left[..1], &[], &later[..]] {
                 let fits = start > 0 || entries != later;
-                assert_eq!(follows(entries, &epochs, Offset(start)), fits, "{entries:?} {start}");
+                assert_eq!(
+                    follows(entries, &epochs, Offset(start), None),
+                    fits,
+                    "{entries:?} {start}"
+                );
             }
             for entries in [of(&[(2, 20)]), of(&[(3, 4), (4, 10)]), of(&[(4, 8), (9, 20)])] {
-                assert!(!follows(&entries, &epochs, Offset(start)), "{entries:?} {start}");
+                assert!(!follows(&entries, &epochs, Offset(start), None), "{entries:?} {start}");
             }
         }
         let mut none = Vec::new();

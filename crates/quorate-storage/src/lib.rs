@@ -13,6 +13,7 @@
 //! | `Append` | write at the end of the active segment | the segment's data; consecutive appends share one sync (group commit) | nothing: appends are merged |
 //! | `Append` under load | preallocate zeros if the batches do not fit in the file; then as `Append` | as `Append` | nothing |
 //! | `Append` that rolls | truncate the old segment's zeros and sync it; create the new segment and its indexes; sync the directory; then as `Append` | both segments and the new directory entry | the old segment and the directory |
+//! | `Append` of an irregular batch (see below) | sync the segment; rewrite `leader-epoch-checkpoint` with the batch's epoch and sync the directory; then as `Append` | as `Append` | the earlier appends and that file |
 //! | `ElectionState` | write `quorum-state.tmp`, sync it, rename it over `quorum-state`, sync the directory | everything | **barrier** |
 //! | `Removed` | as `ElectionState`, for `removed-voter`; or unlink that file and sync the directory | everything | **barrier** |
 //! | `Truncate` | rewrite `leader-epoch-checkpoint` if it names a removed epoch; unlink later segments, newest first, syncing the directory after each; truncate the segment and sync it | everything | **barrier** |
@@ -44,8 +45,9 @@
 //! start, because the log always starts at the first remaining segment. Unlinked files stay
 //! readable through open handles.
 //!
-//! Commits and elections never wait for `leader-epoch-checkpoint`. It can lag behind the log, in
-//! which case recovery completes it, but is never ahead of the log.
+//! `leader-epoch-checkpoint` can lag behind the log, in which case recovery completes it. An append
+//! waits for that file only if the batch is irregular: Kafka 3.0 to 3.5 could begin an epoch before
+//! its LeaderChange record, and recovery needs the file to tell that from an altered epoch.
 //!
 //! In a log that was not closed, zeros after the last batch of the newest segment are preallocated
 //! space. They may or may not survive a crash. They are truncated durably before a new segment is

@@ -7,7 +7,9 @@ use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use quorate_core::{Epoch, Offset};
+use quorate_core::{Epoch, Offset, OffsetAndEpoch};
+use quorate_wire::batch::{Batch, BatchHeader, control_records};
+use quorate_wire::control::ControlRecord;
 
 use crate::commit::EncodedBatch;
 use crate::epoch_checkpoint;
@@ -75,6 +77,8 @@ pub(crate) struct Log<F: FileSystem> {
     shared: Arc<Shared<F>>,
     /// What `leader-epoch-checkpoint` says.
     checkpointed: Vec<(Epoch, Offset)>,
+    /// The epoch of the snapshot that the log continues, while the log is empty.
+    snapshot_epoch: Epoch,
     /// Rolled segments whose index files are not written yet.
     unindexed: Vec<Offset>,
     pace: Pace,
@@ -146,11 +150,16 @@ impl<F: FileSystem> Log<F> {
             limits,
             shared,
             checkpointed,
+            snapshot_epoch: Epoch(0),
             unindexed: Vec::new(),
             pace: Pace::default(),
             has_no_room: false,
             is_cut_unsynced: false,
         }
+    }
+
+    pub(crate) fn after_snapshot(self, latest: Option<OffsetAndEpoch>) -> Log<F> {
+        Log { snapshot_epoch: latest.map(|id| id.epoch).unwrap_or_default(), ..self }
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared<F>> {
@@ -175,20 +184,48 @@ impl<F: FileSystem> Log<F> {
         Extent::new(segments.list[0].base, end, &segments.epochs)
     }
 
-    /// Writes these batches and syncs them once, except where a segment is rolled in between.
+    /// Writes these batches and syncs them once, except where a segment is rolled in between, and
+    /// before an irregular batch.
     pub(crate) fn append(&mut self, batches: &[EncodedBatch]) -> Result<(), StorageError> {
         self.pace.count(batches.last().map_or(0, |batch| batch.max_timestamp));
         let mut rest = batches;
         while !rest.is_empty() {
             let fit = self.count_fitting(rest);
-            let Some((now, later)) = rest.split_at_checked(fit).filter(|_| fit > 0) else {
+            let Some(now) = rest.get(..fit).filter(|_| fit > 0) else {
                 self.roll()?;
                 continue;
             };
-            self.write_to_active(now)?;
-            rest = later;
+            let mut count = self.count_regular(now);
+            if count == 0 {
+                self.checkpoint_before(&now[0])?;
+                count = 1;
+            }
+            self.write_to_active(&now[..count])?;
+            rest = &rest[count..];
         }
         self.sync_active()
+    }
+
+    /// Counts the batches up to the first irregular one: a LeaderChange record that does not begin
+    /// its epoch, or another batch that does. Kafka 3.0 to 3.5 wrote such batches.
+    fn count_regular(&self, batches: &[EncodedBatch]) -> usize {
+        let last = self.shared.read().epochs.last().map(|(last, _)| *last);
+        let mut last = last.unwrap_or(self.snapshot_epoch);
+        let is_regular = |batch: &&EncodedBatch| {
+            let before = std::mem::replace(&mut last, batch.epoch);
+            before == Epoch(0) || is_leader_change(batch) == (before != batch.epoch)
+        };
+        batches.iter().take_while(is_regular).count()
+    }
+
+    /// Records the epoch of an irregular batch durably before the batch is appended. Recovery
+    /// would otherwise take that epoch for damage.
+    fn checkpoint_before(&mut self, batch: &EncodedBatch) -> Result<(), StorageError> {
+        self.sync_active()?;
+        let mut epochs = self.shared.read().epochs.clone();
+        add_epoch(&mut epochs, batch.epoch, batch.base);
+        self.write_checkpoint(epochs)?;
+        self.sync_dir()
     }
 
     /// Cuts the log so that it ends here.
@@ -468,6 +505,15 @@ impl<F: FileSystem> Log<F> {
     fn sync_dir(&self) -> Result<(), StorageError> {
         self.fs.sync_dir(&self.dir).map_err(StorageError::io("sync", &self.dir))
     }
+}
+
+fn is_leader_change(batch: &EncodedBatch) -> bool {
+    BatchHeader::parse(&batch.bytes).is_ok_and(|header| header.is_control())
+        && Batch::parse_unchecked(&batch.bytes)
+            .and_then(|(batch, _)| control_records(&batch))
+            .is_ok_and(|records| {
+                matches!(records.first(), Some((_, ControlRecord::LeaderChange(_))))
+            })
 }
 
 fn is_for_want_of_room(error: &std::io::Error) -> bool {

@@ -11,7 +11,6 @@
 //! Differs from Kafka: it checks neither offsets nor epochs, and without an index file it cuts one segment but
 //! keeps the later ones, so that the log has a hole.
 
-use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -40,10 +39,13 @@ use crate::snapshot::{Snapshot, Snapshots, remove_if_there};
 use crate::store::{LOG_DIR, last_epoch};
 use crate::synced::{Synced, SyncedFile};
 
+mod epochs;
 mod evidence;
 mod snapshots;
 mod survey;
 
+pub(crate) use epochs::Witness;
+use epochs::{EpochCheck, Opening};
 pub(crate) use evidence::Evidence;
 pub(crate) use snapshots::Standing;
 use survey::Covered;
@@ -192,7 +194,7 @@ pub(crate) fn recover<F: FileSystem>(
     }
     let checkpointed = match &replacement {
         Some(_) => empty_checkpoint(fs, dir)?,
-        None => repair_checkpoint(fs, dir, &found.epochs, found.start, &mut notes)?,
+        None => repair_checkpoint(fs, dir, &found, standing.latest(), &mut notes)?,
     };
     notes.extend(std::mem::take(&mut found.zeros).into_iter().map(Note::zeros));
     cut(fs, dir, &bases, &mut found, is_torn, &mut notes)?;
@@ -219,7 +221,8 @@ pub(crate) fn recover<F: FileSystem>(
     let since = standing.latest().map_or(Offset::ZERO, |latest| latest.offset);
     let Found { start, segments, epochs, mut control, .. } = found;
     control.retain(|(offset, _)| *offset >= since);
-    let log = Log::new(fs.clone(), dir.to_owned(), limits, segments, epochs.clone(), checkpointed);
+    let log = Log::new(fs.clone(), dir.to_owned(), limits, segments, epochs.clone(), checkpointed)
+        .after_snapshot(standing.latest());
     let mut committer =
         Committer::new(log, SyncedFile::create(fs, data_dir, meta, synced)?, repair);
     // Last: a checksum in `quorum-state` declares the synced position to be current.
@@ -340,12 +343,13 @@ pub(crate) struct Found<F: FileSystem> {
     segments: Vec<Segment<F>>,
     pub(crate) epochs: Vec<(Epoch, Offset)>,
     control: Vec<(Offset, ControlRecord)>,
-    /// The last batch so far, if it opens an epoch.
-    opening: Option<Opening>,
+    epoch_check: EpochCheck,
     /// What ends a segment and is no batch.
     pub(crate) zeros: Vec<Zeros>,
     /// Where the log is no longer good and why. Nothing is read after that.
     pub(crate) cut: Option<Cut>,
+    /// The cut is at a valid batch or segment that is out of order.
+    is_out_of_order: bool,
     /// The epoch of the record before the start, where a snapshot tells.
     epoch_before: Option<Epoch>,
     /// Offsets at which a snapshot ends, and no batch so far does.
@@ -377,14 +381,6 @@ pub(crate) struct Cut {
     pub(crate) reason: String,
 }
 
-/// Where a batch is that opens an epoch.
-#[derive(Clone, Copy, Debug)]
-struct Opening {
-    segment: Offset,
-    offset: Offset,
-    position: u64,
-}
-
 /// Why a whole batch with the right CRC cannot be the next one.
 enum Misfit {
     Offset(String),
@@ -399,9 +395,10 @@ impl<F: FileSystem> Found<F> {
             segments: Vec::new(),
             epochs: Vec::new(),
             control: Vec::new(),
-            opening: None,
+            epoch_check: EpochCheck::default(),
             zeros: Vec::new(),
             cut: None,
+            is_out_of_order: false,
             epoch_before: None,
             unaligned: BTreeSet::new(),
             single_batch_epochs: Vec::new(),
@@ -463,6 +460,7 @@ impl<F: FileSystem> Found<F> {
         if base != end {
             let reason = format!("the segment before it ends at offset {end}");
             self.cut = Some(Cut { base, position: 0, reason });
+            self.is_out_of_order = true;
             return Ok(());
         }
         let (name, first) = self.split.filter(|_| base == self.start).unwrap_or((base, 0));
@@ -491,7 +489,9 @@ impl<F: FileSystem> Found<F> {
                 Ok(None) => break,
                 Ok(Some(batch)) => {
                     let records = scan.control_records(&batch)?;
-                    match self.add_batch(&mut segment, &batch, records) {
+                    let added = self.add_batch(&mut segment, &batch, records);
+                    self.is_out_of_order = added.is_err();
+                    match added {
                         Ok(()) => {
                             seen(&path, &batch);
                             continue;
@@ -568,14 +568,16 @@ impl<F: FileSystem> Found<F> {
             return Err(Misfit::Offset(reason));
         }
         let opens = matches!(records.first(), Some((_, ControlRecord::LeaderChange(_))));
-        self.check_epoch(batch.epoch(), opens)?;
+        let last = self.epochs.last().map(|(last, _)| *last);
+        let before = last.or(self.epoch_before).unwrap_or_default();
+        self.epoch_check.add(before, batch.epoch(), base, opens).map_err(Misfit::Epoch)?;
         self.batches += 1;
-        if self.epochs.last().is_some_and(|(last, _)| *last == batch.epoch()) {
+        if last == Some(batch.epoch()) {
             self.single_batch_epochs.pop_if(|(epoch, _)| *epoch == batch.epoch());
         } else {
             self.single_batch_epochs.push((batch.epoch(), base));
         }
-        self.opening = opens.then_some(Opening {
+        self.epoch_check.opening = (opens || before != batch.epoch()).then_some(Opening {
             segment: segment.base,
             offset: base,
             position: batch.position(),
@@ -592,53 +594,6 @@ impl<F: FileSystem> Found<F> {
             len: batch.bytes().len() as u64,
         });
         Ok(())
-    }
-
-    /// The CRC does not cover the epoch, so a wrong bit in it shows only in what surrounds it: each epoch
-    /// begins with its leader's record, and only there.
-    fn check_epoch(&self, epoch: Epoch, opens: bool) -> Result<(), Misfit> {
-        let last = self.epochs.last().map(|(last, _)| *last).or(self.epoch_before);
-        let last = last.unwrap_or_default();
-        let reason = match epoch.cmp(&last) {
-            _ if epoch < Epoch(1) => {
-                format!("the batch has epoch {epoch}, which cannot have a leader")
-            }
-            Ordering::Less => {
-                format!("the batch has epoch {epoch}, but follows a batch of epoch {last}")
-            }
-            Ordering::Equal if opens => {
-                format!(
-                    "a LeaderChange record begins epoch {epoch}, but the previous batch already \
-                 has that epoch"
-                )
-            }
-            Ordering::Greater if !opens && last > Epoch(0) => {
-                format!("epoch {epoch} follows epoch {last} without a LeaderChange record")
-            }
-            _ => return Ok(()),
-        };
-        Err(Misfit::Epoch(reason))
-    }
-
-    /// Cuts the log at this batch, whose epoch does not fit. If the batch before it opens an epoch, that
-    /// one may as well be the wrong one, and a log that ends with an epoch that never was could win an
-    /// election: it goes too.
-    fn cut_epoch(&mut self, mut segment: Segment<F>, position: u64, reason: String) {
-        let Some(opening) = self.opening.take() else {
-            self.cut = Some(Cut { base: segment.base, position, reason });
-            segment::push(&mut self.segments, segment);
-            return;
-        };
-        if segment.base == opening.segment {
-            segment.truncate(opening.offset, opening.position);
-            segment::push(&mut self.segments, segment);
-        } else if let Some(before) = self.segments.last_mut() {
-            before.truncate(opening.offset, opening.position);
-        }
-        self.epochs.retain(|(_, start)| *start < opening.offset);
-        self.control.retain(|(offset, _)| *offset < opening.offset);
-        let reason = format!("this batch opens an epoch, but after it {reason}");
-        self.cut = Some(Cut { base: opening.segment, position: opening.position, reason });
     }
 }
 
@@ -711,20 +666,22 @@ fn empty_checkpoint<F: FileSystem>(
 fn repair_checkpoint<F: FileSystem>(
     fs: &F,
     dir: &Path,
-    epochs: &[(Epoch, Offset)],
-    start: Offset,
+    found: &Found<F>,
+    snapshot: Option<OffsetAndEpoch>,
     notes: &mut Vec<Note>,
 ) -> Result<Vec<(Epoch, Offset)>, StorageError> {
-    let path = epoch_checkpoint::path(dir);
+    let (path, epochs) = (epoch_checkpoint::path(dir), &found.epochs);
     let reason = match epoch_checkpoint::read(fs, dir)? {
         // Behind the log: it is brought up to date when there is time.
-        Ok(entries) if epoch_checkpoint::follows(&entries, epochs, start) => return Ok(entries),
+        Ok(entries) if epoch_checkpoint::follows(&entries, epochs, found.start, snapshot) => {
+            return Ok(entries);
+        }
         Ok(_) => "its epochs differ from the log's".to_owned(),
         Err(reason) => reason,
     };
     small_file::replace(fs, &path, epoch_checkpoint::format(epochs).as_bytes())?;
     notes.push(Note::odd(path, format!("{reason}; rebuilt from the log")));
-    Ok(epochs.to_vec())
+    Ok(epochs.clone())
 }
 
 /// Writes an index file anew unless it has just this content.

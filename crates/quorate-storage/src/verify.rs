@@ -17,7 +17,7 @@ use crate::log_files::{BatchFile, Unsound};
 use crate::meta_properties;
 use crate::partition_metadata;
 use crate::quorum_state;
-use crate::recovery::{self, Cut, Evidence, Found, Note, Standing, Survey, Zeros};
+use crate::recovery::{self, Cut, Evidence, Found, Note, Standing, Survey, Witness, Zeros};
 use crate::removed;
 use crate::repair;
 use crate::scan::LogBatch;
@@ -276,10 +276,9 @@ impl<F: FileSystem> Looking<'_, F> {
         }
         self.found.remarks.extend(notes.iter().map(Note::to_string));
         let standing = self.snapshots(dir, &names)?;
-        let latest = standing.latest();
-        self.found.latest_snapshot = latest;
-        self.has_data |= latest.is_some();
         let epochs = self.log(dir, &names, standing)?;
+        let latest = self.found.latest_snapshot;
+        self.has_data |= latest.is_some();
         // A node that runs may have gone on to another epoch while all that was read.
         let election = quorum_state::read(self.fs, dir).ok().flatten().or(election);
         match (election, last_epoch(&epochs, latest)) {
@@ -439,7 +438,7 @@ impl<F: FileSystem> Looking<'_, F> {
         &mut self,
         dir: &Path,
         names: &[String],
-        standing: Standing,
+        mut standing: Standing,
     ) -> Result<Vec<(Epoch, Offset)>, StorageError> {
         let bases_found = bases(names, segment::LOG);
         for base in bases_found.difference(&bases(names, segment::INDEX)) {
@@ -449,10 +448,52 @@ impl<F: FileSystem> Looking<'_, F> {
                 segment::path(dir, *base, segment::INDEX).display()
             ));
         }
+        standing.witness = Witness::read(self.fs, dir, self.evidence.as_ref())?;
+        let before = self.found.clone();
+        let (mut log, mut is_refused) = self.segments(dir, &bases_found, &standing)?;
+        if !log.are_epochs_confirmed() {
+            (self.found, standing.witness) = (before, standing.witness.strict());
+            (log, is_refused) = self.segments(dir, &bases_found, &standing)?;
+        }
+        let skipped = standing.skip_unaligned(dir, &Snapshots::new(self.fs.clone(), dir), &log)?;
+        self.found.remarks.extend(skipped.iter().map(Note::to_string));
+        self.found.latest_snapshot = standing.latest();
+        self.is_confirmed = self
+            .evidence
+            .as_ref()
+            .is_some_and(|evidence| evidence.confirms(&log, standing.latest()));
+        let replacement = match is_refused {
+            true => self.not_judged(&standing, None)?,
+            false => self.replacement(dir, &standing, &log)?,
+        };
+        (self.found.log_start, self.found.log_end) = match replacement {
+            Some(id) => (id.offset, id.offset),
+            None => (log.start(), log.end()),
+        };
+        for zeros in &log.zeros {
+            self.zeros(zeros);
+        }
+        if let Some(cut) = log.cut.take() {
+            self.cut(dir, &bases_found, cut, log.end())?;
+        }
+        if replacement.is_some() {
+            return Ok(Vec::new());
+        }
+        self.epoch_checkpoint(dir, &log.epochs)?;
+        Ok(log.epochs)
+    }
+
+    /// Reads and counts the batches. Also returns whether a start would refuse one.
+    fn segments(
+        &mut self,
+        dir: &Path,
+        bases: &BTreeSet<Offset>,
+        standing: &Standing,
+    ) -> Result<(Found<F>, bool), StorageError> {
         let mut log: Found<F> = standing.log();
         let mut not_raft = Vec::new();
         let mut is_refused = false;
-        for base in &bases_found {
+        for base in bases {
             if log.is_cut() {
                 break;
             }
@@ -479,29 +520,7 @@ impl<F: FileSystem> Looking<'_, F> {
             }
         }
         self.found.damage.append(&mut not_raft);
-        self.is_confirmed = self
-            .evidence
-            .as_ref()
-            .is_some_and(|evidence| evidence.confirms(&log, standing.latest()));
-        let replacement = match is_refused {
-            true => self.not_judged(&standing, None)?,
-            false => self.replacement(dir, &standing, &log)?,
-        };
-        (self.found.log_start, self.found.log_end) = match replacement {
-            Some(id) => (id.offset, id.offset),
-            None => (log.start(), log.end()),
-        };
-        for zeros in &log.zeros {
-            self.zeros(zeros);
-        }
-        if let Some(cut) = log.cut.take() {
-            self.cut(dir, &bases_found, cut, log.end())?;
-        }
-        if replacement.is_some() {
-            return Ok(Vec::new());
-        }
-        self.epoch_checkpoint(dir, &log.epochs)?;
-        Ok(log.epochs)
+        Ok((log, is_refused))
     }
 
     /// The snapshot that takes the place of the log at a start; and what becomes of damaged ones.
@@ -595,11 +614,16 @@ impl<F: FileSystem> Looking<'_, F> {
         epochs: &[(Epoch, Offset)],
     ) -> Result<(), StorageError> {
         let path = epoch_checkpoint::path(dir);
+        let Verified { log_start, log_end, latest_snapshot, .. } = self.found;
         let reason = match epoch_checkpoint::read(self.fs, dir)? {
-            Ok(entries) if epoch_checkpoint::follows(&entries, epochs, self.found.log_start) => {
-                return Ok(());
+            Ok(mut entries) => {
+                // An epoch is recorded before its first batch is appended.
+                entries.pop_if(|(_, start)| *start == log_end);
+                if epoch_checkpoint::follows(&entries, epochs, log_start, latest_snapshot) {
+                    return Ok(());
+                }
+                "its epochs differ from the log's, and Kafka would trust this file".to_owned()
             }
-            Ok(_) => "its epochs differ from the log's, and Kafka would trust this file".to_owned(),
             Err(reason) => reason,
         };
         self.damage(&path, reason, AtStart::Repairs);

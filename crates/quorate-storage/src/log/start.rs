@@ -38,6 +38,7 @@ impl<F: FileSystem> Log<F> {
         // Closing the last descriptor of a large file takes its time.
         drop(old);
         self.unindexed.clear();
+        self.snapshot_epoch = id.epoch;
         snapshots.remove_below(id.offset)
     }
 

@@ -17,7 +17,7 @@ use quorate_core::io::ElectionState;
 use quorate_core::{DirectoryId, Offset, OffsetAndEpoch, ReplicaKey};
 use quorate_wire::control::ControlRecord;
 
-use super::Found;
+use super::{EpochCheck, Found, Note, Witness};
 use crate::checkpoint;
 use crate::error::{LEAVE, StorageError};
 use crate::fs::FileSystem;
@@ -35,6 +35,8 @@ pub(crate) struct Standing {
     pub(crate) control: Vec<ControlRecord>,
     /// Later than the last one, and damaged; the latest first.
     pub(crate) damaged: Vec<(OffsetAndEpoch, StorageError)>,
+    /// Checks the epochs of the logs that are read beside these snapshots.
+    pub(crate) witness: Witness,
 }
 
 impl Standing {
@@ -113,8 +115,35 @@ impl Standing {
         let mut found = Found::starting_at(start);
         let at_start = self.kept.iter().find(|snapshot| snapshot.id.offset == start);
         found.epoch_before = at_start.map(|snapshot| snapshot.id.epoch);
+        found.epoch_check = EpochCheck::new(self.witness.clone());
         found.unaligned = self.kept.iter().map(|snapshot| snapshot.id.offset).collect();
         found
+    }
+
+    /// Passes over the latest snapshots while they end inside a batch of the log, as those of Kafka
+    /// 3.6 to 3.9 can, provided that the log reaches back to offset 0 or to an older snapshot.
+    pub(crate) fn skip_unaligned<F: FileSystem>(
+        &mut self,
+        dir: &Path,
+        files: &Snapshots<F>,
+        found: &Found<F>,
+    ) -> Result<Vec<Note>, StorageError> {
+        let mut notes = Vec::new();
+        while let Some((Snapshot { id, .. }, older)) = self.kept.split_last()
+            && found.differs(*id).is_none()
+            && found.lacks(*id).is_some()
+        {
+            let mut check = |id| files.open(id)?.map(|file| file.check(&mut |_| ())).transpose();
+            let older = match Standing::find(dir, self.start, older.to_vec(), &mut check) {
+                Ok(older) if older.damaged.is_empty() => older,
+                Err(error @ StorageError::Io { .. }) => return Err(error),
+                _ => break,
+            };
+            let reason = "ends inside a batch, so it is not used; the log has all its records";
+            notes.push(Note::odd(files.path(*id), reason));
+            (self.kept, self.control) = (older.kept, older.control);
+        }
+        Ok(notes)
     }
 
     /// Compares the log, as far as it is good, with the snapshots. Gives the latest if it is to replace the log, and why.

@@ -5,7 +5,7 @@ use std::path::Path;
 use quorate_core::io::ElectionState;
 use quorate_core::{Offset, OffsetAndEpoch};
 
-use super::{Cut, Evidence, Found, Note, Standing, check_names};
+use super::{Cut, Evidence, Found, Note, Standing, Witness, check_names};
 use crate::error::StorageError;
 use crate::fs::{File, FileSystem, OpenHow};
 use crate::quorum_state::sealed::StoredElection;
@@ -63,7 +63,7 @@ impl<F: FileSystem> Survey<F> {
             })
         };
         let mut orphans = Vec::new();
-        let standing = match find(bases.first().copied().unwrap_or_default()) {
+        let mut standing = match find(bases.first().copied().unwrap_or_default()) {
             Err(StorageError::MissingSnapshot { .. } | StorageError::Corrupt { .. })
                 if evidence.is_tracked() =>
             {
@@ -72,10 +72,20 @@ impl<F: FileSystem> Survey<F> {
             }
             standing => standing?,
         };
+        standing.witness = Witness::read(fs, dir, Some(evidence))?;
         let mut found = standing.log().read(fs, dir, &bases, how)?;
+        if !found.are_epochs_confirmed() {
+            standing.witness = standing.witness.strict();
+            // The first read has removed the zeros, and must remain the one to report them.
+            let zeros = std::mem::take(&mut found.zeros);
+            found = Found { zeros, ..standing.log().read(fs, dir, &bases, how)? };
+        }
         if let altered @ Some(_) = evidence.altered_epoch(&found) {
             found = Found { altered, ..standing.log() }.read(fs, dir, &bases, how)?;
         }
+        // Nothing can confirm a provisional batch in a part of the log.
+        standing.witness = standing.witness.strict();
+        notes.extend(standing.skip_unaligned(dir, &files, &found)?);
         let mut survey = Survey {
             bases,
             orphans,
@@ -207,7 +217,10 @@ impl<F: FileSystem> Survey<F> {
                 "{place} the log is readable up to offset {end}, but was synced up to {synced}"
             ));
         }
-        if self.found.altered.is_some_and(|altered| altered >= end) {
+        // A valid batch is no torn write, unless it is known to lie above the synced position.
+        let is_out_of_order =
+            self.found.is_out_of_order && !self.is_torn(evidence) && self.found.end() >= end;
+        if is_out_of_order || self.found.altered.is_some_and(|altered| altered >= end) {
             return Some(format!("{place} the log is readable up to offset {end}"));
         }
         // Only the installation of a snapshot removes the last segment of a used directory.

@@ -5,6 +5,7 @@ mod damage;
 mod durability;
 mod faults;
 mod golden;
+mod old_releases;
 mod ownership;
 mod power_cut;
 mod reading;

@@ -201,7 +201,6 @@ fn a_snapshot_of_another_log_replaces_nothing() {
     let cases = [
         (in_tens(&[(1, 0), (3, 20)], 60), id(40, 2), "epoch 3 at offset 39"),
         (in_tens(&[(1, 0), (3, 45)], 60), id(40, 2), "epoch 1 at offset 39"),
-        (in_tens(&[(1, 0)], 60), id(45, 1), "offset 45 is inside a batch"),
     ];
     for (log, id, why) in cases {
         let fs = with_snapshots(with_log(&log), &[id]);
