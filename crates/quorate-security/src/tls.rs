@@ -11,6 +11,7 @@ mod identity;
 mod name;
 mod notice;
 mod options;
+mod path;
 mod reload;
 mod rules;
 mod store;

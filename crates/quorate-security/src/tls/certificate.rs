@@ -7,6 +7,7 @@ use rustls::pki_types::UnixTime;
 use x509_parser::asn1_rs::FromDer;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::oid_registry::OID_X509_EXT_CERT_TYPE;
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::X509Version;
 
@@ -96,8 +97,28 @@ impl<'a> Certificate<'a> {
         }
     }
 
-    /// As in Java, a trusted certificate may sign others only if it is a CA's, or predates
-    /// extensions.
+    /// Checks the Netscape certificate type, which preceded the extended key usage.
+    pub(super) fn check_netscape_type(&self, purpose: Purpose) -> Result<(), Problem> {
+        let (bit, name) = match purpose {
+            Purpose::Client => (0x80, "client"),
+            Purpose::Server => (0x40, "server"),
+        };
+        let mut extensions = self.0.extensions().iter();
+        match extensions.find(|it| it.oid == OID_X509_EXT_CERT_TYPE).map(|it| it.value) {
+            None => Ok(()),
+            // A bit string: the tag, the length, the number of unused bits, and the bits.
+            Some([3, _, _, bits, ..]) if bits & bit != 0 => Ok(()),
+            Some(_) => {
+                Err(Problem::new(format!("does not have the Netscape type {name}"), REISSUE))
+            }
+        }
+    }
+
+    pub(super) fn is_self_issued(&self) -> bool {
+        self.0.subject().as_raw() == self.0.issuer().as_raw()
+    }
+
+    /// As in Java, a certificate may sign others only if it is a CA's, or predates extensions.
     pub(super) fn may_sign_certificates(&self) -> bool {
         let usage = self.0.key_usage();
         let allowed =

@@ -70,7 +70,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     result
 }
 
-fn text(value: &Any<'_>) -> Option<String> {
+pub(super) fn text(value: &Any<'_>) -> Option<String> {
     if value.class() != Class::Universal || value.header.is_constructed() {
         return None;
     }

@@ -1,18 +1,24 @@
 //! A trust store, and the verification of a chain against it.
 //!
-//! webpki verifies ordinary chains. Java also accepts three kinds of certificate that Kafka's
-//! tutorials produce and that webpki rejects: one that is itself in the trust store, and one that a
-//! trusted CA signed directly but that is X.509 v1 or marked as a CA.
+//! webpki verifies ordinary chains, and `path.rs` adds the checks that it omits. Java also accepts
+//! three kinds of certificate that Kafka's tutorials produce and that webpki rejects: one that is
+//! itself in the trust store, and one that a trusted CA signed directly but that is X.509 v1 or
+//! marked as a CA.
+
+use std::cell::Cell;
 
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
 use rustls::{CertificateError, DistinguishedName};
-use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter};
+use webpki::{
+    EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter, VerifiedPath,
+};
 use x509_parser::asn1_rs::{Any, FromDer, Oid};
 use x509_parser::objects::{oid_registry, oid2sn};
 
 use super::certificate::{Certificate, Purpose};
 use super::explain::{NEW_KEY, Problem, REISSUE};
 use super::options::provider;
+use super::path;
 
 /// The list of CA names in a handshake has a 16-bit length, and Java accepts only 32 KiB.
 const MAX_HINT_BYTES: usize = 24 << 10;
@@ -59,8 +65,10 @@ impl Trust {
     /// The operating system's CAs, which stand in for Java's `cacerts`.
     pub(super) fn system() -> Self {
         let certificates = rustls_native_certs::load_native_certs().certs;
-        let anchors =
-            certificates.iter().filter_map(|der| webpki::anchor_from_trusted_cert(der).ok());
+        let issuers = certificates
+            .iter()
+            .filter(|der| Certificate::parse(der).is_ok_and(|ca| ca.may_sign_certificates()));
+        let anchors = issuers.filter_map(|der| webpki::anchor_from_trusted_cert(der).ok());
         Self { anchors: anchors.map(|anchor| anchor.to_owned()).collect(), ..Self::default() }
     }
 
@@ -79,30 +87,40 @@ impl Trust {
             return Ok(Verified { leaf, constrained: false });
         }
         let algorithms = provider().signature_verification_algorithms.all;
-        let path = EndEntityCert::try_from(der).and_then(|end| {
-            let path = end.verify_for_usage(
+        // After a rejection, webpki continues with the other paths, such as a cross-signed one.
+        let (rejection, constrained) = (Cell::new(None), Cell::new(false));
+        let check = |candidate: &VerifiedPath<'_>| match check_path(candidate, &leaf) {
+            Ok(has_constraints) => {
+                constrained.set(has_constraints);
+                Ok(())
+            }
+            Err(error) => {
+                rejection.set(Some(error));
+                Err(webpki::Error::UnknownIssuer)
+            }
+        };
+        let result = EndEntityCert::try_from(der).and_then(|end| {
+            end.verify_for_usage(
                 algorithms,
                 &self.anchors,
                 intermediates,
                 now,
                 purpose,
                 None,
-                None,
-            )?;
-            let constrains = |issuer: &webpki::Cert<'_>| {
-                Certificate::parse(&issuer.der()).map_or(true, |ca| ca.has_name_constraints())
-            };
-            Ok(path.anchor().name_constraints.is_some()
-                || path.intermediate_certificates().any(constrains))
+                Some(&check),
+            )
+            .map(drop)
         });
-        match path {
-            Ok(constrained) => Ok(Verified { leaf, constrained }),
+        match result {
+            Ok(()) => {}
             Err(webpki::Error::UnsupportedCertVersion | webpki::Error::CaUsedAsEndEntity) => {
                 self.verify_direct(der, &leaf, intermediates, algorithms)?;
-                Ok(Verified { leaf, constrained: false })
+                path::check(&[], &leaf)?;
             }
-            Err(error) => Err(convert(error, purpose)),
+            Err(error) => return Err(rejection.take().unwrap_or_else(|| convert(error, purpose))),
         }
+        leaf.check_netscape_type(purpose)?;
+        Ok(Verified { leaf, constrained: constrained.get() })
     }
 
     /// Verifies a path of length one, from a CA without name constraints.
@@ -153,6 +171,16 @@ impl Trust {
         }
         Err(error)
     }
+}
+
+/// Returns whether a CA on the path has name constraints.
+fn check_path(path: &VerifiedPath<'_>, leaf: &Certificate<'_>) -> Result<bool, CertificateError> {
+    let encoded: Vec<_> = path.intermediate_certificates().rev().map(webpki::Cert::der).collect();
+    let issuers: Result<Vec<_>, _> = encoded.iter().map(|der| Certificate::parse(der)).collect();
+    let issuers = issuers.map_err(|_| CertificateError::BadEncoding)?;
+    path::check(&issuers, leaf)?;
+    Ok(path.anchor().name_constraints.is_some()
+        || issuers.iter().any(Certificate::has_name_constraints))
 }
 
 /// The content of the first DER value, and the bytes after it.

@@ -66,7 +66,7 @@ fn the_exceptions_for_tutorials_admit_no_one_else() {
         ("self-signed.pem", "ed25519.pem", "the peer's certificate"),
         ("constrained-v1.pem", "constrained.crt", "name constraints"),
         ("constrained-cn.pem", "constrained.crt", "not for \"localhost\""),
-        ("constrained-intermediate.pem", "root.pem", "not for \"localhost\""),
+        ("constrained-intermediate.pem", "root.pem", "name constraints"),
         ("ca-true-critical.pem", "root.pem", "critical extension"),
     ] {
         let peer = stores(keystore, keystore);

@@ -1,6 +1,7 @@
-//! Names and mapping rules, against results recorded from Java.
+//! Names, mapping rules and certification paths, against results recorded from Java.
 
 use quorate_security::tls::{PrincipalRules, distinguished_name};
+use quorate_testkit::pki::Authority;
 use serde_json::Value;
 
 use super::*;
@@ -32,6 +33,34 @@ fn a_malformed_attribute_does_not_shorten_a_name() {
     let admin = b"\x31\x0e\x30\x0c\x06\x03\x55\x04\x03\x0c\x05admin";
     assert_eq!(distinguished_name(&[b"\x30\x10", &admin[..]].concat()).unwrap(), "CN=admin");
     assert_eq!(distinguished_name(&[b"\x30\x14", &admin[..], b"\x31\x02\x05\x00"].concat()), None);
+}
+
+#[test]
+fn chains_are_accepted_and_refused_as_in_java() {
+    let ca = Authority::new("ca").unwrap();
+    let own = ca.issue("node").unwrap();
+    let key = std::fs::read_to_string(data("paths.key")).unwrap();
+    let side = |key: &str, chain: &str, trusted: &str| {
+        let pairs = [
+            ("ssl.keystore.key", key),
+            ("ssl.keystore.certificate.chain", chain),
+            ("ssl.truststore.certificates", trusted),
+            ("ssl.endpoint.identification.algorithm", ""),
+        ];
+        mutual(with(Vec::new(), &pairs))
+    };
+    for case in cases("paths.jsonl") {
+        let text = |field: &str| case[field].as_str().unwrap();
+        let node = side(own.key_pem(), own.chain_pem(), text("trusted"));
+        let peer = side(&key, text("chain"), ca.pem());
+        for (role, client, listener) in [("client", &peer, &node), ("server", &node, &peer)] {
+            let result = connect(&tool(client), &server(listener));
+            assert_eq!(result.is_ok(), case[role], "{} as a {role}: {result:?}", text("name"));
+            if result.is_err() {
+                assert_fails(result, &["the peer's certificate", text("cause")]);
+            }
+        }
+    }
 }
 
 #[test]
