@@ -26,6 +26,7 @@ use self::validation::{UPGRADE, failure, validate};
 use crate::active::Active;
 use crate::configs::schema::MIN_INSYNC_REPLICAS;
 use crate::error::{ApiError, code};
+use crate::partitions::StaleElrs;
 use crate::quorum::decode_response;
 use crate::request::Responder;
 use crate::turn::Turn;
@@ -139,9 +140,14 @@ fn write(
     updates.retain(|update| update.feature != KRAFT_VERSION);
     // The other features can depend on it.
     updates.sort_by_key(|update| update.feature != METADATA_VERSION);
-    let enables_elr =
-        updates.iter().any(|it| it.feature == ELIGIBLE_LEADER_REPLICAS && it.max_version_level > 0);
-    let mut records = if enables_elr { uniform_min_isr(turn) } else { Vec::new() };
+    let elr = updates.iter().find(|update| update.feature == ELIGIBLE_LEADER_REPLICAS);
+    let enables_elr = elr.map(|update| update.max_version_level > 0);
+    let mut records = if enables_elr == Some(true) { uniform_min_isr(turn) } else { Vec::new() };
+    let stale = match enables_elr == Some(!turn.latest().elr_enabled()) {
+        true => StaleElrs::of_feature_switch(turn.latest()),
+        false => StaleElrs::default(),
+    };
+    records.extend(stale.topics);
     records.extend(updates.iter().map(|update| {
         MetadataRecord::FeatureLevel(FeatureLevelRecord {
             name: update.feature.clone(),
@@ -152,7 +158,7 @@ fn write(
     if request.validate_only {
         turn.check_atomic(records)?;
     } else {
-        turn.append_atomic(records)?;
+        turn.append_atomic_after(stale.partitions, records)?;
         for FeatureUpdateKey { feature, max_version_level: level, .. } in updates {
             info!(feature, level, "setting a feature level");
         }

@@ -1,6 +1,6 @@
 //! Changes of existing partitions: replicas, leaders, ISRs, ELRs and directories.
 //!
-//! Every change comes from a [`Planner`], which takes all unavailable brokers out of the ISR,
+//! Every change of an ISR comes from a [`Planner`], which takes all unavailable brokers out of it,
 //! whichever operation asked for the change. Operations can therefore overlap and visit
 //! partitions in any order.
 
@@ -11,6 +11,7 @@ mod elect;
 mod planner;
 mod reassign;
 mod reassignments;
+mod stale_elrs;
 mod sweeps;
 
 pub(crate) use self::alter::{PendingAlteration, alter_partition};
@@ -19,4 +20,5 @@ pub(crate) use self::elect::{PendingElection, elect_leaders};
 pub(crate) use self::planner::Planner;
 pub(crate) use self::reassign::reassign;
 pub(crate) use self::reassignments::list_reassignments;
+pub(crate) use self::stale_elrs::StaleElrs;
 pub(crate) use self::sweeps::Sweeps;

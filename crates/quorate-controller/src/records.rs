@@ -10,6 +10,7 @@ use crate::turn::{MAX_BATCH_RECORDS, Turn};
 /// every addition checks the limits.
 pub(crate) struct Records {
     records: Vec<MetadataRecord>,
+    preceding: Vec<MetadataRecord>,
     version: MetadataVersion,
     bytes: usize,
     max_bytes: usize,
@@ -18,7 +19,7 @@ pub(crate) struct Records {
 impl Records {
     pub(crate) fn new(turn: &Turn<'_, '_>) -> Records {
         let (version, max_bytes) = (turn.metadata_version(), turn.cx.max_append_bytes());
-        Records { records: Vec::new(), version, bytes: 0, max_bytes }
+        Records { records: Vec::new(), preceding: Vec::new(), version, bytes: 0, max_bytes }
     }
 
     /// Adds a record. An error fails the whole request.
@@ -37,10 +38,15 @@ impl Records {
         Ok(())
     }
 
+    /// Sets records that are appended first, outside the batch and its limits.
+    pub(crate) fn precede_with(&mut self, records: Vec<MetadataRecord>) {
+        self.preceding = records;
+    }
+
     /// Appends the records, and logs their number with the name of the change.
     pub(crate) fn append(self, turn: &mut Turn<'_, '_>, change: &str) -> Result<(), ApiError> {
         let records = self.records.len();
-        if turn.append_atomic(self.records)?.is_some() {
+        if turn.append_atomic_after(self.preceding, self.records)?.is_some() {
             tracing::info!(records, "{change}");
         }
         Ok(())

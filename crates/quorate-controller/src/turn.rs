@@ -94,8 +94,18 @@ impl<'a> Turn<'a, '_> {
         &mut self,
         records: impl Into<Vec<MetadataRecord>>,
     ) -> Result<Option<Ticket>, ApiError> {
-        let records = records.into();
+        self.append_atomic_after(Vec::new(), records.into())
+    }
+
+    /// Like [`Turn::append_atomic`]. If the batch is valid, `preceding` is appended before it, as
+    /// by [`Turn::append`].
+    pub(crate) fn append_atomic_after(
+        &mut self,
+        preceding: Vec<MetadataRecord>,
+        records: Vec<MetadataRecord>,
+    ) -> Result<Option<Ticket>, ApiError> {
         let batch = self.encode_atomic(&records)?;
+        self.append(preceding)?;
         batch.map(|batch| self.write(&records, batch)).transpose()
     }
 

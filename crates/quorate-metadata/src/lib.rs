@@ -62,8 +62,8 @@
 //! buffered, up to [`MAX_TRANSACTION_BYTES`].
 //!
 //! A snapshot holds the same set of records as Kafka's snapshot of the same log, at the versions
-//! for the cluster's `metadata.version`. It omits eligible leader replicas while that feature is
-//! off. Stored records keep their unknown tagged fields.
+//! for the cluster's `metadata.version`. Unlike Kafka's, it keeps eligible leader replicas while
+//! that feature is off. Stored records keep their unknown tagged fields.
 //!
 //! # Errors
 //!

@@ -27,7 +27,6 @@ pub struct Snapshot {
     left: usize,
     encoder: RecordEncoder,
     metadata_version: i16,
-    has_elr: bool,
     features: vec::IntoIter<FeatureLevelRecord>,
     brokers: Reader<i32, Vec<Arc<Broker>>>,
     controllers: vec::IntoIter<RegisterControllerRecord>,
@@ -52,7 +51,6 @@ impl Snapshot {
             left: state.record_count(),
             encoder: RecordEncoder::new(state.record_count().min(64)),
             metadata_version: state.metadata_version().map_or(0, MetadataVersion::level),
-            has_elr: state.elr_enabled(),
             features: features.into_iter(),
             brokers: state.brokers.reader(),
             controllers: state.controllers().cloned().collect::<Vec<_>>().into_iter(),
@@ -104,13 +102,10 @@ impl Snapshot {
         let MetadataRecord::Partition(record) = &mut self.partition else { return None };
         let (id, row) = self.partitions.read()?;
         self.partitions_left -= 1;
+        // Differs from Kafka, which omits the ELR and the last known leader while that feature is
+        // off. They are the only candidates of a partition that was offline when it was turned off.
         Partition::new(*id, row).copy_to(record);
         record.unknown = self.tags.get(&(id.topic, Some(id.index))).cloned().unwrap_or_default();
-        if !self.has_elr {
-            // Kafka omits the lists while the feature is off.
-            record.eligible_leader_replicas = None;
-            record.last_known_elr = None;
-        }
         if versions::partition(record, self.metadata_version) > 0 {
             record.directories.resize(record.replicas.len(), Uuid::ZERO);
         }

@@ -71,13 +71,13 @@ impl Brokers {
         let failed = registered_among(broker, offline);
         let is_offline =
             |id: &Uuid| failed.contains(id) || self.removals.has_failed(broker.id(), *id);
-        if !failed.is_empty() && broker.directories().iter().all(is_offline) {
-            return false;
+        let has_storage = failed.is_empty() || !broker.directories().iter().all(is_offline);
+        if has_storage || !broker.is_fenced() {
+            for directory in failed {
+                self.removals.fail_directory(broker.id(), directory);
+            }
         }
-        for directory in failed {
-            self.removals.fail_directory(broker.id(), directory);
-        }
-        true
+        has_storage
     }
 
     /// Moves an unfenced broker to the next stage of its shutdown, if it is ready.

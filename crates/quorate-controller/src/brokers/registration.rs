@@ -41,14 +41,14 @@ pub(crate) fn register(
         let result = brokers.append_registration(turn, request);
         return responder.respond(turn, result);
     }
-    // An id without a registration can still be in ISRs and ELRs, after UnregisterBroker.
+    // An id without a registration can still be in ISRs, and in ELRs if Kafka unregistered it.
     let is_unclean = previous.is_none_or(|it| it.epoch() != request.previous_broker_epoch);
     if let Some(abandoned) = brokers.removals.register(responder, is_unclean) {
         abandoned.respond_now(turn, Err(ApiError::bare(code::REQUEST_TIMED_OUT)));
     }
 }
 
-/// Handles UnregisterBroker. The broker leaves its ISRs, but stays in the replica lists.
+/// Handles UnregisterBroker. The broker leaves its ISRs and ELRs, but stays in the replica lists.
 pub(crate) fn unregister(
     active: &mut Active,
     turn: &mut Turn<'_, '_>,

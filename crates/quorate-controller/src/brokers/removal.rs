@@ -1,8 +1,8 @@
 //! Takes a broker out of its ISRs in bounded steps: for fencing, controlled shutdown, a failed
 //! directory, a restart or an unregistration.
 //!
-//! - From the start of a removal, the affected replicas cannot lead or join an ISR, and those of an
-//!   unclean restart cannot join an ELR. One pass therefore finds them all.
+//! - From the start of a removal, the affected replicas cannot lead or join an ISR, and those that
+//!   may have lost messages cannot join an ELR. One pass therefore finds them all.
 //! - A broker has at most one removal. A further cause joins it and restarts the pass.
 //! - The record that fences the broker, drops the directory or registers the new incarnation comes
 //!   last. After a failover without it, the cause recurs at the next leader, Java or Quorate.
@@ -89,6 +89,17 @@ impl Removals {
         self.by_broker.get(&broker).is_some_and(|removal| removal.is_unclean)
     }
 
+    /// Whether a broker is being unregistered.
+    pub(crate) fn is_unregistering(&self, broker: i32) -> bool {
+        self.by_broker.get(&broker).is_some_and(|removal| !removal.unregistrations.is_empty())
+    }
+
+    /// Whether a broker is registering without one of its directories.
+    pub(crate) fn removes_directory(&self, broker: &Broker) -> bool {
+        let next = self.registration(broker.id());
+        next.is_some_and(|next| broker.directories().iter().any(|id| !next.log_dirs.contains(id)))
+    }
+
     /// A key that sorts brokers by the start of their removals.
     pub(crate) fn order(&self, broker: i32) -> Option<u64> {
         self.by_broker.get(&broker).map(|removal| removal.order)
@@ -102,7 +113,7 @@ impl Removals {
         self.by_broker.contains_key(&broker)
     }
 
-    pub(super) fn registration(&self, broker: i32) -> Option<&BrokerRegistrationRequest> {
+    pub(crate) fn registration(&self, broker: i32) -> Option<&BrokerRegistrationRequest> {
         self.by_broker.get(&broker)?.registration.as_ref().map(Responder::request)
     }
 
@@ -183,9 +194,14 @@ impl Brokers {
         let (set, after) = removal.cursor.unwrap_or((PartitionSet::Isr(id), None));
         let mut planner = Planner::new(turn, &self.removals);
         let elr = PartitionSet::Elr(id);
+        let is_in_elr = turn.latest().partitions_in(elr, None).next().is_some();
+        let leaves_elrs = removal.is_unclean
+            || !removal.failed_directories.is_empty()
+            || !removal.unregistrations.is_empty()
+            || turn.latest().broker(id).is_some_and(|it| self.removals.removes_directory(it));
         let cursor = match planner.update(turn.latest().partitions_in(set, after)) {
             Some(last) => Some((set, Some(last))),
-            None if removal.is_unclean && set != elr => Some((elr, None)),
+            None if leaves_elrs && set != elr && is_in_elr => Some((elr, None)),
             None => None,
         };
         let mut records = planner.into_records();

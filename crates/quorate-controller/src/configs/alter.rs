@@ -8,7 +8,7 @@ use quorate_wire::message::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
-use quorate_wire::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
+use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
 use super::change::{self, Edit, Mode, SET};
 use super::loggers;
@@ -17,6 +17,7 @@ use super::schema::MIN_INSYNC_REPLICAS;
 use crate::activation::Role;
 use crate::authorizer::{Access, Operation};
 use crate::error::{ApiError, code};
+use crate::partitions::StaleElrs;
 use crate::records::Records;
 use crate::request::{Api, Responder};
 use crate::turn::Turn;
@@ -187,12 +188,16 @@ fn generate(
         }
         results.push(result(target.kind as i8, target.name, updates));
     }
-    // Under another minimum, an eligible leader replica can lack committed records (KIP-966). The
-    // empty name of the cluster default means all topics here.
-    for topic in cleared {
-        let record = ClearElrRecord { topic_name: topic.to_owned(), ..Default::default() };
-        records.push(MetadataRecord::ClearElr(record))?;
+    // The empty name of the cluster default means all topics here.
+    if cleared.contains(&"") {
+        cleared = vec![""];
     }
+    let mut stale = StaleElrs::default();
+    for topic in cleared {
+        stale.add(turn.latest(), topic);
+    }
+    stale.topics.into_iter().try_for_each(|record| records.push(record))?;
+    records.precede_with(stale.partitions);
     Ok(records)
 }
 

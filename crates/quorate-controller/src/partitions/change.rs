@@ -2,7 +2,11 @@
 //!
 //! A leader does not advance its high watermark while the ISR is below `min.insync.replicas`. A
 //! replica that leaves the ISR at that point keeps every committed message, so it enters the ELR.
-//! It stays there until the ISR reaches the minimum again or its broker restarts uncleanly.
+//! It stays there until the ISR reaches the minimum again, its broker restarts uncleanly, or its
+//! copy of the log is lost.
+//!
+//! When the ISR and the ELR are both empty, the last known leader is elected. That election is
+//! unclean, but needs no operator.
 
 use quorate_metadata::{MetadataVersion, NO_LEADER, Partition};
 use quorate_wire::metadata::PartitionChangeRecord;
@@ -28,6 +32,8 @@ pub(super) struct Change<'a> {
     pub assignment: Assignment,
     pub isr: Vec<i32>,
     pub elr: Vec<i32>,
+    /// The next value of `LastKnownElr`, in which Kafka stores the last known leader.
+    last_known: Vec<i32>,
     pub leader: i32,
     pub recovery_state: i8,
     /// The new leader may lack committed messages.
@@ -42,6 +48,7 @@ impl<'a> Change<'a> {
             assignment: Assignment::of(current),
             isr: current.isr().to_vec(),
             elr: current.elr().to_vec(),
+            last_known: current.last_known_elr().to_vec(),
             leader: current.leader(),
             recovery_state: current.leader_recovery_state(),
             is_unclean: false,
@@ -69,9 +76,11 @@ impl<'a> Change<'a> {
         });
     }
 
-    /// Takes a replica out of the ISR. Without the ELR feature, the last member stays.
-    pub(super) fn remove_from_isr(&mut self, replica: i32) {
-        if self.rules.elr_enabled || self.isr.len() > 1 {
+    /// Takes a replica out of the ISR. Without the ELR feature, the last member stays. If it has
+    /// all its messages, it also stays in a partition that was offline before the feature was on.
+    pub(super) fn remove_from_isr(&mut self, replica: i32, is_intact: bool) {
+        let waits = is_intact && self.current.leader() == NO_LEADER;
+        if self.isr.len() > 1 || (self.rules.elr_enabled && !waits) {
             self.set_isr(self.isr.iter().copied().filter(|&other| other != replica).collect());
         }
     }
@@ -91,6 +100,37 @@ impl<'a> Change<'a> {
         }
     }
 
+    /// Selects the last known leader, in case the partition is left without a leader.
+    ///
+    /// It is one of the replicas that enter the ELR in this change, so that the return of the ELR
+    /// is enough for an election. It gives way to any other candidate when its copy is lost.
+    pub(super) fn select_last_known(&mut self, is_lost: impl Fn(i32) -> bool) {
+        let current = self.current;
+        // A cancelled reassignment can remove the last leader, which then deletes its log.
+        let is_replica = |id: &i32| self.assignment.replicas.contains(id);
+        self.last_known.retain(is_replica);
+        let has_leader = current.leader() != NO_LEADER;
+        let is_needed = match has_leader {
+            true => self.rules.elr_enabled,
+            false => self.isr.is_empty() && self.last_known.len() <= 1,
+        };
+        if is_needed && (self.rules.elr_enabled || current.isr().is_empty()) {
+            let first = if has_leader { &[current.leader()][..] } else { &self.last_known };
+            let candidates = first.iter().chain(current.isr()).chain(current.elr()).copied();
+            let enters_elr = |id| self.elr.contains(&id) && current.isr().contains(&id);
+            let best =
+                candidates.filter(is_replica).min_by_key(|&id| (is_lost(id), !enters_elr(id)));
+            self.last_known = best.into_iter().collect();
+        }
+    }
+
+    /// Ends every claim of a replica that starts again with an empty log. If no candidate is left,
+    /// the partition needs an unclean election, because another replica may have more messages.
+    pub(super) fn disqualify(&mut self, replica: i32) {
+        self.isr.retain(|&other| other != replica);
+        self.last_known.retain(|&other| other != replica);
+    }
+
     /// Keeps the leader or elects another. With `prefers_first`, the first replica takes over.
     pub(super) fn elect(&mut self, prefers_first: bool, can_lead: impl Fn(i32) -> bool) {
         let can_lead =
@@ -101,12 +141,13 @@ impl<'a> Change<'a> {
             preferred.into_iter().chain(Some(&self.leader)).chain(&self.assignment.replicas);
         if let Some(&leader) = candidates.find(|id| complete.contains(id) && can_lead(id)) {
             self.leader = leader;
+            self.last_known.clear();
             if self.isr.is_empty() {
                 self.set_isr(vec![leader]);
             }
             return;
         }
-        let last_known = match self.current.last_known_elr() {
+        let last_known = match &self.last_known[..] {
             [leader] if complete.is_empty() => Some(leader),
             _ => None,
         };
@@ -114,7 +155,9 @@ impl<'a> Change<'a> {
         let Some(leader) = last_known.into_iter().chain(others).copied().find(can_lead) else {
             self.leader = NO_LEADER;
             // A cancelled reassignment can remove the whole ISR, which only the ELR feature allows.
-            if !self.rules.elr_enabled && self.isr.is_empty() && !self.current.isr().is_empty() {
+            let (before, replicas) = (self.current.isr(), &self.assignment.replicas);
+            let is_removed = !before.is_empty() && !before.iter().any(|id| replicas.contains(id));
+            if !self.rules.elr_enabled && self.isr.is_empty() && is_removed {
                 self.isr.extend(self.assignment.replicas.first());
             }
             return;
@@ -122,6 +165,7 @@ impl<'a> Change<'a> {
         self.leader = leader;
         self.isr = vec![leader];
         self.elr.clear();
+        self.last_known.clear();
         self.recovery_state = RECOVERING;
         self.is_unclean = true;
     }
@@ -136,7 +180,7 @@ impl<'a> Change<'a> {
             adding_replicas: changed(&self.assignment.adding, current.adding_replicas()),
             removing_replicas: changed(&self.assignment.removing, current.removing_replicas()),
             eligible_leader_replicas: changed(&self.elr, current.elr()),
-            last_known_elr: changed(&self.last_known_leader(), current.last_known_elr()),
+            last_known_elr: changed(&self.last_known, current.last_known_elr()),
             ..Default::default()
         };
         let is_removed = |replica| !self.assignment.replicas.contains(replica);
@@ -153,23 +197,5 @@ impl<'a> Change<'a> {
             record.leader_recovery_state = self.recovery_state;
         }
         record
-    }
-
-    /// The next value of `LastKnownElr`, in which Kafka stores the last leader.
-    fn last_known_leader(&self) -> Vec<i32> {
-        let current = self.current;
-        // A cancelled reassignment can remove the last leader, which then deletes its log.
-        let is_replica = |id: &i32| self.assignment.replicas.contains(id);
-        let loses_leader = self.rules.elr_enabled && current.leader() != NO_LEADER;
-        // The partition lost its leader before the feature was enabled.
-        let loses_isr = self.isr.is_empty() && current.last_known_elr().is_empty();
-        if self.leader != NO_LEADER {
-            Vec::new()
-        } else if loses_leader || loses_isr {
-            let in_sync = [current.leader()].into_iter().chain(current.isr().iter().copied());
-            in_sync.filter(is_replica).take(1).collect()
-        } else {
-            current.last_known_elr().iter().copied().filter(is_replica).collect()
-        }
     }
 }

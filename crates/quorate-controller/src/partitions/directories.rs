@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_metadata::{Broker, PartitionId};
+use quorate_metadata::PartitionId;
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
@@ -17,21 +17,24 @@ use crate::placement::UNASSIGNED_DIRECTORY;
 use crate::turn::Turn;
 
 const MIGRATING: Uuid = Uuid::ZERO;
-const LOST: Uuid = Uuid(2u128.to_be_bytes());
+pub(super) const LOST: Uuid = Uuid(2u128.to_be_bytes());
 
 /// The limit of one request, which is handled in one event. Brokers send at most 2,250.
 const MAX_ASSIGNMENTS: usize = 10_000;
 
-/// Whether a directory is online according to the broker's registration.
-pub(super) fn is_online(broker: &Broker, directory: Uuid) -> bool {
-    match directory {
-        MIGRATING | UNASSIGNED_DIRECTORY => true,
-        LOST => false,
-        _ => broker.directories().is_empty() || broker.directories().contains(&directory),
-    }
+/// Whether the controller has not been told in which directory a replica is.
+pub(super) fn is_unknown(directory: Uuid) -> bool {
+    matches!(directory, MIGRATING | UNASSIGNED_DIRECTORY)
 }
 
-/// Records the assignments. A replica that is assigned to an offline directory leaves the ISR.
+/// Whether a directory is online according to the directories of a broker's registration.
+pub(super) fn is_online(registered: &[Uuid], directory: Uuid) -> bool {
+    directory != LOST
+        && (is_unknown(directory) || registered.is_empty() || registered.contains(&directory))
+}
+
+/// Records the assignments. A replica that moves to or from an offline directory leaves the ISR and
+/// the ELR.
 pub(crate) fn assign_directories(
     active: &mut Active,
     turn: &mut Turn<'_, '_>,
@@ -85,8 +88,9 @@ pub(crate) fn assign_directories(
 
     let mut planner = Planner::new(turn, active.brokers.removals());
     for (partition, directory) in assignments.into_values() {
-        let election =
-            if is_online(registration, directory) { Election::Clean } else { Election::Configured };
+        let mut both = partition.directory_of(broker).into_iter().chain([directory]);
+        let is_move = both.all(|directory| is_online(registration.directories(), directory));
+        let election = if is_move { Election::Clean } else { Election::Configured };
         let target = Target { directory: Some((broker, directory)), election, ..Target::default() };
         planner.change(partition, target);
     }

@@ -9,7 +9,7 @@ use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord};
 use tracing::warn;
 
 use super::change::{Change, Rules};
-use super::directories::is_online;
+use super::directories::{LOST, is_online, is_unknown};
 use super::reassignments::Assignment;
 use crate::brokers::Removals;
 use crate::configs;
@@ -50,6 +50,9 @@ struct Replica<'t> {
     id: i32,
     broker: Option<&'t Broker>,
     is_active: bool,
+    is_unregistering: bool,
+    /// The directories of a registration in progress, if any.
+    next_directories: &'t [Uuid],
 }
 
 /// Collects the records of one step. They are not replayed yet, so change each partition once.
@@ -130,41 +133,48 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         if let Some(assignment) = target.assignment {
             change.assignment.clone_from(assignment);
         }
+        let recorded = |replica| {
+            let default = || default_directory(self.broker(replica));
+            partition.directory_of(replica).unwrap_or_else(default)
+        };
         let directory = |replica| match target.directory {
             Some((moved, directory)) if moved == replica => directory,
-            _ => partition
-                .directory_of(replica)
-                .unwrap_or_else(|| default_directory(self.broker(replica))),
+            _ => recorded(replica),
         };
-        let is_online = |id| self.broker(id).is_some_and(|it| is_online(it, directory(id)));
-        let is_available = |replica| self.is_available(replica, directory(replica));
-        let moved_offline = target.directory.map(|(id, _)| id).filter(|&id| !is_online(id));
+        // A broker that no longer has a replica's directory creates an empty log in another.
+        let emptied = target.directory.and_then(|(id, to)| {
+            (to != LOST && to != recorded(id) && self.is_lost(id, recorded(id))).then_some(id)
+        });
+        let is_lost = |id| emptied == Some(id) || self.is_lost(id, directory(id));
+        let is_intact = |id| !is_lost(id) && !self.may_lack_messages(id, directory(id));
+        let is_available = |id| self.is_available(id, directory(id));
 
         change.set_isr(target.isr.unwrap_or(partition.isr()).to_vec());
         change.recovery_state = target.recovery_state.unwrap_or(change.recovery_state);
 
         // The last replicas to leave stay electable, so those that may have lost data go first.
-        // They leave one by one: a Java leader relies on an ELR of at most one replica when the
-        // minimum ISR size is one.
+        // The others go in the same order in every partition, so that all partitions wait for the
+        // same brokers. They leave one by one: a Java leader relies on an ELR of at most one
+        // replica when the minimum ISR size is one.
         let mut leaving = change.isr.clone();
-        leaving.retain(|&replica| !is_available(replica) || moved_offline == Some(replica));
-        leaving.sort_by_key(|&replica| {
-            let has_its_log = is_online(replica)
-                && !self.removals.has_failed(replica, directory(replica))
-                && !self.removals.is_unclean(replica);
-            (has_its_log, self.removals.order(replica))
-        });
+        leaving.retain(|&replica| !is_available(replica) || emptied == Some(replica));
+        leaving.sort_by_key(|&id| (!is_lost(id), is_intact(id), self.removals.order(id)));
         for &replica in &leaving {
-            change.remove_from_isr(replica);
+            change.remove_from_isr(replica, is_intact(replica));
         }
         if target.assignment.is_some()
             || !change.isr.iter().any(|replica| leaving.contains(replica))
         {
-            change.complete_reassignment(is_online);
+            change.complete_reassignment(|id| !is_lost(id));
         }
-        change.elr.retain(|&replica| !self.removals.is_unclean(replica));
+        change.elr.retain(|&replica| is_intact(replica));
+        change.select_last_known(is_lost);
+        // A sole replica has no other copy to wait for.
+        if let Some(replica) = emptied.filter(|_| partition.replicas().len() > 1) {
+            change.disqualify(replica);
+        }
         let prefers_first = target.election == Election::Preferred;
-        change.elect(prefers_first, |id| is_available(id) && is_online(id));
+        change.elect(prefers_first, is_available);
 
         let version = self.turn.metadata_version();
         let mut record = change.to_record(version);
@@ -198,7 +208,24 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
     /// Whether a broker's replica in this directory may be in an ISR.
     pub(super) fn is_available(&self, broker: i32, directory: Uuid) -> bool {
         (self.unfenced == Some(broker) || self.replica(broker).is_active)
-            && !self.removals.has_failed(broker, directory)
+            && !self.is_lost(broker, directory)
+    }
+
+    /// Whether a broker's copy of a log in this directory is known to be out of reach: the
+    /// directory has failed or was removed, or the broker is unregistered.
+    fn is_lost(&self, id: i32, directory: Uuid) -> bool {
+        let Replica { broker, next_directories, is_unregistering, .. } = self.replica(id);
+        broker.is_none_or(|broker| !is_online(broker.directories(), directory))
+            || !is_online(next_directories, directory)
+            || is_unregistering
+            || self.removals.has_failed(id, directory)
+    }
+
+    /// Whether a restart that is being registered may have cost this copy some messages.
+    fn may_lack_messages(&self, id: i32, directory: Uuid) -> bool {
+        let removes_directory = |broker| self.removals.removes_directory(broker);
+        self.removals.is_unclean(id)
+            || (is_unknown(directory) && self.broker(id).is_some_and(removes_directory))
     }
 
     pub(super) fn broker(&self, id: i32) -> Option<&'t Broker> {
@@ -210,7 +237,10 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         slot.get().filter(|replica| replica.id == id).unwrap_or_else(|| {
             let broker = self.turn.latest().broker(id);
             let is_active = broker.is_some_and(|broker| self.removals.is_active(broker));
-            let replica = Replica { id, broker, is_active };
+            let is_unregistering = self.removals.is_unregistering(id);
+            let next_directories =
+                self.removals.registration(id).map_or(&[][..], |it| &it.log_dirs);
+            let replica = Replica { id, broker, is_active, is_unregistering, next_directories };
             slot.set(Some(replica));
             replica
         })

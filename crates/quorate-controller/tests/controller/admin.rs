@@ -2,7 +2,7 @@
 
 mod acls;
 mod authorization;
-mod configs;
+pub(crate) mod configs;
 mod credentials;
 mod failures;
 mod quotas;

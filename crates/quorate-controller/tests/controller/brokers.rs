@@ -4,6 +4,7 @@ mod alter_partition;
 mod cluster;
 mod directories;
 mod elections;
+mod eligibility;
 mod heartbeats;
 mod overview;
 mod producer_ids;

@@ -13,7 +13,7 @@ use quorate_driver::service::{
 };
 use quorate_driver::{CommittedBatch, LeaderToken, Leadership, StateMachine};
 use quorate_metadata::features::LATEST_PRODUCTION;
-use quorate_metadata::{Metadata, bootstrap, encode_record};
+use quorate_metadata::{ApplyError, Metadata, MetadataImage, bootstrap, encode_record};
 use quorate_wire::Message;
 use quorate_wire::batch::{Batch, encode_data};
 use quorate_wire::frame::encode_request;
@@ -215,6 +215,14 @@ impl Harness {
         }
         self.carry_out_actions();
         assert_eq!(self.state().difference(self.standby.image().latest()), None);
+    }
+
+    /// Checks that a node which loads a snapshot gets the state of one that replayed the log.
+    pub(crate) fn check_snapshot(&self) {
+        let snapshot = self.standby.image().snapshot().unwrap();
+        let mut loaded = MetadataImage::default();
+        loaded.load(snapshot.id(), snapshot.map(Ok::<_, ApplyError>)).unwrap();
+        assert_eq!(loaded.latest().difference(&self.state()), None);
     }
 
     /// Runs and commits until nothing is left to do at the current time.

@@ -12,7 +12,10 @@ fn hex(text: &str) -> Bytes {
 
 /// What the snapshots differ in is the order within a kind, and within lists that are hash maps in Java.
 fn assert_same(image: &MetadataImage, by_kafka: &[Bytes], what: &str) {
-    let by_us: Vec<Bytes> = image.snapshot().expect("no transaction is open").collect();
+    let mut by_us: Vec<Bytes> = image.snapshot().expect("no transaction is open").collect();
+    if !image.latest().elr_enabled() {
+        by_us = by_us.into_iter().map(without_elr).collect();
+    }
     assert_eq!(by_us[0], by_kafka[0], "{what}: metadata.version comes first");
     let set = |values: &[Bytes]| values.iter().map(in_order).collect::<BTreeSet<_>>();
     let (by_us_set, by_kafka_set) = (set(&by_us), set(by_kafka));
@@ -31,6 +34,17 @@ fn assert_same(image: &MetadataImage, by_kafka: &[Bytes], what: &str) {
         kinds
     };
     assert_eq!(kinds(&by_us), kinds(by_kafka), "{what}");
+}
+
+/// Kafka omits these lists while the feature is off.
+fn without_elr(value: Bytes) -> Bytes {
+    let Ok((MetadataRecord::Partition(mut record), version)) =
+        MetadataRecord::decode(value.clone())
+    else {
+        return value;
+    };
+    (record.eligible_leader_replicas, record.last_known_elr) = (None, None);
+    MetadataRecord::Partition(record).encode(version).expect("it was decoded at this version")
 }
 
 fn kind(value: &Bytes) -> &'static str {

@@ -272,14 +272,11 @@ fn eligible_leader_replicas_are_emptied_by_topic_or_everywhere() {
 }
 
 #[test]
-fn eligible_leader_replicas_are_left_out_while_their_feature_is_off() {
+fn eligible_leader_replicas_are_kept_while_their_feature_is_off() {
     let record = PartitionRecord { eligible_leader_replicas: Some(vec![3]), ..partition(1, 0) };
     let mut log = one_partition(&record);
     assert_eq!(log.kept().pop(), Some(make(&record)));
     log.append([feature("eligible.leader.replicas.version", 0)]);
-    assert_eq!(log.versioned().pop(), Some((make(&partition(1, 0)), 2)));
-    // They are there, and show again.
-    log.append([feature("eligible.leader.replicas.version", 1)]);
     assert_eq!(log.kept().pop(), Some(make(&record)));
 }
 

@@ -7,7 +7,7 @@ use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 use super::*;
 
 /// Parses `key=value` (set), `key!` (delete), `key+items`, `key-items` and `key?` (unknown).
-pub(super) fn edits(kind: i8, name: &str, edits: &[&str]) -> IncrementalAlterConfigsRequest {
+pub(crate) fn edits(kind: i8, name: &str, edits: &[&str]) -> IncrementalAlterConfigsRequest {
     const SIGNS: &str = "=!+-?";
     let configs = edits.iter().map(|edit| {
         let (key, rest) = edit.split_at(edit.find(|c| SIGNS.contains(c)).unwrap());

@@ -4,7 +4,7 @@ use quorate_wire::message::*;
 use super::cluster::*;
 
 /// Assigns replicas of broker 1. Returns the top-level code, then those of the partitions.
-fn assign(cluster: &mut Cluster, assignments: &[(Uuid, i32, Uuid)]) -> Vec<i16> {
+pub(super) fn assign(cluster: &mut Cluster, assignments: &[(Uuid, i32, Uuid)]) -> Vec<i16> {
     let directories = assignments.iter().map(|&(topic_id, partition_index, id)| {
         let partitions =
             vec![AssignReplicasToDirsRequestPartition { partition_index, ..Default::default() }];

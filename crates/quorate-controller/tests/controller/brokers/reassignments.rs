@@ -135,8 +135,8 @@ fn a_reassignment_does_not_leave_only_replicas_in_failed_directories() {
     let mut cluster = Cluster::new();
     cluster.create(1, vec![moving(&[2, 1], &[1], &[2], &[1])]);
     cluster.beat(2, |request| request.offline_log_dirs = vec![directory(2, 0)]);
-    cluster.alter(0, &[1, 2]);
-    assert_eq!(cluster.show(0), "leader 1 isr [1, 2]");
+    assert_eq!(cluster.alter(0, &[1, 2]).error_code, 107);
+    assert_eq!(cluster.partition(0).replicas, [2, 1]);
     cluster.pass(9, &[1]);
     cluster.start(2, false);
     cluster.alter(0, &[1, 2]);

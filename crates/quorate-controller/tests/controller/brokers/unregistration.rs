@@ -13,10 +13,6 @@ fn a_broker_leaves_its_isrs_and_is_then_unregistered_once() {
     assert_eq!(cluster.call(&request).error_code, 0);
     assert_eq!(cluster.response(&resent).unwrap().error_code, 0);
     assert!(matches!(cluster.take_records()[3..], [MetadataRecord::UnregisterBroker(_)]));
-    assert_eq!(cluster.show(2), "leader 2 isr [2] elr [1]");
-    assert_eq!((cluster.call(&request).error_code, cluster.call(&heartbeat).error_code), (102, 77));
-
-    // The next broker with this id may have an empty disk.
-    cluster.start(1, false);
     assert_eq!(cluster.show(2), "leader 2 isr [2]");
+    assert_eq!((cluster.call(&request).error_code, cluster.call(&heartbeat).error_code), (102, 77));
 }
