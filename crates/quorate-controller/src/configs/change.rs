@@ -51,13 +51,16 @@ pub(super) fn plan<'a>(
     mode: Mode,
 ) -> Result<Vec<Update<'a>>, ApiError> {
     let old = target.stored(turn.latest());
-    let (mut updates, mut unnamed) = (Vec::new(), old.clone());
+    // Differs from Kafka: keys that Kafka 4 has removed can be deleted. Older brokers apply them.
+    let mut unnamed: Configs<'_> = turn.latest().configs(target.kind as i8, target.name).collect();
+    let mut updates = Vec::new();
     let edits = edits.iter().map(|edit| (edit.name, *edit));
     for (name, edit) in hash_order::collect(edits, hash_order::DEFAULT_CAPACITY) {
         let current = unnamed.remove(name);
         let value = edit.apply(target.kind, current)?;
         // A repeated value makes a broker reload the file that it names, such as a keystore.
-        if value.as_deref() != current || target.kind == ResourceType::Broker {
+        let is_removed_key = current.is_some() && !old.contains_key(name);
+        if value.as_deref() != current || is_removed_key || target.kind == ResourceType::Broker {
             updates.push((name, value));
         }
     }

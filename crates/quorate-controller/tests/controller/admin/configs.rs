@@ -272,3 +272,30 @@ fn a_standby_changes_its_log_levels_only_for_a_valid_resource() {
         assert_eq!(describe(&mut h, 8, "3000", "root").unwrap(), "WARN");
     }
 }
+
+#[test]
+fn a_stored_key_that_kafka_4_removed_can_be_deleted_but_not_set() {
+    const KEY: &str = "message.timestamp.difference.max.ms";
+    let stored = [MetadataRecord::Config(ConfigRecord {
+        resource_type: 2,
+        resource_name: "t".into(),
+        name: KEY.into(),
+        value: Some("5".into()),
+        ..Default::default()
+    })];
+    let mut h = with_topic();
+    h.inherit(&stored);
+    for value in [5, 6] {
+        assert_starts(&alter(&mut h, 2, "t", &[&format!("{KEY}={value}")]), "40 Unknown topic");
+    }
+    assert_eq!(alter(&mut h, 2, "t", &["flush.ms=6"]), "0");
+    assert_eq!(h.state().config(2, "t", KEY), Some("5"));
+    assert_eq!(alter(&mut h, 2, "t", &[&format!("{KEY}!")]), "0");
+    assert_eq!(h.state().config(2, "t", KEY), None);
+
+    h.inherit(&stored);
+    let resource =
+        AlterConfigsResource { resource_type: 2, resource_name: "t".into(), ..Default::default() };
+    h.call(&AlterConfigsRequest { resources: vec![resource], ..Default::default() });
+    assert_eq!(h.state().configs(2, "t").count(), 0);
+}
