@@ -81,6 +81,12 @@ impl Brokers {
         work.chain([self.sessions.deadline()]).min()
     }
 
+    /// Whether the log holds only a part of a pass over partitions. A Java leader would not resume
+    /// it, and could leave partitions offline or a controlled shutdown unfinished.
+    pub(crate) fn has_unfinished_pass(&self) -> bool {
+        self.sweeps.is_unfinished() || self.removals.is_unfinished()
+    }
+
     /// The time at which a broker last renewed its session, if it has one.
     pub(crate) fn last_contact(&self, broker: i32) -> Option<Instant> {
         self.sessions.last_contact(broker)

@@ -308,6 +308,10 @@ impl Service for Controller {
         self.image.failure().is_some()
     }
 
+    fn has_unfinished_work(&self) -> bool {
+        matches!(&self.role, Role::Active(active) if active.brokers.has_unfinished_pass())
+    }
+
     fn features(&self) -> Features {
         features::published(&self.config, self.image.committed_summary())
     }

@@ -2,6 +2,7 @@
 
 mod registrar;
 
+use quorate_core::NodeId;
 use quorate_wire::UnknownTags;
 use quorate_wire::message::{
     ControllerRegistrationRequest, ControllerRegistrationResponse, DescribeClusterBroker,
@@ -74,6 +75,13 @@ pub(crate) fn unregister(
     let controller_id = request.controller_id;
     if controller_id == turn.config.node.0 {
         let message = "Controller cannot unregister itself while it is active.";
+        return Err(ApiError::new(code::INVALID_REQUEST, message));
+    }
+    // KAFKA-20865: without its registration, a feature could be raised beyond what it supports.
+    if turn.cx.voters().contains(&NodeId(controller_id)) {
+        let message = format!(
+            "Cannot unregister controller {controller_id} because it is part of the voter set."
+        );
         return Err(ApiError::new(code::INVALID_REQUEST, message));
     }
     if !turn.metadata_version().supports_controller_unregistration() {

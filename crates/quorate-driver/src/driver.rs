@@ -21,6 +21,7 @@ mod extension;
 mod fixture;
 #[cfg(test)]
 mod forwarding_tests;
+mod handover;
 mod healing;
 mod logging;
 mod observers;
@@ -52,6 +53,7 @@ use quorate_storage::{LogReader, StorageError};
 pub use self::actions::{Actions, Replies, Step};
 use self::alarms::Alarms;
 use self::extension::Calls;
+use self::handover::Handover;
 use self::healing::HealthState;
 use self::logging::TARGET;
 use self::observers::{AppendPattern, Observers};
@@ -134,6 +136,7 @@ pub struct Driver<R: Replies> {
     calls: Calls,
     reads: Reads,
     transfers: Transfers,
+    handover: Handover,
     recorder: Recorder,
     /// Notices for the next [`Driver::feed`].
     notices: Vec<Notice>,
@@ -162,7 +165,7 @@ impl<R: Replies> Driver<R> {
         let alarms = Alarms::new(election.and_then(|state| Some((state.epoch, state.leader?))));
         let log = Log::new(recovered.log_end, limits.tail_bytes);
         let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
-        let calls = Calls::new(&core);
+        let (calls, handover) = (Calls::new(&core), Handover::new(core.shutdown_timeout));
         let mut output = Output::default();
         let mut driver = Driver {
             replica: Replica::start_with_loss(core, recovered, loss, now, &mut output)?,
@@ -188,6 +191,7 @@ impl<R: Replies> Driver<R> {
             calls,
             reads: Reads::default(),
             transfers: Transfers::default(),
+            handover,
             recorder: Recorder::default(),
             notices: Vec::new(),
             has_advanced: false,
@@ -225,7 +229,7 @@ impl<R: Replies> Driver<R> {
         let core = self.output.deadline.map(|(at, _)| at);
         let stop = self.stopping.as_ref().map(|(at, _)| *at);
         let others = [core, stop, self.health.deadline(), self.observer_deadline(now)];
-        let clients = [self.reads.deadline(), self.transfers.deadline()];
+        let clients = [self.reads.deadline(), self.transfers.deadline(), self.handover.deadline()];
         others.into_iter().chain(clients).flatten().fold(self.snapshots.deadline(), Instant::min)
     }
 
@@ -310,11 +314,6 @@ impl<R: Replies> Driver<R> {
         self.step(now, Input::Resign { epoch });
     }
 
-    /// Starts a graceful shutdown.
-    pub fn on_shutdown(&mut self, now: Instant) {
-        self.step(now, Input::Shutdown);
-    }
-
     /// Runs the replica's expired timers, which seals the batch that this turn's appends share.
     /// [`Driver::flush`] does this too. Call it first to submit the writes sooner.
     pub fn tick(&mut self, now: Instant) {
@@ -333,6 +332,7 @@ impl<R: Replies> Driver<R> {
         self.tick(now);
         self.run_health_timers(now);
         self.run_transfers(now);
+        self.run_handover(now);
         self.run_reads(now);
         let mut messages = mem::take(&mut self.output.messages);
         for message in messages.drain(..) {

@@ -61,6 +61,15 @@ pub trait Service: StateMachine {
         false
     }
 
+    /// Whether the leading service is in the middle of work that takes several events, and that
+    /// the next leader might not resume. It is read after every event.
+    ///
+    /// A shutdown or a leadership transfer waits until this is false and the work's appends are
+    /// committed, for at most the replica's `shutdown_timeout`.
+    fn has_unfinished_work(&self) -> bool {
+        false
+    }
+
     /// Handles one event. Nothing else is applied or handled meanwhile, so split long work into
     /// steps and continue it on a [`ServiceEvent::Tick`].
     fn handle(&mut self, event: ServiceEvent, cx: &mut Context<'_>);

@@ -52,6 +52,8 @@ struct Removal {
     unregistrations: Vec<Responder<UnregisterBrokerRequest>>,
     /// The previous incarnation did not shut down cleanly, so the broker may have lost messages.
     is_unclean: bool,
+    /// Whether the log can hold some of its records.
+    has_begun: bool,
     /// The set being visited and the last partition visited in it. `None` before the first step.
     cursor: Option<(PartitionSet, Option<PartitionId>)>,
 }
@@ -63,7 +65,7 @@ impl Removals {
         for broker in latest.brokers().filter(|broker| !broker.is_active()) {
             let mut in_isr = latest.partitions_in(PartitionSet::Isr(broker.id()), None);
             if !broker.is_fenced() || in_isr.next().is_some() {
-                removals.start(broker.id());
+                removals.start(broker.id()).has_begun = true;
             }
         }
         removals
@@ -109,6 +111,11 @@ impl Removals {
         self.queue.is_empty()
     }
 
+    /// Whether the log can hold only a part of a removal.
+    pub(super) fn is_unfinished(&self) -> bool {
+        self.by_broker.values().any(|removal| removal.has_begun)
+    }
+
     pub(super) fn contains(&self, broker: i32) -> bool {
         self.by_broker.contains_key(&broker)
     }
@@ -125,7 +132,7 @@ impl Removals {
 
     /// Starts the removal of a broker whose controlled shutdown is in the log.
     pub(super) fn shut_down(&mut self, broker: i32) {
-        self.start(broker);
+        self.start(broker).has_begun = true;
     }
 
     pub(super) fn fail_directory(&mut self, broker: i32, directory: Uuid) {
@@ -211,7 +218,9 @@ impl Brokers {
         self.append(turn, records)?;
 
         if cursor.is_some() {
-            self.removals.by_broker.entry(id).and_modify(|removal| removal.cursor = cursor);
+            self.removals.by_broker.entry(id).and_modify(|removal| {
+                (removal.cursor, removal.has_begun) = (cursor, true);
+            });
         } else if let Some(removal) = self.removals.by_broker.remove(&id) {
             self.removals.queue.pop_back();
             self.finish_removal(turn, id, removal);

@@ -32,6 +32,8 @@ struct Sweep {
     cursor: Option<PartitionId>,
     /// Another pass follows at once. Restarting instead could starve the last partitions.
     repeats: bool,
+    /// Whether a pass is in progress, or the previous leader may have left one unfinished.
+    is_unfinished: bool,
 }
 
 impl Sweeps {
@@ -40,15 +42,25 @@ impl Sweeps {
         let (now, config) = (turn.now(), turn.config());
         let at = |due| Sweep { due, ..Sweep::default() };
         let rebalance = now + config.leader_imbalance_check_interval;
+        let resumed = |set| {
+            let is_unfinished = turn.latest().partitions_in(set, None).next().is_some();
+            Sweep { is_unfinished, ..at(Some(now)) }
+        };
         Sweeps {
-            leaderless: at(Some(now)),
-            reassigning: at(Some(now)),
+            leaderless: resumed(PartitionSet::Leaderless),
+            reassigning: resumed(PartitionSet::Reassigning),
             preferred: at(config.auto_leader_rebalance_enable.then_some(rebalance)),
         }
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
         [self.leaderless.due, self.reassigning.due, self.preferred.due].into_iter().flatten().min()
+    }
+
+    /// Whether elections or completions of reassignments remain. The rebalance does not count,
+    /// because every leader repeats it.
+    pub(crate) fn is_unfinished(&self) -> bool {
+        self.leaderless.is_unfinished || self.reassigning.is_unfinished
     }
 
     /// Starts the elections that unfencing a broker allows. Append the returned records together
@@ -105,7 +117,7 @@ impl Sweep {
 
     fn advance(&mut self, cursor: Option<PartitionId>, step: Instant, pass: Option<Instant>) {
         self.cursor = cursor;
-        let continues = cursor.is_some() || std::mem::take(&mut self.repeats);
-        self.due = if continues { Some(step) } else { pass };
+        self.is_unfinished = cursor.is_some() || std::mem::take(&mut self.repeats);
+        self.due = if self.is_unfinished { Some(step) } else { pass };
     }
 }

@@ -122,6 +122,19 @@ fn a_stale_controller_registration_is_named_and_can_be_replaced_or_removed() {
     accepts(&mut h, 1, &[(GROUP, 1)]);
 }
 
+/// KAFKA-20865.
+#[test]
+fn a_voter_cannot_be_unregistered() {
+    let mut h = at(33);
+    register_other(&mut h, 33);
+    let request = UnregisterControllerRequest { controller_id: OTHER_NODE, ..Default::default() };
+    for (voters, code) in [(&[NODE, OTHER_NODE][..], 42), (&[NODE], 0)] {
+        h.host.push(ServiceInput::Voters(voters.iter().copied().map(NodeId).collect()));
+        assert_eq!(forward(&mut h, 0, &request).error_code, code);
+        assert_eq!(h.state().controller(OTHER_NODE).is_none(), code == 0);
+    }
+}
+
 #[test]
 fn the_unstable_metadata_version_needs_its_setting() {
     refuses(&mut at(33), 1, &[(METADATA, 34)], "only supports versions 7-33");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use quorate_core::io::{Event, Input, NotAppended, ProposalId, RequestId};
 use quorate_core::message::{KRaftVersion, LogRange, Response, Via};
-use quorate_core::{Endpoint, Epoch, Instant};
+use quorate_core::{Endpoint, Epoch, Instant, NodeId};
 use quorate_rpc::ApiKey;
 use quorate_rpc::server::{AnswerFormat, Decoded, ServerContext, decode_request, encode_response};
 use quorate_rpc::service::MAX_RAFT_REQUEST_BYTES;
@@ -51,6 +51,7 @@ pub(super) struct ServiceState {
     proposals: u64,
     calls: BTreeMap<RequestId, (CallId, AnswerFormat, ServerContext)>,
     reported_version: Option<KRaftVersion>,
+    reported_voters: Vec<NodeId>,
     has_reported_catch_up: bool,
 }
 
@@ -60,6 +61,11 @@ impl<R: Replies> Driver<R> {
         let version = self.replica.kraft_version();
         if self.service.reported_version.replace(version) != Some(version) {
             self.notices.push(Notice::Service(ServiceInput::KRaftVersion(version)));
+        }
+        if !self.replica.voters().ids().eq(self.service.reported_voters.iter().copied()) {
+            self.service.reported_voters = self.replica.voters().ids().collect();
+            let voters = ServiceInput::Voters(self.service.reported_voters.clone());
+            self.notices.push(Notice::Service(voters));
         }
         self.notices.push(Notice::Service(input));
     }
@@ -89,6 +95,8 @@ impl<R: Replies> Driver<R> {
                 self.actions.leader_calls.push(LeaderCall { call, endpoint, api, version, body });
             }
             ServiceAction::PublishFeatures(features) => self.actions.features = Some(features),
+            ServiceAction::WorkStarted { epoch } => self.on_work_started(now, epoch),
+            ServiceAction::WorkFinished => self.on_work_finished(now),
             ServiceAction::Resign { epoch } => self.on_resign(now, epoch),
         }
     }
@@ -135,8 +143,9 @@ impl<R: Replies> Driver<R> {
     }
 
     /// Proposes waiting appends in order, so that the log holds a prefix of them.
-    fn propose_waiting(&mut self, now: Instant) {
+    pub(super) fn propose_waiting(&mut self, now: Instant) {
         while !self.service.is_blocked
+            && !self.handover.holds_appends()
             && let Some((ticket, epoch, records)) = self.service.waiting.pop_front()
         {
             if self.service.failed_epoch == Some(epoch) {

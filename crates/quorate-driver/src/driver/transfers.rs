@@ -28,6 +28,8 @@ struct Transfer {
     to: NodeId,
     /// The time by which the target must have caught up.
     deadline: Instant,
+    /// The time until which the transfer waits for the service's unfinished work.
+    start_by: Instant,
     /// Whether a leader may have received the request without responding.
     is_in_doubt: bool,
     stage: Stage,
@@ -60,6 +62,11 @@ enum Stage {
 pub(super) struct Transfers(Vec<Transfer>);
 
 impl Transfers {
+    /// Whether this replica is carrying out a transfer.
+    pub(super) fn is_leading_one(&self) -> bool {
+        self.0.iter().any(|transfer| matches!(transfer.stage, Stage::Leading { .. }))
+    }
+
     pub(super) fn deadline(&self) -> Option<Instant> {
         let deadline = |transfer: &Transfer| match transfer.stage {
             Stage::Queued { retry_at } => retry_at.into_iter().chain([transfer.deadline]).min(),
@@ -74,7 +81,7 @@ impl<R: Replies> Driver<R> {
     /// Begins a leadership transfer to `to`, which has `timeout` to catch up. It ends in one of the
     /// [`transfer_results`](super::Actions::transfer_results).
     pub fn on_transfer(&mut self, now: Instant, id: ReplyId, to: NodeId, timeout: Duration) {
-        self.queue_transfer(id, false, to, now + timeout.min(MAX_TRANSFER_TIMEOUT));
+        self.queue_transfer(now, id, false, to, timeout);
     }
 
     pub(super) fn on_remote_transfer(
@@ -84,12 +91,23 @@ impl<R: Replies> Driver<R> {
         to: NodeId,
         timeout: Duration,
     ) {
-        self.queue_transfer(id, true, to, now + timeout.min(MAX_TRANSFER_TIMEOUT));
+        self.queue_transfer(now, id, true, to, timeout);
     }
 
-    fn queue_transfer(&mut self, id: ReplyId, is_remote: bool, to: NodeId, deadline: Instant) {
+    fn queue_transfer(
+        &mut self,
+        now: Instant,
+        id: ReplyId,
+        is_remote: bool,
+        to: NodeId,
+        timeout: Duration,
+    ) {
+        let timeout = timeout.min(MAX_TRANSFER_TIMEOUT);
+        // The target keeps at least half of the time to catch up.
+        let (deadline, start_by) = (now + timeout, now + self.handover.timeout.min(timeout / 2));
         let stage = Stage::Queued { retry_at: None };
-        let transfer = Transfer { id, is_remote, to, deadline, is_in_doubt: false, stage };
+        let transfer =
+            Transfer { id, is_remote, to, deadline, start_by, is_in_doubt: false, stage };
         if self.transfers.0.len() >= MAX_REQUESTS {
             return self.finish_transfer(&transfer, Err(TransferError::Busy));
         }
@@ -150,9 +168,12 @@ impl<R: Replies> Driver<R> {
         let wait = timeout + ELECTION_WAIT + self.calls.request_timeout;
         transfer.stage = if is_leader && to == self.replica.id() {
             Stage::Done(Ok(Transferred::new(to, epoch)))
+        } else if self.is_service_busy() && now < transfer.start_by {
+            Stage::Queued { retry_at: Some(transfer.start_by) }
         } else if is_leader {
             match self.replica.begin_transfer(now, to, timeout) {
                 Ok(()) => {
+                    self.warn_of_unfinished_work();
                     tracing::info!(target: TARGET, %to, %epoch, "transferring the leadership");
                     self.step(now, Input::Tick);
                     Stage::Leading { epoch }

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::message::KRaftVersion;
-use quorate_core::{Instant, Offset};
+use quorate_core::{Instant, NodeId, Offset};
 use quorate_wire::EncodeError;
 use quorate_wire::message::Request;
 use rand_xoshiro::Xoshiro256PlusPlus;
@@ -39,6 +39,7 @@ pub(super) struct State {
     pub(super) writer: Option<Writer>,
     pub(super) actions: Vec<ServiceAction>,
     pub(super) kraft_version: KRaftVersion,
+    pub(super) voters: Vec<NodeId>,
     config: HostConfig,
     random: Xoshiro256PlusPlus,
     last_id: u64,
@@ -50,6 +51,7 @@ impl State {
             writer: None,
             actions: Vec::new(),
             kraft_version: KRaftVersion(0),
+            voters: Vec::new(),
             random: Xoshiro256PlusPlus::from_seed(config.seed),
             config,
             last_id: 0,
@@ -104,6 +106,11 @@ impl Context<'_> {
     /// The `kraft.version` level in this node's log, as of the last request or response.
     pub fn kraft_version(&self) -> KRaftVersion {
         self.state.kraft_version
+    }
+
+    /// The ids of the latest voter set, committed or not, as of the last request or response.
+    pub fn voters(&self) -> &[NodeId] {
+        &self.state.voters
     }
 
     /// A lower bound of the offset of the next record, or `None` unless the service leads.

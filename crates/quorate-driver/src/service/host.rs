@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_core::message::KRaftVersion;
-use quorate_core::{Epoch, Instant, Offset, OffsetAndEpoch};
+use quorate_core::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch};
 use quorate_rpc::ApiKey;
 
 use super::context::State;
@@ -80,6 +80,8 @@ pub enum ServiceInput {
     },
     /// The `kraft.version` level in the log.
     KRaftVersion(KRaftVersion),
+    /// The ids of the latest voter set, committed or not.
+    Voters(Vec<NodeId>),
 }
 
 /// An action that the owner of a [`ServiceHost`] carries out, in order.
@@ -122,6 +124,14 @@ pub enum ServiceAction {
     },
     /// Report these features in ApiVersions responses.
     PublishFeatures(Features),
+    /// The service has begun [unfinished work](Service::has_unfinished_work), with the appends
+    /// that follow this action.
+    WorkStarted {
+        /// The epoch in which the service leads.
+        epoch: Epoch,
+    },
+    /// That work is finished and committed. The end of the epoch ends it without this action.
+    WorkFinished,
     /// Resign, if the replica still leads this epoch.
     Resign {
         /// The epoch.
@@ -179,7 +189,7 @@ impl<S: Service> ServiceHost<S> {
                 if let Some(writer) = &mut self.state.writer
                     && writer.on_appended(ticket, offsets.end)
                 {
-                    writer.release(self.applied, &mut self.state.actions);
+                    release(writer, self.applied, &mut self.state.actions);
                     self.internal.push_back(ServiceEvent::Appended { ticket, offsets });
                 }
             }
@@ -187,6 +197,7 @@ impl<S: Service> ServiceHost<S> {
                 self.internal.push_back(ServiceEvent::Response { call, response });
             }
             ServiceInput::KRaftVersion(version) => self.state.kraft_version = version,
+            ServiceInput::Voters(voters) => self.state.voters = voters,
         }
     }
 
@@ -237,8 +248,17 @@ impl<S: Service> ServiceHost<S> {
     }
 
     fn handle(&mut self, now: Instant, event: ServiceEvent) {
-        let led = self.leading_epoch();
+        let (led, first_action) = (self.leading_epoch(), self.state.actions.len());
         self.service.handle(event, &mut Context { now, state: &mut self.state });
+        if let State { writer: Some(writer), actions, .. } = &mut self.state {
+            let (was_busy, epoch) = (writer.is_busy(), writer.epoch);
+            writer.set_working(self.service.has_unfinished_work());
+            match (was_busy, writer.is_busy()) {
+                (false, true) => actions.insert(first_action, ServiceAction::WorkStarted { epoch }),
+                (true, false) => actions.push(ServiceAction::WorkFinished),
+                _ => {}
+            }
+        }
         if let (Some(epoch), None) = (led, self.leading_epoch()) {
             self.leader_changed(&Leadership { epoch, leader: None, token: None });
         }
@@ -246,6 +266,15 @@ impl<S: Service> ServiceHost<S> {
 
     fn leading_epoch(&self) -> Option<Epoch> {
         self.state.writer.as_ref().map(|writer| writer.epoch)
+    }
+}
+
+/// Sends the responses, and reports the end of the work, that a commit completes.
+fn release(writer: &mut Writer, committed: Offset, actions: &mut Vec<ServiceAction>) {
+    let was_busy = writer.is_busy();
+    writer.release(committed, actions);
+    if was_busy && !writer.is_busy() {
+        actions.push(ServiceAction::WorkFinished);
     }
 }
 
@@ -258,7 +287,7 @@ impl<S: Service> StateMachine for ServiceHost<S> {
         self.service.apply(batch);
         self.applied = batch.end_offset();
         if let Some(writer) = &mut self.state.writer {
-            writer.release(self.applied, &mut self.state.actions);
+            release(writer, self.applied, &mut self.state.actions);
         }
     }
 

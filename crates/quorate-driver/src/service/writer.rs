@@ -21,6 +21,10 @@ pub(super) struct Writer {
     uncommitted: VecDeque<Append>,
     /// The number of records whose offsets are not known yet.
     unplaced_records: usize,
+    /// Whether the service had unfinished work after the last event.
+    is_working: bool,
+    /// The last append that can belong to such work.
+    work_end: Option<Ticket>,
 }
 
 struct Append {
@@ -39,7 +43,28 @@ struct Held {
 
 impl Writer {
     pub(super) fn new(epoch: Epoch, next_offset: Offset) -> Writer {
-        Writer { epoch, next_offset, bytes: 0, uncommitted: VecDeque::new(), unplaced_records: 0 }
+        Writer {
+            epoch,
+            next_offset,
+            bytes: 0,
+            uncommitted: VecDeque::new(),
+            unplaced_records: 0,
+            is_working: false,
+            work_end: None,
+        }
+    }
+
+    /// Records whether the service has unfinished work after an event.
+    pub(super) fn set_working(&mut self, is_working: bool) {
+        if std::mem::replace(&mut self.is_working, is_working) || is_working {
+            self.work_end = self.uncommitted.back().map(|append| append.ticket);
+        }
+    }
+
+    /// Whether work is unfinished, or finished but not yet committed.
+    pub(super) fn is_busy(&self) -> bool {
+        let oldest = self.uncommitted.front().map(|append| append.ticket);
+        self.is_working || (oldest.is_some() && oldest <= self.work_end)
     }
 
     pub(super) fn append(&mut self, ticket: Ticket, records: usize, bytes: usize) {

@@ -2,6 +2,7 @@
 
 mod damage;
 mod disks;
+mod handover;
 mod hazards;
 mod host;
 mod quorum;

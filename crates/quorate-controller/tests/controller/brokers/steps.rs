@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_driver::service::ServiceAction;
 use quorate_wire::message::*;
 use quorate_wire::metadata::MetadataRecord;
 
@@ -189,4 +190,32 @@ fn a_step_tells_apart_brokers_whose_ids_have_equal_low_bits() {
     cluster.create(1, (0..COUNT).map(|_| partition(&[33, 1, 65], &[33, 1, 65])).collect());
     assert!(cluster.beat(33, |it| it.want_fence = true).is_fenced);
     assert_all(&cluster, "leader 1 isr [1, 65]");
+}
+
+#[test]
+fn a_pass_counts_as_unfinished_work_from_its_first_record_until_its_last_is_committed() {
+    let take_reports = |cluster: &mut Cluster| {
+        let reports = cluster.actions.drain(..).filter_map(|action| match action {
+            ServiceAction::WorkStarted { .. } => Some("started"),
+            ServiceAction::WorkFinished => Some("finished"),
+            _ => None,
+        });
+        reports.collect::<Vec<_>>()
+    };
+    let mut cluster = stepped(true, 1, &[1]);
+    let heartbeats: [fn(&mut BrokerHeartbeatRequest); 3] =
+        [|it| it.want_fence = true, |_| {}, |it| it.want_shut_down = true];
+    for heartbeat in heartbeats {
+        take_reports(&mut cluster);
+        cluster.begin(1, heartbeat);
+        assert_eq!(take_reports(&mut cluster), ["started"]);
+        cluster.run();
+        cluster.commit_first(LAST.try_into().unwrap());
+        assert_eq!(take_reports(&mut cluster), [""; 0]);
+        cluster.settle();
+        assert_eq!(take_reports(&mut cluster), ["finished"]);
+    }
+    // A change that is complete in one step delays nothing.
+    cluster.fence(4);
+    assert_eq!(take_reports(&mut cluster), [""; 0]);
 }
