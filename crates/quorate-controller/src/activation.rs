@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use quorate_core::{Instant, Offset};
 use quorate_driver::service::Ticket;
-use quorate_metadata::BootstrapRecords;
+use quorate_metadata::{BootstrapRecords, MetadataImage};
 use quorate_wire::metadata::{AbortTransactionRecord, MetadataRecord};
 use tracing::{error, info, warn};
 
@@ -114,43 +114,66 @@ impl Activation {
 
     /// Returns the role of a leader whose activation records are committed.
     pub(crate) fn finish(&mut self, turn: &mut Turn<'_, '_>) -> Role {
-        let reason = match (turn.image.failure(), turn.image.metadata_version(), &self.bootstrap) {
+        if let Err(reason) = self.check_image(turn.image) {
+            return self.hand_over(turn.config, turn.now(), &reason);
+        }
+        let version = turn.metadata_version().name();
+        info!(metadata.version = %version, "this node is the active controller");
+        if turn.latest().has_unfinished_zk_migration() {
+            warn!(
+                "the migration from ZooKeeper is unfinished, and this controller does not \
+                 write to ZooKeeper; finish the migration with Kafka 3.9 controllers"
+            );
+        }
+        Role::Active(Box::new(Active::new(turn)))
+    }
+
+    /// Returns the reason why a leader that has replayed `image` would not become active.
+    pub(crate) fn check(&self, image: &MetadataImage) -> Result<(), String> {
+        self.batches(image, usize::MAX).map_err(|reason| format!("cannot bootstrap: {reason}"))?;
+        match (image.failure(), image.metadata_version(), &self.bootstrap) {
+            // The activation records set a supported version.
+            (None, None, Ok(_)) => Ok(()),
+            _ => self.check_image(image),
+        }
+    }
+
+    /// Checks the image that results from the activation records.
+    fn check_image(&self, image: &MetadataImage) -> Result<(), String> {
+        Err(match (image.failure(), image.metadata_version(), &self.bootstrap) {
             (Some(failure), ..) => format!("cannot replay {failure}"),
             (_, None, Err(reason)) => {
                 format!("the log has no metadata.version and needs bootstrap records: {reason}")
             }
-            _ if turn.latest().metadata_version().is_none() => {
+            _ if image.latest().metadata_version().is_none() => {
                 "the log has no metadata.version that this release supports".to_owned()
             }
-            _ => {
-                let version = turn.metadata_version().name();
-                info!(metadata.version = %version, "this node is the active controller");
-                if turn.latest().has_unfinished_zk_migration() {
-                    warn!(
-                        "the migration from ZooKeeper is unfinished, and this controller does not \
-                         write to ZooKeeper; finish the migration with Kafka 3.9 controllers"
-                    );
-                }
-                return Role::Active(Box::new(Active::new(turn)));
-            }
-        };
-        self.hand_over(turn.config, turn.now(), &reason)
+            _ => return Ok(()),
+        })
     }
 
-    fn append_records(&self, turn: &mut Turn<'_, '_>) -> Result<Option<Ticket>, String> {
-        let batches = match &self.bootstrap {
-            _ if turn.image.failure().is_some() => Vec::new(),
-            // Half of the limit leaves space for an AbortTransactionRecord in the first batch.
-            Ok(records) => records
-                .activation_batches(turn.image, turn.cx.max_append_bytes() / 2)
-                .map_err(|error| error.to_string())?,
-            Err(_) if turn.image.transaction_start().is_some() => {
+    fn batches(
+        &self,
+        image: &MetadataImage,
+        max_bytes: usize,
+    ) -> Result<Vec<Vec<MetadataRecord>>, String> {
+        Ok(match &self.bootstrap {
+            _ if image.failure().is_some() => Vec::new(),
+            Ok(records) => {
+                records.activation_batches(image, max_bytes).map_err(|error| error.to_string())?
+            }
+            Err(_) if image.transaction_start().is_some() => {
                 let reason = Some("Controller failover".to_owned());
                 let abort = AbortTransactionRecord { reason, ..Default::default() };
                 vec![vec![MetadataRecord::AbortTransaction(abort)]]
             }
             Err(_) => Vec::new(),
-        };
+        })
+    }
+
+    fn append_records(&self, turn: &mut Turn<'_, '_>) -> Result<Option<Ticket>, String> {
+        // Half of the limit leaves space for an AbortTransactionRecord in the first batch.
+        let batches = self.batches(turn.image, turn.cx.max_append_bytes() / 2)?;
         let mut last = None;
         for batch in batches {
             last = turn.append_atomic(batch).map_err(|error| error.message.unwrap_or_default())?;

@@ -12,6 +12,7 @@ mod describe;
 pub(crate) mod groups;
 mod loggers;
 mod node;
+pub(crate) mod outdated;
 mod resource;
 pub(crate) mod schema;
 mod validation;

@@ -146,6 +146,12 @@ impl Controller {
             Some(ConnectionLimits::new(self.config.node.0, Box::new(callback)));
     }
 
+    /// Returns the reason why this node would not become active after it has replayed `image`.
+    #[doc(hidden)]
+    pub fn check_activation(&self, image: &MetadataImage) -> Result<(), String> {
+        self.activation.check(image)
+    }
+
     /// The metadata image.
     pub fn image(&self) -> &MetadataImage {
         &self.image

@@ -45,6 +45,8 @@ mod warnings;
 pub use apis::unimplemented_apis;
 pub use config::{ConfigError, ControllerConfig};
 pub use configs::Loggers;
+#[doc(hidden)]
+pub use configs::outdated::{OutdatedConfig, outdated_configs};
 pub use controller::{Controller, Statistics};
 pub use credentials::CredentialView;
 pub use overview::{BrokerOverview, OfflinePartition, Overview};

@@ -6,14 +6,16 @@ use std::thread;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_driver::apply::Applier;
+use quorate_driver::apply::{Applier, ApplyQueue};
 use quorate_driver::driver::{Driver, DriverConfig, StopReason};
 use quorate_driver::service::{HostConfig, Service, ServiceHost};
 use quorate_driver::{Directory, Leadership, Limits, StateMachine};
-use quorate_network::{ExtensionCalls, Listener, Peers, PeersConfig, Resolver, response_max_bytes};
+use quorate_network::{
+    ExtensionCalls, Listener, ListenerConfig, Peers, PeersConfig, Resolver, response_max_bytes,
+};
 use quorate_rpc::server::ServerContext;
 use quorate_storage::fs::FileSystem;
-use quorate_storage::{StorageError, meta_properties};
+use quorate_storage::{StorageError, Store, meta_properties};
 use tokio::sync::{mpsc, watch};
 
 use crate::apply::ApplyThread;
@@ -21,7 +23,7 @@ use crate::clock::{Clock, wall_ms};
 use crate::config::NodeConfig;
 use crate::diagnosis::Diagnosis;
 use crate::disk::Disk;
-use crate::driver::DriverThread;
+use crate::driver::{Channels, DriverThread};
 use crate::extension_link::{self, ExtensionLink, LinkChannels};
 use crate::handle::Handle;
 use crate::leadership::Publisher;
@@ -175,26 +177,9 @@ impl<F: FileSystem> NodeBuilder<F> {
     ///
     /// # Errors
     /// See [`StartError`]. The directory is closed.
-    pub fn start_service(self, service: impl Service) -> Result<Node, StartError> {
-        let NodeBuilder { directory, mut config, resolver, limits, security } = self;
-        if directory.node() != config.core.node {
-            return Err(StartError::OtherNode {
-                directory: directory.node(),
-                configured: config.core.node,
-            });
-        }
-        // Otherwise this disk could vote for a voter whose records it does not have.
-        if directory.id() != config.core.directory {
-            return Err(StartError::Storage(StorageError::Foreign {
-                field: "directory.id",
-                found: directory.id().to_string(),
-                expected: config.core.directory.to_string(),
-                next: "check that the right disk is mounted, and configure `Directory::id()`",
-                path: meta_properties::FILE_NAME.into(),
-            }));
-        }
-        config.prepare()?;
-        security.check(&config.listeners)?;
+    pub fn start_service(mut self, service: impl Service) -> Result<Node, StartError> {
+        self.validate()?;
+        let NodeBuilder { directory, config, resolver, limits, security } = self;
         let (commands, inbox) = mpsc::channel(config.max_waiting_proposals);
         let (leadership, leadership_view) = watch::channel(Leadership::default());
         let (channels, calls, applied) = LinkChannels::new();
@@ -236,6 +221,60 @@ impl<F: FileSystem> NodeBuilder<F> {
             Err(_) => Err(StartError::Thread(std::io::Error::other("the driver thread panicked"))),
         }
     }
+
+    /// Takes the steps of a start that can be refused, without running the node. Listeners are bound
+    /// to a free port instead of their own.
+    #[doc(hidden)]
+    pub fn check(mut self) -> Result<(), StartError> {
+        self.validate()?;
+        start_driver(self.directory, &self.config, self.limits)?;
+        for listener in self.config.listeners.iter().filter(|listener| !listener.host.is_empty()) {
+            std::net::TcpListener::bind((listener.host.as_str(), 0))
+                .map_err(|source| listen_error(listener, source))?;
+        }
+        Ok(())
+    }
+
+    fn validate(&mut self) -> Result<(), StartError> {
+        let NodeBuilder { directory, config, security, .. } = self;
+        if directory.node() != config.core.node {
+            return Err(StartError::OtherNode {
+                directory: directory.node(),
+                configured: config.core.node,
+            });
+        }
+        // Otherwise this disk could vote for a voter whose records it does not have.
+        if directory.id() != config.core.directory {
+            return Err(StartError::Storage(StorageError::Foreign {
+                field: "directory.id",
+                found: directory.id().to_string(),
+                expected: config.core.directory.to_string(),
+                next: "check that the right disk is mounted, and configure `Directory::id()`",
+                path: meta_properties::FILE_NAME.into(),
+            }));
+        }
+        config.prepare()?;
+        security.check(&config.listeners)?;
+        Ok(())
+    }
+}
+
+fn start_driver<F: FileSystem>(
+    directory: Directory<F>,
+    config: &NodeConfig,
+    limits: Limits,
+) -> Result<(Driver<Channels>, ApplyQueue, Store<F>), StartError> {
+    let mut driver_config = DriverConfig::new(config.core.clone());
+    (driver_config.limits, driver_config.loss) = (limits, directory.loss());
+    driver_config.limits.tail_bytes = config.tail_bytes;
+    let (recovered, store) = directory.into_parts();
+    let (driver, queue) = Driver::start(driver_config, recovered, store.reader(), wall_ms())?;
+    Ok((driver, queue, store))
+}
+
+fn listen_error(listener: &ListenerConfig, source: std::io::Error) -> StartError {
+    let address = format!("{}:{}", listener.host, listener.port);
+    StartError::Listen { listener: listener.name.to_string(), address, source }
 }
 
 struct StopOnDrop(Option<watch::Sender<Option<StopReason>>>);
@@ -267,17 +306,13 @@ async fn build<F: FileSystem>(
     let NodeBuilder { directory, config, limits, resolver, security } = builder;
     let cluster = directory.cluster_id().to_owned();
     let bootstrap = directory.bootstrap_records().to_vec();
-    let (id, loss, (fs, options)) = (directory.id(), directory.loss(), directory.opened_with());
+    let (id, (fs, options)) = (directory.id(), directory.opened_with());
     let was_damaged_at_start = directory.is_damaged();
-    let (recovered, store) = directory.into_parts();
-    let snapshots = store.snapshots();
     let leadership = Publisher::new(leadership);
-    let monitor = Monitor::new(&config, store.dir().to_owned(), leadership.clone());
+    let monitor = Monitor::new(&config, options.dir.clone(), leadership.clone());
     let clock = Clock::start();
-    let mut driver_config = DriverConfig::new(config.core.clone());
-    (driver_config.limits, driver_config.loss) = (limits, loss);
-    driver_config.limits.tail_bytes = config.tail_bytes;
-    let (driver, queue) = Driver::start(driver_config, recovered, store.reader(), wall_ms())?;
+    let (driver, queue, store) = start_driver(directory, &config, limits)?;
+    let snapshots = store.snapshots();
 
     let (context, context_view) = watch::channel(ServerContext {
         cluster_id: cluster.clone(),
@@ -304,11 +339,7 @@ async fn build<F: FileSystem>(
             security.of(&listener.name),
         )
         .await;
-        listeners.push(bound.map_err(|source| StartError::Listen {
-            listener: listener.name.to_string(),
-            address: format!("{}:{}", listener.host, listener.port),
-            source,
-        })?);
+        listeners.push(bound.map_err(|source| listen_error(listener, source))?);
     }
     let peers_config = PeersConfig {
         request_timeout: config.core.request_timeout,

@@ -67,10 +67,7 @@ impl HttpServer {
     /// [`attach`](HttpServer::attach) is called.
     pub(crate) fn start(config: &Config) -> Result<Option<HttpServer>, Error> {
         let Some(endpoint) = &config.http_listener else { return Ok(None) };
-        let listener = bind(endpoint).map_err(|error| {
-            Error::config(format!("cannot listen on {KEY}={endpoint}: {error}"))
-                .next(format!("free the port, or correct {KEY}"))
-        })?;
+        let listener = bind(endpoint).map_err(|error| bind_error(endpoint, &error))?;
         let server = HttpServer::spawn(config, listener)
             .map_err(|error| Error::internal(format!("cannot start the HTTP listener: {error}")))?;
         info!(address = %server.address, "serving HTTP");
@@ -128,7 +125,12 @@ impl Drop for HttpServer {
     }
 }
 
-fn bind(endpoint: &Endpoint) -> std::io::Result<TcpListener> {
+pub(crate) fn bind_error(endpoint: &Endpoint, error: &std::io::Error) -> Error {
+    Error::config(format!("cannot listen on {KEY}={endpoint}: {error}"))
+        .next(format!("free the port, or correct {KEY}"))
+}
+
+pub(crate) fn bind(endpoint: &Endpoint) -> std::io::Result<TcpListener> {
     match &*endpoint.host {
         "" => TcpListener::bind(("::", endpoint.port))
             .or_else(|_| TcpListener::bind(("0.0.0.0", endpoint.port))),

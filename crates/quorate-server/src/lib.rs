@@ -16,6 +16,7 @@
 
 mod config;
 mod connections;
+mod dry_run;
 mod error;
 mod http;
 mod server;
@@ -27,9 +28,13 @@ pub use config::listeners::split_host_port;
 pub use config::report::Setting;
 pub use config::security::{client_kerberos_environment, load_connector};
 pub use config::{Config, keys};
+#[doc(hidden)]
+pub use dry_run::DryRun;
 pub use error::{Error, ErrorKind};
 pub use quorate_controller::Loggers;
 pub use quorate_controller::Statistics;
+#[doc(hidden)]
+pub use quorate_controller::{OutdatedConfig, outdated_configs};
 pub use quorate_network::Connector;
 pub use server::Server;
 pub use workload::Workload;

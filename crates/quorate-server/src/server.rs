@@ -4,9 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use bytes::Bytes;
 use quorate_controller::{Controller, CredentialView, Loggers, Statistics};
-use quorate_core::{Epoch, NodeId};
-use quorate_node::{Directory, Node, OpenError, StartError};
+use quorate_core::{Epoch, ListenerName, NodeId};
+use quorate_network::{Connector, Limits, ListenerSecurity};
+use quorate_node::{Directory, Node, NodeBuilder, OpenError, StartError};
 use quorate_storage::StorageError;
 use quorate_storage::fs::FileSystem;
 use tokio::sync::watch;
@@ -41,36 +43,8 @@ impl Server {
         disk: impl FileSystem,
         loggers: Option<Box<dyn Loggers>>,
     ) -> Result<Server, Error> {
-        config.check_can_run()?;
-        config.directory_problems(&disk).into_iter().next().map_or(Ok(()), Err)?;
-        let credentials = CredentialView::default();
-        let listeners = config.listener_security(&credentials).collect::<Result<Vec<_>, _>>()?;
-        let connector = config.connector()?;
-        let limits = connections::limits(config)?;
-        let max_connections = limits.max_connections();
-        // Probes get a response during the recovery of the directory, which can take a while.
-        let mut http = HttpServer::start(config)?;
-        let directory = Directory::open(disk, config.storage_options())
-            .map_err(|error| open_error(config, error))?;
-        for note in directory.notes() {
-            warn!("{note}");
-        }
-        let node_config = config.node_config(directory.id(), limits.clone())?;
-        let (id, cluster) = (config.node, directory.cluster_id());
-        info!(
-            version = env!("CARGO_PKG_VERSION"),
-            node = id.0,
-            directory = %directory.id(),
-            cluster,
-            path = %config.metadata_dir.display(),
-            max_connections,
-            "starting"
-        );
-
-        let mut controller = controller(config, &directory)?;
-        if listeners.iter().any(|(_, security)| security.protocol().has_sasl()) {
-            controller.publish_credentials(credentials);
-        }
+        let Prepared { builder, mut controller, listeners, connector, limits, mut http, .. } =
+            Prepared::new(config, disk, HttpServer::start)?;
         controller.on_connection_limits(connections::follow(config.clone(), limits)?);
         if let Some(loggers) = loggers {
             controller.set_loggers(loggers);
@@ -91,13 +65,6 @@ impl Server {
             });
         }
 
-        let mut builder = Node::builder(directory, node_config).connector(connector.clone());
-        for (name, security) in listeners.iter().cloned() {
-            if let Some(warning) = config.host_warning(&name, &security) {
-                warn!(listener = %name, "{warning}");
-            }
-            builder = builder.listener_security(name, security);
-        }
         let node = builder
             .scrub(config.storage.scrub_bytes_per_second.into(), config.storage.scrub_interval)
             .start_service(controller);
@@ -105,6 +72,7 @@ impl Server {
         if let Some(http) = &mut http {
             http.attach(Sources { node: node.handle().clone(), overview, listeners, connector });
         }
+        let id = config.node;
         info!(node = id.0, "started");
         Ok(Server { id, node, active, statistics, http })
     }
@@ -135,6 +103,66 @@ impl Server {
             "--workload writes test records to the real metadata log; do not use it in production"
         );
         drive::start(workload, self.id, self.node.handle().clone(), self.active.clone())
+    }
+}
+
+/// A node that is ready to start. A dry run takes the same steps, so whatever can refuse a start
+/// belongs here or in [`NodeBuilder`].
+pub(crate) struct Prepared<F: FileSystem> {
+    pub(crate) builder: NodeBuilder<F>,
+    pub(crate) controller: Controller,
+    pub(crate) bootstrap_records: Vec<Bytes>,
+    listeners: Vec<(ListenerName, ListenerSecurity)>,
+    connector: Connector,
+    limits: Limits,
+    http: Option<HttpServer>,
+}
+
+impl<F: FileSystem> Prepared<F> {
+    pub(crate) fn new(
+        config: &Config,
+        disk: F,
+        start_http: impl FnOnce(&Config) -> Result<Option<HttpServer>, Error>,
+    ) -> Result<Prepared<F>, Error> {
+        config.check_can_run()?;
+        config.directory_problems(&disk).into_iter().next().map_or(Ok(()), Err)?;
+        let credentials = CredentialView::default();
+        let listeners = config.listener_security(&credentials).collect::<Result<Vec<_>, _>>()?;
+        let connector = config.connector()?;
+        let limits = connections::limits(config)?;
+        let max_connections = limits.max_connections();
+        // Probes get a response during the recovery of the directory, which can take a while.
+        let http = start_http(config)?;
+        let directory = Directory::open(disk, config.storage_options())
+            .map_err(|error| open_error(config, error))?;
+        for note in directory.notes() {
+            warn!("{note}");
+        }
+        let node_config = config.node_config(directory.id(), limits.clone())?;
+        let (id, cluster) = (config.node, directory.cluster_id());
+        info!(
+            version = env!("CARGO_PKG_VERSION"),
+            node = id.0,
+            directory = %directory.id(),
+            cluster,
+            path = %config.metadata_dir.display(),
+            max_connections,
+            "starting"
+        );
+
+        let mut controller = controller(config, &directory)?;
+        if listeners.iter().any(|(_, security)| security.protocol().has_sasl()) {
+            controller.publish_credentials(credentials);
+        }
+        let bootstrap_records = directory.bootstrap_records().to_vec();
+        let mut builder = Node::builder(directory, node_config).connector(connector.clone());
+        for (name, security) in listeners.iter().cloned() {
+            if let Some(warning) = config.host_warning(&name, &security) {
+                warn!(listener = %name, "{warning}");
+            }
+            builder = builder.listener_security(name, security);
+        }
+        Ok(Prepared { builder, controller, bootstrap_records, listeners, connector, limits, http })
     }
 }
 
@@ -171,7 +199,7 @@ fn open_error(config: &Config, error: OpenError) -> Error {
     ))
 }
 
-fn start_error(error: StartError) -> Error {
+pub(crate) fn start_error(error: StartError) -> Error {
     use quorate_core::StartError as Replica;
     let kind = match &error {
         StartError::Listen { .. }

@@ -24,6 +24,8 @@ pub(crate) struct Replay {
     /// The end of the last batch.
     pub(crate) end: OffsetAndEpoch,
     pub(crate) quorum: Quorum,
+    /// No batch has followed the snapshot yet.
+    is_at_snapshot: bool,
 }
 
 /// The state in the control records.
@@ -74,7 +76,12 @@ impl Quorum {
 
 impl Replay {
     pub(crate) fn new() -> Replay {
-        Replay { image: MetadataImage::default(), end: BOOTSTRAP, quorum: Quorum::default() }
+        Replay {
+            image: MetadataImage::default(),
+            end: BOOTSTRAP,
+            quorum: Quorum::default(),
+            is_at_snapshot: false,
+        }
     }
 
     /// Replaces the metadata with that of a snapshot.
@@ -88,24 +95,33 @@ impl Replay {
             Err(failure) => vec![Err(failure)],
         });
         self.image.load(id, values)?;
-        self.end = id;
+        (self.end, self.is_at_snapshot) = (id, true);
         Ok(())
     }
 
-    /// Applies the next batch of the log. Batches that the snapshot covers are skipped.
+    /// Whether the batch has the next record. A snapshot of Kafka 3.6 to 3.9 can end inside a batch.
+    pub(crate) fn is_next(&self, batch: &Batch) -> bool {
+        let (offset, epoch) = (self.end.offset.0, self.end.epoch.0);
+        let is_inside = (batch.base_offset()..batch.end_offset()).contains(&offset);
+        batch.base_offset() == offset && batch.leader_epoch() >= epoch
+            || self.is_at_snapshot && is_inside && batch.leader_epoch() == epoch
+    }
+
+    /// Applies the next batch of the log. Records that the snapshot covers are skipped.
     pub(crate) fn apply(&mut self, batch: &Batch) -> Result<(), Failure> {
         let end = OffsetAndEpoch::new(Offset(batch.end_offset()), Epoch(batch.leader_epoch()));
         if end.offset <= self.end.offset {
             return Ok(());
         }
-        if batch.base_offset() != self.end.offset.0 || end.epoch < self.end.epoch {
+        if !self.is_next(batch) {
             let (before, base, epoch) = (self.end, batch.base_offset(), end.epoch);
             return Err(failure(format!("the log jumps from {before} to {base}@{epoch}"))
                 .next("check the node's directory with `quorate log verify`"));
         }
-        let records = self.quorum.read(batch)?;
+        let mut records = self.quorum.read(batch)?;
+        records.retain(|(offset, _)| *offset >= self.end.offset);
         self.image.apply(end, records.iter().map(|(offset, value)| (*offset, &value[..])))?;
-        self.end = end;
+        (self.end, self.is_at_snapshot) = (end, false);
         Ok(())
     }
 

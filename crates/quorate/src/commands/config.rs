@@ -70,11 +70,18 @@ pub(crate) struct Problem {
     pub(crate) next_step: String,
 }
 
+impl Problem {
+    /// Uses `step` if the error has no next step of its own.
+    pub(crate) fn new(error: &quorate_server::Error, step: &str) -> Problem {
+        let text = error.to_string();
+        let (message, step) = text.split_once("\n  ").unwrap_or((&text, step));
+        Problem { message: message.to_owned(), next_step: step.to_owned() }
+    }
+}
+
 impl From<quorate_server::Error> for Problem {
     fn from(error: quorate_server::Error) -> Problem {
-        let text = error.to_string();
-        let (message, step) = text.split_once("\n  ").unwrap_or((&text, "correct the file"));
-        Problem { message: message.to_owned(), next_step: step.to_owned() }
+        Problem::new(&error, "correct the file")
     }
 }
 

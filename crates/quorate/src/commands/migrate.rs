@@ -3,13 +3,14 @@
 use std::fmt::Display;
 use std::io::Write;
 
-use quorate_metadata::features::{self, KRAFT_VERSION, METADATA_VERSION};
-use quorate_metadata::{BROKER_RESOURCE, MetadataVersion};
-use quorate_server::Config;
+use quorate_core::NodeId;
+use quorate_metadata::features::{self, KRAFT_VERSION, METADATA_VERSION, V4_0_IV3};
+use quorate_metadata::{BROKER_RESOURCE, Metadata, MetadataVersion};
+use quorate_server::text::escape;
+use quorate_server::{Config, DryRun, outdated_configs};
 use quorate_storage::verify::{AtStart, Damage, Loss, verify};
-use quorate_storage::{RealFs, meta_properties, repair};
+use quorate_storage::{LOG_DIR, RealFs, meta_properties, quorum_state, repair};
 use quorate_wire::metadata::MetadataRecord;
-use rustix::fs::{Access, access};
 
 use super::config::{Problem, Source};
 use super::log::progress::Meter;
@@ -18,15 +19,17 @@ use crate::replay::{self, Replay};
 use crate::say;
 
 const REPAIR: &str = "see `quorate log verify`, and repair this node before you stop any other";
+const RAISE_VERSION: &str =
+    "with Kafka 3.9, raise metadata.version to 3.3-IV3 or later first (kafka-features.sh upgrade)";
 const KEEP_KAFKA: &str = "keep Apache Kafka's controllers until a Quorate release supports it";
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
     /// Lists everything that prevents Quorate from replacing a Java controller.
     #[command(after_help = "\
-This reads the controller's configuration and directories. It changes nothing, takes no
-lock and opens no connection, so the controller can keep running. Run it on each
-controller, with the same user, environment, working directory and overrides.
+This takes the steps of `quorate run` in memory, and replays the metadata. It changes
+nothing, takes no lock and opens no connection, so the controller can keep running. Run
+it on each controller, with the same user, environment, working directory and overrides.
 
 Example:
   quorate migrate check --config /etc/kafka/controller.properties
@@ -82,6 +85,29 @@ pub(crate) fn run(Command::Check(args): &Command, out: &mut dyn Write) -> Result
     }
 }
 
+/// Starts the node in memory, and replays the log that recovery leaves.
+fn dry_run(config: &Config) -> (Result<Replay, Failure>, Option<Problem>) {
+    let dir = &config.metadata_dir;
+    let node = match DryRun::start(config) {
+        Ok(node) => node,
+        Err(error) => {
+            let problem = Problem::new(&error, "`quorate run` would stop with this error");
+            return (replay::files::read(&RealFs, dir, |_| ()), Some(problem));
+        }
+    };
+    let mut problem = None;
+    let replay = replay::files::read(node.disk(), dir, |image| {
+        problem = node.controller().check_activation(image).err().map(|reason| {
+            let is_old = image.metadata_version().is_none_or(|v| v < MetadataVersion::levels().0);
+            Problem {
+                message: format!("this node could not act as the controller: {reason}"),
+                next_step: if is_old { RAISE_VERSION } else { KEEP_KAFKA }.to_owned(),
+            }
+        });
+    });
+    (replay, problem)
+}
+
 impl Report {
     fn problem(&mut self, message: impl Display, step: &str) {
         self.problems.push(Problem { message: message.to_string(), next_step: step.to_owned() });
@@ -111,14 +137,17 @@ impl Report {
             let (stored, node) = (meta.node, config.node);
             self.problem(format!("{name} belongs to node {stored}, but node.id is {node}"), LOCATE);
         }
-        if access(dir, Access::WRITE_OK).is_err() {
-            self.warn(format!("this user cannot write to {name}"), "run Quorate as its owner");
-        }
         let is_damaged = self.check_files(config);
-        match replay::files::directory(dir).and_then(|replay| Ok((replay.records()?, replay))) {
+        // A dry run would stop at the first of the problems that are already listed.
+        let replay = match self.problems.is_empty() {
+            true => self.check_startup(config),
+            false => replay::files::directory(dir),
+        };
+        match replay.and_then(|replay| Ok((replay.records()?, replay))) {
             Ok((records, replay)) => {
                 self.check_features(config, &replay);
                 self.check_quorum(config, &replay);
+                self.check_brokers(replay.metadata());
                 self.check_records(config, &records);
             }
             Err(_) if is_damaged => self.warn(
@@ -130,6 +159,20 @@ impl Report {
                 self.problem(message, step);
             }
         }
+    }
+
+    /// Reports what keeps `quorate run` from starting or from acting as the controller.
+    fn check_startup(&mut self, config: &Config) -> Result<Replay, Failure> {
+        // A running node may delete a file, or truncate the log, during an attempt.
+        let mut outcome = dry_run(config);
+        for _ in 0..2 {
+            if !matches!(outcome, (Ok(_), None)) {
+                outcome = dry_run(config);
+            }
+        }
+        let (replay, problem) = outcome;
+        self.problems.extend(problem);
+        replay
     }
 
     /// Returns whether it has reported a problem.
@@ -181,6 +224,9 @@ impl Report {
                 _ if name == METADATA_VERSION && config.unstable_features && version.is_some() => {
                     continue;
                 }
+                _ if name == METADATA_VERSION && level < MetadataVersion::levels().0 => {
+                    RAISE_VERSION
+                }
                 Some((_, range)) if level < *range.start() => {
                     "upgrade it with kafka-features first"
                 }
@@ -204,6 +250,9 @@ impl Report {
             false => replay.quorum.voters.iter().map(|voter| voter.voter_id).collect(),
         };
         self.voters.sort_unstable();
+        if is_static {
+            self.check_stored_voters(config);
+        }
         if !self.voters.contains(&config.node.0) {
             self.warn(
                 "this node is not a voter, so Quorate would start as an observer",
@@ -214,6 +263,56 @@ impl Report {
                 "the quorum has fewer than three voters, so it has no leader while this node is down",
                 "plan for a short pause in metadata changes",
             );
+        }
+    }
+
+    fn check_stored_voters(&mut self, config: &Config) {
+        // Errors in this file are reported with the other damage.
+        let state = quorum_state::read(&RealFs, &config.metadata_dir.join(LOG_DIR)).ok().flatten();
+        let mut stored: Vec<i32> =
+            state.iter().flat_map(|state| &state.voters).map(|NodeId(id)| *id).collect();
+        stored.sort_unstable();
+        if stored.is_empty() || stored == self.voters {
+            return;
+        }
+        let change = format!(
+            "controller.quorum.voters lists {:?}, but this node last ran with the voters {stored:?}",
+            self.voters
+        );
+        let new: Vec<i32> = self.voters.iter().copied().filter(|id| !stored.contains(id)).collect();
+        if new.len() > self.voters.len() / 2 {
+            self.warn(
+                format!(
+                    "{change}. The new voters {new:?} are a majority: they can elect a leader with \
+                     an empty log, and the cluster would lose its metadata"
+                ),
+                "do not start the new voters; restore the list, make the quorum dynamic with \
+                 `quorate quorum upgrade`, and add them with `quorate quorum add`",
+            );
+        } else {
+            self.warn(change, "check that the change is intended, and the same on all controllers");
+        }
+    }
+
+    /// Finds old brokers, and the stored configs that stand in the way of their upgrade.
+    fn check_brokers(&mut self, metadata: &Metadata) {
+        let old = metadata.brokers().filter(|broker| {
+            let mut features = broker.record().features.iter();
+            let range = features.rfind(|feature| feature.name == METADATA_VERSION);
+            range.is_none_or(|range| range.max_supported_version < V4_0_IV3.level())
+        });
+        let old: Vec<i32> = old.map(|broker| broker.id()).collect();
+        if !old.is_empty() {
+            self.warn(
+                format!(
+                    "the brokers {old:?} last registered with a release older than Kafka 4.0, \
+                     which Quorate does not support"
+                ),
+                "upgrade them first, or unregister those that are retired",
+            );
+        }
+        for config in outdated_configs(metadata) {
+            self.warn(escape(&config.message), config.next_step);
         }
     }
 

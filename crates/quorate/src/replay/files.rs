@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use quorate_metadata::MetadataImage;
 use quorate_storage::checkpoint::{self, BOOTSTRAP, BOOTSTRAP_FILE};
 use quorate_storage::{
-    BatchFile, FileSystem as _, LOG_DIR, RealFs, SnapshotFile, StorageError, Unsound,
-    meta_properties,
+    BatchFile, FileSystem, LOG_DIR, RealFs, SnapshotFile, StorageError, Unsound, meta_properties,
 };
 
 use super::{Replay, failure};
@@ -16,7 +15,7 @@ use crate::failure::Failure;
 /// Reads one checkpoint file.
 pub(crate) fn snapshot(path: &Path) -> Result<Replay, Failure> {
     let mut replay = Replay::new();
-    load(&mut replay, path, &mut Meter::new(true))?;
+    load(&RealFs, &mut replay, path, &mut Meter::new(true))?;
     Ok(replay)
 }
 
@@ -24,12 +23,18 @@ pub(crate) fn snapshot(path: &Path) -> Result<Replay, Failure> {
 /// Until the log has metadata, the result is the metadata that the directory was formatted with.
 pub(crate) fn directory(dir: &Path) -> Result<Replay, Failure> {
     // A running node may delete a file, or truncate the log, during an attempt.
-    read(dir).or_else(|_| read(dir)).or_else(|_| read(dir))
+    let attempt = || read(&RealFs, dir, |_| ());
+    attempt().or_else(|_| attempt()).or_else(|_| attempt())
 }
 
-fn read(dir: &Path) -> Result<Replay, Failure> {
+/// One attempt of [`directory`]. `replayed` gets the image that a new leader would have.
+pub(crate) fn read(
+    fs: &impl FileSystem,
+    dir: &Path,
+    replayed: impl FnOnce(&MetadataImage),
+) -> Result<Replay, Failure> {
     let list = |dir: &Path| {
-        RealFs.list(dir).map_err(|error| failure(format!("cannot list {}: {error}", dir.display())))
+        fs.list(dir).map_err(|error| failure(format!("cannot list {}: {error}", dir.display())))
     };
     let has_log_dir = list(dir)?.iter().any(|name| name == LOG_DIR);
     let log_dir = if has_log_dir { dir.join(LOG_DIR) } else { dir.to_owned() };
@@ -49,7 +54,7 @@ fn read(dir: &Path) -> Result<Replay, Failure> {
     let (mut replay, mut meter) = (Replay::new(), Meter::new(true));
     let bootstrap = dir.join(BOOTSTRAP_FILE);
     if let Some(id) = latest {
-        load(&mut replay, &log_dir.join(checkpoint::file_name(id)), &mut meter)?;
+        load(fs, &mut replay, &log_dir.join(checkpoint::file_name(id)), &mut meter)?;
     }
     // The first leader appends its own initial records, which need not be the same as these.
     let mut initial = MetadataImage::default();
@@ -58,7 +63,7 @@ fn read(dir: &Path) -> Result<Replay, Failure> {
     }
     let first = segments.iter().rposition(|(base, _)| *base <= replay.end.offset.0).unwrap_or(0);
     for (index, (_, path)) in segments.iter().enumerate().skip(first) {
-        let mut file = BatchFile::open(&RealFs, path, 0).map_err(damaged)?;
+        let mut file = BatchFile::open(fs, path, 0).map_err(damaged)?;
         let is_last = index + 1 == segments.len();
         loop {
             match file.next_batch() {
@@ -71,16 +76,22 @@ fn read(dir: &Path) -> Result<Replay, Failure> {
             meter.at(path, file.position());
         }
     }
+    replayed(&replay.image);
     if replay.image.metadata_version().is_none() {
         replay.image = initial;
     }
     if replay.image.metadata_version().is_none() && bootstrap.exists() {
-        load(&mut replay, &bootstrap, &mut meter)?;
+        load(fs, &mut replay, &bootstrap, &mut meter)?;
     }
     replay.finish()
 }
 
-pub(crate) fn load(replay: &mut Replay, path: &Path, meter: &mut Meter) -> Result<(), Failure> {
+pub(crate) fn load(
+    fs: &impl FileSystem,
+    replay: &mut Replay,
+    path: &Path,
+    meter: &mut Meter,
+) -> Result<(), Failure> {
     let missing = || {
         failure(format!("{} is not a snapshot file", path.display()))
             .next("`quorate snapshot list DIR` shows the snapshots of a directory")
@@ -88,7 +99,7 @@ pub(crate) fn load(replay: &mut Replay, path: &Path, meter: &mut Meter) -> Resul
     if !path.is_file() {
         return Err(missing());
     }
-    let file = SnapshotFile::open(&RealFs, path).map_err(damaged)?.ok_or_else(missing)?;
+    let file = SnapshotFile::open(fs, path).map_err(damaged)?.ok_or_else(missing)?;
     let batches = file.batches().map(|batch| {
         let batch = batch.map_err(damaged)?;
         meter.at(path, batch.position());

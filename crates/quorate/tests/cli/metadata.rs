@@ -13,6 +13,8 @@ use tempfile::TempDir;
 
 use crate::support::{Home, LEADER, quorate, text, wait_until};
 
+mod migrate;
+
 const SEGMENT: &str = "n1/__cluster_metadata-0/00000000000000000000.log";
 
 fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {

@@ -122,7 +122,11 @@ impl Source {
         let mut damage = Vec::new();
         let _ = self.scan(&mut damage, |batch| {
             let entry = entry(batch);
-            if entry.base == end.offset && entry.end.epoch >= end.epoch {
+            // A snapshot of Kafka 3.6 to 3.9 can end inside a batch.
+            let has_snapshot_end = end == self.snapshot
+                && entry.end.epoch == end.epoch
+                && (entry.base..entry.end.offset).contains(&end.offset);
+            if has_snapshot_end || entry.base == end.offset && entry.end.epoch >= end.epoch {
                 end = entry.end;
             }
             if batches.last().is_none_or(|last| last.end.offset <= entry.base) {
@@ -178,7 +182,7 @@ impl Source {
     pub(super) fn replay(&self) -> Result<Replay, Failure> {
         let mut replay = Replay::new();
         if let Some(path) = &self.snapshot_file {
-            files::load(&mut replay, path, &mut Meter::new(true))?;
+            files::load(&RealFs, &mut replay, path, &mut Meter::new(true))?;
         }
         // The first leader appends the bootstrap records of the 0-0 checkpoint to the log.
         if self.snapshot.offset == 0 {
@@ -204,8 +208,7 @@ impl Source {
 
     fn append_to(&self, replay: &mut Replay) -> Result<(), Failure> {
         let appended = self.scan(&mut Vec::new(), |batch| {
-            let follows = batch.base() == replay.end.offset && batch.epoch() >= replay.end.epoch;
-            if follows { replay.apply(batch.batch()) } else { Ok(()) }
+            if replay.is_next(batch.batch()) { replay.apply(batch.batch()) } else { Ok(()) }
         });
         appended.map_err(|failure| failure.next(format!("the source is {}", self.path.display())))
     }
