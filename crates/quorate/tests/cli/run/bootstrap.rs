@@ -212,8 +212,9 @@ fn what_a_lost_leader_left_half_done_is_aborted_and_done_whole() {
         let next = next.bytes();
         let at = bytes.windows(next.len()).position(|window| window == next).expect("it is there");
         fs::write(segment(&home), &bytes[..at]).expect("cut");
-        // With the synced position, the shorter log would count as damage.
+        // These files describe another log, so this one would count as damaged.
         fs::remove_file(home.data().join("quorate-synced")).unwrap();
+        fs::remove_file(log_dir(&home).join("leader-epoch-checkpoint")).unwrap();
         home.start(&[]);
         wait_for_bootstrap(&home);
         home.stop();
