@@ -10,6 +10,7 @@ mod admin;
 mod broker;
 mod checkers;
 mod cluster;
+mod history;
 mod model;
 mod probe;
 mod replica;

@@ -160,6 +160,14 @@ counters! {
     ReassignmentCancelled "controller: reassignment cancelled";
     DirectoryFailed "controller: log directory failed";
     DirectoriesAssigned "controller: log directories assigned";
+    ReplicasMoved "controller: replicas change directory";
+    CopyLost "controller: copy lost with its directory";
+    ClusterOutage "controller: all brokers stopped at once";
+    AbsentBrokerReturns "controller: recovery without a broker";
+    OperatorElection "controller: operator forces an election";
+    MinIsrChanged "controller: min ISR changed";
+    ElrEnabled "controller: ELR feature enabled";
+    ElrDisabled "controller: ELR feature disabled";
     TopicCreated "controller: topic created";
     TopicDeleted "controller: topic deleted";
     ProducerIds "controller: producer ids allocated";

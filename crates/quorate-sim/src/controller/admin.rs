@@ -1,21 +1,33 @@
-//! Admin clients: they create and delete topics, move partitions and leaders, and describe the quorum.
+//! Admin clients: they create and delete topics, move partitions and leaders, change the min ISR and
+//! the ELR feature, and describe the quorum.
 
 use std::collections::BTreeSet;
 
 use quorate_wire::message::{
     AlterPartitionReassignmentsRequest, CreatableReplicaAssignment, CreatableTopic,
     CreatableTopicConfig, CreateTopicsRequest, DeleteTopicState, DeleteTopicsRequest,
-    DescribeQuorumRequest, DescribeQuorumRequestTopic, ElectLeadersRequest, ReassignablePartition,
-    ReassignableTopic,
+    DescribeQuorumRequest, DescribeQuorumRequestTopic, ElectLeadersRequest, ElectLeadersTopic,
+    FeatureUpdateKey, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource,
+    IncrementalAlterableConfig, ReassignablePartition, ReassignableTopic, UpdateFeaturesRequest,
 };
 
 use super::broker::broker_id;
-use super::model::{MIN_ISR, Model, UNCLEAN_ELECTION};
+use super::model::{
+    BROKER_RESOURCE, ELR_FEATURE, MIN_ISR, Model, PartitionKey, TOPIC_RESOURCE, UNCLEAN_ELECTION,
+};
 use super::rpc::{Body, Request};
+use super::settings::Settings;
 use crate::random::Random;
 
 /// The number of topics at which clients delete one instead of creating more.
 const MAX_TOPICS: usize = 6;
+
+/// The election type of ElectLeaders.
+pub(super) const UNCLEAN: i8 = 1;
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const UPGRADE: i8 = 1;
+const SAFE_DOWNGRADE: i8 = 2;
 
 #[derive(Default)]
 pub(super) struct Admin {
@@ -23,6 +35,10 @@ pub(super) struct Admin {
     pub(super) deletions: BTreeSet<String>,
     /// The topic, partition and target of each requested reassignment. `None` cancels.
     pub(super) reassignments: BTreeSet<(String, i32, Option<Vec<i32>>)>,
+    /// Whether a client has tried to change a min ISR or the ELR feature.
+    pub(super) has_reconfigured: bool,
+    /// The partitions for which an operator has requested an unclean election.
+    forced: BTreeSet<PartitionKey>,
     names: u64,
 }
 
@@ -30,14 +46,21 @@ impl Admin {
     pub(super) fn request(
         &mut self,
         model: &Model,
-        brokers: usize,
+        settings: &Settings,
         random: &mut Random,
     ) -> Request {
+        let brokers = settings.brokers;
         let is_forwarded = random.percent(50);
         let timeout_ms = random.pick(&[50, 30_000, 30_000]);
         let is_moving = model.partitions.values().any(|it| it.is_reassigning());
         let reassigns = random.percent(if is_moving { 50 } else { 25 });
-        let request = if reassigns && !model.partitions.is_empty() {
+        let request = if random.percent(settings.reconfigurations) {
+            self.has_reconfigured = true;
+            match settings.supports_elr() && random.percent(40) {
+                true => switch_elr(model, random),
+                false => set_min_isr(model, random),
+            }
+        } else if reassigns && !model.partitions.is_empty() {
             self.reassign(model, brokers, random)
         } else if is_forwarded && random.percent(30) {
             describe_quorum(random)
@@ -56,6 +79,24 @@ impl Admin {
             Request::new(random.pick(&[2, 4, 5, 7, 7]), Body::CreateTopics(body))
         };
         Request { is_forwarded, ..request }
+    }
+
+    /// Whether the topic's config or an operator allows an unclean election.
+    pub(super) fn allows_unclean_election(&self, model: &Model, key: PartitionKey) -> bool {
+        model.topics[&key.0].allows_unclean_election || self.forced.contains(&key)
+    }
+
+    pub(super) fn force_elections(&mut self, model: &Model, keys: &[PartitionKey]) -> Request {
+        self.forced.extend(keys);
+        let topics = keys.chunk_by(|a, b| a.0 == b.0).map(|keys| ElectLeadersTopic {
+            topic: model.topics[&keys[0].0].name.to_string(),
+            partitions: keys.iter().map(|key| key.1).collect(),
+            ..Default::default()
+        });
+        let topic_partitions = Some(topics.collect());
+        let body =
+            ElectLeadersRequest { election_type: UNCLEAN, topic_partitions, ..Default::default() };
+        Request::new(2, Body::ElectLeaders(body))
     }
 
     fn reassign(&mut self, model: &Model, brokers: usize, random: &mut Random) -> Request {
@@ -95,6 +136,43 @@ impl Admin {
         }
         Request::new(version, Body::DeleteTopics(body))
     }
+}
+
+/// Sets the cluster default, or sets or deletes the value of a topic. The value can be unchanged.
+fn set_min_isr(model: &Model, random: &mut Random) -> Request {
+    let names: Vec<&str> = model.topics.values().map(|topic| &*topic.name).collect();
+    let (resource_type, name) = match names.is_empty() || random.percent(50) {
+        true => (BROKER_RESOURCE, ""),
+        false => (TOPIC_RESOURCE, random.pick(&names)),
+    };
+    let deletes = resource_type == TOPIC_RESOURCE && random.percent(25);
+    let config = IncrementalAlterableConfig {
+        name: MIN_ISR.to_owned(),
+        config_operation: if deletes { DELETE } else { SET },
+        value: (!deletes).then(|| random.pick(&["1", "2", "2", "3"]).to_owned()),
+        ..Default::default()
+    };
+    let resources = vec![IncrementalAlterConfigsResource {
+        resource_type,
+        resource_name: name.to_owned(),
+        configs: vec![config],
+        ..Default::default()
+    }];
+    let body = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+    Request::new(random.pick(&[0, 1]), Body::AlterConfigs(body))
+}
+
+/// Enables or disables the ELR feature, or sometimes enables it again.
+fn switch_elr(model: &Model, random: &mut Random) -> Request {
+    let enables = !model.has_elr || random.percent(30);
+    let feature_updates = vec![FeatureUpdateKey {
+        feature: ELR_FEATURE.to_owned(),
+        max_version_level: enables.into(),
+        upgrade_type: if enables { UPGRADE } else { SAFE_DOWNGRADE },
+        ..Default::default()
+    }];
+    let body = UpdateFeaturesRequest { feature_updates, ..Default::default() };
+    Request::new(random.pick(&[1, 2]), Body::UpdateFeatures(body))
 }
 
 fn topic_name(number: u64) -> String {

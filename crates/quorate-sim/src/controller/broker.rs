@@ -14,6 +14,8 @@ use quorate_wire::message::{
     BrokerRegistrationRequest, RegisteredFeature, RegisteredListener,
 };
 
+use self::directories::Directory;
+pub(super) use self::directories::Repair;
 use super::model::{Model, PartitionKey};
 use super::replica::Replica;
 use super::rpc::{Body, Request};
@@ -44,6 +46,8 @@ pub(super) enum Phase {
     Registering,
     /// Registered, and fenced until it has read its own registration.
     CatchingUp,
+    /// Its logs are open, but it stays fenced until their directories are in the metadata.
+    Assigning,
     Running,
     ShuttingDown,
 }
@@ -62,7 +66,7 @@ pub(super) struct Outages {
 pub(super) struct Broker {
     pub(super) id: i32,
     pub(super) phase: Phase,
-    pub(super) starts: u32,
+    starts: u32,
     pub(super) epoch: Option<i64>,
     pub(super) metadata: Rc<Model>,
     pub(super) replicas: BTreeMap<PartitionKey, Replica>,
@@ -70,52 +74,69 @@ pub(super) struct Broker {
     pub(super) next_heartbeat: Micros,
     /// Whether a power cut has yet to take its unflushed messages.
     pub(super) has_lost_power: bool,
-    /// The epoch that each incarnation found in the clean shutdown file.
-    pub(super) previous_epochs: BTreeMap<Uuid, Option<i64>>,
-    /// It stays offline until the broker restarts.
+    /// The epoch that each incarnation found in the clean shutdown markers.
+    previous_epochs: BTreeMap<Uuid, Option<i64>>,
+    /// It stays offline until an operator repairs it.
     pub(super) failed_directory: Option<Uuid>,
-    pub(super) directories: Vec<Uuid>,
-    metadata_end: Offset,
-    /// The epoch in the clean shutdown file (KIP-966).
-    clean_epoch: Option<i64>,
+    pub(super) metadata_end: Offset,
+    directories: Vec<Directory>,
+    /// The number of directories that it has ever had.
+    formatted: u32,
 }
 
 impl Broker {
     pub(super) fn new(index: usize, settings: &Settings) -> Broker {
-        let id = broker_id(index);
-        let directories = (0..settings.directories).map(|number| uuid(id, number)).collect();
-        Broker { id, directories, ..Broker::default() }
+        let mut broker = Broker { id: broker_id(index), ..Broker::default() };
+        (0..settings.directories).for_each(|_| broker.add_directory());
+        broker
     }
 
     pub(super) fn start(&mut self) {
         self.phase = Phase::Registering;
         self.starts += 1;
-        self.previous_epochs.insert(uuid(self.id, self.starts), self.clean_epoch);
+        let previous_epoch = self.take_markers();
+        self.previous_epochs.insert(self.incarnation(), previous_epoch);
         self.next_heartbeat = 0;
     }
 
     pub(super) fn stop(&mut self, is_clean: bool) {
         self.phase = Phase::Down;
-        self.clean_epoch = self.epoch.take().filter(|_| is_clean);
         (self.metadata, self.metadata_end) = Default::default();
         for replica in self.replicas.values_mut() {
             replica.leader = None;
         }
         if is_clean {
             self.flush();
+            self.write_markers();
         }
-        self.repair_directory();
+        self.epoch = None;
+    }
+
+    pub(super) fn incarnation(&self) -> Uuid {
+        uuid(self.id, self.starts)
+    }
+
+    /// Whether an incarnation follows a clean shutdown of the one that is registered.
+    pub(super) fn is_clean(&self, incarnation: Uuid, model: &Model) -> bool {
+        self.previous_epochs[&incarnation] == model.brokers.get(&self.id).map(|it| it.epoch)
     }
 
     pub(super) fn flush(&mut self) {
-        for replica in self.replicas.values_mut() {
+        for replica in self.replicas.values_mut().filter(|it| !it.is_offline) {
             replica.flushed = replica.log.len();
         }
     }
 
     /// Whether its logs are open.
     pub(super) fn is_serving(&self) -> bool {
-        matches!(self.phase, Phase::Running | Phase::ShuttingDown)
+        matches!(self.phase, Phase::Assigning | Phase::Running | Phase::ShuttingDown)
+    }
+
+    /// Whether it runs, and the metadata has this incarnation as unfenced.
+    pub(super) fn is_active(&self, model: &Model) -> bool {
+        self.phase == Phase::Running
+            && self.epoch.is_some_and(|epoch| model.registration(self.id, epoch).is_some())
+            && model.is_active(self.id)
     }
 
     /// Takes the committed metadata below `end`.
@@ -140,8 +161,12 @@ impl Broker {
         for (key, state) in &self.metadata.partitions {
             if state.replicas.contains(&self.id) {
                 let min_isr = self.metadata.min_isr(*key);
-                let new = Replica { directory: self.choose_directory(*key), ..Replica::default() };
-                self.replicas.entry(*key).or_insert(new).on_metadata(now, self.id, state, min_isr);
+                let mut replica = self.replicas.remove(key).unwrap_or_else(|| {
+                    let directory = self.choose_directory(*key, state.directory(self.id));
+                    Replica { directory, ..Replica::default() }
+                });
+                replica.on_metadata(now, self.id, state, min_isr);
+                self.replicas.insert(*key, replica);
             }
         }
     }
@@ -156,7 +181,7 @@ impl Broker {
             broker_id: self.id,
             broker_epoch,
             current_metadata_offset: self.metadata_end.0 - 1,
-            want_fence: self.phase == Phase::CatchingUp,
+            want_fence: matches!(self.phase, Phase::CatchingUp | Phase::Assigning),
             want_shut_down: self.phase == Phase::ShuttingDown,
             offline_log_dirs: self.failed_directory.into_iter().collect(),
             cordoned_log_dirs: (version >= 2 && self.is_serving()).then(Vec::new),
@@ -176,12 +201,12 @@ impl Broker {
         BrokerRegistrationRequest {
             broker_id: self.id,
             cluster_id: CLUSTER.to_owned(),
-            incarnation_id: uuid(self.id, self.starts),
+            incarnation_id: self.incarnation(),
             listeners: vec![RegisteredListener { name, host, port: 9092, ..Default::default() }],
             features: features.collect(),
             rack: broker_index(self.id).checked_rem(settings.racks).map(|rack| format!("r{rack}")),
-            log_dirs: self.directories.clone(),
-            previous_broker_epoch: self.clean_epoch.unwrap_or(-1),
+            log_dirs: self.working_directories(),
+            previous_broker_epoch: self.previous_epochs[&self.incarnation()].unwrap_or(-1),
             ..Default::default()
         }
     }
@@ -192,9 +217,15 @@ impl Broker {
         self.next_heartbeat = 0;
     }
 
-    pub(super) fn on_heartbeat(&mut self, now: Micros, response: &BrokerHeartbeatResponse) {
+    pub(super) fn on_heartbeat(
+        &mut self,
+        now: Micros,
+        response: &BrokerHeartbeatResponse,
+        random: &mut Random,
+    ) {
         if self.phase == Phase::CatchingUp && response.is_caught_up {
-            self.phase = Phase::Running;
+            // Kafka does not wait, so AssignReplicasToDirs races with the unfencing.
+            self.phase = random.pick(&[Phase::Assigning, Phase::Running, Phase::Running]);
             self.next_heartbeat = 0;
             self.update_replicas(now);
         }

@@ -1,11 +1,14 @@
 //! The invariants of the controller, one checker per file.
 
 pub(super) mod append_prefix;
+pub(super) mod availability;
 pub(super) mod images;
+pub(super) mod lost_copies;
 pub(super) mod messages;
 pub(super) mod producer_ids;
 pub(super) mod records;
 pub(super) mod responses;
+pub(super) mod snapshot_state;
 
 /// The names of the checkers that only the controller scenario runs.
 pub const CHECKERS: &[&str] = &[
@@ -15,4 +18,7 @@ pub const CHECKERS: &[&str] = &[
     responses::NAME,
     producer_ids::NAME,
     messages::NAME,
+    availability::NAME,
+    lost_copies::NAME,
+    snapshot_state::NAME,
 ];

@@ -2,6 +2,7 @@
 
 mod brokers;
 mod commits;
+mod faults;
 mod network;
 mod quiet;
 
@@ -18,9 +19,12 @@ use self::network::{Caller, Network, Packet};
 use super::admin::Admin;
 use super::broker::Broker;
 use super::checkers::append_prefix::{self, AppendPrefix};
+use super::checkers::availability::{self, Availability};
 use super::checkers::images::{self, Images};
 use super::checkers::messages::Messages;
 use super::checkers::producer_ids::ProducerIds;
+use super::checkers::snapshot_state::{self, SnapshotState};
+use super::history::History;
 use super::model::Timeline;
 use super::probe::{Probe, Report};
 use super::settings::Settings;
@@ -50,9 +54,13 @@ pub(super) struct Cluster {
     timeline: Timeline,
     network: Network,
     brokers: Vec<Broker>,
+    /// The broker that stays away after an outage. In the quiet phase, the others recover first.
+    absent: Option<usize>,
     admin: Admin,
+    history: History,
     prefix: AppendPrefix,
     images: Images,
+    snapshots: SnapshotState,
     messages: Messages,
     producer_ids: ProducerIds,
 }
@@ -86,9 +94,12 @@ impl Cluster {
             timeline: Timeline::new(settings.min_isr),
             network: Network::new(plan.network),
             brokers: (0..settings.brokers).map(|index| Broker::new(index, &settings)).collect(),
+            absent: None,
             admin: Admin::default(),
+            history: History::default(),
             prefix: AppendPrefix::default(),
             images: Images::default(),
+            snapshots: SnapshotState::default(),
             messages: Messages::default(),
             producer_ids: ProducerIds::default(),
         }
@@ -118,18 +129,29 @@ impl Cluster {
         self.effects.extend(result.err().map(|what| Effect::Violation { checker, what }));
     }
 
+    fn availability(&self) -> Availability<'_> {
+        let (history, brokers) = (&self.history, &self.brokers);
+        Availability { model: self.timeline.latest(), history, brokers }
+    }
+
     fn on_timer(&mut self, facts: &Facts) {
         match self.timers.pop_first().expect("every timer fires once").1 {
             Timer::Tick => {
                 self.tick_brokers(facts);
                 self.retry_calls(facts);
+                self.verify(availability::NAME, self.availability().check());
+                if self.is_quiet() {
+                    self.recover(facts);
+                }
                 let delay = self.random.within(10 * MS, 50 * MS);
                 self.after(delay, Timer::Tick);
             }
             Timer::Arrival(packet) => self.on_packet(facts, packet),
             Timer::Fault(_) if self.is_quiet() => {}
             Timer::Fault(action) => {
-                self.count(Extra::Interruption);
+                if !matches!(action, Action::Blackout { .. }) {
+                    self.count(Extra::Interruption);
+                }
                 self.effects.push(Effect::Fault(action));
             }
         }
@@ -145,7 +167,7 @@ impl Cluster {
                 self.call(facts, Caller::ProducerIds(broker), request);
             }
         } else {
-            let request = self.admin.request(self.timeline.latest(), self.brokers.len(), random);
+            let request = self.admin.request(self.timeline.latest(), &self.settings, random);
             self.call(facts, Caller::Admin(random.below(4)), request);
         }
     }
@@ -154,8 +176,13 @@ impl Cluster {
         match report {
             Report::Sample(sample) => {
                 self.applied[node] = sample.end;
+                let is_new = self.images.is_new(sample.end);
                 let result = self.images.check(node, &sample, self.timeline.at(sample.end));
                 self.verify(images::NAME, result);
+                if let Some(snapshot) = sample.snapshot.filter(|_| is_new) {
+                    let result = self.snapshots.check(&sample.committed, snapshot);
+                    self.verify(snapshot_state::NAME, result);
+                }
             }
             Report::Appended(id) => self.network.on_appended(id),
             Report::Count(counter) => {

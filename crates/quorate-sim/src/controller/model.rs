@@ -14,8 +14,10 @@ pub(super) const NO_LEADER: i32 = -1;
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 pub(super) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 const LEADER_UNCHANGED: i32 = -2;
-const UNASSIGNED: Uuid = Uuid(1u128.to_be_bytes());
-const TOPIC_RESOURCE: i8 = 2;
+pub(super) const UNASSIGNED: Uuid = Uuid(1u128.to_be_bytes());
+pub(super) const ELR_FEATURE: &str = "eligible.leader.replicas.version";
+pub(super) const TOPIC_RESOURCE: i8 = 2;
+pub(super) const BROKER_RESOURCE: i8 = 4;
 
 /// The metadata at one offset.
 #[derive(Clone, Debug, Default)]
@@ -25,7 +27,12 @@ pub(super) struct Model {
     pub(super) topics: BTreeMap<Uuid, Topic>,
     pub(super) partitions: BTreeMap<PartitionKey, Rc<Partition>>,
     pub(super) next_producer_id: i64,
-    default_min_isr: usize,
+    pub(super) has_elr: bool,
+    /// Whether the ELR feature has ever been enabled.
+    pub(super) has_used_elr: bool,
+    pub(super) default_min_isr: usize,
+    /// The end offset of the last record that set a `min.insync.replicas`.
+    pub(super) min_isr_end: Offset,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +50,7 @@ pub(super) struct Registration {
 pub(super) struct Topic {
     pub(super) name: Rc<str>,
     pub(super) allows_unclean_election: bool,
-    min_isr: usize,
+    pub(super) min_isr: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -153,7 +160,8 @@ impl Model {
 
     /// The effective `min.insync.replicas` of an existing partition.
     pub(super) fn min_isr(&self, key: PartitionKey) -> usize {
-        self.topics[&key.0].min_isr.min(self.partitions[&key].replicas.len())
+        let configured = self.topics[&key.0].min_isr.unwrap_or(self.default_min_isr);
+        configured.min(self.partitions[&key].replicas.len())
     }
 
     /// Fails for a record that a broker could not replay.
@@ -191,7 +199,7 @@ impl Model {
                 if self.topic_id(&record.name).is_some() || self.topics.contains_key(&id) {
                     return Err("the topic exists");
                 }
-                let (name, min_isr) = (record.name.as_str().into(), self.default_min_isr);
+                let (name, min_isr) = (record.name.as_str().into(), None);
                 self.topics.insert(id, Topic { name, min_isr, allows_unclean_election: false });
             }
             MetadataRecord::RemoveTopic(record) => {
@@ -201,12 +209,23 @@ impl Model {
             MetadataRecord::Config(record) if record.resource_type == TOPIC_RESOURCE => {
                 let topic = self.topics.values_mut().find(|it| *it.name == record.resource_name);
                 let topic = topic.ok_or("unknown topic")?;
-                let value = record.value.as_deref().unwrap_or_default();
+                let value = record.value.as_deref();
                 match record.name.as_str() {
-                    MIN_ISR => topic.min_isr = value.parse().map_err(|_| "not a number")?,
-                    UNCLEAN_ELECTION => topic.allows_unclean_election = value == "true",
+                    MIN_ISR => {
+                        topic.min_isr = value.map(parse_min_isr).transpose()?;
+                        self.min_isr_end = offset.plus(1);
+                    }
+                    UNCLEAN_ELECTION => topic.allows_unclean_election = value == Some("true"),
                     _ => return Err("no client set this config"),
                 }
+            }
+            MetadataRecord::Config(record) if record.name == MIN_ISR => {
+                self.default_min_isr = parse_min_isr(record.value.as_deref().unwrap_or_default())?;
+                self.min_isr_end = offset.plus(1);
+            }
+            MetadataRecord::FeatureLevel(record) if record.name == ELR_FEATURE => {
+                self.has_elr = record.feature_level > 0;
+                self.has_used_elr |= self.has_elr;
             }
             MetadataRecord::Partition(record) => {
                 self.topics.get(&record.topic_id).ok_or("unknown topic")?;
@@ -220,9 +239,17 @@ impl Model {
                 Rc::make_mut(partition.ok_or("unknown partition")?).change(record);
             }
             MetadataRecord::ClearElr(record) => {
-                let topic = self.topic_id(&record.topic_name).ok_or("unknown topic")?;
-                if self.partitions.contains_key(&(topic, 0)) {
-                    return Err("no client changed the min ISR of an existing topic");
+                let only = match record.topic_name.as_str() {
+                    "" => None,
+                    name => Some(self.topic_id(name).ok_or("unknown topic")?),
+                };
+                for (key, state) in &mut self.partitions {
+                    let has_lists = !state.elr.is_empty() || !state.last_known_elr.is_empty();
+                    if has_lists && only.is_none_or(|topic| topic == key.0) {
+                        let state = Rc::make_mut(state);
+                        (state.elr, state.last_known_elr) = Default::default();
+                        state.epoch += 1;
+                    }
                 }
             }
             MetadataRecord::ProducerIds(record) => self.next_producer_id = record.next_producer_id,
@@ -237,6 +264,10 @@ impl Model {
         }
         Ok(())
     }
+}
+
+fn parse_min_isr(value: &str) -> Result<usize, &'static str> {
+    value.parse().map_err(|_| "the min ISR is not a number")
 }
 
 /// The model after each committed record.

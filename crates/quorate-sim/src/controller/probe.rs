@@ -7,7 +7,7 @@ use quorate_controller::Controller;
 use quorate_core::{Instant, Offset};
 use quorate_driver::service::{ApiSpec, Context, Features, ReplyId, Service, ServiceEvent};
 use quorate_driver::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
-use quorate_metadata::{Metadata, PartitionSet};
+use quorate_metadata::{Metadata, PartitionSet, Snapshot};
 
 use crate::counters::Extra;
 use crate::random::Digest;
@@ -32,7 +32,7 @@ pub(super) enum Report {
 pub(super) struct Sample {
     pub(super) end: Offset,
     pub(super) committed: Metadata,
-    pub(super) digest: u64,
+    pub(super) snapshot: Option<Snapshot>,
     /// An inconsistency within the image.
     pub(super) error: Option<String>,
 }
@@ -78,8 +78,8 @@ impl Probe {
             let error = (image.failure().map(ToString::to_string))
                 .or_else(|| if self.is_leader { None } else { uncommitted() })
                 .or_else(|| checks_indexes.then(|| image.latest().check_indexes().err())?);
-            let (end, digest) = (self.end, self.digest());
-            Report::Sample(Box::new(Sample { end, committed, digest, error }))
+            let (end, snapshot) = (self.end, image.snapshot());
+            Report::Sample(Box::new(Sample { end, committed, snapshot, error }))
         });
     }
 

@@ -18,6 +18,7 @@ pub(super) mod code {
     pub(crate) const FENCED_LEADER_EPOCH: i16 = 74;
     pub(crate) const STALE_BROKER_EPOCH: i16 = 77;
     pub(crate) const PREFERRED_LEADER_NOT_AVAILABLE: i16 = 80;
+    pub(crate) const ELECTION_NOT_NEEDED: i16 = 84;
     pub(crate) const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
     pub(crate) const INVALID_UPDATE_VERSION: i16 = 95;
     pub(crate) const UNKNOWN_TOPIC_ID: i16 = 100;
@@ -65,6 +66,8 @@ apis! {
     DeleteTopics(wire::DeleteTopicsRequest),
     Reassign(wire::AlterPartitionReassignmentsRequest),
     ElectLeaders(wire::ElectLeadersRequest),
+    AlterConfigs(wire::IncrementalAlterConfigsRequest),
+    UpdateFeatures(wire::UpdateFeaturesRequest),
     AssignDirectories(wire::AssignReplicasToDirsRequest),
     DescribeQuorum(wire::DescribeQuorumRequest),
     RegisterController(wire::ControllerRegistrationRequest),
@@ -130,6 +133,8 @@ impl Response {
             Response::Reassign(it) => it.error_code == code,
             Response::ElectLeaders(it) => it.error_code == code,
             Response::AssignDirectories(it) => it.error_code == code,
+            Response::UpdateFeatures(it) => it.error_code == code,
+            Response::AlterConfigs(it) => it.responses.iter().any(|it| it.error_code == code),
             Response::EnvelopeError(error) => *error == code,
             Response::CreateTopics(it) => it.topics.iter().any(|it| it.error_code == code),
             Response::DeleteTopics(it) => it.responses.iter().any(|it| it.error_code == code),

@@ -11,13 +11,17 @@ use crate::clock::{MS, Micros};
 use crate::machine::{CLUSTER, endpoints, node_id};
 use crate::random::Random;
 
+/// KIP-858, 3.7-IV2.
+const DIRECTORIES_SINCE: i16 = 17;
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Settings {
     pub(super) metadata_version: i16,
-    pub(super) has_elr: bool,
+    /// Whether the ELR feature is enabled at first.
+    has_elr: bool,
     pub(super) brokers: usize,
     /// The log directories of each broker.
-    pub(super) directories: u32,
+    pub(super) directories: usize,
     pub(super) racks: usize,
     pub(super) min_isr: usize,
     pub(super) heartbeat_interval: Micros,
@@ -28,6 +32,12 @@ pub(super) struct Settings {
     pub(super) max_uncommitted_bytes: usize,
     /// The percentage of operations that are broker faults.
     pub(super) broker_faults: u64,
+    /// The percentage of broker faults that stop the whole cluster, if it is healthy.
+    pub(super) outages: u64,
+    /// The percentage of broker stops at which a working directory is lost.
+    pub(super) lost_directories: u64,
+    /// The percentage of admin requests that change the min ISR or the ELR feature.
+    pub(super) reconfigurations: u64,
     /// The percentage of steps of long operations after which the active controller fails.
     pub(super) interruptions: u64,
     step_partitions: usize,
@@ -44,8 +54,11 @@ impl Settings {
         let metadata_version = random.pick(versions);
         Settings {
             metadata_version,
-            // KIP-858, 3.7-IV2.
-            directories: if metadata_version >= 17 { random.pick(&[1, 2, 2]) } else { 1 },
+            directories: if metadata_version >= DIRECTORIES_SINCE {
+                random.pick(&[1, 2, 2, 3])
+            } else {
+                1
+            },
             has_elr,
             brokers: random.pick(&[3, 3, 4, 5]),
             racks: random.pick(&[0, 2, 3]),
@@ -55,6 +68,9 @@ impl Settings {
             replica_lag: random.pick(&[600, 1500, 4000]) * MS,
             max_uncommitted_bytes: random.pick(&[1, 300, 2000, 4 << 20]),
             broker_faults: random.pick(&[5, 12, 25]),
+            outages: random.pick(&[0, 16, 48]),
+            lost_directories: random.pick(&[0, 5, 20]),
+            reconfigurations: random.pick(&[0, 10, 30]),
             interruptions: random.pick(&[0, 5, 20]),
             step_partitions: random.pick(&[1, 1, 2, 5, 1000]),
             max_idle_interval: random.pick(&[0, 500, 1000]) * MS,
@@ -65,6 +81,16 @@ impl Settings {
     /// Whether Fetch and AlterPartition carry the followers' broker epochs (KIP-903, 3.5-IV1).
     pub(super) fn has_replica_epochs(&self) -> bool {
         self.metadata_version >= 10
+    }
+
+    /// Whether the metadata has the log directories of brokers and replicas.
+    pub(super) fn has_directories(&self) -> bool {
+        self.metadata_version >= DIRECTORIES_SINCE
+    }
+
+    /// Whether the ELR feature can be enabled (KIP-966, 4.0-IV1).
+    pub(super) fn supports_elr(&self) -> bool {
+        self.metadata_version >= 23
     }
 
     /// Whether controllers register (KIP-919, 3.7-IV0).

@@ -15,19 +15,28 @@ pub(crate) const NAME: &str = "metadata-images";
 
 #[derive(Default)]
 pub(crate) struct Images {
-    /// The digest of the first image at each offset, and the node that had it.
-    digests: BTreeMap<Offset, (u64, usize)>,
+    /// The first image at each offset, and the node that had it.
+    first: BTreeMap<Offset, (Metadata, usize)>,
 }
 
 impl Images {
+    /// Whether no node has had an image at this offset yet.
+    pub(crate) fn is_new(&self, end: Offset) -> bool {
+        !self.first.contains_key(&end)
+    }
+
     pub(crate) fn check(&mut self, node: usize, it: &Sample, model: &Model) -> Result<(), String> {
-        let (digest, other) = *self.digests.entry(it.end).or_insert((it.digest, node));
+        let (first, other) =
+            self.first.entry(it.end).or_insert_with(|| (it.committed.clone(), node));
         let result = match &it.error {
             Some(error) => Err(error.clone()),
             None => compare(&it.committed, model),
         };
         result
-            .and_then(|()| ensure(digest == it.digest, || format!("n{} differs", other + 1)))
+            .and_then(|()| match it.committed.difference(first) {
+                Some(difference) => Err(format!("n{} differs: {difference}", *other + 1)),
+                None => Ok(()),
+            })
             .map_err(|error| format!("the image of n{} at offset {}: {error}", node + 1, it.end))
     }
 }

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use crate::controller::broker::{Broker, broker_index};
-use crate::controller::model::{Model, Partition, PartitionKey};
+use crate::controller::history::{Condition, History};
+use crate::controller::model::{Model, NO_LEADER, Partition, PartitionKey};
 use crate::controller::replica::Message;
 
 pub(crate) const NAME: &str = "acknowledged-messages";
@@ -27,7 +28,7 @@ impl Messages {
         messages.extend(new.iter().filter(|message| message.leader_epoch >= *first_epoch));
     }
 
-    /// Gives up the earlier messages of a topic with `unclean.leader.election.enable`.
+    /// Gives up the earlier messages, because the operator accepts that or no copy is left.
     pub(crate) fn on_unclean_election(&mut self, key: PartitionKey, state: &Partition) {
         let first_epoch = state.leader_epoch;
         self.partitions.insert(key, Acknowledged { messages: Vec::new(), first_epoch });
@@ -37,13 +38,19 @@ impl Messages {
         &self,
         key: PartitionKey,
         model: &Model,
+        history: &History,
         brokers: &[Broker],
     ) -> Result<(), String> {
         let Some((state, acknowledged)) = model.partitions.get(&key).zip(self.partitions.get(&key))
         else {
             return Ok(());
         };
-        for id in state.candidates() {
+        // Without the ELR feature, the last member stays in the ISR even if its copy is gone.
+        let is_placeholder = |id| {
+            (state.leader, &state.isr[..]) == (NO_LEADER, &[id])
+                && history.condition(key, id) == Condition::Gone
+        };
+        for id in state.candidates().filter(|id| !is_placeholder(*id)) {
             let replica = brokers[broker_index(id)].replicas.get(&key);
             let is_missing = |message: &&Message| !replica.is_some_and(|it| it.holds(message));
             if let Some(message) = acknowledged.messages.iter().find(is_missing) {

@@ -5,6 +5,7 @@ use quorate_wire::metadata::MetadataRecord;
 
 use crate::controller::admin::Admin;
 use crate::controller::broker::{Broker, broker_index};
+use crate::controller::history::{Condition, History};
 use crate::controller::model::{Model, NO_LEADER, Partition, PartitionKey};
 
 pub(crate) const NAME: &str = "metadata-records";
@@ -22,18 +23,20 @@ impl Election {
     pub(crate) fn between(old: &Partition, new: &Partition) -> Option<Election> {
         // The same record can remove restarted brokers from the ELR.
         let is_abandoned = old.isr.is_empty() && new.elr.is_empty();
-        // The record that completes a reassignment can add the new leader to the ISR.
-        let is_handover = old.removing.contains(&old.leader)
-            && !new.replicas.contains(&old.leader)
-            && !new.is_recovering;
         Some(match new.leader {
             leader if leader == NO_LEADER || leader == old.leader => return None,
-            leader if old.isr.contains(&leader) || is_handover => Election::Isr,
+            leader if old.isr.contains(&leader) || is_handover(old, new) => Election::Isr,
             leader if old.elr.contains(&leader) => Election::Elr,
             leader if is_abandoned && old.last_known_elr == [leader] => Election::LastKnownLeader,
             _ => Election::Unclean,
         })
     }
+}
+
+/// Whether a record completes a reassignment that removes the leader. It can add the new leader to
+/// the ISR.
+pub(crate) fn is_handover(old: &Partition, new: &Partition) -> bool {
+    old.removing.contains(&old.leader) && !new.replicas.contains(&old.leader) && !new.is_recovering
 }
 
 /// Whether a cancelled reassignment removes the whole ISR, and a replica that cannot lead yet takes
@@ -45,11 +48,22 @@ pub(crate) fn replaces_isr(old: &Partition, new: &Partition) -> bool {
         && !old.isr.iter().any(|id| new.replicas.contains(id))
 }
 
+/// Checks the state after a batch. A change of the min ISR takes several records of one batch.
+pub(crate) fn check_batch(model: &Model) -> Result<(), String> {
+    let is_stale = |key: PartitionKey, it: &Partition| {
+        !it.elr.is_empty() && it.leader != NO_LEADER && it.isr.len() >= model.min_isr(key)
+    };
+    match model.partitions.iter().find(|(key, state)| is_stale(**key, state)) {
+        Some(found) => Err(format!("the ELR is kept while the high watermark can move: {found:?}")),
+        None => Ok(()),
+    }
+}
+
 /// The effect of one record.
 pub(crate) struct Change<'a> {
     pub(crate) before: &'a Model,
     pub(crate) after: &'a Model,
-    pub(crate) has_elr: bool,
+    pub(crate) history: &'a History,
     pub(crate) brokers: &'a [Broker],
     pub(crate) admin: &'a Admin,
 }
@@ -98,8 +112,8 @@ impl Change<'_> {
                 // Kafka derives the next epoch from the log end offset.
                 rule(new.epoch <= new.offset.0, "the broker epoch is above the record's offset")?;
                 rule(new.is_fenced, "a new incarnation is not fenced")?;
-                let previous = self.brokers[broker_index(id)].previous_epochs[&new.incarnation];
-                let is_clean = previous == self.before.brokers.get(&id).map(|old| old.epoch);
+                let is_clean =
+                    self.brokers[broker_index(id)].is_clean(new.incarnation, self.before);
                 let is_eligible = self.after.partitions.values().any(|it| it.elr.contains(&id));
                 rule(
                     is_clean || !is_eligible,
@@ -112,9 +126,10 @@ impl Change<'_> {
 
     fn partition(&self, key: PartitionKey) -> Result<(), String> {
         let (old, new) = (self.before.partitions.get(&key), &self.after.partitions[&key]);
-        let result = self.state(key, new).and_then(|()| match old {
+        let result = self.state(old.map(|it| &**it), new).and_then(|()| match old {
             Some(old) => self.transition(key, old, new),
             None => {
+                rule(!new.isr.is_empty(), "a new partition has no ISR")?;
                 let is_active = new.isr.iter().all(|id| self.after.is_active(*id));
                 rule(is_active, "a new partition has an inactive broker in its ISR")
             }
@@ -122,7 +137,7 @@ impl Change<'_> {
         result.map_err(|violation| format!("{violation}: {key:?} was {old:?}, is {new:?}"))
     }
 
-    fn state(&self, key: PartitionKey, state: &Partition) -> Result<(), &'static str> {
+    fn state(&self, old: Option<&Partition>, state: &Partition) -> Result<(), &'static str> {
         let Partition { replicas, isr, elr, leader, .. } = state;
         let is_set = |ids: &[i32]| (0..ids.len()).all(|n| !ids[..n].contains(&ids[n]));
         rule(is_set(replicas) && is_set(isr) && is_set(elr), "a broker is listed twice")?;
@@ -137,14 +152,13 @@ impl Change<'_> {
         let are_replicas = state.candidates().all(|id| replicas.contains(&id));
         rule(are_replicas, "the ISR or ELR is not within the replicas")?;
         rule(!elr.iter().any(|id| isr.contains(id)), "the ISR and the ELR overlap")?;
-        if self.has_elr {
-            let is_short = isr.len() < self.after.min_isr(key);
-            rule(is_short || elr.is_empty(), "the ELR is kept while the high watermark can move")?;
-        } else {
+        if !self.after.has_used_elr {
             rule(elr.is_empty() && state.last_known_elr.is_empty(), "ELR is used but disabled")?;
-            rule(!isr.is_empty(), "the ISR is empty")?;
         }
-        let keeps_last_member = !self.has_elr && isr.len() == 1 && *leader == NO_LEADER;
+        // The partition can have lost its leader before the feature was enabled.
+        let is_unchanged = old.is_some_and(|old| (old.leader, &old.isr) == (*leader, isr));
+        let keeps_last_member =
+            (!self.after.has_elr || is_unchanged) && isr.len() == 1 && *leader == NO_LEADER;
         let has_fenced = isr.iter().any(|id| self.after.brokers[id].is_fenced);
         rule(keeps_last_member || !has_fenced, "a fenced broker is in the ISR")
     }
@@ -176,8 +190,7 @@ impl Change<'_> {
         rule(is_fenced, "a replica is removed within a leader epoch")?;
         // AssignReplicasToDirs can complete a reassignment, and change a directory in that record.
         let is_own = |id| {
-            new.directory(id)
-                .is_some_and(|it| self.brokers[broker_index(id)].directories.contains(&it))
+            new.directory(id).is_some_and(|it| self.brokers[broker_index(id)].has_formatted(it))
         };
         let are_kept = kept.all(|&id| old.directory(id) == new.directory(id) || is_own(id));
         rule(are_kept, "a replica loses its directory")
@@ -190,9 +203,15 @@ impl Change<'_> {
         new: &Partition,
     ) -> Result<(), &'static str> {
         self.reassignment(key, old, new)?;
-        let is_allowed = self.after.topics[&key.0].allows_unclean_election;
+        let is_allowed = self.admin.allows_unclean_election(self.after, key);
         if replaces_isr(old, new) {
-            return rule(is_allowed && !self.has_elr, "a cancellation replaces the ISR");
+            return rule(is_allowed && !self.after.has_elr, "a cancellation replaces the ISR");
+        }
+        if !self.after.has_elr {
+            rule(new.elr.iter().all(|id| old.elr.contains(id)), "the ELR grows but is disabled")?;
+            let are_lost =
+                old.isr.iter().all(|id| self.history.condition(key, *id) >= Condition::Missing);
+            rule(!new.isr.is_empty() || are_lost, "the ISR is emptied, but its copy exists")?;
         }
         let may_be_member = |id: &i32| old.isr.contains(id) || self.after.is_active(*id);
         rule(new.isr.iter().all(may_be_member), "an inactive broker joins the ISR")?;
@@ -213,12 +232,17 @@ impl Change<'_> {
                 }
             }
         }
-        // KIP-966: only restarts can leave fewer candidates than the min ISR.
-        let is_protected = self.has_elr && new.candidates().count() < self.after.min_isr(key);
+        // KIP-966: only faults can leave fewer candidates than the min ISR. A new min ISR clears the
+        // ELR under a leader.
+        let is_cleared = self.admin.has_reconfigured
+            && new.leader != NO_LEADER
+            && *new == Partition { elr: Vec::new(), epoch: new.epoch, ..old.clone() };
+        let is_protected =
+            self.after.has_elr && !is_cleared && new.candidates().count() < self.after.min_isr(key);
         let is_dropped = |id| {
             new.replicas.contains(&id)
                 && !new.is_candidate(id)
-                && self.brokers[broker_index(id)].starts == 1
+                && self.history.condition(key, id) == Condition::Sound
         };
         rule(!is_protected || !old.candidates().any(is_dropped), "a replica is missing in the ELR")
     }

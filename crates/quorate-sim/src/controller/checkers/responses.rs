@@ -6,11 +6,13 @@ use quorate_wire::Uuid;
 use quorate_wire::message::{
     AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsResponseDirectory,
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, CreatableTopic, CreatableTopicResult,
-    DeletableTopicResult, DescribeQuorumResponse, ReassignableTopic, ReplicaElectionResult,
+    DeletableTopicResult, DescribeQuorumResponse, IncrementalAlterConfigsResource,
+    ReassignableTopic, ReplicaElectionResult,
 };
 
 use crate::checkers::ensure;
-use crate::controller::model::{Model, Partition, Timeline};
+use crate::controller::admin::UNCLEAN;
+use crate::controller::model::{Model, NO_LEADER, Partition, Timeline};
 use crate::controller::rpc::{Body, Response, code};
 
 pub(crate) const NAME: &str = "committed-responses";
@@ -23,6 +25,8 @@ pub(crate) struct Window<'a> {
     /// The end of the committed log.
     pub(crate) end: Offset,
     pub(crate) node_id: i32,
+    /// The number of controllers.
+    pub(crate) nodes: usize,
     /// The incarnations that are registering at the node. Each already excludes the others.
     pub(crate) registering: Vec<(i32, Uuid)>,
 }
@@ -92,10 +96,29 @@ impl Window<'_> {
             (Body::Reassign(request), Response::Reassign(response)) => {
                 self.reassign(&request.topics[0], response.responses[0].partitions[0].error_code)
             }
-            (_, Response::ElectLeaders(response)) => match response.error_code {
-                code::NONE => response.replica_election_results.iter().all(|it| self.elect(it)),
-                error => is_retriable(error),
-            },
+            (Body::AlterConfigs(request), Response::AlterConfigs(response)) => {
+                self.set_min_isr(&request.resources[0], response.responses[0].error_code)
+            }
+            (Body::UpdateFeatures(request), Response::UpdateFeatures(response)) => {
+                let enables = request.feature_updates[0].max_version_level > 0;
+                match response.error_code {
+                    code::NONE => self.any(|model| model.has_elr == enables),
+                    // A static voter has not registered.
+                    code::INVALID_UPDATE_VERSION => {
+                        self.any(|model| model.controllers.len() < self.nodes)
+                    }
+                    error => is_retriable(error),
+                }
+            }
+            (Body::ElectLeaders(request), Response::ElectLeaders(response)) => {
+                match response.error_code {
+                    code::NONE if request.election_type == UNCLEAN => {
+                        response.replica_election_results.iter().all(|it| self.force_election(it))
+                    }
+                    code::NONE => response.replica_election_results.iter().all(|it| self.elect(it)),
+                    error => is_retriable(error),
+                }
+            }
             (Body::AssignDirectories(request), Response::AssignDirectories(response)) => {
                 match response.error_code {
                     code::NONE => {
@@ -218,6 +241,32 @@ impl Window<'_> {
             match result.error_code {
                 code::NONE => states.any(|new| new.leader != old.leader),
                 error => error == code::PREFERRED_LEADER_NOT_AVAILABLE,
+            }
+        })
+    }
+
+    fn force_election(&self, results: &ReplicaElectionResult) -> bool {
+        results.partition_result.iter().all(|result| {
+            self.any(|model| {
+                match (result.error_code, model.partition(&results.topic, result.partition_id)) {
+                    (code::NONE | code::ELECTION_NOT_NEEDED, Some(it)) => it.leader != NO_LEADER,
+                    (error, state) => error == code::UNKNOWN_TOPIC_OR_PARTITION && state.is_none(),
+                }
+            })
+        })
+    }
+
+    fn set_min_isr(&self, resource: &IncrementalAlterConfigsResource, error: i16) -> bool {
+        let value = resource.configs[0].value.as_ref().and_then(|value| value.parse().ok());
+        self.any(|model| {
+            let found = match resource.resource_name.as_str() {
+                "" => Some(Some(model.default_min_isr)),
+                name => model.topic_id(name).map(|id| model.topics[&id].min_isr),
+            };
+            match error {
+                code::NONE => found == Some(value),
+                code::UNKNOWN_TOPIC_OR_PARTITION => found.is_none(),
+                error => is_retriable(error),
             }
         })
     }

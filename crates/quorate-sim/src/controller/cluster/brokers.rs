@@ -1,31 +1,16 @@
-//! Runs the brokers: heartbeats, metadata, producers, replication and faults.
+//! Runs the brokers: heartbeats, metadata, producers and replication.
+
+use quorate_wire::message::BrokerRegistrationRequest;
 
 use super::Cluster;
 use super::network::Caller;
-use crate::clock::{MS, SECOND};
+use crate::clock::MS;
 use crate::controller::broker::{Outages, Phase, broker_id, broker_index};
-use crate::controller::model::{Model, NO_LEADER};
+use crate::controller::model::NO_LEADER;
 use crate::controller::replica::Fetch;
 use crate::controller::rpc::{Response, code};
 use crate::counters::Extra;
 use crate::facts::Facts;
-use crate::random::Random;
-
-#[derive(Clone, Copy, Debug)]
-enum Fault {
-    ControlledShutdown,
-    /// A clean stop with `controlled.shutdown.enable=false`.
-    Stop,
-    Kill,
-    PowerCut,
-    /// A log directory fails, and the operator restarts the broker later.
-    DiskFailure,
-    NoController,
-    NoMetadata,
-    NoReplication,
-    /// Neither the controller nor new metadata is reachable, so a deposed leader carries on.
-    Zombie,
-}
 
 impl Cluster {
     pub(super) fn tick_brokers(&mut self, facts: &Facts) {
@@ -34,10 +19,12 @@ impl Cluster {
             if self.is_quiet() {
                 self.brokers[index].outages = Outages::default();
             }
+            let stays_away = self.is_quiet() && self.absent == Some(index);
             let broker = &mut self.brokers[index];
             if broker.phase == Phase::Down {
-                if broker.outages.process <= now {
+                if broker.outages.process <= now && !stays_away {
                     broker.start();
+                    self.absent.take_if(|absent| *absent == index);
                     self.note(0, || format!("broker {} starts", broker_id(index)));
                 }
                 continue;
@@ -50,6 +37,9 @@ impl Cluster {
                 // Any node's high watermark is a batch boundary, and some of them lag.
                 let end = facts.nodes[self.random.index(facts.nodes.len())].high_watermark;
                 broker.learn(now, end, self.timeline.at(end));
+            }
+            if broker.phase == Phase::Assigning && broker.assign_directories().is_none() {
+                (broker.phase, broker.next_heartbeat) = (Phase::Running, 0);
             }
             if broker.next_heartbeat <= now && !self.network.is_busy(Caller::Heartbeat(index)) {
                 let is_eager = matches!(broker.phase, Phase::CatchingUp | Phase::ShuttingDown);
@@ -120,6 +110,17 @@ impl Cluster {
         }
     }
 
+    /// A controller removes a broker from ISRs and ELRs before it writes the registration.
+    pub(super) fn on_registration_request(&mut self, request: &BrokerRegistrationRequest) {
+        let (model, id) = (self.timeline.latest(), request.broker_id);
+        let Some(registered) = model.brokers.get(&id) else { return };
+        let is_current = request.incarnation_id == self.brokers[broker_index(id)].incarnation();
+        if !is_current || request.incarnation_id != registered.incarnation {
+            let is_clean = is_current && request.previous_broker_epoch == registered.epoch;
+            self.history.on_registration(model, id, is_clean, &request.log_dirs);
+        }
+    }
+
     pub(super) fn on_broker_response(&mut self, index: usize, response: &Response) {
         let broker = &mut self.brokers[index];
         match response {
@@ -131,7 +132,7 @@ impl Cluster {
                 self.stop_broker(index, true);
             }
             Response::Heartbeat(it) if it.error_code == code::NONE => {
-                broker.on_heartbeat(self.now, it);
+                broker.on_heartbeat(self.now, it, &mut self.random);
             }
             // A delayed registration of an earlier incarnation has replaced this one. Kafka's
             // broker never registers again, so the operator restarts it.
@@ -141,77 +142,14 @@ impl Cluster {
                     self.stop_broker(index, true);
                 }
             }
-            Response::AlterPartition(it) => broker.on_altered(it),
+            // The protocol does not tolerate a leader that learns of a smaller ISR before it learns
+            // of a higher min ISR. It would acknowledge messages that the ELR lacks.
+            Response::AlterPartition(it)
+                if broker.metadata_end >= self.timeline.latest().min_isr_end =>
+            {
+                broker.on_altered(it);
+            }
             _ => {}
-        }
-    }
-
-    fn stop_broker(&mut self, index: usize, is_clean: bool) {
-        self.note(0, || format!("broker {} stops, clean={is_clean}", broker_id(index)));
-        self.brokers[index].stop(is_clean);
-        self.network.cancel_calls(index);
-    }
-
-    /// Injects a fault into one broker, or sometimes into several, which empties ISRs.
-    pub(super) fn disturb_brokers(&mut self, first: usize, random: &mut Random) {
-        use Fault::*;
-        let brokers = self.brokers.len();
-        for index in (first..).take(random.pick(&[1, 1, 1, 1, 2, 3])).map(|it| it % brokers) {
-            let fault = match random.percent(60) {
-                true => random.pick(&[ControlledShutdown, PowerCut, DiskFailure]),
-                false => {
-                    random.pick(&[Stop, Kill, NoController, NoMetadata, NoReplication, Zombie])
-                }
-            };
-            let longest = random.pick(&[300 * MS, 2 * SECOND, 5 * SECOND]);
-            let until = self.now + random.below(longest);
-            if self.brokers[index].phase == Phase::Down {
-                continue;
-            }
-            self.note(0, || format!("broker {}: {fault:?} until {until} us", broker_id(index)));
-            let broker = &mut self.brokers[index];
-            match fault {
-                ControlledShutdown if broker.is_serving() => {
-                    (broker.phase, broker.next_heartbeat) = (Phase::ShuttingDown, 0);
-                    broker.outages.process = until;
-                }
-                ControlledShutdown | Stop | Kill | PowerCut => {
-                    broker.outages.process = until;
-                    broker.has_lost_power |= matches!(fault, PowerCut) && broker.is_serving();
-                    self.stop_broker(index, !matches!(fault, Kill | PowerCut));
-                }
-                DiskFailure => {
-                    broker.outages.directory = until;
-                    broker.fail_directory(random);
-                }
-                NoController => broker.outages.controller = until,
-                NoMetadata => broker.outages.metadata = until,
-                NoReplication => broker.outages.replication = until,
-                Zombie => (broker.outages.controller, broker.outages.metadata) = (until, until),
-            }
-        }
-    }
-
-    /// Applies a power cut to a broker's logs when its next registration is committed. The
-    /// controller cannot know of the loss earlier, and the broker has not opened its logs yet.
-    ///
-    /// Two kinds of loss are not injected, because the protocol does not tolerate them: on the last
-    /// replica that can lead (KIP-966), and before broker epochs protect AlterPartition (KIP-903).
-    pub(super) fn lose_unflushed(&mut self, id: i32, model: &Model) {
-        let broker = &mut self.brokers[broker_index(id)];
-        if !std::mem::take(&mut broker.has_lost_power) || !self.settings.has_replica_epochs() {
-            return;
-        }
-        let mut has_lost = false;
-        for (key, replica) in &mut broker.replicas {
-            let Some(state) = model.partitions.get(key) else { continue };
-            if !state.candidates().eq([id]) && state.last_known_elr != [id] {
-                has_lost |= replica.flushed < replica.log.len();
-                replica.log.truncate(replica.flushed);
-            }
-        }
-        if has_lost {
-            self.count(Extra::MessagesLost);
         }
     }
 }

@@ -9,8 +9,10 @@ use quorate_wire::batch::batches;
 use quorate_wire::metadata::MetadataRecord;
 
 use super::Cluster;
-use crate::controller::checkers::messages;
+use crate::controller::broker::broker_index;
 use crate::controller::checkers::records::{self, Change, Election};
+use crate::controller::checkers::{lost_copies, messages};
+use crate::controller::history::Condition;
 use crate::controller::model::{Model, PartitionKey};
 use crate::counters::Extra;
 use crate::facts::Facts;
@@ -29,6 +31,7 @@ impl Cluster {
                 let locate = |error| format!("the record at {offset}: {error}");
                 self.verify(records::NAME, result.map_err(locate));
             }
+            self.verify(records::NAME, records::check_batch(self.timeline.latest()));
         }
     }
 
@@ -39,31 +42,80 @@ impl Cluster {
         let before = &Rc::clone(self.timeline.latest());
         self.timeline.push(offset, &record).map_err(|error| format!("{error}: {record:?}"))?;
         let after = &Rc::clone(self.timeline.latest());
-        let (brokers, admin, has_elr) = (&self.brokers, &self.admin, self.settings.has_elr);
-        let result = Change { before, after, has_elr, brokers, admin }.check(&record);
+        self.on_record(&record, before, after);
+        let (brokers, admin, history) = (&self.brokers, &self.admin, &self.history);
+        let result = Change { before, after, history, brokers, admin }.check(&record);
         match record {
-            MetadataRecord::RegisterBroker(it)
-                if before.registration(it.broker_id, it.broker_epoch).is_none() =>
-            {
-                self.lose_unflushed(it.broker_id, after);
-                after.partitions.keys().for_each(|key| self.check_messages(*key));
-            }
             MetadataRecord::PartitionChange(it) => {
-                self.on_partition_change((it.topic_id, it.partition_id), before, after);
+                self.check_messages((it.topic_id, it.partition_id))
             }
-            MetadataRecord::BrokerRegistrationChange(it) if !it.log_dirs.is_empty() => {
-                self.count(Extra::DirectoryFailed)
+            MetadataRecord::RegisterBroker(_) => {
+                after.partitions.keys().for_each(|key| self.check_messages(*key))
             }
-            MetadataRecord::Topic(_) => self.count(Extra::TopicCreated),
-            MetadataRecord::RemoveTopic(_) => self.count(Extra::TopicDeleted),
             _ => {}
         }
         result
     }
 
+    /// Applies the losses that a record reveals, and adds the record to the history.
+    fn on_record(&mut self, record: &MetadataRecord, before: &Model, after: &Model) {
+        match record {
+            MetadataRecord::RegisterBroker(it)
+                if before.registration(it.broker_id, it.broker_epoch).is_none() =>
+            {
+                let id = it.broker_id;
+                let is_clean = self.brokers[broker_index(id)].is_clean(it.incarnation_id, before);
+                self.history.on_registration(before, id, is_clean, &it.log_dirs);
+                if self.settings.has_directories() {
+                    self.lose_directories(id, after);
+                }
+                self.lose_unflushed(id, after);
+            }
+            MetadataRecord::Partition(it) => {
+                let key = (it.topic_id, it.partition_id);
+                self.history.on_partition(key, before, after, &self.brokers);
+            }
+            MetadataRecord::PartitionChange(it) => {
+                let key = (it.topic_id, it.partition_id);
+                self.on_partition_change(key, before, after);
+                self.history.on_partition(key, before, after, &self.brokers);
+            }
+            MetadataRecord::Config(_) if before.default_min_isr != after.default_min_isr => {
+                self.count(Extra::MinIsrChanged);
+            }
+            MetadataRecord::FeatureLevel(_)
+                if before.has_elr != after.has_elr && !before.brokers.is_empty() =>
+            {
+                self.count(if after.has_elr { Extra::ElrEnabled } else { Extra::ElrDisabled });
+            }
+            MetadataRecord::BrokerRegistrationChange(it) if !it.log_dirs.is_empty() => {
+                self.count(Extra::DirectoryFailed)
+            }
+            MetadataRecord::Topic(_) => self.count(Extra::TopicCreated),
+            MetadataRecord::RemoveTopic(it) => {
+                self.history.on_deleted(it.topic_id);
+                self.count(Extra::TopicDeleted);
+            }
+            _ => {}
+        }
+    }
+
     fn on_partition_change(&mut self, key: PartitionKey, before: &Model, after: &Model) {
         let (old, new) = (&before.partitions[&key], &after.partitions[&key]);
-        match Election::between(old, new) {
+        let election = Election::between(old, new);
+        // In a handover, the old leader has seen the replica catch up with a new copy.
+        let is_gone = self.history.condition(key, new.leader) == Condition::Gone;
+        if election.is_some() && is_gone && !records::is_handover(old, new) {
+            let result = match self.admin.allows_unclean_election(after, key) {
+                true => Ok(()),
+                false => lost_copies::check(key, old, new, &self.brokers),
+            };
+            if result.is_ok() {
+                self.messages.on_unclean_election(key, new);
+            }
+            self.verify(lost_copies::NAME, result);
+        }
+        match election {
             Some(Election::Isr) => self.count(Extra::IsrElection),
             Some(Election::Elr) => self.count(Extra::ElrElection),
             Some(Election::LastKnownLeader) => self.count(Extra::LastKnownLeaderElection),
@@ -79,11 +131,10 @@ impl Cluster {
             Some(_) => self.count(Extra::ReassignmentCancelled),
             None => {}
         }
-        self.check_messages(key);
     }
 
     pub(super) fn check_messages(&mut self, key: PartitionKey) {
-        let result = self.messages.check(key, self.timeline.latest(), &self.brokers);
+        let result = self.messages.check(key, self.timeline.latest(), &self.history, &self.brokers);
         self.verify(messages::NAME, result);
     }
 }

@@ -33,6 +33,7 @@ pub(super) enum Caller {
     ProducerIds(usize),
     Directories(usize),
     Admin(u64),
+    Operator,
     Controller(usize, CallId),
 }
 
@@ -43,7 +44,7 @@ impl Caller {
             | Caller::AlterPartition(it)
             | Caller::ProducerIds(it)
             | Caller::Directories(it) => Some(it),
-            Caller::Admin(_) | Caller::Controller(..) => None,
+            Caller::Admin(_) | Caller::Operator | Caller::Controller(..) => None,
         }
     }
 }
@@ -180,6 +181,9 @@ impl Cluster {
                 let (node, frame) = (attempt.node, attempt.request.encode(attempt.id));
                 let id = ReplyId::new(attempt.id.unsigned_abs().into());
                 self.note(node, || format!("request {}: {:?}", attempt.id, attempt.request));
+                if let Body::Register(request) = &attempt.request.body {
+                    self.on_registration_request(request);
+                }
                 let (arrival, applied) = (self.now, self.applied[node]);
                 let open = Open { attempt, arrival, applied, has_appended: false };
                 self.network.open.insert(id, open);
@@ -211,7 +215,8 @@ impl Cluster {
         self.note(node, || format!("response {}: {response:?}", attempt.id));
         let (start, end, node_id) = (open.applied, facts.committed_end(), facts.nodes[node].id.0);
         let registering = self.network.registering(node);
-        let window = Window { timeline: &self.timeline, start, end, node_id, registering };
+        let (timeline, nodes) = (&self.timeline, facts.nodes.len());
+        let window = Window { timeline, start, end, node_id, nodes, registering };
         self.verify(responses::NAME, window.check(&attempt.request.body, &response));
         match &response {
             _ if response.has(code::INELIGIBLE_REPLICA) => self.count(Extra::IneligibleReplica),

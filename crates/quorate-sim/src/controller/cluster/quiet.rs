@@ -1,26 +1,60 @@
 //! The state that the cluster must reach, and keep, once the faults have ended.
 
 use super::Cluster;
+use super::network::Caller;
 use crate::checkers::ensure;
-use crate::controller::broker::Phase;
 use crate::controller::model::NO_LEADER;
+use crate::counters::Extra;
+use crate::facts::Facts;
 use crate::machine::node_id;
 
 impl Cluster {
-    pub(super) fn check_settled(&self, nodes: &[usize]) -> Result<(), String> {
-        self.check_requests_ended(nodes)?;
+    /// Takes the next step once the controller has done all that it must. First the absent broker
+    /// returns. Then an operator forces elections where a copy that was needed is gone.
+    pub(super) fn recover(&mut self, facts: &Facts) {
+        let mut leaderless = self.history.last_candidates().map(|(key, _)| key).peekable();
+        let has_work = self.absent.is_some() || leaderless.peek().is_some();
+        if !has_work || self.network.is_busy(Caller::Operator) || self.check_recovered().is_err() {
+            return;
+        }
+        let leaderless: Vec<_> = leaderless.collect();
+        if self.absent.take().is_some() {
+            self.count(Extra::AbsentBrokerReturns);
+        } else {
+            self.count(Extra::OperatorElection);
+            let request = self.admin.force_elections(self.timeline.latest(), &leaderless);
+            self.call(facts, Caller::Operator, request);
+        }
+    }
+
+    /// All brokers except the absent one are active, and every partition that is due has a leader.
+    fn check_recovered(&self) -> Result<(), String> {
         let model = self.timeline.latest();
-        for broker in &self.brokers {
-            let (id, phase) = (broker.id, broker.phase);
-            let registration = broker.epoch.and_then(|epoch| model.registration(id, epoch));
-            let is_active = registration.is_some() && model.is_active(id);
-            ensure(phase == Phase::Running && is_active, || {
+        for (index, broker) in self.brokers.iter().enumerate() {
+            let (id, phase, registration) =
+                (broker.id, broker.phase, model.brokers.get(&broker.id));
+            let is_right = match self.absent == Some(index) {
+                true => registration.is_none_or(|it| it.is_fenced),
+                false => broker.is_active(model),
+            };
+            ensure(is_right, || {
                 format!("broker {id} is {phase:?} with the registration {registration:?}")
             })?;
             ensure(broker.assign_directories().is_none(), || {
                 format!("the metadata lacks directory assignments of broker {id}")
             })?;
         }
+        self.availability().due().next().map_or(Ok(()), |(key, last)| {
+            let state = &model.partitions[&key];
+            Err(format!("{key:?} gets no leader from its last ISR and ELR {last:?}: {state:?}"))
+        })
+    }
+
+    pub(super) fn check_settled(&self, nodes: &[usize]) -> Result<(), String> {
+        self.check_recovered()?;
+        self.check_requests_ended(nodes)?;
+        ensure(self.absent.is_none(), || "a broker is still away".to_owned())?;
+        let model = self.timeline.latest();
         for (key, state) in &model.partitions {
             ensure(state.leader != NO_LEADER && state.isr.len() == state.replicas.len(), || {
                 format!("{key:?} lacks a leader or a full ISR: {state:?}")
