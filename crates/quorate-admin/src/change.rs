@@ -146,7 +146,10 @@ impl VoterChange {
             } else if self.is_addition {
                 attempts += 1;
                 match listeners::find(self, proposal.directory, &quorum).await {
-                    Ok(listeners) => return Ok(Proposal { listeners, ..proposal }),
+                    Ok(listeners) => {
+                        listeners::check(self.id, &listeners, &quorum).await?;
+                        return Ok(Proposal { listeners, ..proposal });
+                    }
                     Err(reason) if attempts < LISTENER_ATTEMPTS => watch.wait(reason).await?,
                     Err(reason) => return Err(reason),
                 }
@@ -214,7 +217,7 @@ impl Proposal {
             | ErrorCode::VOTER_NOT_FOUND => return Ok(Some(message)),
             ErrorCode::UNSUPPORTED_VERSION => "raise kraft.version first: `quorate quorum upgrade`",
             ErrorCode::INVALID_REQUEST if self.is_addition => {
-                "give the endpoint with its listener's name: --endpoint NAME://HOST:PORT"
+                "give the node's controller listener with its name: --endpoint NAME://HOST:PORT"
             }
             _ => &format!("the leader returned {}; its log may have details", ErrorCode(code)),
         };

@@ -246,15 +246,16 @@ pub fn decode_response(version: i16, frame: Bytes) -> Result<Answer, Unreachable
     }
 }
 
-/// The levels of kraft.version that a peer supports, from its answer to an ApiVersions request at `version`; none if it names
-/// none.
+/// The levels of kraft.version that a peer supports as a voter, from its response to an ApiVersions
+/// request at `version`. A broker's listener names the feature too, but does not serve Vote.
 pub(crate) fn kraft_versions(
     version: i16,
     frame: Bytes,
 ) -> Result<Option<(KRaftVersion, KRaftVersion)>, Unreachable> {
     match decode_response(version, frame)? {
         Answer::Versions(versions) => {
-            let levels = versions.feature("kraft.version");
+            let levels =
+                versions.feature(KRAFT_VERSION).filter(|_| versions.choose(ApiKey::Vote).is_some());
             Ok(levels.map(|(least, most)| (KRaftVersion(least), KRaftVersion(most))))
         }
         Answer::AskAgain(_) => Err(Unreachable::UnsupportedVersion),

@@ -1,12 +1,12 @@
 //! Finding the listeners of a node that is to become a voter.
 
 use quorate_wire::Uuid;
-use quorate_wire::message::{DescribeClusterRequest, Listener};
+use quorate_wire::message::{ApiKey, DescribeClusterRequest, Listener};
 
 use super::VoterChange;
 use crate::connection::{READ_TIMEOUT, send_with};
 use crate::quorum::Quorum;
-use crate::{ErrorKind, Result};
+use crate::{Connection, Endpoint, ErrorKind, Result};
 
 /// Takes the listeners from the caller, the leader, the node or its registration, in that order.
 pub(super) async fn find(
@@ -26,14 +26,38 @@ pub(super) async fn find(
     };
     if listeners.is_empty() {
         return Err(ErrorKind::Rejected.error(format!("the address of node {id} is unknown")).next(
-            "pass --endpoint HOST:PORT, as the other controllers reach it; for a Quorate node it \
-             is enough to add it to --bootstrap-controller",
+            "if it is a controller, pass --endpoint HOST:PORT, as the other controllers reach it; \
+             for a Quorate node it is enough to add it to --bootstrap-controller",
         ));
     }
     for listener in listeners.iter_mut().filter(|listener| listener.name.is_empty()) {
         listener.name = quorum.description.default_listener().unwrap_or("CONTROLLER").to_owned();
     }
     Ok(listeners)
+}
+
+/// Rejects the listener of a broker, which a Java leader would accept, and that of another node.
+/// A listener that this client cannot reach passes, because the leader may reach it.
+pub(super) async fn check(id: i32, listeners: &[Listener], quorum: &Quorum) -> Result<()> {
+    let name = quorum.description.default_listener();
+    let listener = listeners.iter().find(|it| Some(it.name.as_str()) == name);
+    let Some(listener) = listener.or(listeners.first()) else { return Ok(()) };
+    let endpoint = Endpoint::new(&listener.host, listener.port);
+    let opened = Connection::open_with(&quorum.survey.connector, &endpoint, READ_TIMEOUT).await;
+    let Ok(mut connection) = opened else { return Ok(()) };
+    let owner = if connection.versions().choose(ApiKey::Vote).is_none() {
+        "a broker, and a broker cannot be a voter".to_owned()
+    } else {
+        match connection.describe_replica().await {
+            Ok(view) if view.error_code == 0 && view.node_id != id => {
+                format!("node {}", view.node_id)
+            }
+            _ => return Ok(()),
+        }
+    };
+    Err(ErrorKind::Rejected
+        .error(format!("cannot add node {id}: {endpoint} is the listener of {owner}"))
+        .next(format!("if node {id} is a controller, pass its controller listener as --endpoint")))
 }
 
 /// Looks up the address that a controller registered in the metadata log (KIP-919).

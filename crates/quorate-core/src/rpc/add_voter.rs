@@ -80,9 +80,10 @@ impl Replica {
                  compatible release on that node",
                 least.0, most.0, version.0
             )),
-            None => {
-                Some(format!("{voter} does not report which levels of kraft.version it supports"))
-            }
+            None => Some(format!(
+                "{voter} cannot be a voter: its endpoint is a broker's listener, or does not \
+                 report which levels of kraft.version it supports"
+            )),
         };
         if let Some(message) = refused {
             let refused = Changed::refused(ErrorCode::INVALID_REQUEST, message);

@@ -2,6 +2,7 @@
 
 mod add;
 mod balance;
+mod brokers;
 mod change;
 mod describe;
 pub(super) mod findings;

@@ -1,5 +1,6 @@
 //! `quorate quorum add`, `remove`, `reassign` and `upgrade` on nodes that run.
 
+mod brokers;
 mod joining;
 mod one_by_one;
 mod reassigning;

@@ -7,8 +7,9 @@ use quorate_server::split_host_port;
 use quorate_wire::Uuid;
 use quorate_wire::message::Listener;
 
+use super::brokers;
 use super::change::{self, Flags};
-use crate::client::Bootstrap;
+use crate::client::{self, Bootstrap};
 use crate::failure::Failure;
 
 /// Adds a running observer to the voters.
@@ -54,8 +55,10 @@ pub(super) fn run(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let listener = args.endpoint.as_deref().map(listener).transpose()?;
+    let admin = client::admin(bootstrap, args.flags.timeout)?;
+    brokers::refuse(&admin, [args.id], listener.as_ref())?;
     let change = VoterChange::add(args.id).directory(args.directory).listener(listener);
-    change::run(change.force(args.force), &args.flags, bootstrap, out)
+    change::run(change.force(args.force), &args.flags, &admin, out)
 }
 
 /// An endpoint without a name gets that of the voters.

@@ -2,14 +2,13 @@
 
 use std::io::Write;
 
-use quorate_admin::{Proposal, VoterChange, block_on};
+use quorate_admin::{Admin, Proposal, VoterChange, block_on};
 use quorate_wire::message::Listener;
 use serde_json::json;
 
 use super::balance::{table, voters_json};
-use crate::client::Bootstrap;
 use crate::failure::Failure;
-use crate::{client, say};
+use crate::say;
 
 /// What `add` and `remove` share.
 #[derive(Debug, clap::Args)]
@@ -29,10 +28,9 @@ pub(crate) struct Flags {
 pub(super) fn run(
     change: VoterChange,
     flags: &Flags,
-    bootstrap: Bootstrap<'_>,
+    admin: &Admin,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
-    let admin = client::admin(bootstrap, flags.timeout)?;
     let plan = block_on(admin.plan_voter_change(change))?;
     let proposal = plan.proposal().clone();
     let Proposal { id, directory, before, after, notes, warnings, .. } = &proposal;

@@ -8,6 +8,7 @@ use quorate_core::reassignment::Step;
 use serde_json::{Value, json};
 
 use super::balance::{table, voters_json};
+use super::brokers;
 use crate::client::Bootstrap;
 use crate::failure::Failure;
 use crate::{client, say};
@@ -58,6 +59,7 @@ pub(super) fn run(
     if args.cancel {
         return say(out, &cancelled(block_on(admin.cancel_reassignment(&target))?, args.json));
     }
+    brokers::refuse(&admin, target.iter().copied(), None)?;
     let plan = block_on(admin.plan_reassignment(target.clone()))?;
     let mut rows = vec![("now".to_owned(), plan.before().clone())];
     rows.extend(plan.steps().iter().cloned().map(|(step, voters)| match step {

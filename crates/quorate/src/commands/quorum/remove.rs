@@ -6,7 +6,7 @@ use quorate_admin::VoterChange;
 use quorate_wire::Uuid;
 
 use super::change::{self, Flags};
-use crate::client::Bootstrap;
+use crate::client::{self, Bootstrap};
 use crate::failure::Failure;
 
 /// Removes a voter, even if it is down or is the leader.
@@ -47,5 +47,10 @@ pub(super) fn run(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let change = VoterChange::remove(args.id).directory(args.directory);
-    change::run(change.force(args.force), &args.flags, bootstrap, out)
+    change::run(
+        change.force(args.force),
+        &args.flags,
+        &client::admin(bootstrap, args.flags.timeout)?,
+        out,
+    )
 }
