@@ -31,6 +31,9 @@ pub enum Progress<'a> {
 
 impl Admin {
     /// Creates a client that finds the quorum through any of these controllers.
+    ///
+    /// Each address of a host name may be another controller. Results name such a controller with
+    /// the host `NAME/ADDRESS`, which a [`Connection`](crate::Connection) accepts too.
     pub fn new(bootstrap: impl IntoIterator<Item = Endpoint>) -> Admin {
         Admin {
             bootstrap: bootstrap.into_iter().collect(),

@@ -18,6 +18,7 @@
 //! # Ok::<(), quorate_admin::Error>(())
 //! ```
 
+mod addresses;
 mod admin;
 mod blocking;
 mod change;

@@ -70,7 +70,8 @@ impl QuorumDescription {
         let listeners = || self.nodes.iter().flat_map(|node| &node.listeners);
         let Endpoint { host, port } = &self.endpoint;
         let contacted = listeners().find(|l| l.host == **host && l.port == *port);
-        contacted.or(listeners().next()).map(|listener| listener.name.as_str())
+        let same_port = listeners().find(|l| l.port == *port);
+        contacted.or(same_port).or(listeners().next()).map(|listener| listener.name.as_str())
     }
 
     /// Returns each voter's id, and its endpoint for the listener on which the leader responded.

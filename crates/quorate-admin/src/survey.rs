@@ -6,6 +6,7 @@ use quorate_wire::message::{
 };
 use tokio::task::JoinSet;
 
+use crate::addresses::{self, Addresses};
 use crate::connection::{READ_TIMEOUT, send_with};
 use crate::error::printable;
 use crate::findings::{shares_a_voter, wrong_address};
@@ -47,6 +48,14 @@ pub struct ReachableNode {
     pub endpoint: Endpoint,
     /// The node's own view. A Java node has no API for it.
     pub view: Option<DescribeReplicaResponse>,
+}
+
+impl ReachableNode {
+    /// Returns whether the node was contacted at this endpoint, or at one of its name's addresses.
+    #[doc(hidden)]
+    pub fn is_at(&self, endpoint: &Endpoint) -> bool {
+        self.endpoint == *endpoint || addresses::name_of(&self.endpoint) == *endpoint
+    }
 }
 
 /// A node that did not respond.
@@ -158,14 +167,22 @@ impl Survey {
         mut survey: Survey,
         bootstrap: &[Endpoint],
     ) -> (Survey, Option<QuorumDescription>) {
-        let first = bootstrap.iter().take(MAX_NODES).map(|endpoint| (None, endpoint.clone()));
-        survey.contact(first.collect()).await;
-        // Only the leader knows the observers, and it may be discovered in the first round.
-        for _ in 0..2 {
-            let new = survey.not_contacted(survey.reported());
-            survey.contact(new).await;
+        let bootstrap = &bootstrap[..bootstrap.len().min(MAX_NODES)];
+        let Addresses { first, reserve } = addresses::resolve(&survey.connector, bootstrap).await;
+        let mut description = survey.search(first).await;
+        if description.is_none() && !reserve.is_empty() {
+            description = survey.search(reserve.clone()).await;
+            // A Java node has no identity, so it would be listed once for each of its addresses.
+            survey.nodes.retain(|node| node.view.is_some() || !reserve.contains(&node.endpoint));
         }
-        let mut description = survey.find_leader().await;
+        // A name works if one of its addresses does. Absent voters are listed by their own names.
+        let Survey { nodes, unreachable, .. } = &mut survey;
+        unreachable.retain(|node| {
+            let name = addresses::name_of(&node.endpoint);
+            let is_covered = reserve.contains(&node.endpoint)
+                || (name != node.endpoint && nodes.iter().any(|other| other.is_at(&name)));
+            node.absence != Absence::Silent || !is_covered
+        });
         if let Some(description) = &mut description {
             // A Java leader reports the voters only in its description.
             let voters = description.listeners();
@@ -184,6 +201,16 @@ impl Survey {
         survey.nodes.sort_by_cached_key(identity);
         survey.nodes.dedup_by_key(|node| identity(node));
         (survey, description)
+    }
+
+    async fn search(&mut self, bootstrap: Vec<Endpoint>) -> Option<QuorumDescription> {
+        self.contact(bootstrap.into_iter().take(MAX_NODES).map(|at| (None, at)).collect()).await;
+        // Only the leader knows the observers, and it may be discovered in the first round.
+        for _ in 0..2 {
+            let new = self.not_contacted(self.reported());
+            self.contact(new).await;
+        }
+        self.find_leader().await
     }
 
     /// Whether a node refused this client and none accepted it, so that a retry is pointless.
@@ -306,7 +333,7 @@ impl Survey {
             let Some(listener) = listener else { continue };
             let endpoint = Endpoint::new(&listener.host, listener.port);
             let is_known = (!is_mixed_up && self.views().any(|(_, view)| view.node_id == id))
-                || self.nodes.iter().any(|node| node.endpoint == endpoint)
+                || self.nodes.iter().any(|node| node.is_at(&endpoint))
                 || self.unreachable.iter().any(|node| node.endpoint == endpoint)
                 || new.iter().any(|(_, other)| *other == endpoint);
             if !is_known && new.len() < MAX_NODES {

@@ -8,7 +8,8 @@
 //! The question is a pre-vote request, which every KRaft node checks against its cluster id, node id
 //! and directory id. The request omits the sender's directory id, which marks it as a probe, and its
 //! result never counts as a vote. A found address cannot affect safety, because the receiver of
-//! each later request checks the same three ids.
+//! each later request checks the same three ids. A server's name may resolve to several nodes, so
+//! one server can be the address of several voters.
 //!
 //! Differs from Kafka, which requests votes only at the recorded addresses.
 
@@ -70,7 +71,7 @@ impl Replica {
         let (missing, present): (Vec<_>, Vec<_>) =
             round.answers.iter().partition(|(_, answer)| is_missing(answer));
         let own = self.config.endpoints.get(&self.config.default_listener);
-        let taken: Vec<_> = present.iter().map(|(id, _)| self.voter_endpoint(**id)).collect();
+        let taken: Vec<_> = present.iter().map(|(id, _)| self.recorded_endpoint(**id)).collect();
         let mut questions = BTreeSet::new();
         for voter in missing.iter().filter_map(|(id, _)| self.voters().key(**id)) {
             let servers = self.config.bootstrap_servers.iter().map(Some).enumerate();
@@ -125,15 +126,14 @@ impl Replica {
         let Some(server) = servers.find(|server| self.probe_id(*server) == from) else { return };
         let Some(voter) = self.next_question(server) else { return };
         let error = response.map(|response| response.error);
-        if error == Some(ErrorCode::INVALID_VOTER_KEY) {
-            self.discovery.questions.remove(&(server, voter));
-            return;
+        if !matches!(error, Some(ErrorCode::NONE | ErrorCode::INVALID_VOTER_KEY)) {
+            return self.discovery.questions.retain(|(asked, _)| *asked != server);
         }
-        self.discovery.questions.retain(|(asked, _)| *asked != server);
+        self.discovery.questions.remove(&(server, voter));
         if error == Some(ErrorCode::NONE) {
             let recorded = self.recorded_endpoint(voter.id).cloned();
             let (found, voters) = (&mut self.discovery.found, self.voters.voters());
-            found.retain(|id, other| other.server != server && voters.find(*id).is_some());
+            found.retain(|id, _| voters.find(*id).is_some());
             found.insert(voter.id, Found { voter, server, recorded });
         }
     }

@@ -18,7 +18,6 @@ use crate::connection::{Connection, Failure};
 use crate::connector::{ConnectError, Connector};
 use crate::dial::Dialer;
 use crate::frame::with_size;
-use crate::resolver::Resolver;
 
 /// The size limit of a response. It equals Kafka's default limit for requests.
 const MAX_RESPONSE_BYTES: usize = 100 << 20;
@@ -66,7 +65,6 @@ pub enum ClientError {
 #[derive(Debug)]
 pub struct Client {
     connector: Connector,
-    resolver: Resolver,
     endpoint: Endpoint,
     client_id: String,
     timeout: Duration,
@@ -98,8 +96,7 @@ impl Client {
         client_id: &str,
         timeout: Duration,
     ) -> Result<Client, ConnectError> {
-        let resolver = Resolver::default();
-        let dialer = dialer(connector, &resolver, endpoint, client_id, timeout);
+        let dialer = dialer(connector, endpoint, client_id, timeout);
         let error = |failure: Failure, in_handshake: bool| ConnectError {
             endpoint: endpoint.clone(),
             is_authentication: failure.is_denial(),
@@ -114,7 +111,6 @@ impl Client {
             dialer.establish(tcp).await.map_err(|failure| error(failure, is_secure))?;
         Ok(Client {
             connector: connector.clone(),
-            resolver,
             endpoint: endpoint.clone(),
             client_id: client_id.to_owned(),
             timeout,
@@ -241,8 +237,8 @@ impl Client {
             Err(_) => Failure::timed_out(name, self.timeout),
         };
         if !self.has_response {
-            let Client { connector, resolver, endpoint, client_id, timeout, connection, .. } = self;
-            let dialer = dialer(connector, resolver, endpoint, client_id, *timeout);
+            let Client { connector, endpoint, client_id, timeout, connection, .. } = self;
+            let dialer = dialer(connector, endpoint, client_id, *timeout);
             failure = dialer.diagnose(connection, failure).await;
         }
         Err(self.on_failure(failure))
@@ -250,8 +246,8 @@ impl Client {
 
     /// Renews a SASL session that is about to expire.
     async fn renew(&mut self) -> Result<(), ClientError> {
-        let Client { connector, resolver, endpoint, client_id, timeout, connection, .. } = self;
-        let dialer = dialer(connector, resolver, endpoint, client_id, *timeout);
+        let Client { connector, endpoint, client_id, timeout, connection, .. } = self;
+        let dialer = dialer(connector, endpoint, client_id, *timeout);
         if !dialer.renew(connection).await {
             self.connection =
                 Box::pin(dialer.open()).await.map_err(|failure| self.on_failure(failure))?;
@@ -267,11 +263,11 @@ impl Client {
 
 fn dialer<'a>(
     connector: &'a Connector,
-    resolver: &'a Resolver,
     endpoint: &'a Endpoint,
     client_id: &'a str,
     timeout: Duration,
 ) -> Dialer<'a> {
     let (response_max_bytes, deadline) = (MAX_RESPONSE_BYTES, Instant::now() + timeout);
+    let resolver = &connector.resolver;
     Dialer { connector, resolver, endpoint, client_id, response_max_bytes, deadline }
 }

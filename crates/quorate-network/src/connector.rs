@@ -1,8 +1,12 @@
 //! The settings with which peers and tools open connections.
 
-use quorate_core::Endpoint;
+use std::net::IpAddr;
+use std::time::Duration;
 
-use crate::{ClientError, SecurityProtocol};
+use quorate_core::Endpoint;
+use tokio::time::Instant;
+
+use crate::{ClientError, Resolver, SecurityProtocol};
 
 /// Secures outgoing connections. The default is PLAINTEXT. Cheap to clone.
 ///
@@ -10,6 +14,8 @@ use crate::{ClientError, SecurityProtocol};
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
     pub(crate) protocol: SecurityProtocol,
+    /// For tools. A node has its own.
+    pub(crate) resolver: Resolver,
     #[cfg(feature = "security")]
     pub(crate) outbound: Option<std::sync::Arc<crate::security::Outbound>>,
 }
@@ -23,6 +29,28 @@ impl Connector {
     /// The security protocol of the connections.
     pub fn protocol(&self) -> SecurityProtocol {
         self.protocol
+    }
+
+    /// Replaces the resolver of a [`Client`](crate::Client).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_resolver(mut self, resolver: Resolver) -> Connector {
+        self.resolver = resolver;
+        self
+    }
+
+    /// Returns the distinct addresses of a host, or none if the lookup fails or takes too long. An
+    /// endpoint with the host `NAME/ADDRESS` connects to one of them, and authenticates `NAME`.
+    #[doc(hidden)]
+    pub async fn addresses(&self, endpoint: &Endpoint, timeout: Duration) -> Vec<IpAddr> {
+        let found = self.resolver.resolve(endpoint, Instant::now() + timeout).await;
+        let mut addresses = Vec::new();
+        for address in found.unwrap_or_default() {
+            if !addresses.contains(&address.ip()) {
+                addresses.push(address.ip());
+            }
+        }
+        addresses
     }
 }
 

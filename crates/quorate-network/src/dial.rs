@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::connection::{Connection, Failure};
 use crate::connector::Connector;
 use crate::resolver::Resolver;
+use crate::rotation::Rotation;
 use crate::stream::{Stream, configure};
 
 /// The start of the reason for a failed lookup.
@@ -28,6 +29,14 @@ pub(crate) struct Dialer<'a> {
     pub(crate) client_id: &'a str,
     pub(crate) response_max_bytes: usize,
     pub(crate) deadline: Instant,
+}
+
+impl<'a> Dialer<'a> {
+    /// The name that TLS and SASL authenticate, even if the endpoint selects one of its addresses.
+    #[cfg(feature = "security")]
+    pub(crate) fn host_name(self) -> &'a str {
+        self.endpoint.host.split_once('/').map_or(&self.endpoint.host, |(name, _)| name)
+    }
 }
 
 impl Dialer<'_> {
@@ -86,7 +95,57 @@ impl Dialer<'_> {
     }
 
     pub(crate) async fn connect(self) -> Result<TcpStream, Failure> {
-        connect(self.resolver, self.endpoint, self.deadline).await
+        Ok(self.connect_to(self.resolve().await?, &mut Rotation::default()).await?.0)
+    }
+
+    pub(crate) async fn resolve(self) -> Result<Vec<SocketAddr>, Failure> {
+        let addresses = self.resolver.resolve(self.endpoint, self.deadline).await;
+        addresses.map_err(|reason| unresolved(self.endpoint, &reason))
+    }
+
+    /// Like [`Dialer::open`], at the first of `addresses` that accepts the connection.
+    pub(crate) async fn open_at(
+        self,
+        addresses: Vec<SocketAddr>,
+        rotation: &mut Rotation,
+    ) -> Result<(Connection, SocketAddr), Failure> {
+        let (tcp, address) = self.connect_to(addresses, rotation).await?;
+        let connection = self.establish(tcp).await?;
+        rotation.keep(address);
+        Ok((connection, address))
+    }
+
+    /// Tries the addresses in turn. Each gets an equal share of the remaining time.
+    async fn connect_to(
+        self,
+        addresses: Vec<SocketAddr>,
+        rotation: &mut Rotation,
+    ) -> Result<(TcpStream, SocketAddr), Failure> {
+        let mut failure = unresolved(self.endpoint, "no addresses");
+        let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
+        for (left, address) in (1..=count).rev().zip(addresses) {
+            let now = Instant::now();
+            let until = now + self.deadline.saturating_duration_since(now) / left;
+            // In advance, because the caller may give up first.
+            rotation.penalize(address);
+            match timeout_at(until, TcpStream::connect(address)).await {
+                Ok(Ok(tcp)) => {
+                    configure(&tcp).map_err(|error| Failure::from_io(&error))?;
+                    return Ok((tcp, address));
+                }
+                Ok(Err(error)) => {
+                    failure = refusal(address, &error);
+                    if failure.kind == Unreachable::Refused {
+                        rotation.pass_over(address);
+                    }
+                }
+                Err(_) => {
+                    let reason = format!("{address}: connection timed out");
+                    failure = Failure::new(Unreachable::TimedOut, reason);
+                }
+            }
+        }
+        Err(failure)
     }
 
     pub(crate) async fn negotiate(self, stream: Stream) -> Result<Connection, Failure> {
@@ -105,34 +164,8 @@ impl Dialer<'_> {
     }
 }
 
-/// Tries the addresses of the host in turn. Each gets an equal share of the remaining time.
-async fn connect(
-    resolver: &Resolver,
-    endpoint: &Endpoint,
-    deadline: Instant,
-) -> Result<TcpStream, Failure> {
-    let unresolved = |reason: String| {
-        let host = &endpoint.host;
-        Failure::new(Unreachable::TimedOut, format!("{UNRESOLVED} {host}: {reason}"))
-    };
-    let addresses = resolver.resolve(endpoint, deadline).await.map_err(unresolved)?;
-    let mut failure = unresolved("no addresses".to_owned());
-    let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
-    for (left, address) in (1..=count).rev().zip(addresses) {
-        let now = Instant::now();
-        let until = now + deadline.saturating_duration_since(now) / left;
-        match timeout_at(until, TcpStream::connect(address)).await {
-            Ok(Ok(tcp)) => {
-                return configure(&tcp).map(|()| tcp).map_err(|error| Failure::from_io(&error));
-            }
-            Ok(Err(error)) => failure = refusal(address, &error),
-            Err(_) => {
-                failure =
-                    Failure::new(Unreachable::TimedOut, format!("{address}: connection timed out"));
-            }
-        }
-    }
-    Err(failure)
+fn unresolved(endpoint: &Endpoint, reason: &str) -> Failure {
+    Failure::new(Unreachable::TimedOut, format!("{UNRESOLVED} {}: {reason}", endpoint.host))
 }
 
 fn refusal(address: SocketAddr, error: &io::Error) -> Failure {

@@ -23,6 +23,7 @@ mod peers;
 mod pending;
 mod protocol;
 mod resolver;
+mod rotation;
 mod route;
 #[cfg(feature = "security")]
 mod security;

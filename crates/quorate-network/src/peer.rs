@@ -1,5 +1,6 @@
 //! One destination: its connection, its backoff, and the request in hand.
 
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use crate::dial::Dialer;
 use crate::links::Links;
 use crate::peers::{Denials, PeerEvent, PeersConfig};
 use crate::resolver::Resolver;
+use crate::rotation::{FoundVoters, Recipient, Rotation};
 use crate::transfer::Transfer;
 
 /// How long the answer to a request that nobody waits for any more may take before the connection is
@@ -30,6 +32,8 @@ const FETCH_GRACE: Duration = Duration::from_millis(20);
 const GRACE: Duration = Duration::from_millis(250);
 /// How often a peer that stays in trouble is named in the log.
 const WARN_PERIOD: Duration = Duration::from_secs(60);
+/// How long a replica's connection stays in place after no other address of its name was usable.
+const SWITCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// A request on its way to one destination.
 #[derive(Clone, Debug)]
@@ -54,6 +58,9 @@ pub(crate) struct Peer {
     connector: Connector,
     denials: Denials,
     links: Links,
+    found: FoundVoters,
+    rotation: Rotation,
+    may_switch_at: Instant,
     progress: watch::Sender<Option<CorrelationId>>,
     transfer: Transfer,
     /// The number of the last request that was begun.
@@ -73,6 +80,21 @@ struct Link {
     connection: Connection,
     /// Whether a request was answered on it. A peer that accepts and hangs up is not well.
     proven: bool,
+    address: SocketAddr,
+    /// Whether the latest request for the leader found none here.
+    missed_leader: bool,
+}
+
+impl Link {
+    fn new(endpoint: &Endpoint, (connection, address): (Connection, SocketAddr)) -> Link {
+        Link {
+            endpoint: endpoint.clone(),
+            connection,
+            proven: false,
+            address,
+            missed_leader: false,
+        }
+    }
 }
 
 /// A row of failures to get an answer from an endpoint.
@@ -111,7 +133,7 @@ impl Peer {
         events: mpsc::Sender<PeerEvent>,
         newest: Newest,
         (resolver, connector): (Resolver, Connector),
-        (denials, links): (Denials, Links),
+        (denials, links, found): (Denials, Links, FoundVoters),
         progress: watch::Sender<Option<CorrelationId>>,
     ) -> Peer {
         // Only to spread reconnects: a number that differs between processes and peers.
@@ -122,6 +144,9 @@ impl Peer {
             connector,
             denials,
             links,
+            found,
+            rotation: Rotation::default(),
+            may_switch_at: Instant::now(),
             progress,
             transfer: Transfer::new(config.request_timeout),
             config,
@@ -195,7 +220,8 @@ impl Peer {
     }
 
     async fn attempt(&mut self, outgoing: &Outgoing) -> End {
-        let deadline = Instant::now() + self.config.request_timeout;
+        let began = Instant::now();
+        let deadline = began + self.config.request_timeout;
         let endpoint = &outgoing.endpoint;
         self.link.take_if(|link| link.endpoint != *endpoint);
         self.trouble.take_if(|trouble| trouble.endpoint != *endpoint);
@@ -221,22 +247,110 @@ impl Peer {
             {
                 return End::Answered(Err(trouble.last));
             }
+            let open = async {
+                let mut addresses = dialer.resolve().await?;
+                self.rotation.sort(&mut addresses);
+                let found = self.found.get(self.to);
+                addresses.sort_by_key(|address| {
+                    Some(*address) != found || !self.rotation.is_due(*address, began)
+                });
+                dialer.open_at(addresses, &mut self.rotation).await
+            };
             // A newer request to the same endpoint would need this very connection.
-            let connection = tokio::select! {
+            let opened = tokio::select! {
                 biased;
-                opened = dialer.open() => match opened {
-                    Ok(connection) => connection,
+                opened = open => match opened {
+                    Ok(opened) => opened,
                     Err(failure) => return End::Failed(failure),
                 },
                 end = moved(&mut self.newest, endpoint) => return end,
             };
-            self.link = Some(Link { endpoint: endpoint.clone(), connection, proven: false });
+            self.link = Some(Link::new(endpoint, opened));
         }
-        match (self.exchange(outgoing, deadline).await, &self.link) {
-            (End::Failed(failure), Some(link)) if !link.proven => {
-                End::Failed(dialer.diagnose(&link.connection, failure).await)
+        let recipient = Recipient::of(&outgoing.request);
+        if recipient == Recipient::Leader && self.link.as_ref().is_some_and(|it| it.missed_leader) {
+            self.switch_address(dialer, outgoing, began).await;
+        }
+        loop {
+            let response = match (self.exchange(outgoing, deadline).await, &self.link) {
+                (End::Answered(response), _) => response,
+                (End::Failed(failure), Some(link)) if !link.proven => {
+                    return End::Failed(dialer.diagnose(&link.connection, failure).await);
+                }
+                (end, _) => return end,
+            };
+            // A voter with an older release rejects pre-votes at all of its addresses.
+            let is_old =
+                self.to.is_replica() && matches!(response, Err(Unreachable::UnsupportedVersion));
+            let is_missed = !is_old && recipient.is_missed(&response);
+            self.note_recipient(recipient, is_missed);
+            // The replica would conclude that the voter is at none of the name's addresses.
+            let is_repeated = is_missed && recipient != Recipient::Leader;
+            if !is_repeated || !self.switch_address(dialer, outgoing, began).await {
+                return End::Answered(response);
             }
-            (end, _) => end,
+        }
+    }
+
+    /// Remembers whether the current address has led to the recipient of a request.
+    fn note_recipient(&mut self, recipient: Recipient, is_missed: bool) {
+        let Some(link) = &mut self.link else { return };
+        match recipient {
+            Recipient::Unchecked => return,
+            Recipient::Leader => link.missed_leader = is_missed,
+            Recipient::Voter(id) if is_missed => self.found.forget(id, link.address),
+            Recipient::Voter(id) if id != self.to => self.found.record(id, link.address),
+            Recipient::Voter(_) => {}
+        }
+        if is_missed {
+            self.rotation.pass_over(link.address);
+        } else {
+            self.rotation.keep(link.address);
+        }
+    }
+
+    /// Resolves the name again, and connects to an address that this request has not tried. Returns
+    /// false, and keeps the current connection, if there is none or a newer request arrives.
+    async fn switch_address(
+        &mut self,
+        dialer: Dialer<'_>,
+        outgoing: &Outgoing,
+        began: Instant,
+    ) -> bool {
+        let now = Instant::now();
+        let Some(link) = self.link.as_ref().filter(|_| now >= self.may_switch_at) else {
+            return false;
+        };
+        // The other half of the time remains for the request.
+        let deadline = now + dialer.deadline.saturating_duration_since(now) / 2;
+        let dialer = Dialer { deadline, ..dialer };
+        let open = async {
+            let mut others = dialer.resolve().await?;
+            others.retain(|other| *other != link.address && self.rotation.is_due(*other, began));
+            self.rotation.sort(&mut others);
+            dialer.open_at(others, &mut self.rotation).await
+        };
+        let opened = tokio::select! {
+            biased;
+            opened = open => opened,
+            _ = newer_than(&mut self.newest, outgoing.number) => return false,
+        };
+        let endpoint = &outgoing.endpoint;
+        match opened {
+            Ok(opened) => {
+                debug!(peer = %self.to, %endpoint, address = %opened.1, "trying another address");
+                self.link = Some(Link::new(endpoint, opened));
+                true
+            }
+            Err(failure) => {
+                if failure.is_denial() {
+                    self.note_denial(endpoint, &failure);
+                }
+                if self.to.is_replica() {
+                    self.may_switch_at = Instant::now() + SWITCH_PAUSE;
+                }
+                false
+            }
         }
     }
 
@@ -296,7 +410,11 @@ impl Peer {
                 link.proven |= late;
                 // An answer that is missing is no fault of the peer's: the next request may connect at
                 // once.
-                self.link.take_if(|_| !late);
+                if let Some(link) = self.link.take_if(|_| !late)
+                    && !self.to.is_replica()
+                {
+                    self.rotation.pass_over(link.address);
+                }
                 return End::Superseded;
             }
         };
@@ -331,7 +449,12 @@ impl Peer {
     /// at once; otherwise the endpoint gets a pause. A process that is killed may take one more connection before its
     /// listener is closed and that is reset: the next attempt will tell.
     fn lose_link(&mut self, endpoint: &Endpoint, failure: &Failure) {
-        let proven = self.link.take().is_some_and(|link| link.proven);
+        let link = self.link.take();
+        let proven = link.as_ref().is_some_and(|link| link.proven);
+        if let Some(link) = link.filter(|_| !proven || failure.kind != Unreachable::Reset) {
+            self.rotation.pass_over(link.address);
+            self.found.forget(self.to, link.address);
+        }
         debug!(peer = %self.to, %endpoint, reason = %failure, proven, "connection failed");
         if proven && failure.kind == Unreachable::TimedOut && may_warn(&mut self.warned_slow) {
             warn!(peer = %self.to, %endpoint, reason = %failure, "request to peer timed out");
@@ -360,15 +483,19 @@ impl Peer {
         trouble.retry_at = now + trouble.backoff * percent / 100;
         let unreachable_for = trouble.since.elapsed();
         if failure.is_denial() {
-            self.denials.record(self.to, format!("{endpoint}: {failure}"));
-            if may_warn(&mut self.warned_denied) {
-                warn!(peer = %self.to, %endpoint, reason = %failure, "cannot authenticate with peer");
-            }
+            self.note_denial(endpoint, failure);
         } else if may_warn(&mut self.warned) {
             warn!(
                 peer = %self.to, %endpoint, reason = %failure, ?unreachable_for,
                 "cannot reach peer",
             );
+        }
+    }
+
+    fn note_denial(&mut self, endpoint: &Endpoint, failure: &Failure) {
+        self.denials.record(self.to, format!("{endpoint}: {failure}"));
+        if may_warn(&mut self.warned_denied) {
+            warn!(peer = %self.to, %endpoint, reason = %failure, "cannot authenticate with peer");
         }
     }
 }

@@ -21,6 +21,7 @@ use crate::dial::Dialer;
 use crate::links::{self, Links};
 use crate::peer::{Outgoing, Peer};
 use crate::resolver::Resolver;
+use crate::rotation::FoundVoters;
 
 /// The size of the largest batch that every replica can fetch. It is fixed in Kafka.
 pub const MAX_BATCH_BYTES: usize = 8 << 20;
@@ -103,6 +104,10 @@ pub enum PeerEvent {
 /// A connection carries one request at a time. When a newer request replaces it, the older response
 /// is awaited briefly and discarded. If it takes longer, as a parked Fetch does, the connection is
 /// replaced. On a slow link, Fetch requests are sent with a reduced `max_bytes`.
+///
+/// Each address of a host name may be another node. After a node that is not the leader has rejected
+/// a request for the leader, the next such request goes to another address. A request that names a
+/// voter is repeated at the other addresses until that voter responds.
 #[derive(Debug)]
 pub struct Peers {
     config: Arc<PeersConfig>,
@@ -112,6 +117,7 @@ pub struct Peers {
     connector: Connector,
     denials: Denials,
     links: Links,
+    found: FoundVoters,
     progress: watch::Sender<Option<CorrelationId>>,
     sends: u64,
 }
@@ -182,6 +188,7 @@ impl Peers {
             connector,
             denials: Denials::default(),
             links: Links::default(),
+            found: FoundVoters::default(),
             progress: watch::Sender::new(None),
             sends: 0,
         };
@@ -258,7 +265,7 @@ impl Peers {
                     self.events.clone(),
                     receiver,
                     (self.resolver.clone(), self.connector.clone()),
-                    (self.denials.clone(), self.links.clone()),
+                    (self.denials.clone(), self.links.clone(), self.found.clone()),
                     self.progress.clone(),
                 );
                 let task = tokio::spawn(peer.run());

@@ -57,7 +57,9 @@ impl Resolver {
         endpoint: &Endpoint,
         mut deadline: Instant,
     ) -> Result<Vec<SocketAddr>, String> {
-        if let Ok(ip) = endpoint.host.parse() {
+        // `NAME/ADDRESS` stands for one of the addresses of a name.
+        let literal = endpoint.host.split_once('/').map_or(&*endpoint.host, |(_, address)| address);
+        if let Ok(ip) = literal.parse() {
             return Ok(vec![SocketAddr::new(ip, endpoint.port)]);
         }
         let Host { started, mut result } = self.refresh(&endpoint.host)?;

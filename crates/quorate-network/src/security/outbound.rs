@@ -105,7 +105,7 @@ impl Connector {
             sasl.as_ref().map_or(&[], ClientSasl::warnings),
         );
         let outbound = Outbound { tls, sasl, warnings };
-        Ok(Connector { protocol, outbound: Some(Arc::new(outbound)) })
+        Ok(Connector { protocol, outbound: Some(Arc::new(outbound)), ..Connector::default() })
     }
 }
 
@@ -126,7 +126,7 @@ impl Outbound {
         let stream = match &self.tls {
             None => Stream::Plain(tcp),
             Some((tls, _)) => {
-                let handshake = encrypt(tls.clone(), &dialer.endpoint.host, tcp);
+                let handshake = encrypt(tls.clone(), dialer.host_name(), tcp);
                 match dialer.in_time("the TLS handshake", handshake).await {
                     Err(failure) if failure.kind == Unreachable::Reset => {
                         return Err(diagnose_reset(dialer, failure).await);
@@ -218,7 +218,7 @@ async fn exchange_tokens(
     connection: &mut Connection,
 ) -> Result<Option<Duration>, Failure> {
     let mechanism = sasl.mechanism();
-    let mut exchange = sasl.start(&dialer.endpoint.host);
+    let mut exchange = sasl.start(dialer.host_name());
     let (mut challenge, mut lifetime_ms) = (Bytes::new(), 0);
     for _ in 0..MAX_FRAMES {
         let step = OUTBOUND.run_blocking(move || (exchange.step(&challenge), exchange));

@@ -15,6 +15,7 @@ mod generate;
 mod host;
 mod log;
 mod metadata;
+mod names;
 mod recover;
 mod repair;
 mod run;

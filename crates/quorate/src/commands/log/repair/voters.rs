@@ -156,7 +156,7 @@ fn state(survey: &Survey, id: i32, endpoints: &[Endpoint]) -> State {
     // A Java node does not report its id.
     let is_voter = |node: &&ReachableNode| match &node.view {
         Some(view) => view.node_id == id,
-        None => endpoints.contains(&node.endpoint),
+        None => endpoints.iter().any(|endpoint| node.is_at(endpoint)),
     };
     let is_repair = |found: &Finding| (found.node, found.kind) == (id, FindingKind::UnderRepair);
     match survey.nodes.iter().find(is_voter) {
