@@ -180,15 +180,18 @@ impl Removals {
 }
 
 impl Brokers {
-    /// Runs the first step of a broker's removal now, unless other removals are waiting. A small
-    /// removal then ends within the heartbeat that caused it.
+    /// Runs the first step of a broker's removal from the ISRs, and from the ELRs, unless other
+    /// removals are waiting. A small removal then ends within the heartbeat that caused it.
     pub(super) fn step_new_removal(
         &mut self,
         turn: &mut Turn<'_, '_>,
         broker: i32,
     ) -> Result<(), ApiError> {
-        if self.removals.queue == [broker] && self.removals.by_broker[&broker].cursor.is_none() {
-            self.step_removal(turn)?;
+        for cursor in [None, Some((PartitionSet::Elr(broker), None))] {
+            if self.removals.queue == [broker] && self.removals.by_broker[&broker].cursor == cursor
+            {
+                self.step_removal(turn)?;
+            }
         }
         Ok(())
     }

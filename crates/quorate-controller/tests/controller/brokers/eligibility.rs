@@ -111,6 +111,15 @@ fn every_report_of_a_lost_copy_ends_its_eligibility_at_once() {
 }
 
 #[test]
+fn the_heartbeat_that_reports_a_failed_directory_can_also_unfence() {
+    let mut cluster = Cluster::new();
+    cluster.create(2, vec![partition(&[2, 1], &[2, 1])]);
+    cluster.fence(1);
+    assert!(!cluster.beat(1, |it| it.offline_log_dirs = vec![directory(1, 0)]).is_fenced);
+    assert_eq!(cluster.show(0), "leader 2 isr [2]");
+}
+
+#[test]
 fn a_leader_whose_directories_all_fail_enters_no_elr() {
     let mut cluster = Cluster::new();
     cluster.create(2, vec![partition(&[2, 1], &[2, 1])]);
