@@ -13,7 +13,8 @@ use super::state::{State, entity};
 pub(super) const RESULT_ORDER: &str = "Results can be in another order";
 
 const ELR: &str = "eligibleLeaderReplicas";
-const LEADERSHIP: &[&str] = &["leader", "isr", "leaderRecoveryState", ELR, "lastKnownElr"];
+const LAST: &str = "lastKnownElr";
+const LEADERSHIP: &[&str] = &["leader", "isr", "leaderRecoveryState", ELR, LAST];
 
 pub(super) struct Rule {
     /// A quotation from the reference.
@@ -114,7 +115,7 @@ const RULES: &[Rule] = &[
             && it.after(1, "replicas").list().len() != first["replicas"].list().len()
     }),
     rule("A replica that a reassignment removes does not stay an eligible", |it| {
-        let fields = [ELR, "lastKnownElr"];
+        let fields = [ELR, LAST];
         let is_replica = |id: &&Value| it.after(1, "replicas").list().contains(id);
         it.differs_only_in("partition", &fields)
             && !fields.iter().flat_map(|field| it.after(0, field).list()).all(|id| is_replica(&id))
@@ -320,7 +321,72 @@ const RULES: &[Rule] = &[
             && it.java.response["shouldShutDown"] == true
             && it.quorate.response["shouldShutDown"] == false
     }),
+    rule("A voter cannot be unregistered", |it| {
+        let message = it.quorate.response["errorMessage"].text();
+        it.is(UnregisterController) && it.is_rejected(42) && message.ends_with("the voter set.")
+    }),
+    rule("A lost copy is not in the ISR or the ELR", |it| it.disqualifies(|id| it.is_lost(id, 1))),
+    rule("A replica that moves from a lost directory to another one counts as empty", |it| {
+        it.is(AssignReplicasToDirs) && it.disqualifies(|id| it.is_lost(id, 0) || it.is_lost(id, 1))
+    }),
+    rule("A replica whose directory is not yet known leaves the ELR", |it| {
+        let is_kept = |id| it.body()["logDirs"].list().contains(id);
+        let is_unknown = |id: &Value| {
+            *id == it.body()["brokerId"]
+                && [0, 1].iter().any(|n| *directory(it.before("partition"), id) == uuid(*n))
+        };
+        it.is(BrokerRegistration)
+            && !it.sender()["logDirs"].list().iter().all(is_kept)
+            && it.disqualifies(is_unknown)
+    }),
+    rule("A replica cannot join an ISR until its broker has reported a working directory", |it| {
+        let before = it.before("partition");
+        let lists = it.body().all("newIsr").into_iter().flat_map(Value::list);
+        let mut members = lists.chain(it.body().all("brokerId"));
+        it.is(AlterPartition)
+            && it.quorate.codes.contains(&107)
+            && it.quorate.records.iter().all(|record| entity(record) != entity(before))
+            && members.any(|id| before["replicas"].list().contains(id) && it.is_lost(id, 0))
+    }),
+    rule("If it was the last known leader, a member of the ELR takes that place", |it| {
+        let is_removed = |id| !it.after(1, "replicas").list().contains(id);
+        let before = it.before("partition");
+        it.differs_only_in("partition", &[ELR, LAST])
+            && it.after(0, LAST).list().iter().any(is_removed)
+            && matches!(it.after(1, LAST).list(), [id] if before[ELR].list().contains(id))
+    }),
+    rule("A change of `min.insync.replicas` clears only the ELRs of partitions that have", |it| {
+        let is_cleared = |partition: &Value| {
+            let name = partition["topicId"].text().strip_prefix("@topic:").unwrap_or_default();
+            let mut clears = it.java.records.iter().filter(|it| it["type"] == "ClearElr");
+            clears.any(|it| it["topicName"] == "" || it["topicName"] == name)
+        };
+        let mut cleared = it.state.all("partition").into_iter().filter(|it| is_cleared(it));
+        let is_replaced = cleared.any(|it| it["leader"] == -1 && has_elr(it));
+        // The record for all topics makes those for single topics unnecessary.
+        let is_covered = it.quorate.records.iter().any(|it| it["topicName"] == "");
+        (it.is_about("elr") && it.at.quorate.is_null() && (is_replaced || is_covered))
+            || (is_replaced && is_cleared(it.before("partition")) && it.clears_stale_elr())
+    }),
+    rule("Switching the feature clears the ELRs of partitions that have a leader", |it| {
+        let all = it.state.all("partition");
+        let leaders = || all.iter().filter(|it| has_elr(it)).map(|it| it["leader"].int());
+        let clears_all = it.is_about("elr") && leaders().min().is_some_and(|id| id >= 0);
+        it.body().all("feature").iter().any(|it| *it == "eligible.leader.replicas.version")
+            && it.at.java.is_null()
+            && (clears_all || it.clears_stale_elr())
+    }),
 ];
+
+fn has_elr(partition: &Value) -> bool {
+    [ELR, LAST].iter().any(|field| !partition[field].list().is_empty())
+}
+
+/// The directory of a broker's replica, or null.
+fn directory<'a>(partition: &'a Value, broker: &Value) -> &'a Value {
+    let index = partition["replicas"].list().iter().position(|id| id == broker);
+    index.map_or(&Value::Null, |index| &partition["directories"][index])
+}
 
 /// One differing field, with its request and the metadata before that request.
 pub(super) struct Case<'a> {
@@ -404,6 +470,61 @@ impl Case<'_> {
         *leader == -1
             || self.after(1, "isr").list().contains(leader)
                 && (is_complete || self.after(1, "leaderRecoveryState") == 1)
+    }
+
+    /// Whether the records for an entity of this kind differ.
+    fn is_about(&self, kind: &str) -> bool {
+        matches!(self.at.path[..], ["records", entity, ..] if entity.starts_with(kind))
+    }
+
+    /// Whether the differing partition has a leader, and Quorate only clears its ELR.
+    fn clears_stale_elr(&self) -> bool {
+        self.differs_only_in("partition", &[ELR, LAST])
+            && self.before("partition")["leader"] != -1
+            && [ELR, LAST].iter().all(|field| self.after(1, field).list().is_empty())
+    }
+
+    /// Whether a broker's copy of the differing partition is lost before (0) or after (1) the
+    /// request.
+    fn is_lost(&self, broker: &Value, when: usize) -> bool {
+        let records = self.quorate.records.iter().filter(|_| when == 1);
+        let (mut partition, mut registration) =
+            (self.before("partition").clone(), self.state.broker(broker.int()).clone());
+        for record in records {
+            if entity(record) == entity(&partition) {
+                for field in ["replicas", "directories"] {
+                    partition[field] = self.after(1, field).clone();
+                }
+            } else if record["brokerId"] == *broker && record["type"] == "UnregisterBroker" {
+                registration = Value::Null;
+            } else if record["brokerId"] == *broker
+                && (record["type"] == "RegisterBroker" || !record["logDirs"].list().is_empty())
+            {
+                registration = record.clone();
+            }
+        }
+        let (directory, online) = (directory(&partition, broker), registration["logDirs"].list());
+        let is_known = !directory.is_null() && *directory != uuid(0) && *directory != uuid(1);
+        let has_failed = when == 1
+            && self.body()["brokerId"] == *broker
+            && self.body()["offlineLogDirs"].list().contains(directory);
+        registration.is_null()
+            || *directory == uuid(2)
+            || (is_known && !online.is_empty() && (has_failed || !online.contains(directory)))
+    }
+
+    /// Whether Quorate differs only by taking candidacy from the replicas that `is_out` selects.
+    fn disqualifies(&self, is_out: impl Fn(&Value) -> bool) -> bool {
+        let before = self.before("partition");
+        let complete =
+            |side| ["isr", ELR].into_iter().flat_map(move |it| self.after(side, it).list());
+        let mut candidates = ["isr", ELR, LAST].iter().flat_map(|field| before[field].list());
+        let is_unclean = self.after(1, "leaderRecoveryState") == 1;
+        self.differs_only_in("partition", LEADERSHIP)
+            && candidates.any(&is_out)
+            && self.has_safe_leader()
+            && !self.after(1, ELR).list().iter().any(&is_out)
+            && (is_unclean || complete(0).all(|id| is_out(id) || complete(1).any(|it| it == id)))
     }
 
     /// Whether both controllers give this error code, with different messages.
