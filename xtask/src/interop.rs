@@ -2,6 +2,7 @@
 //!
 //! - [`brokers`]: brokers and clients keep working while controllers and brokers fail;
 //! - [`tools`]: Kafka's tools, and bad input, against a Quorate leader;
+//! - [`eligibility`]: the right replica leads after a lost log directory and a power failure;
 //! - [`inherit`]: Quorate takes over a cluster from a Java controller, and hands it back;
 //! - [`inspect`]: `metadata` and `migrate check` read a running Java controller;
 //! - [`migrate`]: the migration runbook, from Java controllers to Quorate and back;
@@ -22,6 +23,7 @@ mod admin;
 pub(crate) mod audit;
 mod brokers;
 mod checkpoints;
+mod eligibility;
 mod follow;
 pub(crate) mod history;
 mod inherit;
@@ -65,6 +67,8 @@ enum What {
     Brokers(brokers::Options),
     /// Kafka's command-line tools, and bad input, against a Quorate leader.
     Tools(tools::Options),
+    /// Partition leaders after a lost log directory, and after a kill of every process.
+    Eligibility(eligibility::Options),
     /// Quorate takes over a cluster from a Java controller, and hands it back.
     Inherit(inherit::Options),
     /// `quorate metadata` and `quorate migrate check` against a running Java controller.
@@ -97,6 +101,7 @@ impl Options {
         match &self.what {
             What::Brokers(_) => "interop brokers".to_owned(),
             What::Tools(_) => "interop tools".to_owned(),
+            What::Eligibility(_) => "interop eligibility".to_owned(),
             What::Inherit(_) => "interop inherit".to_owned(),
             What::Inspect(_) => "interop inspect".to_owned(),
             What::Migrate(_) => "interop migrate".to_owned(),
@@ -118,6 +123,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     in_work_dir(&options.name(), |binary, dir| match &options.what {
         What::Brokers(options) => brokers::run(options, binary, dir),
         What::Tools(options) => tools::run(options, binary, dir),
+        What::Eligibility(options) => eligibility::run(options, binary, dir),
         What::Inherit(options) => inherit::run(options, binary, dir),
         What::Inspect(options) => inspect::run(options, binary, dir),
         What::Migrate(options) => migrate::run(options, binary, dir),

@@ -35,7 +35,7 @@ pub use node::{Implementation, NO_IDLE_WRITES, NO_SNAPSHOTS, Node, NodeSpec, SMA
 pub use ports::{closed_port, free_port, free_ports};
 pub use probe::{Description, Probe};
 pub use process::{End, Process, complete_lines, matching_lines, run, stdout_of};
-pub use proxy::SlowLink;
+pub use proxy::{RequestFilter, SlowLink};
 pub use rustix::process::Signal;
 pub use tools::Tools;
 pub use wait::{TIMEOUT, wait_for};

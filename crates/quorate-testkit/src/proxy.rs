@@ -1,13 +1,14 @@
-//! A TCP proxy that limits bandwidth.
+//! TCP proxies that limit bandwidth or block requests.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
+use bytes::Bytes;
 
 /// A proxy to a port of 127.0.0.1 that delivers responses slowly. It runs until the process exits.
 #[derive(Debug)]
@@ -52,6 +53,71 @@ impl SlowLink {
     /// Returns the number of response bytes delivered so far.
     pub fn carried(&self) -> usize {
         self.carried.load(Ordering::Relaxed)
+    }
+}
+
+/// Selects requests by their frames, which start at the API key.
+type Filter = fn(Bytes) -> bool;
+
+/// A proxy to a port of 127.0.0.1 that closes the connection instead of delivering certain
+/// requests, so that the client sends them again later. It runs until the process exits.
+#[derive(Debug)]
+pub struct RequestFilter {
+    port: u16,
+    is_blocked: Arc<Mutex<Filter>>,
+}
+
+impl RequestFilter {
+    /// Starts a proxy to `target` that blocks nothing.
+    pub fn start(target: u16) -> Result<RequestFilter> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let is_blocked: Arc<Mutex<Filter>> = Arc::new(Mutex::new(|_| false));
+        let proxy = RequestFilter { port: listener.local_addr()?.port(), is_blocked };
+        let is_blocked = proxy.is_blocked.clone();
+        thread::spawn(move || {
+            for client in listener.incoming().map_while(Result::ok) {
+                let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, target)) else {
+                    continue;
+                };
+                let is_blocked = is_blocked.clone();
+                thread::spawn(move || {
+                    thread::scope(|scope| {
+                        scope.spawn(|| copy(&server, &client, |_| {}));
+                        let _ = copy_requests(&client, &server, &is_blocked);
+                        let _ = server.shutdown(Shutdown::Both);
+                    });
+                });
+            }
+        });
+        Ok(proxy)
+    }
+
+    /// Returns the proxy's port.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// Replaces the filter.
+    pub fn block(&self, is_blocked: fn(Bytes) -> bool) {
+        *self.is_blocked.lock().unwrap_or_else(PoisonError::into_inner) = is_blocked;
+    }
+}
+
+fn copy_requests(
+    mut from: &TcpStream,
+    mut to: &TcpStream,
+    is_blocked: &Mutex<Filter>,
+) -> std::io::Result<()> {
+    to.set_nodelay(true)?;
+    loop {
+        let (mut size, mut frame) = ([0; 4], Vec::new());
+        from.read_exact(&mut size)?;
+        from.take(u32::from_be_bytes(size).into()).read_to_end(&mut frame)?;
+        let bytes = [&size[..], &frame].concat();
+        if is_blocked.lock().unwrap_or_else(PoisonError::into_inner)(frame.into()) {
+            return Ok(());
+        }
+        to.write_all(&bytes)?;
     }
 }
 

@@ -80,7 +80,7 @@ impl Tools {
     /// Sends messages with the console producer, and waits until they are acknowledged.
     pub fn produce(&self, topic: &str, messages: &[&str]) -> Result<()> {
         let mut command =
-            self.command(&format!("kafka-console-producer --sync --topic {topic}"))?;
+            self.command(&format!("kafka-console-producer --sync --timeout 0 --topic {topic}"))?;
         let log = self.dir.join("producer.log");
         let mut producer = Process::start_piped("the console producer", &mut command, &log)?;
         messages.iter().try_for_each(|message| producer.send_line(message))?;
