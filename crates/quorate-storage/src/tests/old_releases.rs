@@ -210,3 +210,26 @@ fn a_snapshot_that_ends_inside_a_batch_is_passed_over() {
     let error = open_mem(&fs).unwrap_err().to_string();
     assert!(error.contains("offset 45 is inside a batch"), "{error}");
 }
+
+#[test]
+fn verify_and_later_starts_agree_with_a_start_on_several_altered_epochs() {
+    let log = irregular_log();
+    let mut random = crate::random::Random::new(1);
+    for round in 0..400 {
+        let log = &log[..=random.below(log.len())];
+        let fs = if round % 2 == 0 { closed(log) } else { untracked(closed(log)) };
+        let fs = if round % 4 < 2 { fs } else { without_checkpoint(fs) };
+        for batch in log {
+            if random.below(log.len()) < 2 {
+                alter(&fs, batch, 12, &i32::try_from(random.below(14)).unwrap().to_be_bytes());
+            }
+        }
+        let found = verified(&fs);
+        let opened = open_mem(&fs).unwrap();
+        let end = opened.log_end;
+        assert_eq!(found.log_end, end, "round {round}");
+        assert!(opened.store.repair().is_none() || !found.damage.is_empty(), "round {round}");
+        let again = open_mem(&fs.crash(round)).unwrap();
+        assert_eq!(again.log_end, end, "round {round}");
+    }
+}
