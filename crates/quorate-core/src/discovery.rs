@@ -15,10 +15,11 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::ids::{Endpoint, NodeId, ReplicaKey};
 use crate::io::Destination;
-use crate::message::{ErrorCode, Request, VoteRequest, VoteResponse, VoterAnswer};
+use crate::message::{ErrorCode, Request, Unreachable, VoteRequest, VoterAnswer};
 use crate::outbox::Turn;
 use crate::replica::Replica;
 
@@ -102,30 +103,46 @@ impl Replica {
             // The remaining voters find the leader through their own bootstrap servers.
             return self.discovery.questions.clear();
         }
-        for (server, endpoint) in self.config.bootstrap_servers.iter().enumerate() {
+        for (server, endpoint) in self.config.bootstrap_servers.clone().into_iter().enumerate() {
             let id = self.probe_id(server);
             let Some(voter) = self.next_question(server).filter(|_| self.outbox.is_ready(id))
             else {
                 continue;
             };
-            let probe = Request::Vote(VoteRequest {
-                voter: Some(voter),
-                replica: ReplicaKey::new(self.config.node, None),
-                epoch: self.epoch,
-                log_end: self.log.end_and_epoch(),
-                pre_vote: true,
-            });
-            let to = Destination { id, endpoint: endpoint.clone() };
-            self.outbox.request(turn, to, probe, self.config.request_timeout);
+            self.send_identity_probe(turn, voter, (id, endpoint), self.config.request_timeout);
         }
     }
 
-    /// Handles the outcome of a probe; `None` if there is no usable response.
-    pub(crate) fn on_identity_probe(&mut self, from: NodeId, response: Option<&VoteResponse>) {
+    pub(crate) fn send_identity_probe(
+        &mut self,
+        turn: &mut Turn<'_>,
+        voter: ReplicaKey,
+        (id, endpoint): (NodeId, Endpoint),
+        timeout: Duration,
+    ) {
+        let probe = Request::Vote(VoteRequest {
+            voter: Some(voter),
+            replica: ReplicaKey::new(self.config.node, None),
+            epoch: self.epoch,
+            log_end: self.log.end_and_epoch(),
+            pre_vote: true,
+        });
+        self.outbox.request(turn, Destination { id, endpoint }, probe, timeout);
+    }
+
+    /// Handles the outcome of a probe: the error code in its response, or the reason for none.
+    pub(crate) fn on_identity_probe(
+        &mut self,
+        turn: &mut Turn<'_>,
+        from: NodeId,
+        outcome: Result<ErrorCode, Unreachable>,
+    ) {
         let mut servers = 0..self.config.bootstrap_servers.len();
-        let Some(server) = servers.find(|server| self.probe_id(*server) == from) else { return };
+        let Some(server) = servers.find(|server| self.probe_id(*server) == from) else {
+            return self.on_endpoint_probe(turn, from, outcome);
+        };
         let Some(voter) = self.next_question(server) else { return };
-        let error = response.map(|response| response.error);
+        let error = outcome.ok();
         if !matches!(error, Some(ErrorCode::NONE | ErrorCode::INVALID_VOTER_KEY)) {
             return self.discovery.questions.retain(|(asked, _)| *asked != server);
         }
@@ -149,8 +166,8 @@ impl Replica {
     }
 
     /// Probes use the ids after those of the bootstrap servers, so that a silent server does not
-    /// delay the search for a leader.
-    fn probe_id(&self, server: usize) -> NodeId {
+    /// delay the search for a leader. Higher indexes are for a leader's probes of new endpoints.
+    pub(crate) fn probe_id(&self, server: usize) -> NodeId {
         let index = self.config.bootstrap_servers.len() + server;
         NodeId(i32::try_from(index).map_or(i32::MIN, |index| (-2i32).saturating_sub(index)))
     }

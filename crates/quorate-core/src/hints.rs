@@ -47,7 +47,7 @@ impl Replica {
         why: Unreachable,
     ) {
         if kind == RequestKind::IdentityProbe {
-            return self.on_identity_probe(peer, None);
+            return self.on_identity_probe(turn, peer, Err(why));
         }
         self.forget_discovered(peer);
         if why == Unreachable::TopLevel(ErrorCode::INCONSISTENT_CLUSTER_ID) {

@@ -270,6 +270,7 @@ impl Replica {
         }
         self.fail_change(turn, leader.change);
         self.fail_target_request(turn, leader.target_request);
+        self.fail_endpoint_probes(turn, leader.endpoint_probes);
         let reason = NotAppended::NotLeader { epoch: self.epoch, leader: self.other_leader() };
         for (id, _) in leader.open.proposals {
             turn.output.events.push(Event::NotAppended { id, reason: reason.clone() });

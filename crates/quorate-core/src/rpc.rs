@@ -5,6 +5,7 @@ mod alter_quorum;
 mod begin_quorum_epoch;
 mod describe;
 mod end_quorum_epoch;
+mod endpoint_probe;
 mod fetch;
 mod fetch_snapshot;
 mod own_voter;
@@ -18,6 +19,7 @@ mod voter_errors;
 use alloc::format;
 use core::time::Duration;
 
+pub(crate) use self::endpoint_probe::EndpointProbes;
 use crate::ids::{Endpoints, Epoch, Instant, NodeId, Offset, ReplicaKey};
 use crate::io::{CorrelationId, Destination};
 use crate::message::{CurrentLeader, ErrorCode, Received, Response, Unreachable, Via};
@@ -118,7 +120,7 @@ impl Replica {
                         return self.on_repair_probe_response(turn, from, &response);
                     }
                     (RequestKind::IdentityProbe, Response::Vote(response)) => {
-                        return self.on_identity_probe(from, Some(&response));
+                        return self.on_identity_probe(turn, from, Ok(response.error));
                     }
                     (RequestKind::ApiVersions, Response::ApiVersions(supported)) => {
                         self.on_api_versions_response(turn, from, supported)

@@ -12,6 +12,7 @@ use crate::io::RequestId;
 use crate::message::{AddVoterRequest, FetchRequest, ReplicaProgress, Via};
 use crate::quorum;
 use crate::read::Rounds;
+use crate::rpc::EndpointProbes;
 use crate::transfer::{Transfer, TransferError};
 use crate::voters::VoterSet;
 
@@ -48,6 +49,7 @@ pub(crate) struct Leader {
     /// Below kraft.version 1, what static voters have said of themselves: their entries in the first set of the log.
     pub(crate) introduced: Option<VoterSet>,
     pub(crate) identities: Identities,
+    pub(crate) endpoint_probes: EndpointProbes,
     /// When the high watermark last advanced, or the epoch began.
     pub(crate) committed_at: Instant,
     pub(crate) rounds: Rounds,
@@ -169,6 +171,7 @@ impl Leader {
             change: None,
             reassignment: None,
             target_request: None,
+            endpoint_probes: EndpointProbes::default(),
             introduced: None,
             identities: Identities::default(),
             committed_at: now,

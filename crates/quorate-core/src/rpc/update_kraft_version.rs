@@ -71,7 +71,8 @@ impl Replica {
             .filter_map(|(id, voter)| match (voter.directory, voter.kraft_versions) {
                 (None, _) => Some(format!(
                     "voter {id} has not reported its directory id and supported versions to \
-                     this leader: check that it is running Quorate, or Kafka 4.1 or later"
+                     this leader: check that it is running Quorate, or Kafka 4.1 or later, and \
+                     that the leader can reach its advertised address"
                 )),
                 (told, _)
                     if leader.fetches_with(id).is_some_and(|directory| told != Some(directory)) =>

@@ -1,15 +1,18 @@
 //! UpdateRaftVoter: a voter tells its leader where it listens and what it supports (KIP-853).
 
 use super::add_voter::is_valid_voter;
+use super::endpoint_probe::Waiting;
+use crate::ids::{Endpoint, Instant};
 use crate::io::RequestId;
-use crate::message::{Changed, ErrorCode, Response, UpdateVoterRequest, UpdateVoterResponse, Via};
+use crate::message::{ErrorCode, Response, UpdateVoterRequest, UpdateVoterResponse, Via};
 use crate::outbox::Turn;
 use crate::replica::Replica;
 use crate::role::Role;
 use crate::voters::Voter;
 
 impl Replica {
-    /// Answers without waiting for the commit: until then no other change begins in any case.
+    /// Responds after the probe of a new endpoint, but without waiting for the commit: until then
+    /// no other change begins in any case.
     pub(crate) fn on_update_voter(
         &mut self,
         turn: &mut Turn<'_>,
@@ -17,62 +20,92 @@ impl Replica {
         via: &Via,
         request: UpdateVoterRequest,
     ) {
-        let checked = self.check_leader(request.epoch);
-        let updated = checked
-            .and_then(|()| self.update_voter(turn, request).map_err(|refused| refused.error));
-        let error = updated.err().unwrap_or(ErrorCode::NONE);
-        let response = UpdateVoterResponse { error, current: self.current_leader(via) };
-        self.outbox.answer(turn, id, Response::UpdateVoter(response));
+        let update = Waiting { id, via: via.clone(), request };
+        match self.new_endpoint(&update.request).cloned() {
+            Some(endpoint) if self.check_update(turn.now, &update.request).is_ok() => {
+                self.probe_endpoint(turn, update, endpoint);
+            }
+            _ => self.complete_update(turn, &update),
+        }
+    }
+
+    /// Returns the voter's default endpoint, unless the leader already has it.
+    fn new_endpoint<'a>(&self, request: &'a UpdateVoterRequest) -> Option<&'a Endpoint> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let listener = &self.config.default_listener;
+        let is_static = !self.voters.kraft_version().is_reconfigurable();
+        let known = [Some(self.voters.voters()), leader.introduced.as_ref().filter(|_| is_static)];
+        let mut known = known.into_iter().flatten();
+        let endpoint = request.endpoints.get(listener)?;
+        known
+            .all(|set| set.endpoint(request.voter.id, listener) != Some(endpoint))
+            .then_some(endpoint)
+    }
+
+    /// Applies an update whose endpoint works. The checks are repeated, since a probe takes time.
+    pub(super) fn complete_update(&mut self, turn: &mut Turn<'_>, update: &Waiting) {
+        let checked = self.check_update(turn.now, &update.request);
+        if checked.is_ok() {
+            self.update_voter(turn, update.request.clone());
+        }
+        self.answer_update(turn, update, checked.err().unwrap_or(ErrorCode::NONE));
+    }
+
+    pub(super) fn answer_update(
+        &mut self,
+        turn: &mut Turn<'_>,
+        update: &Waiting,
+        error: ErrorCode,
+    ) {
+        let response = UpdateVoterResponse { error, current: self.current_leader(&update.via) };
+        self.outbox.answer(turn, update.id, Response::UpdateVoter(response));
     }
 
     /// In Kafka's order.
-    fn update_voter(
-        &mut self,
-        turn: &mut Turn<'_>,
-        request: UpdateVoterRequest,
-    ) -> Result<(), Changed> {
-        let UpdateVoterRequest { epoch: _, voter, endpoints, kraft_versions } = request;
-        let (least, most) = kraft_versions;
-        let invalid = |message: &str| Err(Changed::refused(ErrorCode::INVALID_REQUEST, message));
-        if !is_valid_voter(&voter) {
-            return invalid("a non-negative node id and a directory id are required");
+    fn check_update(&self, now: Instant, request: &UpdateVoterRequest) -> Result<(), ErrorCode> {
+        self.check_leader(request.epoch)?;
+        let (voter, (least, most)) = (request.voter, request.kraft_versions);
+        if !is_valid_voter(&voter)
+            || least.0 < 0
+            || most < least
+            || !request.endpoints.contains_key(&self.config.default_listener)
+        {
+            return Err(ErrorCode::INVALID_REQUEST);
         }
-        if least.0 < 0 || most < least {
-            return invalid("the supported kraft.version range is invalid");
-        }
-        if !endpoints.contains_key(&self.config.default_listener) {
-            return invalid("the endpoint of the controller listener is missing");
-        }
-        let high_watermark = self.check_may_change()?;
+        let high_watermark = self.check_may_change().map_err(|refused| refused.error)?;
         let version = self.voters.kraft_version();
         if version.is_reconfigurable() {
-            self.check_voters_committed(high_watermark)?;
+            self.check_voters_committed(high_watermark).map_err(|refused| refused.error)?;
         }
         if version < least || most < version {
-            return invalid("the voter does not support the current kraft.version");
+            return Err(ErrorCode::INVALID_REQUEST);
         }
         // Differs from Kafka, which stops where somebody speaks in the leader's own name.
         if voter.id == self.config.node || !self.voters.voters().contains(&voter) {
-            return Err(Changed::refused(ErrorCode::VOTER_NOT_FOUND, "there is no such voter"));
+            return Err(ErrorCode::VOTER_NOT_FOUND);
         }
-        let updated = Voter { directory: voter.directory, endpoints, kraft_versions };
+        let must_wait = match &self.role {
+            // Differs from Kafka, which believes anybody, and then records voters that nobody is.
+            Role::Leader(leader) if !version.is_reconfigurable() => {
+                leader.fetches_with(voter.id).is_some_and(|known| voter.directory != Some(known))
+            }
+            _ => {
+                self.voters.voters().find(voter.id) != Some(&entry(request.clone()))
+                    && self.is_endpoint_in_use(now, voter.id)
+            }
+        };
+        if must_wait { Err(ErrorCode::REQUEST_TIMED_OUT) } else { Ok(()) }
+    }
+
+    fn update_voter(&mut self, turn: &mut Turn<'_>, request: UpdateVoterRequest) {
+        let (voter, updated) = (request.voter, entry(request));
         let voters = self.voters.voters();
-        if !version.is_reconfigurable() {
+        if !self.voters.kraft_version().is_reconfigurable() {
             if let Role::Leader(leader) = &mut self.role {
-                // Differs from Kafka, which believes anybody, and then records voters that nobody is.
-                if leader.fetches_with(voter.id).is_some_and(|known| voter.directory != Some(known))
-                {
-                    let message = "the voter is fetching with a different directory id";
-                    return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
-                }
                 let introduced = leader.introduced.as_ref().unwrap_or(voters);
                 leader.introduced = Some(introduced.with_updated(voter.id, updated));
             }
         } else if voters.find(voter.id) != Some(&updated) {
-            if self.is_endpoint_in_use(turn.now, voter.id) {
-                let message = "the process at the recorded endpoint may still be running";
-                return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
-            }
             let voters = voters.with_updated(voter.id, updated);
             self.append_voters(turn, None, voters);
         }
@@ -80,6 +113,9 @@ impl Replica {
         if let Role::Leader(leader) = &mut self.role {
             leader.on_heard(voter, self.voters.voters(), deadline);
         }
-        Ok(())
     }
+}
+
+fn entry(UpdateVoterRequest { voter, endpoints, kraft_versions, .. }: UpdateVoterRequest) -> Voter {
+    Voter { directory: voter.directory, endpoints, kraft_versions }
 }

@@ -1,0 +1,108 @@
+//! The leader's test of a voter's new endpoint before it records it (KAFKA-20661). Voters that
+//! cannot reach each other at their recorded endpoints cannot elect the next leader.
+//!
+//! Differs from Kafka, which sends ApiVersions after every UpdateRaftVoter request:
+//!
+//! - The request is the identity probe of `discovery.rs`, so an endpoint that leads to another
+//!   node, as `localhost` does, fails too.
+//! - An endpoint that is already recorded or configured is not probed.
+//! - A probe does not delay other voter changes. A misconfigured voter retries forever, and could
+//!   otherwise block its own removal.
+//! - The timeout is short, because a Java follower does not fetch until it has the response.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+
+use crate::alarms::AlarmKind;
+use crate::ids::{Endpoint, Instant, NodeId};
+use crate::io::RequestId;
+use crate::message::{ErrorCode, Unreachable, UpdateVoterRequest, Via};
+use crate::outbox::Turn;
+use crate::replica::Replica;
+use crate::role::Role;
+
+/// The number of fetch timeouts for which probes may fail without an alarm. A new pod's name often
+/// takes seconds to resolve.
+const GRACE_TIMEOUTS: u32 = 5;
+
+/// A leader's probes, by the destination id of each.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub(crate) struct EndpointProbes {
+    waiting: BTreeMap<NodeId, Waiting>,
+    /// The first and the latest of each voter's consecutive failures.
+    failures: BTreeMap<NodeId, (Instant, Instant)>,
+}
+
+/// Failures only raise alarms.
+impl core::hash::Hash for EndpointProbes {
+    fn hash<H: core::hash::Hasher>(&self, state: &mut H) {
+        self.waiting.hash(state);
+    }
+}
+
+/// An UpdateRaftVoter request whose probe is in flight.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Waiting {
+    pub(super) id: RequestId,
+    pub(super) via: Via,
+    pub(super) request: UpdateVoterRequest,
+}
+
+impl Replica {
+    /// Probes `endpoint`, unless the voter's previous request is still waiting.
+    pub(super) fn probe_endpoint(&mut self, turn: &mut Turn<'_>, update: Waiting, at: Endpoint) {
+        let voter = update.request.voter;
+        // The voter's own id belongs to the connection to its recorded endpoint.
+        let position = self.voters.voters().ids().take_while(|id| *id != voter.id).count();
+        let id = self.probe_id(self.config.bootstrap_servers.len() + position);
+        match &mut self.role {
+            Role::Leader(leader) if self.outbox.is_ready(id) => {
+                leader.endpoint_probes.waiting.insert(id, update);
+                let timeout = self.config.request_timeout.min(self.config.fetch_timeout / 4);
+                self.send_identity_probe(turn, voter, (id, at), timeout);
+            }
+            _ => self.answer_update(turn, &update, ErrorCode::REQUEST_TIMED_OUT),
+        }
+    }
+
+    /// Handles the outcome of an identity probe that this leader has sent.
+    pub(crate) fn on_endpoint_probe(
+        &mut self,
+        turn: &mut Turn<'_>,
+        from: NodeId,
+        outcome: Result<ErrorCode, Unreachable>,
+    ) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(update) = leader.endpoint_probes.waiting.remove(&from) else { return };
+        let voter = update.request.voter.id;
+        let failures = &mut leader.endpoint_probes.failures;
+        // Kafka 3.9 has no pre-vote, but it has responded to ApiVersions.
+        if matches!(outcome, Ok(ErrorCode::NONE) | Err(Unreachable::UnsupportedVersion)) {
+            failures.remove(&voter);
+            return self.complete_update(turn, &update);
+        }
+        let grace = self.config.fetch_timeout * GRACE_TIMEOUTS;
+        failures.retain(|_, (_, latest)| turn.now.since(*latest) < grace);
+        let (first, latest) = failures.entry(voter).or_insert((turn.now, turn.now));
+        *latest = turn.now;
+        // A static quorum does not record endpoints.
+        if turn.now.since(*first) >= grace
+            && self.voters.kraft_version().is_reconfigurable()
+            && let Some(endpoint) = update.request.endpoints.get(&self.config.default_listener)
+        {
+            let message = format!(
+                "voter {voter} advertises {endpoint}, but the leader does not reach it there, and \
+                 keeps the recorded address. Correct that voter's advertised.listeners"
+            );
+            self.raise(turn.now, AlarmKind::WrongAddress, voter, message);
+        }
+        self.answer_update(turn, &update, ErrorCode::REQUEST_TIMED_OUT);
+    }
+
+    /// Rejects the waiting requests of a replica that no longer leads.
+    pub(crate) fn fail_endpoint_probes(&mut self, turn: &mut Turn<'_>, probes: EndpointProbes) {
+        for update in probes.waiting.into_values() {
+            self.answer_update(turn, &update, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+    }
+}
