@@ -54,6 +54,11 @@ impl<F: FileSystem> Log<F> {
             if let Some(base) = segments.list.first().map(|segment| segment.base) {
                 epoch_checkpoint::begin_at(&mut segments.epochs, base);
             }
+            // An empty log has no epoch. Recovery would take a recorded one for an altered epoch.
+            let end = segments.active().end;
+            if let Some((epoch, _)) = segments.epochs.pop_if(|(_, start)| *start == end) {
+                self.snapshot_epoch = epoch;
+            }
             gone
         };
         for segment in &gone {

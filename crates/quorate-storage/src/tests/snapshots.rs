@@ -3,13 +3,13 @@
 use std::io::{ErrorKind, IoSlice};
 
 use bytes::Bytes;
-use quorate_core::OffsetAndEpoch;
+use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_wire::batch::{Batch, BatchHeader, encode_control, encode_data};
 use quorate_wire::control::{ControlRecord, VotersRecord};
 
 use super::{
     appends, content, data, election, formatted, freeze, id, in_tens, level, log_dir, log_file,
-    open_mem, run, snapshot_file, snapshots,
+    open_mem, opening, run, snapshot_file, snapshots,
 };
 use crate::mem_fs::{Fault, MemFs, OperationKind};
 use crate::{
@@ -403,4 +403,22 @@ fn a_snapshot_is_written_beside_the_commit_thread() {
     let frozen = writer.freeze().unwrap();
     run(&mut store, 20, [StoreWrite::MoveStart { to: id(20, 1) }]).unwrap();
     assert_eq!(all.list().unwrap().snapshots, [frozen]);
+}
+
+#[test]
+fn a_log_whose_start_moves_to_its_end_keeps_no_epoch() {
+    for next in [vec![opening(20, 2)], vec![data(20, 1, 1, 10), opening(21, 2)]] {
+        let fs = formatted();
+        let mut store = open_mem(&fs).unwrap().store;
+        let log = in_tens(&[(1, 0)], 30);
+        run(&mut store, 1, std::iter::once(election(2)).chain(appends(&log))).unwrap();
+        freeze(&fs, id(20, 1)).unwrap();
+        let empty =
+            [StoreWrite::Truncate { to: Offset(20) }, StoreWrite::MoveStart { to: id(20, 1) }];
+        run(&mut store, 10, empty.into_iter().chain(appends(&next))).unwrap();
+        store.committer().close().unwrap();
+        let opened = open_mem(&fs.crash(0)).unwrap();
+        assert_eq!((opened.log_start, opened.log_end), (Offset(20), Offset(20).plus(next.len())));
+        assert!(opened.store.repair().is_none(), "{:?}", opened.notes);
+    }
 }
