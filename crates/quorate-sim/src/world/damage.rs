@@ -1,5 +1,7 @@
 //! Damage to synced data, within the fault model of `docs/protocol/recovery.md`. No operator helps.
 
+use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use quorate_storage::mem_fs::MemFs;
@@ -35,8 +37,7 @@ impl<W: Workload> World<'_, W> {
         let mut random = self.draw(Draw::Fault, node, self.events);
         let disk = self.machines[node].disk.inner.clone();
         // Damage to the newest writes together with a power cut is outside the fault model.
-        let synced = disk.open(&data_dir().join(SYNCED_FILE), OpenHow::Write);
-        synced.and_then(|file| file.sync_data()).expect("an open directory has this file");
+        sync_position(&disk, live).expect("an open directory has this file");
         let damaged = match live {
             true => flip_a_bit(&disk, &mut random),
             false => damage(&disk, &mut random),
@@ -114,6 +115,20 @@ impl<W: Workload> World<'_, W> {
             }
         }
     }
+}
+
+/// Makes the synced position durable. A running store overwrites the newer slot again, which a power
+/// cut can tear, so the other slot gets a copy.
+fn sync_position(disk: &MemFs, is_running: bool) -> io::Result<()> {
+    const SEQUENCE: Range<usize> = 12..20;
+    let path = data_dir().join(SYNCED_FILE);
+    let file = disk.open(&path, OpenHow::Write)?;
+    if let Some(content) = disk.content(&path).filter(|_| is_running) {
+        let (first, second) = content.split_at(content.len() / 2);
+        let newer = if first[SEQUENCE] > second[SEQUENCE] { first } else { second };
+        file.write_all_at(&[IoSlice::new(newer); 2], 0)?;
+    }
+    file.sync_data()
 }
 
 /// The kind of damage, and the file that it hit.
