@@ -4,6 +4,7 @@ mod availability;
 mod causes;
 mod client;
 mod clusters;
+mod configs;
 mod links;
 mod registrations;
 #[cfg(test)]
@@ -54,7 +55,7 @@ impl Finding {
         use FindingKind::*;
         match self.kind {
             EmptyLogVote | NeverCampaigns | UnderRepair | VoterDown | NotExamined
-            | StaleRegistration => Severity::Warning,
+            | StaleRegistration | RemovedVoter | InvalidConfig => Severity::Warning,
             _ => Severity::Alarm,
         }
     }
@@ -148,12 +149,13 @@ impl Survey {
 
     /// Returns the voters that may be fetching but could not help the quorum survive a failure.
     pub(crate) fn impaired_voters(&self, leader: &QuorumDescription) -> Vec<i32> {
-        use FindingKind::{IntegrityFault, StuckVoter, UnderRepair};
+        use FindingKind::{ChangedVoterList, IntegrityFault, StuckVoter, UnderRepair};
         let voters = voters_of(leader);
         let views = self.views().filter(|(_, view)| voters.iter().any(|v| is_voter(view, v)));
         let findings = views.flat_map(|(_, view)| reported(view));
-        let impaired =
-            findings.filter(|f| matches!(f.kind, IntegrityFault | StuckVoter | UnderRepair));
+        let impaired = findings.filter(|f| {
+            matches!(f.kind, ChangedVoterList | IntegrityFault | StuckVoter | UnderRepair)
+        });
         impaired.map(|finding| finding.node).collect()
     }
 
@@ -238,6 +240,8 @@ const ADDRESS_STEP: &str = "Restart the voters at their recorded addresses, or l
                             on every node as in docs/operating/addresses.md";
 
 fn is_at(voter: &DescribedVoter, host: &str, port: u16) -> bool {
+    // One address of a name with several is written as NAME/ADDRESS.
+    let host = host.split_once('/').map_or(host, |(name, _)| name);
     voter.endpoints.iter().any(|listener| listener.host == host && listener.port == port)
 }
 

@@ -118,10 +118,16 @@ kinds! {
     StaleRegistration = "stale-registration",
     /// A node has a log from before the quorum was recovered or restored.
     RetiredVoter = "retired-voter",
+    /// A stored config has a value that a newer Kafka release rejects.
+    InvalidConfig = "invalid-config",
     /// The thread that runs a node's state machine makes no progress.
     StalledApply = "stalled-apply",
     /// A node's service cannot replay the log.
     MetadataError = "metadata-error",
+    /// A node keeps its log from the voters of a changed `controller.quorum.voters`.
+    ChangedVoterList = "changed-voter-list",
+    /// A node has auto-join enabled, but does not join because it was removed from the voters.
+    RemovedVoter = "removed-voter",
 }
 
 /// Recent incidents, each with its expiry time and message.
@@ -140,7 +146,10 @@ impl Replica {
                 add(*kind, *node, message.clone());
             }
         }
-        if let Some(fault) = &self.integrity_fault {
+        if let Some(message) = self.list_change_alarm(now) {
+            add(AlarmKind::ChangedVoterList, me, message);
+        }
+        if let Some(fault) = self.integrity_fault.as_ref().filter(|_| !self.refuses_leader()) {
             add(AlarmKind::IntegrityFault, me, format!("node {me}: {fault}"));
         }
         if let Some(status) = self.repair_status() {
@@ -153,11 +162,15 @@ impl Replica {
             );
             add(AlarmKind::NeverCampaigns, me, message);
         }
-        let is_overdue = |since| now.since(since) >= self.config.election_timeout * 2;
-        if self.awaits_bootstrap()
-            && self.is_voter()
-            && self.leaderless_since.is_some_and(is_overdue)
-        {
+        if self.config.auto_join && self.removed_at.is_some() && !self.is_voter() {
+            let message = format!(
+                "node {me} was removed from the voters and does not join again, although \
+                 controller.quorum.auto.join.enable is true. To make it a voter, run `quorate \
+                 quorum add {me}`; otherwise stop it"
+            );
+            add(AlarmKind::RemovedVoter, me, message);
+        }
+        if self.awaits_bootstrap() && self.is_voter() && self.is_leaderless_for_long(now) {
             let message = format!(
                 "voter {me} has an empty log and does not campaign until a bootstrap server \
                  responds, because it could start a second quorum. Check \
@@ -285,6 +298,11 @@ impl Replica {
         );
         let node = if peer.is_replica() { peer } else { me };
         self.raise(now, AlarmKind::ClusterIdMismatch, node, message);
+    }
+
+    pub(crate) fn is_leaderless_for_long(&self, now: Instant) -> bool {
+        let is_overdue = |since| now.since(since) >= self.config.election_timeout * 2;
+        self.leaderless_since.is_some_and(is_overdue)
     }
 
     fn has_live_leader(&self) -> bool {

@@ -270,9 +270,10 @@ impl Replica {
                 }
                 self.voters.add_voters(offset, set);
             }
-            ControlRecord::LeaderChange { .. }
-            | ControlRecord::SnapshotHeader { .. }
-            | ControlRecord::SnapshotFooter => {}
+            ControlRecord::LeaderChange { voters, .. } => {
+                self.on_leader_change_record(offset, &voters);
+            }
+            ControlRecord::SnapshotHeader { .. } | ControlRecord::SnapshotFooter => {}
         }
     }
 }

@@ -37,6 +37,7 @@ mod start;
 mod timeout;
 pub mod transfer;
 mod turns;
+mod voter_list;
 pub mod voters;
 
 pub use ids::{

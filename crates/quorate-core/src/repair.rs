@@ -5,14 +5,18 @@
 //! any log. A leader responds that the logs diverge at its log end, and every response carries its
 //! sender's epoch. Kafka does both, and a probe needs no permission beyond that of a Fetch.
 //!
-//! Differs from Kafka, which truncates a damaged log and votes with the rest.
+//! A replica whose log is intact needs no leader. Once every other voter has reported its epoch,
+//! it moves to an epoch in which it cannot have voted.
+//!
+//! Differs from Kafka, which truncates a damaged log and votes with the rest, and forgets its vote
+//! with the `quorum-state` file.
 
 use alloc::collections::BTreeSet;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::ids::{Endpoints, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
+use crate::ids::{Endpoints, Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use crate::io::Destination;
 use crate::message::{
     ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark, Received, Request,
@@ -25,7 +29,11 @@ use crate::role::Role;
 pub const PROBE_OFFSET: Offset = Offset(i64::MAX);
 
 /// A leader serves this replica id, but does not count its fetch offset.
-const ANONYMOUS: ReplicaKey = ReplicaKey { id: NodeId(-1), directory: None };
+pub(crate) const ANONYMOUS: ReplicaKey = ReplicaKey { id: NodeId(-1), directory: None };
+
+/// How far a replica with unknown votes moves beyond the highest reported epoch. The margin covers
+/// the nodes that it cannot ask: observers, and voters that its log does not have yet.
+const EPOCH_MARGIN: i32 = 1000;
 
 /// The synced data that a directory has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -35,6 +43,8 @@ pub enum Loss {
     Records,
     /// The stored epoch and vote, and possibly records.
     ElectionState,
+    /// The stored epoch and vote, but no record. The stored epoch is a lower bound.
+    Votes,
 }
 
 /// The progress of a repair. Its `Display` form is a diagnosis for operators.
@@ -43,14 +53,16 @@ pub enum Loss {
 pub struct RepairStatus {
     /// Whether the stored epoch and vote were lost.
     pub is_election_state_lost: bool,
+    /// Whether nothing else was lost, so that the repair needs no leader.
+    pub is_log_intact: bool,
     /// The leader, if it responds.
     pub leader: Option<NodeId>,
     /// The end of the durable log.
     pub durable_end: Offset,
     /// The leader's log end that the log must reach, once it is known.
     pub target: Option<OffsetAndEpoch>,
-    /// Without a leader, the other known voters. With one, the voters that must still report their
-    /// epoch.
+    /// With a leader or an intact log, the voters that must still report their epoch. Otherwise the
+    /// other known voters.
     pub needed_voters: Vec<NodeId>,
     /// The number of votes that elect a leader.
     pub majority: usize,
@@ -63,11 +75,16 @@ pub(crate) struct Repair {
     target: Option<OffsetAndEpoch>,
     /// The replicas that have reported, since the start, an epoch no higher than the local one.
     confirmed: BTreeSet<NodeId>,
+    /// A candidate has requested this replica's vote since it last had a leader.
+    is_vote_needed: bool,
+    /// The epoch is above any in which this replica can have voted.
+    has_skipped_epochs: bool,
 }
 
 impl Repair {
     pub(crate) fn new(loss: Loss) -> Repair {
-        Repair { loss, target: None, confirmed: BTreeSet::new() }
+        let confirmed = BTreeSet::new();
+        Repair { loss, target: None, confirmed, is_vote_needed: false, has_skipped_epochs: false }
     }
 }
 
@@ -79,16 +96,17 @@ impl Replica {
 
     /// The progress of the repair, if there is one.
     pub fn repair_status(&self) -> Option<RepairStatus> {
-        self.repair.as_ref()?;
+        let is_log_intact = self.repair.as_ref()?.loss == Loss::Votes;
         let leader = self.responding_leader();
         Some(RepairStatus {
             is_election_state_lost: self.is_election_state_lost(),
+            is_log_intact,
             leader,
             durable_end: self.log.durable_end(),
             target: self.repair_target(),
-            needed_voters: match leader {
-                Some(_) => self.unconfirmed_voters().collect(),
-                None => self.voters().ids().filter(|id| *id != self.config.node).collect(),
+            needed_voters: match leader.is_some() || is_log_intact {
+                true => self.unconfirmed_voters().collect(),
+                false => self.voters().ids().filter(|id| *id != self.config.node).collect(),
             },
             majority: self.voters().majority(),
         })
@@ -104,7 +122,7 @@ impl Replica {
     }
 
     pub(crate) fn is_election_state_lost(&self) -> bool {
-        self.repair.as_ref().is_some_and(|repair| repair.loss == Loss::ElectionState)
+        self.repair.as_ref().is_some_and(|repair| repair.loss != Loss::Records)
     }
 
     /// The key in this replica's Fetch requests. A replica that forgot its epoch may be following
@@ -114,9 +132,50 @@ impl Replica {
     }
 
     /// Ends a complete repair. Timers must run afterwards, since a campaign may be overdue.
-    pub(crate) fn check_repair(&mut self) {
-        if self.repair_target().is_some_and(|target| self.is_repaired(target)) {
+    #[cold]
+    pub(crate) fn check_repair(&mut self, turn: &mut Turn<'_>) {
+        let Some(repair) = &self.repair else { return };
+        if repair.has_skipped_epochs {
+            if self.outbox.oldest_unfinished().is_none() {
+                self.repair = None;
+                if self.is_only_voter() && self.takes_part() && !self.is_shutting_down() {
+                    self.lead_alone(turn);
+                }
+            }
+        } else if self.repair_target().is_some_and(|target| self.is_repaired(target)) {
             self.repair = None;
+        } else if self.recovers_votes_alone(turn.now) && self.unconfirmed_voters().next().is_none()
+        {
+            self.skip_epochs(turn);
+        }
+    }
+
+    /// Whether this replica lacks only its votes, and has no leader that could confirm its epoch.
+    /// An observer waits for one, because it cannot take the quorum along to a higher epoch.
+    fn recovers_votes_alone(&self, now: Instant) -> bool {
+        let Some(repair) = &self.repair else { return false };
+        let expects_leader = matches!(
+            &self.role, Role::Follower(role) if role.has_fetched() || now < role.fetch_deadline
+        );
+        repair.loss == Loss::Votes
+            && !expects_leader
+            && (self.may_stand() || repair.is_vote_needed && !self.voters().is_empty())
+            && self.takes_part()
+            && !self.is_shutting_down()
+    }
+
+    fn skip_epochs(&mut self, turn: &mut Turn<'_>) {
+        let epoch = Epoch(self.epoch.0.saturating_add(EPOCH_MARGIN)).min(Epoch::MAX);
+        if let Some(repair) = self.repair.as_mut().filter(|_| epoch > self.epoch) {
+            repair.has_skipped_epochs = true;
+            self.become_unattached(turn, epoch, None, "its earlier votes are unknown");
+        }
+    }
+
+    /// Notes that a candidate counts this replica as a voter.
+    pub(crate) fn on_vote_needed(&mut self) {
+        if let Some(repair) = &mut self.repair {
+            repair.is_vote_needed = true;
         }
     }
 
@@ -124,10 +183,10 @@ impl Replica {
         if self.repair.is_none() || self.is_shutting_down() {
             return;
         }
-        let Some(leader) = self.responding_leader() else { return };
-        match self.repair_target() {
-            None => self.send_repair_probe(turn, leader),
-            Some(_) => {
+        match (self.responding_leader(), self.repair_target()) {
+            (Some(leader), None) => self.send_repair_probe(turn, leader),
+            (None, _) if !self.recovers_votes_alone(turn.now) => {}
+            _ => {
                 for voter in self.unconfirmed_voters().collect::<Vec<_>>() {
                     self.send_repair_probe(turn, voter);
                 }
@@ -141,6 +200,9 @@ impl Replica {
         from: NodeId,
         response: &FetchResponse<Received>,
     ) {
+        if self.recovers_votes_alone(turn.now) {
+            return self.on_epoch_report(turn, from, response);
+        }
         let is_leader = self.leader() == Some(from);
         let Some(repair) = &mut self.repair else { return };
         let epoch = response.current.epoch;
@@ -148,7 +210,7 @@ impl Replica {
             (ErrorCode::NONE, FetchOutcome::Diverging(end))
                 if is_leader && epoch == self.epoch && end.epoch == epoch =>
             {
-                repair.target = Some(*end);
+                (repair.target, repair.is_vote_needed) = (Some(*end), false);
                 true
             }
             (ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::UNKNOWN_LEADER_EPOCH, _) => {
@@ -160,6 +222,38 @@ impl Replica {
             repair.confirmed.insert(from);
         } else {
             self.outbox.back_off(from, turn.now + self.config.retry_backoff);
+        }
+    }
+
+    /// Adopts the epoch and the leader that a voter reports.
+    fn on_epoch_report(
+        &mut self,
+        turn: &mut Turn<'_>,
+        from: NodeId,
+        response: &FetchResponse<Received>,
+    ) {
+        let mut current = response.current.clone();
+        // This replica can have led that epoch.
+        current.leader.take_if(|leader| *leader == self.config.node);
+        self.check_response(turn, from, response.error, &current);
+        if let Role::Follower(role) = &mut self.role
+            && role.leader == from
+            && response.error == ErrorCode::NONE
+        {
+            role.on_fetched(turn.now + self.config.fetch_timeout);
+        }
+        let has_epoch = matches!(
+            response.error,
+            ErrorCode::NONE
+                | ErrorCode::NOT_LEADER_OR_FOLLOWER
+                | ErrorCode::UNKNOWN_LEADER_EPOCH
+                | ErrorCode::FENCED_LEADER_EPOCH
+        );
+        match &mut self.repair {
+            Some(repair) if has_epoch && current.epoch <= self.epoch => {
+                repair.confirmed.insert(from);
+            }
+            _ => self.outbox.back_off(from, turn.now + self.config.retry_backoff),
         }
     }
 
@@ -200,7 +294,8 @@ impl Replica {
 
     fn send_repair_probe(&mut self, turn: &mut Turn<'_>, id: NodeId) {
         let endpoint = match &self.role {
-            Role::Follower(role) if role.leader == id => {
+            // The fallback can lead to another node, whose epoch must not count as the leader's.
+            Role::Follower(role) if role.leader == id && role.has_fetched() => {
                 role.fallback.as_ref().or(self.leader_endpoint())
             }
             _ => self.voters().endpoint(id, &self.config.default_listener),
@@ -226,6 +321,15 @@ impl fmt::Display for RepairStatus {
         let voters = needed_voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         f.write_str("under repair and not voting: ")?;
         match (self.leader, self.target) {
+            _ if self.is_log_intact && !needed_voters.is_empty() => write!(
+                f,
+                "the log is intact, but quorum-state was deleted, so every voter must report its \
+                 epoch; waiting for the voters {voters}"
+            ),
+            (None, _) if self.is_log_intact => f.write_str(
+                "the log is intact, but quorum-state was deleted; waiting for a leader or a \
+                 candidate",
+            ),
             (None, _) if needed_voters.is_empty() => f.write_str(
                 "waiting for a leader, but the remaining log names no other voter. Start the other \
                  voters if there are any; otherwise see `quorate log repair --help`",

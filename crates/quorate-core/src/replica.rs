@@ -1,5 +1,6 @@
 //! The replica and its step: one arm an input, the table of contents.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -24,6 +25,7 @@ use crate::outbox::{Outbox, Turn};
 use crate::repair::{Loss, Repair};
 use crate::retired::{REJECTION, Retirement};
 use crate::role::{Role, Spoiled, Unattached};
+use crate::voter_list::ListChange;
 use crate::voters::{BOOTSTRAP_OFFSET, VoterHistory, VoterSet};
 
 /// One replica of the quorum.
@@ -54,6 +56,7 @@ pub struct Replica {
     /// The last snapshot that came in vain.
     pub(crate) spoiled: Option<Spoiled>,
     pub(crate) repair: Option<Repair>,
+    pub(crate) list_change: Option<Box<ListChange>>,
     pub(crate) retirement: Retirement,
     pub(crate) outbox: Outbox,
     pub(crate) chance: Chance,
@@ -141,6 +144,7 @@ impl Hash for Replica {
             slice_bytes,
             spoiled,
             repair,
+            list_change,
             retirement,
             outbox,
             chance,
@@ -160,7 +164,7 @@ impl Hash for Replica {
         } = self;
         // The configuration never changes: it is enough to say whose it is.
         (config.node, epoch, voted, role, log, voters, repair).hash(state);
-        (self.awaits_bootstrap(), discovery, retirement).hash(state);
+        (self.awaits_bootstrap(), discovery, list_change, retirement).hash(state);
         (high_watermark, committed, outbox, chance, integrity_fault).hash(state);
         (persisted, announced_leader, storage_failed, shutdown).hash(state);
         (was_voter, removed_at, finishing, slice_bytes, spoiled).hash(state);
@@ -246,6 +250,9 @@ impl Replica {
             }
             None => (BOOTSTRAP_OFFSET, recovered.bootstrap),
         };
+        let mut control = recovered.control.iter();
+        let last_change =
+            control.rfind(|(_, it)| matches!(it, ControlRecord::LeaderChange { .. })).cloned();
         let base = base.into_iter().map(|record| (at, record));
         let in_log = recovered.control.into_iter().filter(|(offset, _)| *offset > at);
         for (offset, record) in base.chain(in_log) {
@@ -266,8 +273,9 @@ impl Replica {
             state.kraft_version.is_reconfigurable() || state.voters.is_empty()
         });
         // The voter set can be among the lost records.
+        let is_log_intact = loss.is_none_or(|loss| loss == Loss::Votes);
         if is_used
-            && loss.is_none()
+            && is_log_intact
             && !is_newcomer
             && voters.voters().is_empty()
             && !voters.kraft_version().is_reconfigurable()
@@ -275,7 +283,7 @@ impl Replica {
             return Err(StartError::StaticDirectory);
         }
         if voters.voters_offset().is_none()
-            && loss.is_none()
+            && is_log_intact
             && !config.static_voters.is_empty()
             && config.static_voters.find(config.node).is_none()
         {
@@ -305,6 +313,7 @@ impl Replica {
             slice_bytes: config.fetch_snapshot_max_bytes,
             spoiled: None,
             repair: loss.map(Repair::new),
+            list_change: None,
             retirement: Retirement::default(),
             outbox,
             integrity_fault: None,
@@ -322,6 +331,7 @@ impl Replica {
             may_fetch_at: None,
             config,
         };
+        replica.list_change = replica.find_list_change(recovered.election.as_ref(), last_change);
         let mut turn = Turn { now, output, election_write: None };
         replica.resume(&mut turn, recovered.election);
         replica.persist_election(&mut turn);
@@ -500,7 +510,12 @@ impl Replica {
     /// What every step ends with: timers that are due, what the role wants to send, the leader for listeners,
     /// and the next deadline.
     fn finish(&mut self, turn: &mut Turn<'_>, is_tick: bool) {
-        self.check_repair();
+        if self.repair.is_some() {
+            self.check_repair(turn);
+        }
+        if self.list_change.is_some() {
+            self.check_list_change(turn);
+        }
         self.expire(turn, is_tick);
         self.act(turn);
         self.check_shutdown(turn);
@@ -573,7 +588,10 @@ impl Replica {
             leader: self.role.leader(self.config.node),
             voted: self.voted,
             kraft_version: self.voters.kraft_version(),
-            voters: self.voters.voters().ids().collect(),
+            voters: match &self.list_change {
+                Some(change) => change.previous.clone(),
+                None => self.voters.voters().ids().collect(),
+            },
         };
         let same = self.persisted.as_ref().is_some_and(|old| {
             (old.epoch, old.leader, old.voted, old.kraft_version)
@@ -597,6 +615,13 @@ impl Replica {
                 self.outbox.write(turn, write);
             }
         }
+    }
+
+    /// Writes the election state if it lists other voters than the current ones.
+    pub(crate) fn persist_voter_list(&mut self, turn: &mut Turn<'_>) {
+        let voters = self.voters.voters();
+        self.persisted.take_if(|state| !voters.ids().eq(state.voters.iter().copied()));
+        self.persist_election(turn);
     }
 
     /// Tells listeners who leads. This node itself counts from the moment on at which its first record is

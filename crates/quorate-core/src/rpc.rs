@@ -31,7 +31,7 @@ use crate::role::Role;
 type Progress = (Epoch, Option<NodeId>, Offset, u64, Option<Offset>);
 
 /// What the common handling of an answer leaves to the RPC's own.
-enum Handled {
+pub(crate) enum Handled {
     /// The answer is dealt with; the peer may be asked again at once.
     Done,
     /// The answer helps nobody: ask the peer again after a backoff.
@@ -331,7 +331,7 @@ impl Replica {
     ///
     /// Differs from Kafka, which stops at contradictions and at INVALID_REQUEST, and asks again at once when an
     /// answer brings nothing new: here all of these are followed by a backoff.
-    fn check_response(
+    pub(crate) fn check_response(
         &mut self,
         turn: &mut Turn<'_>,
         from: NodeId,

@@ -33,6 +33,7 @@ impl Replica {
             None if own_vote
                 && self.may_stand()
                 && self.config.campaigns
+                && !self.suspects_fork()
                 && !self.is_under_repair() =>
             {
                 Role::Candidate(Candidate {
@@ -71,7 +72,7 @@ impl Replica {
     }
 
     /// The only voter needs nobody's vote.
-    fn lead_alone(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn lead_alone(&mut self, turn: &mut Turn<'_>) {
         match &self.role {
             Role::Candidate(_) => return self.try_leadership(turn),
             Role::Resigned(_) => {

@@ -76,7 +76,7 @@ impl<F: FileSystem> Directory<F> {
             log_start,
             log_end,
             epochs,
-            control,
+            mut control,
             snapshots,
             snapshot_control,
             bootstrap,
@@ -109,6 +109,11 @@ impl<F: FileSystem> Directory<F> {
             // A static quorum's directory of before KIP-853: it gets its id now, as in Kafka.
             None => give_id(&fs, &dir, &meta)?,
         };
+        if !is_reconfigurable {
+            // The core compares its voters with the configured ones.
+            control.extend(store.last_leader_change().cloned());
+            control.sort_by_key(|(offset, _)| *offset);
+        }
         let recovered = Recovered {
             election,
             removed_at,
@@ -207,6 +212,9 @@ impl<F: FileSystem> Directory<F> {
     /// The synced data that the directory has lost, if it is under repair.
     pub fn loss(&self) -> Option<Loss> {
         let repair = self.store.repair()?;
+        if repair.is_log_intact {
+            return Some(Loss::Votes);
+        }
         Some(if repair.is_vote_unknown { Loss::ElectionState } else { Loss::Records })
     }
 

@@ -167,8 +167,10 @@ impl<R: Replies> Driver<R> {
         let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
         let (calls, handover) = (Calls::new(&core), Handover::new(core.shutdown_timeout));
         let mut output = Output::default();
+        let mut replica = Replica::start_with_loss(core, recovered, loss, now, &mut output)?;
+        healing::load_last_batch(&mut replica, &reader);
         let mut driver = Driver {
-            replica: Replica::start_with_loss(core, recovered, loss, now, &mut output)?,
+            replica,
             output,
             actions: Actions::default(),
             limits,

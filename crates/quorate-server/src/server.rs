@@ -9,8 +9,8 @@ use quorate_controller::{Controller, CredentialView, Loggers, Statistics};
 use quorate_core::{Epoch, ListenerName, NodeId};
 use quorate_network::{Connector, Limits, ListenerSecurity};
 use quorate_node::{Directory, Node, NodeBuilder, OpenError, StartError};
-use quorate_storage::StorageError;
 use quorate_storage::fs::FileSystem;
+use quorate_storage::{StorageError, repair};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -133,6 +133,7 @@ impl<F: FileSystem> Prepared<F> {
         let max_connections = limits.max_connections();
         // Probes get a response during the recovery of the directory, which can take a while.
         let http = start_http(config)?;
+        repair_moved_log(config, &disk).map_err(|error| Error::new(ErrorKind::Directory, error))?;
         let directory = Directory::open(disk, config.storage_options())
             .map_err(|error| open_error(config, error))?;
         for note in directory.notes() {
@@ -164,6 +165,21 @@ impl<F: FileSystem> Prepared<F> {
         }
         Ok(Prepared { builder, controller, bootstrap_records, listeners, connector, limits, http })
     }
+}
+
+/// Starts a repair if `metadata.log.dir` has changed, and the log was deleted instead of moved.
+fn repair_moved_log(config: &Config, disk: &impl FileSystem) -> Result<(), StorageError> {
+    let dir = &config.metadata_dir;
+    let Some(former) = repair::former_directory(disk, dir, &config.directories)? else {
+        return Ok(());
+    };
+    warn!(
+        "{} has no metadata log, but this node's log was in {}; it does not vote until a leader \
+         has restored the log",
+        dir.display(),
+        former.display()
+    );
+    repair::begin(disk, dir)
 }
 
 fn controller(

@@ -50,6 +50,7 @@ impl Recording {
         let lost = match loss {
             None => "",
             Some(Loss::ElectionState) => " lost=election-state",
+            Some(Loss::Votes) => " lost=votes",
             Some(_) => " lost=records",
         };
         let commands = vec![opening(config, recovered) + lost];

@@ -7,11 +7,13 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use quorate_core::io::{ElectionState, WriteId};
-use quorate_core::{Epoch, Offset, OffsetAndEpoch};
+use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
 
 use crate::error::StorageError;
 use crate::fs::FileSystem;
+use crate::last_run::{self, LastRun};
 use crate::log::Log;
+use crate::meta_properties::MetaProperties;
 use crate::presence;
 use crate::quorum_state::sealed;
 use crate::removed;
@@ -80,6 +82,7 @@ pub struct Committer<F: FileSystem> {
     log: Log<F>,
     synced: SyncedFile<F>,
     repair: Option<Repair>,
+    last_run: Option<LastRun>,
     failed: Option<StorageError>,
 }
 
@@ -89,7 +92,7 @@ const MAX_GROUP_BYTES: usize = 32 << 20;
 impl<F: FileSystem> Committer<F> {
     pub(crate) fn new(log: Log<F>, synced: SyncedFile<F>, repair: Option<Repair>) -> Committer<F> {
         let (fs, log_dir) = (log.fs().clone(), log.dir().to_owned());
-        Committer { fs, log_dir, log, synced, repair, failed: None }
+        Committer { fs, log_dir, log, synced, repair, last_run: None, failed: None }
     }
 
     pub(crate) fn repair(&self) -> Option<&Repair> {
@@ -162,7 +165,9 @@ impl<F: FileSystem> Committer<F> {
     pub fn finish_repair(&mut self) -> Result<(), StorageError> {
         self.unless_failed(|this| {
             if this.repair.is_some() {
-                this.synced.update(|synced| synced.is_under_repair = false)?;
+                this.synced.update(|synced| {
+                    (synced.is_under_repair, synced.are_votes_unknown) = (false, false);
+                })?;
                 this.synced.sync()?;
                 repair::remove_marker(&this.fs, &this.log_dir)?;
                 this.repair = None;
@@ -190,7 +195,29 @@ impl<F: FileSystem> Committer<F> {
             synced.election = Some(state);
             synced.election_sequence = sequence;
         })?;
-        self.synced.sync()
+        self.synced.sync()?;
+        let voters = self.static_voters();
+        match self.last_run.take_if(|run| run.voters != voters) {
+            Some(run) => self.record_run(run.meta, None),
+            None => Ok(()),
+        }
+    }
+
+    /// Declares `quorate-synced` to be current from now on. `stored` is the file's old content.
+    pub(crate) fn record_run(
+        &mut self,
+        meta: MetaProperties,
+        stored: Option<&LastRun>,
+    ) -> Result<(), StorageError> {
+        let sequence = self.synced.content().election_sequence;
+        let voters = self.static_voters();
+        let run = self.last_run.insert(LastRun { meta, previous: None, sequence, voters });
+        if stored == Some(run) { Ok(()) } else { last_run::write(&self.fs, &self.log_dir, run) }
+    }
+
+    fn static_voters(&self) -> Vec<NodeId> {
+        let election = self.synced.content().election.as_ref();
+        election.map_or(Vec::new(), |state| last_run::static_voters(state).to_vec())
     }
 
     /// Whether [`tidy`](Committer::tidy) has something to do.

@@ -67,6 +67,7 @@ mod commit;
 mod epoch_checkpoint;
 mod error;
 pub mod fs;
+mod last_run;
 mod log;
 mod log_files;
 #[cfg(any(test, feature = "testing"))]
@@ -101,6 +102,8 @@ pub mod verify;
 pub use commit::{Committer, EncodedBatch, StoreWrite};
 pub use error::StorageError;
 pub use fs::{File, FileSystem, OpenHow};
+#[doc(hidden)]
+pub use last_run::last_identity;
 pub use log::RollLimits;
 pub use log_files::{BatchFile, FoundBatch, LogFiles, Unsound, read_log};
 pub use reader::LogReader;

@@ -25,6 +25,7 @@ use crate::commit::Committer;
 use crate::epoch_checkpoint;
 use crate::error::StorageError;
 use crate::fs::{File, FileSystem, OpenHow};
+use crate::last_run::{self, LastRun};
 use crate::log::{Log, RollLimits, add_epoch, replace_segments, write_index};
 use crate::log_files::MAX_RETRIES;
 use crate::meta_properties::MetaProperties;
@@ -121,6 +122,7 @@ pub(crate) struct Recovered<F: FileSystem> {
     pub(crate) epochs: Vec<(Epoch, Offset)>,
     /// Of the log, from the end of the latest snapshot on.
     pub(crate) control: Vec<(Offset, ControlRecord)>,
+    pub(crate) last_leader_change: Option<(Offset, ControlRecord)>,
     /// Ascending.
     pub(crate) snapshots: Vec<Snapshot>,
     /// The KRaftVersion and Voters records of the latest.
@@ -153,7 +155,12 @@ pub(crate) fn recover<F: FileSystem>(
         Some(_) => None,
     };
     remove_leftovers(fs, dir, &names, &survey.bases)?;
-    if let Some(repair) = survey.repair.as_ref().filter(|_| survey.repair != evidence.marker) {
+    if let Some(run) = evidence.last_run.as_ref().filter(|run| run.meta != *meta) {
+        // The proof must hold for `quorate-synced` both before and after it gets the new identity.
+        let run = LastRun { meta: meta.clone(), previous: run.meta.directory, ..run.clone() };
+        last_run::write(fs, dir, &run)?;
+    }
+    if let Some(repair) = survey.damage().filter(|_| survey.repair != evidence.marker) {
         repair::write_marker(fs, dir, repair)?;
     }
     if let Some(covered) = &survey.covered {
@@ -174,11 +181,13 @@ pub(crate) fn recover<F: FileSystem>(
         log: survey.extent(),
         election: survey.election.clone(),
         election_sequence: evidence.election_sequence(),
-        is_under_repair: survey.repair.is_some(),
+        is_under_repair: survey.damage().is_some(),
+        are_votes_unknown: survey.repair.is_some() && survey.damage().is_none(),
     };
     let is_torn = survey.is_torn(evidence);
-    let is_sealed =
-        matches!(evidence.election, StoredElection::Sealed(..)) && !survey.is_election_damaged;
+    let is_sealed = matches!(evidence.election, StoredElection::Sealed(..))
+        && !survey.is_election_damaged
+        && !evidence.is_election_restored;
     let Survey { bases, mut standing, mut found, replacement, election, repair, mut notes, .. } =
         survey;
     let me = ReplicaKey::new(meta.node, meta.directory);
@@ -220,7 +229,9 @@ pub(crate) fn recover<F: FileSystem>(
     }
     let since = standing.latest().map_or(Offset::ZERO, |latest| latest.offset);
     let Found { start, segments, epochs, mut control, .. } = found;
-    control.retain(|(offset, _)| *offset >= since);
+    let is_change = |record: &ControlRecord| matches!(record, ControlRecord::LeaderChange(_));
+    let last_leader_change = control.iter().rfind(|(_, record)| is_change(record)).cloned();
+    control.retain(|(offset, record)| *offset >= since && !is_change(record));
     let log = Log::new(fs.clone(), dir.to_owned(), limits, segments, epochs.clone(), checkpointed)
         .after_snapshot(standing.latest());
     let mut committer =
@@ -229,12 +240,14 @@ pub(crate) fn recover<F: FileSystem>(
     if let Some(state) = election.clone().filter(|_| !is_sealed) {
         committer.write_election(state)?;
     }
+    committer.record_run(meta.clone(), evidence.last_run.as_ref())?;
     Ok(Recovered {
         committer,
         election,
         log_start: start,
         epochs,
         control,
+        last_leader_change,
         snapshots: standing.kept,
         snapshot_control: standing.control,
         bootstrap,
@@ -316,6 +329,7 @@ fn remove_leftovers<F: FileSystem>(
         epoch_checkpoint::FILE_NAME,
         crate::partition_metadata::FILE_NAME,
         removed::FILE_NAME,
+        last_run::FILE_NAME,
         repair::MARKER_FILE,
         quarantine::COPY,
     ];
@@ -328,7 +342,9 @@ fn remove_leftovers<F: FileSystem>(
         };
         let is_tmp = name.strip_suffix(".tmp").is_some_and(|name| tmp.contains(&name));
         let is_deleted = name.ends_with(".cleaned")
-            || name.ends_with(".deleted") && !name.contains(".checkpoint");
+            || name.ends_with(".deleted")
+                && !name.contains(".checkpoint")
+                && name != last_run::FILE_NAME;
         if is_orphan || is_tmp || is_deleted || is_leftover_checkpoint(name) {
             remove_if_there(fs, &dir.join(name))?;
         }
@@ -585,7 +601,8 @@ impl<F: FileSystem> Found<F> {
         add_epoch(&mut self.epochs, batch.epoch(), base);
         self.unaligned.remove(&end);
         self.control.extend(records.into_iter().filter(|(_, record)| {
-            matches!(record, ControlRecord::KRaftVersion(_) | ControlRecord::Voters(_))
+            use ControlRecord::{KRaftVersion, LeaderChange, Voters};
+            matches!(record, KRaftVersion(_) | Voters(_) | LeaderChange(_))
         }));
         segment.add(BatchPlace {
             end,

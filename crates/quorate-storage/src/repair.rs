@@ -19,6 +19,7 @@ use crate::recovery::{Evidence, Survey};
 use crate::scan::{Scan, find_batch};
 use crate::snapshot::remove_if_there;
 use crate::store::{LOG_DIR, not_formatted};
+use crate::synced::{self, Stored};
 use crate::{checkpoint, meta_properties, quarantine, small_file};
 
 /// The name of the marker file in the log directory.
@@ -37,15 +38,25 @@ pub struct Repair {
     pub synced: Option<OffsetAndEpoch>,
     /// The election state was lost: the replica may have voted in the stored epoch or a later one.
     pub is_vote_unknown: bool,
+    /// Nothing but the election state was lost. Such a repair needs no leader and has no marker
+    /// file, so Kafka can start on the directory.
+    pub is_log_intact: bool,
 }
 
 /// The reason of a repair that [`begin`] starts.
 const REPLACEMENT: &str = "the directory replaces a lost one, whose records and votes are unknown";
 
 impl Repair {
-    /// Whether damage caused the repair, and not the replacement of a disk.
+    /// Whether damage caused the repair, and not a start script or the replacement of a disk.
     pub fn is_damage(&self) -> bool {
-        self.reason != REPLACEMENT
+        !self.is_log_intact && self.reason != REPLACEMENT
+    }
+
+    /// The repair of a directory whose `quorum-state` was deleted without a current copy.
+    pub(crate) fn of_votes() -> Repair {
+        let reason = "Kafka or an earlier release ran here, and quorum-state is missing or outdated, \
+                      so this replica may have forgotten a vote";
+        Repair { is_log_intact: true, ..Repair::new(reason, None, true) }
     }
 
     pub(crate) fn new(
@@ -55,15 +66,16 @@ impl Repair {
     ) -> Repair {
         const MAX_REASON_CHARS: usize = 2000;
         let reason = reason.chars().filter(|c| !c.is_control()).take(MAX_REASON_CHARS).collect();
-        Repair { reason, synced, is_vote_unknown }
+        Repair { reason, synced, is_vote_unknown, is_log_intact: false }
     }
 
     /// Adds later damage to a repair in progress.
     pub(crate) fn merge(self, later: Repair) -> Repair {
         Repair {
-            reason: self.reason,
+            reason: if self.is_log_intact { later.reason } else { self.reason },
             synced: self.synced.max(later.synced),
             is_vote_unknown: self.is_vote_unknown || later.is_vote_unknown,
+            is_log_intact: self.is_log_intact && later.is_log_intact,
         }
     }
 }
@@ -96,8 +108,34 @@ pub fn begin<F: FileSystem>(fs: &F, dir: &Path) -> Result<(), StorageError> {
     write_marker(fs, &log_dir, &Repair::new(REPLACEMENT, None, true))
 }
 
+/// Returns the directory among `others` in which this node had its metadata log, if the data
+/// directory `dir` has none. The node must then [begin] a repair.
+///
+/// # Errors
+///
+/// An I/O error in `dir`.
+#[doc(hidden)]
+pub fn former_directory<'a, F: FileSystem>(
+    fs: &F,
+    dir: &Path,
+    others: &'a [PathBuf],
+) -> Result<Option<&'a Path>, StorageError> {
+    let is_used = |name: &String| name.ends_with(".log") || name == MARKER_FILE;
+    let Some(own) = meta_properties::read(fs, dir)? else { return Ok(None) };
+    if names(fs, &dir.join(LOG_DIR))?.iter().any(is_used) {
+        return Ok(None);
+    }
+    let had_log = |other: &Path| {
+        let meta = meta_properties::read(fs, other).ok()??;
+        let Stored::Valid(synced) = synced::read(fs, other, &meta).ok()? else { return None };
+        Some((&meta.cluster, meta.node) == (&own.cluster, own.node) && synced.election.is_some())
+    };
+    let mut others = others.iter().map(PathBuf::as_path).filter(|other| *other != dir);
+    Ok(others.find(|other| had_log(other) == Some(true)))
+}
+
 /// Returns the repair in progress in the data directory `dir`. Reads only the marker file, so it
-/// does not find new damage. A node may be running.
+/// finds neither new damage nor the repair of an intact log. A node may be running.
 ///
 /// # Errors
 ///

@@ -71,6 +71,7 @@ pub struct Store<F: FileSystem> {
     fs: F,
     dir: PathBuf,
     committer: Committer<F>,
+    last_leader_change: Option<(Offset, ControlRecord)>,
     lock: F::Lock,
 }
 
@@ -99,9 +100,19 @@ impl<F: FileSystem> Store<F> {
         partition_metadata::check(&fs, &log_dir)?;
         let recovered = recovery::recover(&fs, &dir, limits, &meta, &evidence)?;
         partition_metadata::write_if_missing(&fs, &log_dir)?;
-        if let Some(repair) = recovered.committer.repair() {
-            tracing::warn!(reason = %repair.reason, "the directory needs a repair from the leader");
+        if evidence.is_election_restored {
+            tracing::info!("quorum-state was missing, and was restored from quorate-synced");
         }
+        match recovered.committer.repair() {
+            Some(Repair { is_log_intact: true, reason, .. }) => {
+                tracing::info!(%reason, "this node votes again once all voters report their epoch");
+            }
+            Some(Repair { reason, .. }) => {
+                tracing::warn!(%reason, "the directory needs a repair from the leader");
+            }
+            None => {}
+        }
+        let last_leader_change = recovered.last_leader_change;
         Ok(Opened {
             meta,
             election: recovered.election,
@@ -114,13 +125,19 @@ impl<F: FileSystem> Store<F> {
             snapshot_control: recovered.snapshot_control,
             bootstrap: recovered.bootstrap,
             notes: recovered.notes,
-            store: Store { committer: recovered.committer, fs, dir, lock },
+            store: Store { committer: recovered.committer, fs, dir, last_leader_change, lock },
         })
     }
 
     /// The repair in progress. While there is one, the replica must not vote or campaign.
     pub fn repair(&self) -> Option<&Repair> {
         self.committer.repair()
+    }
+
+    /// The last LeaderChange record that recovery found in the log, and its offset.
+    #[doc(hidden)]
+    pub fn last_leader_change(&self) -> Option<&(Offset, ControlRecord)> {
+        self.last_leader_change.as_ref()
     }
 
     /// Ends the repair without restoring the log, and closes the store. The replica then votes with

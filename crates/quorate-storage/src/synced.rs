@@ -79,6 +79,8 @@ pub(crate) struct Synced {
     pub(crate) election_sequence: u64,
     /// Restores a repair marker that was deleted by hand.
     pub(crate) is_under_repair: bool,
+    /// The repair of an intact log, which has no marker. Release 0.1.1 reads it as any repair.
+    pub(crate) are_votes_unknown: bool,
 }
 
 /// The result of reading the file.
@@ -213,7 +215,7 @@ fn encode(owner: u32, sequence: u64, synced: &Synced) -> [u8; RECORD_BYTES] {
     out.put_i64(synced.log.epoch_sum);
     out.put_i64(synced.log.weighted_sum);
     out.put_u64(synced.election_sequence);
-    out.put_u8(u8::from(synced.is_under_repair));
+    out.put_u8(if synced.is_under_repair { 1 } else { 2 * u8::from(synced.are_votes_unknown) });
     out.put_u8(u8::from(synced.election.is_some()));
     if let Some(election) = &synced.election {
         out.put_i16(election.kraft_version.0);
@@ -241,7 +243,8 @@ fn decode(mut record: &[u8]) -> Option<(u32, u64, Synced)> {
         epoch_sum: record.get_i64(),
         weighted_sum: record.get_i64(),
     };
-    let (election_sequence, is_under_repair) = (record.get_u64(), record.get_u8() != 0);
+    let (election_sequence, repair) = (record.get_u64(), record.get_u8());
+    let (is_under_repair, are_votes_unknown) = (!matches!(repair, 0 | 2), repair == 2);
     let node = |id: i32| (id >= 0).then_some(NodeId(id));
     let election = (record.get_u8() != 0).then(|| ElectionState {
         kraft_version: KRaftVersion(record.get_i16()),
@@ -252,5 +255,6 @@ fn decode(mut record: &[u8]) -> Option<(u32, u64, Synced)> {
         }),
         voters: Vec::new(),
     });
-    Some((owner, sequence, Synced { log, election, election_sequence, is_under_repair }))
+    let synced = Synced { log, election, election_sequence, is_under_repair, are_votes_unknown };
+    Some((owner, sequence, synced))
 }

@@ -282,10 +282,14 @@ impl<F: FileSystem> Looking<'_, F> {
         // A node that runs may have gone on to another epoch while all that was read.
         let election = quorum_state::read(self.fs, dir).ok().flatten().or(election);
         match (election, last_epoch(&epochs, latest)) {
+            (Some(_), last)
+                if self.evidence.as_ref().is_some_and(|it| it.is_election_behind(last)) => {}
             (Some(election), _) => {
                 if let Err(error) = check_epochs(dir, election.epoch, &epochs, latest) {
                     self.refused(error)?;
                 }
+            }
+            (None, Some(_)) if self.evidence.as_ref().is_some_and(|it| it.is_election_restored) => {
             }
             (None, Some(last)) if !names.iter().any(|name| name == quorum_state::FILE_NAME) => {
                 self.found.remarks.push(Note::no_election(dir, last).to_string());
@@ -301,7 +305,7 @@ impl<F: FileSystem> Looking<'_, F> {
         let Some(evidence) = evidence.filter(|_| !is_sound) else { return Ok(()) };
         let names = repair::names(self.fs, dir)?;
         let mut survey = match Survey::new(self.fs, dir, &names, &evidence, OpenHow::Read) {
-            Ok(survey) if survey.repair.is_some() || survey.covered.is_some() => survey,
+            Ok(survey) if survey.damage().is_some() || survey.covered.is_some() => survey,
             Err(error) if !self.found.is_refused() => return self.refused(error),
             _ => return Ok(()),
         };
@@ -338,7 +342,7 @@ impl<F: FileSystem> Looking<'_, F> {
             .damage
             .iter()
             .any(|damage| matches!(damage.at_start, AtStart::Cuts(_) | AtStart::SetsAside));
-        if let Some(repair) = survey.repair.filter(|_| !is_explained) {
+        if let Some(repair) = survey.repair.filter(|it| !is_explained && !it.is_log_intact) {
             let reason = repair.reason.trim_start_matches(&format!("{}: ", dir.display()));
             self.damage(dir, reason, AtStart::Repairs);
         }

@@ -26,8 +26,8 @@ impl Survey {
         let mut causes = self.faults(&links);
         if causes.iter().any(|cause| cause.kind == TwoHistories) {
             // The other findings assume that all nodes belong to one quorum.
-            causes
-                .retain(|cause| matches!(cause.kind, TwoHistories | IntegrityFault | RetiredVoter));
+            let kept = [TwoHistories, IntegrityFault, RetiredVoter, ChangedVoterList];
+            causes.retain(|cause| kept.contains(&cause.kind));
             causes.iter_mut().filter(|it| it.kind == TwoHistories).for_each(|it| it.node = -1);
             return sorted(causes);
         }
@@ -73,7 +73,9 @@ impl Survey {
             ClusterIdMismatch => {
                 !self.foreign.is_empty() && self.foreign.iter().all(|it| it.node != finding.node)
             }
-            StuckVoter => own(&[StalledDisk, IntegrityFault, UnderRepair, OneWayPartition]),
+            StuckVoter => {
+                own(&[StalledDisk, IntegrityFault, ChangedVoterList, UnderRepair, OneWayPartition])
+            }
             DuplicateNodeId => own(&[ReplacedDirectory, RetiredVoter]),
             // A node with a new disk is not the retired voter that it reports.
             ReplacedDirectory => !self.is_local && own(&[RetiredVoter]),

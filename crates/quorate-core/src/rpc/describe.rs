@@ -74,7 +74,10 @@ impl Replica {
             leaderless: self.leaderless_since.map(|since| now.since(since)),
             oldest_unfinished_write: self.outbox.oldest_unfinished().map(|since| now.since(since)),
             last_round: self.last_round.clone(),
-            integrity_fault: self.integrity_fault.as_ref().map(|fault| format!("{fault}")),
+            integrity_fault: self
+                .integrity_fault
+                .as_ref()
+                .map(|fault| self.list_change_alarm(now).unwrap_or_else(|| format!("{fault}"))),
             unreachable: self
                 .unreachable
                 .iter()

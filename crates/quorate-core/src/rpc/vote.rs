@@ -28,11 +28,13 @@ impl Replica {
             let Some(to) = self.voter_destination(id) else {
                 continue;
             };
+            let log_end =
+                if pre_vote { self.pre_vote_log_end(id) } else { self.log.end_and_epoch() };
             let request = VoteRequest {
                 voter: self.voters.voters().key(id),
                 replica: self.config.key(),
                 epoch: self.epoch,
-                log_end: self.log.end_and_epoch(),
+                log_end,
                 pre_vote,
             };
             self.outbox.request(turn, to, Request::Vote(request), self.config.request_timeout);
@@ -76,6 +78,7 @@ impl Replica {
         if !self.is_addressed(request.voter) {
             return self.answer_vote(turn, id, (from, via), ErrorCode::INVALID_VOTER_KEY, false);
         }
+        self.on_vote_needed();
         let granted = !self.is_under_repair() && self.can_grant(&request);
         self.audit_vote(turn.now, &request, granted);
         if request.pre_vote {

@@ -210,7 +210,14 @@ impl Harness {
         let mut output = Output::default();
         let Description { config, recovered, loss, .. } = description;
         match Replica::start_with_loss(config, recovered, loss, now, &mut output) {
-            Ok(replica) => self.replica = Some(replica),
+            Ok(mut replica) => {
+                // The content of `batches=` in a Fetch response, if the last batch has one record.
+                let epoch = replica.describe(now).log_end.epoch;
+                replica.load_last_batch(|at| {
+                    Some(format!("batch {at}..{}@{epoch}", at.plus(1)).into())
+                });
+                self.replica = Some(replica);
+            }
             Err(refused) => {
                 self.line(format!("refused to start: {refused}"));
                 return Ok(());

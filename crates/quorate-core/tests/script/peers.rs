@@ -15,7 +15,7 @@ use quorate_core::{
 use super::harness::Harness;
 use super::language::{Words, optional, pair, parse, range};
 use super::print::{ERRORS, directory};
-use super::replica::{endpoint, key, listener, usual_directory, voters};
+use super::replica::{endpoint, key, leader_change, listener, usual_directory, voters};
 
 type Answer = Result<Response<Received>, Unreachable>;
 
@@ -290,10 +290,7 @@ fn fetch_outcome(words: &mut Words) -> Result<FetchOutcome<Received>, String> {
     }
     let mut control = Vec::new();
     for (offset, text) in words.placed("elected")? {
-        let voters: Vec<NodeId> = voters(&text)?.ids().collect();
-        let record =
-            ControlRecord::LeaderChange { leader: voters[0], granting: Vec::new(), voters };
-        control.push((Offset(offset), record));
+        control.push((Offset(offset), leader_change(&text)?));
     }
     for (offset, text) in words.placed("kraft")? {
         control.push((Offset(offset), ControlRecord::KRaftVersion(KRaftVersion(parse(&text)?))));

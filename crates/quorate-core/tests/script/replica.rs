@@ -21,6 +21,12 @@ pub(crate) fn listener() -> ListenerName {
     ListenerName::new("CONTROLLER")
 }
 
+/// A LeaderChange record with these voters, of which the lowest leads.
+pub(crate) fn leader_change(text: &str) -> Result<ControlRecord, String> {
+    let voters: Vec<NodeId> = voters(text)?.ids().collect();
+    Ok(ControlRecord::LeaderChange { leader: voters[0], granting: Vec::new(), voters })
+}
+
 /// Replica 1 has directory A, 2 has B, and so on.
 pub(crate) fn usual_directory(id: i32) -> DirectoryId {
     let letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZ";
@@ -149,6 +155,9 @@ pub(crate) fn description(words: &mut Words) -> Result<Description, String> {
             None => recovered.bootstrap.push(record),
         }
     }
+    for (offset, text) in words.placed("elected")? {
+        recovered.control.push((Offset(offset), leader_change(&text)?));
+    }
     recovered.control.sort_by_key(|(offset, _)| *offset);
     if let Some(text) = words.text("bootstrap") {
         let ids = text.split(',').filter(|id| !id.is_empty());
@@ -160,7 +169,8 @@ pub(crate) fn description(words: &mut Words) -> Result<Description, String> {
     let leader = words.text("leader").map(|text| optional::<i32>(&text)).transpose()?.flatten();
     let voted = words.text("voted").map(|text| key(&text)).transpose()?;
     if let Some(epoch) = epoch {
-        let newest = recovered.control.last().or(None).is_some()
+        let is_dynamic = |record| !matches!(record, &ControlRecord::LeaderChange { .. });
+        let newest = recovered.control.iter().any(|(_, record)| is_dynamic(record))
             || !recovered.bootstrap.is_empty()
             || !recovered.snapshot_control.is_empty();
         recovered.election = Some(ElectionState {
@@ -217,7 +227,8 @@ pub(crate) fn description(words: &mut Words) -> Result<Description, String> {
         None => None,
         Some("records") => Some(Loss::Records),
         Some("election-state") => Some(Loss::ElectionState),
-        Some(other) => return Err(format!("lost={other}: records or election-state")),
+        Some("votes") => Some(Loss::Votes),
+        Some(other) => return Err(format!("lost={other}: records, election-state or votes")),
     };
     Ok(Description { config, recovered, loss, is_disk_instant, is_by_hand })
 }

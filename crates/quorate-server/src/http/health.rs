@@ -173,7 +173,15 @@ impl Health {
 /// Whether a node with this finding is of no use to its quorum, even if it has all records.
 fn disables(kind: FindingKind) -> bool {
     use FindingKind::*;
-    matches!(kind, IntegrityFault | UnderRepair | StalledDisk | ReplacedDirectory | MetadataError)
+    matches!(
+        kind,
+        IntegrityFault
+            | ChangedVoterList
+            | UnderRepair
+            | StalledDisk
+            | ReplacedDirectory
+            | MetadataError
+    )
 }
 
 #[cfg(test)]

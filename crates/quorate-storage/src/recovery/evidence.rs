@@ -9,20 +9,27 @@ use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use super::Found;
 use crate::error::StorageError;
 use crate::fs::FileSystem;
+use crate::last_run::{self, LastRun};
 use crate::meta_properties::MetaProperties;
 use crate::quorum_state::sealed::{self, StoredElection};
 use crate::repair::{self, Repair};
 use crate::synced::{self, Extent, Stored, Synced};
-use crate::{partition_metadata, small_file};
+use crate::{epoch_checkpoint, partition_metadata, small_file};
 
-/// The contents of `quorate-synced`, `quorum-state` and the repair marker.
+/// The contents of `quorate-synced`, `quorum-state` and the two markers.
 #[derive(Debug)]
 pub(crate) struct Evidence {
     stored: Stored,
     pub(super) election: StoredElection,
+    /// `election` comes from `quorate-synced`, because the file was deleted.
+    pub(crate) is_election_restored: bool,
     pub(super) marker: Option<Repair>,
+    /// The record of the last run, if it proves that `stored` is current.
+    pub(super) last_run: Option<LastRun>,
     /// `partition.metadata` exists, so a node has started here and created a segment.
     pub(super) has_started: bool,
+    /// The last epoch in `leader-epoch-checkpoint`.
+    checkpointed: Option<Epoch>,
 }
 
 impl Evidence {
@@ -32,16 +39,35 @@ impl Evidence {
         log_dir: &Path,
         meta: Option<&MetaProperties>,
     ) -> Result<Evidence, StorageError> {
-        // Read first: beside a running node, the other files must not be older than this one.
-        let stored = match meta.zip(log_dir.parent()) {
-            Some((meta, dir)) => synced::read(fs, dir, meta)?,
-            None => Stored::Missing,
+        // Read first: beside a running node, the other files must not be older than these.
+        let (stored, last_run) = match meta.zip(log_dir.parent()) {
+            Some((meta, dir)) => read_synced(fs, dir, log_dir, meta)?,
+            None => (Stored::Missing, None),
         };
         let marker = repair::read_marker(fs, log_dir)?;
         let has_started =
             small_file::read(fs, &log_dir.join(partition_metadata::FILE_NAME))?.is_some();
-        let evidence =
-            Evidence { stored, election: sealed::read(fs, log_dir)?, marker, has_started };
+        let entries = epoch_checkpoint::read(fs, log_dir)?.unwrap_or_default();
+        let checkpointed = entries.last().map(|(epoch, _)| *epoch);
+        let mut election = sealed::read(fs, log_dir)?;
+        let mut is_election_restored = false;
+        if let (StoredElection::Missing, Stored::Valid(synced), Some(run)) =
+            (&election, &stored, &last_run)
+            && let Some(copy) = &synced.election
+        {
+            let state = ElectionState { voters: run.voters.clone(), ..copy.clone() };
+            election = StoredElection::Sealed(state, synced.election_sequence);
+            is_election_restored = true;
+        }
+        let evidence = Evidence {
+            stored,
+            election,
+            is_election_restored,
+            marker,
+            last_run,
+            has_started,
+            checkpointed,
+        };
         match &evidence.election {
             StoredElection::Unreadable(error) if !evidence.is_tracked() => Err(error.clone()),
             _ => Ok(evidence),
@@ -77,7 +103,12 @@ impl Evidence {
 
     /// Whether the last process to write the log kept the synced position up to date.
     pub(super) fn is_position_current(&self) -> bool {
-        self.synced().is_some() && self.foreign_epoch().is_none()
+        self.synced().is_some() && self.foreign_epoch().is_none() && !self.is_writer_unknown()
+    }
+
+    /// Whether the only sign that Kafka has run here could have been in a deleted `quorum-state`.
+    fn is_writer_unknown(&self) -> bool {
+        matches!(self.election, StoredElection::Missing) && self.last_run.is_none()
     }
 
     /// Whether the log or the latest snapshot accounts for everything that was synced.
@@ -99,7 +130,7 @@ impl Evidence {
         let has_later_records = epoch > synced.epoch && synced.epoch > Epoch(0);
         match self.foreign_epoch() {
             Some(foreign) => has_later_records || foreign > synced.epoch && found.ends_cleanly(),
-            None => has_later_records && found.ends_cleanly(),
+            None => has_later_records && (found.ends_cleanly() || self.is_writer_unknown()),
         }
     }
 
@@ -124,8 +155,23 @@ impl Evidence {
             StoredElection::Missing if self.has_joined_an_epoch(last) => Some("is missing"),
             StoredElection::Altered => Some("does not match its checksum"),
             StoredElection::Unreadable(_) => Some("is unreadable"),
+            _ if self.is_election_behind(last) => Some("is older than the log"),
             _ => self.is_election_stale().then_some("is older than the last one written"),
         }
+    }
+
+    /// Whether Kafka appended a batch of a later epoch than its own (KAFKA-18723). The checkpoint
+    /// rules out that the batch's epoch was altered.
+    pub(crate) fn is_election_behind(&self, last: Option<Epoch>) -> bool {
+        self.foreign_epoch().is_some_and(|epoch| last > Some(epoch) && last == self.checkpointed)
+    }
+
+    /// Whether a start script or Kafka explains the damage to `quorum-state`. Kafka writes an older
+    /// state if it starts without the file.
+    pub(super) fn is_election_damage_ordinary(&self) -> bool {
+        // Without `partition.metadata` the whole log directory was deleted.
+        self.has_started
+            && matches!(self.election, StoredElection::Missing | StoredElection::Plain(_))
     }
 
     /// The stored election state or, if that is damaged, the best lower bound.
@@ -163,7 +209,8 @@ impl Evidence {
             _ => None,
         };
         let new = reason.map(|reason| Repair::new(reason, None, true));
-        self.marker.clone().into_iter().chain(new).reduce(Repair::merge)
+        let votes = self.synced().filter(|it| it.are_votes_unknown).map(|_| Repair::of_votes());
+        self.marker.clone().into_iter().chain(new).chain(votes).reduce(Repair::merge)
     }
 
     /// Whether the files agree with a log that was read without errors.
@@ -181,10 +228,9 @@ impl Evidence {
 
     /// Records that were copied into a new directory do not count: it cannot have voted.
     fn has_joined_an_epoch(&self, last: Option<Epoch>) -> bool {
-        match self.synced() {
-            Some(synced) => synced.election.is_some() || last > Some(synced.log.end.epoch),
-            None => self.has_started && last.is_some(),
-        }
+        let has_joined =
+            |synced: &Synced| synced.election.is_some() || last > Some(synced.log.end.epoch);
+        self.synced().is_some_and(has_joined) || self.has_started && self.is_writer_unknown()
     }
 
     fn election_copy(&self) -> Option<&ElectionState> {
@@ -203,4 +249,23 @@ impl Evidence {
             _ => false,
         }
     }
+}
+
+/// Reads `quorate-synced`, and the record of the last run if that belongs to it.
+fn read_synced<F: FileSystem>(
+    fs: &F,
+    dir: &Path,
+    log_dir: &Path,
+    meta: &MetaProperties,
+) -> Result<(Stored, Option<LastRun>), StorageError> {
+    if let Some(mut run) = last_run::read(fs, log_dir)?.filter(|run| run.is_of(meta)) {
+        for directory in [run.meta.directory].into_iter().chain(run.previous.map(Some)) {
+            run.meta.directory = directory;
+            if let Stored::Valid(synced) = synced::read(fs, dir, &run.meta)? {
+                let is_current = synced.election_sequence >= run.sequence;
+                return Ok((Stored::Valid(synced), is_current.then_some(run)));
+            }
+        }
+    }
+    Ok((synced::read(fs, dir, meta)?, None))
 }

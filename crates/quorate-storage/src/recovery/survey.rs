@@ -8,7 +8,6 @@ use quorate_core::{Offset, OffsetAndEpoch};
 use super::{Cut, Evidence, Found, Note, Standing, Witness, check_names};
 use crate::error::StorageError;
 use crate::fs::{File, FileSystem, OpenHow};
-use crate::quorum_state::sealed::StoredElection;
 use crate::repair::Repair;
 use crate::scan::{Scan, find_batch};
 use crate::snapshot::Snapshots;
@@ -108,6 +107,11 @@ impl<F: FileSystem> Survey<F> {
         }
         survey.check_election(dir, evidence)?;
         Ok(survey)
+    }
+
+    /// The repair, unless the log is intact and only `quorum-state` was deleted.
+    pub(crate) fn damage(&self) -> Option<&Repair> {
+        self.repair.as_ref().filter(|repair| !repair.is_log_intact)
     }
 
     /// The log after recovery.
@@ -224,10 +228,8 @@ impl<F: FileSystem> Survey<F> {
             return Some(format!("{place} the log is readable up to offset {end}"));
         }
         // Only the installation of a snapshot removes the last segment of a used directory.
-        let is_emptied = self.bases.is_empty()
-            && self.standing.latest().is_none()
-            && !matches!(evidence.election, StoredElection::Missing)
-            && evidence.has_started;
+        let is_emptied =
+            self.bases.is_empty() && self.standing.latest().is_none() && evidence.has_started;
         is_emptied.then(|| format!("{place} all log segments are missing"))
     }
 
@@ -239,12 +241,16 @@ impl<F: FileSystem> Survey<F> {
             check_epochs(dir, election.epoch, epochs, self.standing.latest())?;
         }
         if let Some(damage) = evidence.election_damage(last) {
+            self.is_election_damaged = true;
+            if evidence.is_election_damage_ordinary() && self.damage().is_none() {
+                self.repair = Some(Repair::of_votes());
+                return Ok(());
+            }
             let path = dir.join(quorum_state::FILE_NAME);
             let damage = format!("{damage}, so this replica may have forgotten a vote");
             let reason = format!("{} {damage}", path.display());
             self.add_repair(Repair::new(&reason, evidence.synced_end(), true));
             self.notes.push(Note::odd(path, damage));
-            self.is_election_damaged = true;
         } else if let (None, Some(last)) = (&self.election, last) {
             self.notes.push(Note::no_election(dir, last));
         }

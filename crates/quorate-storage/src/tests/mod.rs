@@ -17,6 +17,7 @@ mod small_files;
 mod snapshot_crash;
 mod snapshot_start;
 mod snapshots;
+mod start_scripts;
 mod verify;
 
 use std::collections::VecDeque;

@@ -33,7 +33,7 @@ fn repair_of(fs: &MemFs) -> Option<Repair> {
 }
 
 /// A copy of the disk in which one file is changed.
-fn edited(fs: &MemFs, path: &Path, edit: impl FnOnce(&mut Vec<u8>)) -> MemFs {
+pub(super) fn edited(fs: &MemFs, path: &Path, edit: impl FnOnce(&mut Vec<u8>)) -> MemFs {
     let fs = fs.kill();
     let mut content = fs.content(path).unwrap();
     edit(&mut content);
@@ -41,7 +41,7 @@ fn edited(fs: &MemFs, path: &Path, edit: impl FnOnce(&mut Vec<u8>)) -> MemFs {
     fs
 }
 
-fn without(fs: &MemFs, names: &[String]) -> MemFs {
+pub(super) fn without(fs: &MemFs, names: &[String]) -> MemFs {
     let fs = fs.kill();
     names.iter().for_each(|name| fs.remove(&log_file(name)).unwrap());
     fs.sync_dir(&log_dir()).unwrap();
@@ -82,7 +82,7 @@ fn contains(fs: &MemFs, bytes: &[u8]) -> bool {
 }
 
 /// Calls `check` with the disks that a power cut at any operation of `work` may leave.
-fn crash_everywhere(fs: &MemFs, work: impl Fn(&MemFs) -> bool, check: impl Fn(&MemFs)) {
+pub(super) fn crash_everywhere(fs: &MemFs, work: impl Fn(&MemFs) -> bool, check: impl Fn(&MemFs)) {
     for operation in 0..1000 {
         let fs = fs.kill();
         fs.fail_at(operation, Fault::Forever(ErrorKind::Other));
@@ -256,7 +256,7 @@ fn covered_damage_does_not_hide_damage_behind_the_snapshot() {
 }
 
 #[test]
-fn a_lost_altered_or_stale_quorum_state_never_changes_the_vote() {
+fn an_altered_or_stale_quorum_state_never_changes_the_vote() {
     let fs = small_log();
     let path = log_file("quorum-state");
     let stale = fs.content(&path).unwrap();
@@ -270,7 +270,6 @@ fn a_lost_altered_or_stale_quorum_state_never_changes_the_vote() {
             assert!(opened.store.repair().unwrap().is_vote_unknown);
         }
     };
-    check(without(&fs, &["quorum-state".to_owned()]));
     check(edited(&fs, &path, Vec::clear));
     (0..5).for_each(|seed| check(edited(&fs.crash(seed), &path, |old| old.clone_from(&stale))));
     let text = String::from_utf8(fs.content(&path).unwrap()).unwrap();
@@ -369,7 +368,7 @@ fn a_repair_ends_only_after_the_writes_before_it() {
 
 #[test]
 fn only_accepting_the_loss_ends_a_repair_without_a_leader() {
-    let fs = without(&small_log(), &["quorum-state".to_owned()]);
+    let fs = edited(&small_log(), &log_file("quorum-state"), Vec::clear);
     assert!(repair_of(&fs).is_some());
     assert!(repair_of(&without(&fs, &[MARKER_FILE.to_owned()])).unwrap().is_vote_unknown);
     assert!(repair_of(&edited(&fs, &log_file(MARKER_FILE), Vec::clear)).unwrap().is_vote_unknown);

@@ -135,18 +135,3 @@ fn the_versions_follow_kraft_version_both_ways() {
     drop(opened);
     assert_eq!(open_mem(&fs).unwrap().election.unwrap().epoch, Epoch(8));
 }
-
-#[test]
-fn a_missing_file_beside_a_log_is_noted() {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, [election(1), crate::StoreWrite::Append(super::opening(0, 1))]).unwrap();
-    drop(store);
-    crate::FileSystem::remove(&fs, &log_file("quorum-state")).unwrap();
-    let opened = open_mem(&fs).unwrap();
-    let [note] = opened.notes.as_slice() else { panic!("{:?}", opened.notes) };
-    assert!(
-        note.path.ends_with("quorum-state") && note.to_string().contains("forgotten a vote"),
-        "{note}"
-    );
-}

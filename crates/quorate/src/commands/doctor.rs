@@ -4,6 +4,7 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use quorate_admin::{Admin, Diagnosis, Finding, FindingKind, LogComparison, Severity, block_on};
+use quorate_server::outdated_configs;
 use serde_json::{Value, json};
 
 use super::quorum::findings;
@@ -49,11 +50,13 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let bootstrap = Bootstrap { controllers: &args.bootstrap_controller, security: &args.security };
     let admin = client::admin(bootstrap, args.timeout)?;
     let mut diagnosis = block_on(async { Ok(admin.diagnose().await) })?;
-    match stale_registrations(&admin, &diagnosis, Duration::from_secs(args.timeout)) {
+    match upgrade_obstacles(&admin, &diagnosis, Duration::from_secs(args.timeout)) {
         Ok(found) => diagnosis.causes.extend(found),
         Err(failure) => {
             let reason = failure.message.lines().next().unwrap_or_default();
-            diagnosis.notes.push(format!("the registrations were not checked: {reason}"));
+            diagnosis
+                .notes
+                .push(format!("the registrations and configs were not checked: {reason}"));
         }
     }
     let verified = args.verify_logs.then(|| verify_logs(&admin, &diagnosis));
@@ -73,8 +76,8 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     }
 }
 
-/// Reads the metadata only if there is an upgrade that a registration could block.
-fn stale_registrations(
+/// Reads the metadata only if there is an upgrade that a registration or a config could block.
+fn upgrade_obstacles(
     admin: &Admin,
     diagnosis: &Diagnosis,
     timeout: Duration,
@@ -86,7 +89,12 @@ fn stale_registrations(
     }
     let replay = replay::quorum::read(admin, timeout)?;
     let brokers = replay.metadata().brokers().map(|broker| (broker.record(), broker.is_fenced()));
-    Ok(upgrades.blockers(brokers, replay.metadata().controllers()))
+    let mut findings = upgrades.blockers(brokers, replay.metadata().controllers());
+    let invalid =
+        outdated_configs(replay.metadata()).into_iter().filter(|config| config.is_invalid);
+    findings
+        .extend(invalid.map(|config| Finding::invalid_config(&config.message, config.next_step)));
+    Ok(findings)
 }
 
 fn verify_logs(admin: &Admin, diagnosis: &Diagnosis) -> quorate_admin::Result<LogComparison> {

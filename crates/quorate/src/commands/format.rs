@@ -229,6 +229,12 @@ pub(crate) fn format(plan: &Plan<'_>, out: &mut dyn Write) -> Result<(), Failure
     if todo.is_empty() {
         return say(out, "All of the log directories are already formatted.");
     }
+    if todo.contains(&config.metadata_dir.as_path()) && restore_identity(plan, out)? {
+        todo.retain(|dir| *dir != config.metadata_dir);
+        if todo.is_empty() {
+            return Ok(());
+        }
+    }
     // The metadata log directory first: it is the one that can be refused.
     todo.sort_by_key(|dir| *dir != config.metadata_dir);
     if todo.contains(&config.metadata_dir.as_path()) {
@@ -258,6 +264,19 @@ pub(crate) fn format(plan: &Plan<'_>, out: &mut dyn Write) -> Result<(), Failure
         })?;
     }
     Ok(())
+}
+
+/// Writes a deleted `meta.properties` again, if this node has run on the metadata log. The
+/// directory id stays, so a voter of a dynamic quorum remains one.
+fn restore_identity(plan: &Plan<'_>, out: &mut dyn Write) -> Result<bool, Failure> {
+    let dir = &plan.config.metadata_dir;
+    let last = quorate_storage::last_identity(&RealFs, dir).map_err(disk)?;
+    let is_own =
+        |meta: &MetaProperties| meta.cluster == plan.cluster && meta.node == plan.config.node;
+    let Some(meta) = last.filter(is_own) else { return Ok(false) };
+    say(out, &format!("Restoring meta.properties of the metadata directory {}.", dir.display()))?;
+    meta_properties::write(&RealFs, dir, &meta, clock::now_ms()).map_err(disk)?;
+    Ok(true)
 }
 
 /// What a directory is called, and its id where the voter set names it.

@@ -196,7 +196,8 @@ impl Report {
         });
         // A voter under repair does not count towards the majority.
         let needs_repair = !damage.is_empty()
-            && repair::inspect(&RealFs, &config.metadata_dir).is_ok_and(|i| i.repair.is_some());
+            && repair::inspect(&RealFs, &config.metadata_dir)
+                .is_ok_and(|it| it.repair.is_some_and(|repair| !repair.is_log_intact));
         for Damage { path, reason, at_start, .. } in damage {
             let message = format!("{}: {reason}", path.display());
             match at_start {

@@ -22,5 +22,7 @@ mod run;
 mod security;
 mod server;
 mod snapshot;
+mod start_scripts;
 mod support;
+mod voter_list;
 mod voters;

@@ -216,7 +216,7 @@ fn kafkas_controllers_are_ready_to_migrate() {
     }
     let tree = Tree::new("run-full");
     fs::remove_file(tree.path("n1/__cluster_metadata-0/quorum-state")).unwrap();
-    assert!(tree.check(&[])["problems"].to_string().contains("quorum-state"));
+    assert_eq!(tree.check(&[])["ready"], true, "start scripts delete this file");
     for name in ["damaged-first-segment", "damaged-newest-segment", "damaged-epoch-higher"] {
         let report = Tree::new(name).check(&[]);
         assert!(report["problems"][0].to_string().contains("log verify"), "{name}: {report}");

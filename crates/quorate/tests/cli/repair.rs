@@ -11,16 +11,16 @@ use tempfile::TempDir;
 use crate::support::{Home, LEADER, TIMEOUT, quorate, text, three_controllers, wait_until};
 
 /// Quick elections, and a steady stream of records.
-const BUSY: &str = "controller.quorum.election.timeout.ms=200\n\
+pub(crate) const BUSY: &str = "controller.quorum.election.timeout.ms=200\n\
     controller.quorum.fetch.timeout.ms=1000\nmetadata.max.idle.interval.ms=20";
 
-const WAITING: &str = "under repair and not voting: waiting for a leader";
+pub(crate) const WAITING: &str = "under repair and not voting: waiting for a leader";
 
 fn segment(node: &Node) -> PathBuf {
     node.log_dir().join("00000000000000000000.log")
 }
 
-fn batches_below(node: &Node, end: i64) -> Vec<quorate_storage::LogBatch> {
+pub(crate) fn batches_below(node: &Node, end: i64) -> Vec<quorate_storage::LogBatch> {
     let found = read_log(&RealFs, &node.log_dir()).unwrap().map_while(Result::ok);
     found.map(|found| found.batch).take_while(|batch| batch.end().0 <= end).collect()
 }
@@ -33,7 +33,7 @@ fn damage(node: &Node, end: i64) {
     fs::write(segment(node), content).unwrap();
 }
 
-fn log(node: &Node) -> String {
+pub(crate) fn log(node: &Node) -> String {
     fs::read_to_string(node.log()).unwrap()
 }
 
@@ -42,7 +42,7 @@ fn wait_for_repair(node: &Node) {
 }
 
 /// Runs `quorate log repair --json`, and returns the exit code, stdout and stderr.
-fn log_repair(node: &Node, flags: &[&str]) -> (i32, Value, String) {
+pub(crate) fn log_repair(node: &Node, flags: &[&str]) -> (i32, Value, String) {
     let config = node.config().display().to_string();
     let output = quorate([&["log", "repair", "--json", "-c", &config], flags].concat());
     let report = serde_json::from_slice(&output.stdout).unwrap_or_default();

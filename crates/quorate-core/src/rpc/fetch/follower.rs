@@ -11,6 +11,7 @@ use crate::message::{
     ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark, Received, Request,
 };
 use crate::outbox::Turn;
+use crate::repair::ANONYMOUS;
 use crate::replica::Replica;
 use crate::role::Role;
 
@@ -46,11 +47,15 @@ impl Replica {
             Role::Follower(role) if !role.lets_fetch_wait() => Duration::ZERO,
             _ => self.config.fetch_max_wait,
         };
+        let (replica, from) = match self.record_to_compare() {
+            Some(record) => (ANONYMOUS, record),
+            None => (self.fetch_key(), self.log.end_and_epoch()),
+        };
         let request = FetchRequest {
-            replica: self.fetch_key(),
+            replica,
             epoch: self.epoch,
-            offset: self.log.end(),
-            last_fetched_epoch: self.log.last_epoch(),
+            offset: from.offset,
+            last_fetched_epoch: from.epoch,
             max_wait_ms: i32::try_from(max_wait.as_millis()).unwrap_or(i32::MAX),
             max_bytes: i32::try_from(self.config.fetch_max_bytes).unwrap_or(i32::MAX),
             high_watermark: self
@@ -129,6 +134,13 @@ impl Replica {
         if response.error != ErrorCode::NONE || response.current.leader != Some(role.leader) {
             return Handled::BackOff;
         }
+        if self.list_change.is_some() {
+            if self.record_to_compare().is_some() {
+                let is_equal = self.compare_logs(turn, &response.outcome);
+                return if is_equal { Handled::Done } else { Handled::BackOff };
+            }
+            self.on_leader_log_start(response.log_start);
+        }
         if !matches!(response.outcome, FetchOutcome::Snapshot(_))
             && let Role::Follower(role) = &mut self.role
         {
@@ -178,6 +190,9 @@ impl Replica {
             self.latch_integrity_fault(turn, diverging);
             return Handled::BackOff;
         }
+        if self.keeps_log(turn, target, diverging) {
+            return Handled::BackOff;
+        }
         self.outbox.write(turn, Write::Truncate { to: target });
         self.log.truncate(target);
         self.voters.truncate(target);
@@ -200,7 +215,7 @@ impl Replica {
         }
     }
 
-    fn latch_integrity_fault(&mut self, turn: &mut Turn<'_>, diverging: OffsetAndEpoch) {
+    pub(crate) fn latch_integrity_fault(&mut self, turn: &mut Turn<'_>, diverging: OffsetAndEpoch) {
         if self.is_election_state_lost() {
             // The leader may be a deposed one, which this replica can no longer recognize.
             return;
@@ -216,7 +231,10 @@ impl Replica {
             log_end: self.log.end_and_epoch(),
         };
         self.integrity_fault = Some(fault.clone());
-        turn.output.events.push(Event::IntegrityFault(fault));
+        // The alarm about a changed voter list has the better explanation.
+        if !self.refuses_leader() {
+            turn.output.events.push(Event::IntegrityFault(fault));
+        }
     }
 
     /// Appends the batches up to the first that does not fit: what is left is fetched again.

@@ -315,6 +315,7 @@ impl Replica {
         let generation = self.log.generation();
         turn.output.events.push(Event::Installed { id, generation });
         self.forget_download();
+        self.on_log_replaced();
         // A divergence from the replaced log would look like a loss of committed records.
         self.outbox.invalidate_fetch();
     }

@@ -83,11 +83,12 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
 
 /// Describes a repair in one line, for this and other commands.
 pub(crate) fn summary(dir: &Path, repair: &Repair) -> String {
-    format!(
-        "{} is under repair: {}. The node does not vote until a leader has restored its log.",
-        dir.display(),
-        repair.reason
-    )
+    let end = match repair.is_log_intact {
+        true => "every voter has reported its epoch",
+        false => "a leader has restored its log",
+    };
+    let (dir, reason) = (dir.display(), &repair.reason);
+    format!("{dir} is under repair: {reason}. The node does not vote until {end}.")
 }
 
 pub(super) fn to_json(repair: &Repair) -> Value {

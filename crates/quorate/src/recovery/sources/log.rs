@@ -84,6 +84,7 @@ impl Source {
         source.index();
         // Quorate records what it has synced, which reveals a log that was shortened.
         if let Some(repair) = repair::inspect(&RealFs, dir).ok().and_then(|found| found.repair)
+            && !repair.is_log_intact
             && log_dir != dir
         {
             source.newest = source.newest.max(repair.synced.map(Into::into).unwrap_or_default());

@@ -232,7 +232,8 @@ fn old_brokers_and_outdated_configs_are_warnings() {
         broker_config("log.segment.bytes", "1024"),
         broker_config("plugin.token", "SECRET"),
     ]);
-    let (problems, warnings) = check(&kafkas(&[(1, &[]), (1, &records)]));
+    let mut home = kafkas(&[(1, &[]), (1, &records)]);
+    let (problems, warnings) = check(&home);
     assert_eq!(problems, "[]");
     for expected in [
         "the brokers [11] last registered",
@@ -243,6 +244,11 @@ fn old_brokers_and_outdated_configs_are_warnings() {
         assert!(warnings.contains(expected), "{expected}: {warnings}");
     }
     assert!(!warnings.contains("plugin.token"), "{warnings}");
+    home.start(&[]);
+    wait_until("doctor warns", || {
+        let output = quorate(["doctor", "--bootstrap-controller", &home.endpoint()]);
+        text(&output.stdout).contains("Warning: invalid-config: segment.bytes has an invalid value")
+    });
     for name in ["run-full", "run-snapshot-4.0.0"] {
         let warnings = Tree::new(name).check(&[])["warnings"].to_string();
         assert!(!warnings.contains("Kafka 4."), "{name}: {warnings}");

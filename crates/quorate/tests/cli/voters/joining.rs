@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 use serde_json::json;
 
 use super::{addresses, done, first_voter, object, observer, voters};
-use crate::support::wait_until;
+use crate::support::{quorate, text, wait_until};
 
 const JOINS: &str = "controller.quorum.auto.join.enable=true\n";
 
@@ -42,6 +42,10 @@ fn one_voter_becomes_three_by_itself_and_who_was_removed_stays_out() {
     });
     assert!(stays_out());
     assert_eq!(voters(&first), [1, 2]);
+    three.wait_for("run `quorate quorum add 3`");
+    let doctor = quorate(["doctor", "--timeout", "1", "--bootstrap-controller", &all]);
+    assert!(text(&doctor.stdout).contains("removed-voter"), "{doctor:?}");
+    assert!(object("describe", &all).to_string().contains("removed-voter"));
     done("add 3", &first);
     assert_eq!(voters(&first), [1, 2, 3]);
     assert!(!stays_out());

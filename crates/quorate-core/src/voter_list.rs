@@ -1,0 +1,255 @@
+//! Protects a log against a change of the static voter list.
+//!
+//! Raft needs every two majorities to overlap, which an edited `controller.quorum.voters` does not
+//! ensure. The new voters can elect a leader that lacks committed records, or even create a second
+//! cluster whose log has the same offsets and epochs. A replica cannot prevent that, but it can
+//! keep its own log. It does so until an epoch under the new list is committed in that log.
+//! `docs/protocol/membership.md` has the rules.
+//!
+//! Differs from Kafka, which truncates the log or continues it with the other history's records.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch};
+use crate::io::ElectionState;
+use crate::message::{ControlRecord, FetchOutcome, Received};
+use crate::outbox::Turn;
+use crate::replica::Replica;
+
+/// A change of the list that the log does not confirm yet.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct ListChange {
+    /// The voters under which the log was written. They stay in the stored election state.
+    pub(crate) previous: Vec<NodeId>,
+    /// Whether the new voters are a majority by themselves, and so can have another history.
+    can_fork: bool,
+    /// The log end at the start.
+    end: OffsetAndEpoch,
+    /// The batch that ends there. Its timestamps tell two histories apart.
+    last_batch: Option<Bytes>,
+    /// The records below this offset may be committed without the new leader's knowledge.
+    kept: Offset,
+    /// The epoch whose leader is known to have `last_batch`.
+    verified: Option<Epoch>,
+    /// The offset of the latest LeaderChange record, if that has the new list.
+    confirmed_at: Option<Offset>,
+    /// The leader that this replica does not follow, and the reason.
+    refusal: Option<(NodeId, &'static str)>,
+}
+
+impl Replica {
+    /// Compares the configured voters with those of the log's last LeaderChange record or, if
+    /// retention has removed that, with the stored ones.
+    pub(crate) fn find_list_change(
+        &self,
+        stored: Option<&ElectionState>,
+        last_change: Option<(Offset, ControlRecord)>,
+    ) -> Option<Box<ListChange>> {
+        let (me, end) = (self.config.node, self.log.end_and_epoch());
+        let stored = stored.map_or(Vec::new(), |state| state.voters.clone());
+        let (mut previous, led_from) = match last_change {
+            // This replica can have been elected under the new list, and committed nothing.
+            Some((_, ControlRecord::LeaderChange { leader, voters, .. }))
+                if leader == me && self.is_configured_list(&voters) =>
+            {
+                (stored, None)
+            }
+            Some((at, ControlRecord::LeaderChange { leader, voters, .. })) => {
+                (voters, (leader == me).then_some(at))
+            }
+            _ => (stored, None),
+        };
+        previous.sort_unstable();
+        previous.dedup();
+        let current = self.voters();
+        if self.voters_offset().is_some() || end.offset == Offset::ZERO || !previous.contains(&me) {
+            return None;
+        }
+        // How many of the voters in both lists each majority needs.
+        let common = previous.iter().filter(|id| current.find(**id).is_some()).count();
+        let needed = |len: usize| (len / 2 + 1).saturating_sub(len - common);
+        if current.is_empty() || needed(previous.len()) + needed(current.len()) > common {
+            return None;
+        }
+        let can_fork = needed(current.len()) == 0;
+        // A stopped leader often has an uncommitted tail. If the tail is committed after all,
+        // another voter keeps it.
+        let has_witness = !can_fork && common == previous.len();
+        Some(Box::new(ListChange {
+            previous,
+            can_fork,
+            end,
+            last_batch: None,
+            kept: led_from.filter(|_| has_witness).unwrap_or(end.offset),
+            verified: None,
+            confirmed_at: None,
+            refusal: None,
+        }))
+    }
+
+    fn is_configured_list(&self, voters: &[NodeId]) -> bool {
+        let configured = &self.config.static_voters;
+        voters.len() == configured.len() && configured.ids().all(|id| voters.contains(&id))
+    }
+
+    /// Supplies the log's last batch, which `read` gets from an offset within it. Call it after a
+    /// start and before the first step. It is read only after a change of the static voters.
+    #[doc(hidden)]
+    pub fn load_last_batch(&mut self, read: impl FnOnce(Offset) -> Option<Bytes>) {
+        if let Some(change) = self.list_change.as_mut().filter(|change| change.can_fork) {
+            change.last_batch = read(Offset(change.end.offset.0 - 1));
+        }
+    }
+
+    /// Whether other voters may have a log with another history.
+    pub(crate) fn suspects_fork(&self) -> bool {
+        self.list_change.as_ref().is_some_and(|change| change.can_fork)
+    }
+
+    /// The log end to name in a pre-vote request. A new voter that may have another history is
+    /// shown an empty log, and so grants the request only if its own log is empty.
+    pub(crate) fn pre_vote_log_end(&self, voter: NodeId) -> OffsetAndEpoch {
+        match &self.list_change {
+            Some(change) if change.can_fork && !change.previous.contains(&voter) => {
+                OffsetAndEpoch::default()
+            }
+            _ => self.log.end_and_epoch(),
+        }
+    }
+
+    /// The offset and epoch of the record to fetch for comparison, until the leader is verified.
+    #[inline]
+    pub(crate) fn record_to_compare(&self) -> Option<OffsetAndEpoch> {
+        let change = self.list_change.as_ref()?;
+        let last = OffsetAndEpoch::new(Offset(change.end.offset.0 - 1), change.end.epoch);
+        (change.can_fork && change.verified != Some(self.epoch)).then_some(last)
+    }
+
+    /// Compares the leader's copy of the last batch with the local one. Returns whether they match.
+    #[cold]
+    pub(crate) fn compare_logs(
+        &mut self,
+        turn: &mut Turn<'_>,
+        outcome: &FetchOutcome<Received>,
+    ) -> bool {
+        let Some(change) = &mut self.list_change else { return false };
+        let reason = match (outcome, &change.last_batch) {
+            (FetchOutcome::Records(theirs), Some(ours)) => match theirs.batches.first() {
+                Some(batch) if batch.bytes == *ours => {
+                    (change.verified, change.refusal) = (Some(self.epoch), None);
+                    return true;
+                }
+                Some(_) => "has other records at the same offsets",
+                None if theirs.rejected.is_some() => return false,
+                None => LACKS_RECORDS,
+            },
+            (FetchOutcome::Diverging(_), _) => LACKS_RECORDS,
+            _ => "cannot be compared with it, because a snapshot has replaced the records",
+        };
+        let end = change.end;
+        self.refuse_leader(turn, reason, end);
+        false
+    }
+
+    /// Whether a truncation to `target` would remove records that the previous voters may have
+    /// committed. If so, the leader is refused.
+    pub(crate) fn keeps_log(
+        &mut self,
+        turn: &mut Turn<'_>,
+        target: Offset,
+        diverging: OffsetAndEpoch,
+    ) -> bool {
+        let keeps = self.list_change.as_ref().is_some_and(|change| target < change.kept);
+        if keeps {
+            self.refuse_leader(turn, LACKS_RECORDS, diverging);
+        }
+        keeps
+    }
+
+    fn refuse_leader(&mut self, turn: &mut Turn<'_>, reason: &'static str, at: OffsetAndEpoch) {
+        if let (Some(leader), Some(change)) = (self.leader(), &mut self.list_change) {
+            change.refusal = Some((leader, reason));
+        }
+        self.latch_integrity_fault(turn, at);
+    }
+
+    /// Notes the voters of a LeaderChange record that was appended.
+    pub(crate) fn on_leader_change_record(&mut self, offset: Offset, voters: &[NodeId]) {
+        let is_confirmation = self.is_configured_list(voters);
+        if let Some(change) = &mut self.list_change {
+            (change.confirmed_at, change.refusal) = (is_confirmation.then_some(offset), None);
+        }
+    }
+
+    /// Notes the log start of a verified leader. Once its log no longer has the last batch, a
+    /// successor could not be verified.
+    pub(crate) fn on_leader_log_start(&mut self, start: Option<Offset>) {
+        if let Some(change) = &mut self.list_change
+            && start.is_some_and(|start| start >= change.end.offset)
+        {
+            change.confirmed_at = Some(change.end.offset);
+        }
+    }
+
+    /// Notes that the leader's snapshot has replaced the log, so that nothing is left to keep.
+    pub(crate) fn on_log_replaced(&mut self) {
+        if let Some(change) = &mut self.list_change {
+            change.confirmed_at = Some(Offset::ZERO);
+        }
+    }
+
+    /// Stores the new list once the log confirms it.
+    #[cold]
+    pub(crate) fn check_list_change(&mut self, turn: &mut Turn<'_>) {
+        let Some(change) = &self.list_change else { return };
+        let is_confirmed = change.confirmed_at.is_some_and(|at| at < self.committed)
+            || self.voters_offset().is_some_and(|at| at < self.committed);
+        // A step's election state precedes its appends.
+        if is_confirmed && turn.election_write.is_none() && self.takes_part() {
+            self.list_change = None;
+            self.persist_voter_list(turn);
+        }
+    }
+
+    /// Whether the changed list is the reason why this replica does not follow the leader.
+    pub(crate) fn refuses_leader(&self) -> bool {
+        self.list_change.as_ref().is_some_and(|change| change.refusal.is_some())
+    }
+
+    /// The message of the alarm, if the change keeps this replica out of the quorum.
+    pub(crate) fn list_change_alarm(&self, now: Instant) -> Option<String> {
+        let change = self.list_change.as_ref()?;
+        let me = self.config.node;
+        let changed = format!(
+            "controller.quorum.voters of node {me} has changed from {} to {}",
+            list(change.previous.iter().copied()),
+            list(self.voters().ids())
+        );
+        match change.refusal {
+            Some((leader, reason)) => Some(format!(
+                "{changed}, and the log of leader {leader} {reason}, so node {me} keeps its log, \
+                 which ends at {}, and does not follow. Do not wipe node {me}: it may have the \
+                 only copy of the metadata. See \"Change a static voter list\" in \
+                 docs/operating/voters.md",
+                self.log.end_and_epoch()
+            )),
+            None if change.can_fork && self.is_leaderless_for_long(now) => Some(format!(
+                "{changed}, and node {me} does not ask new voters that have records to elect it, \
+                 because they could have another history. Start all voters, or restore the \
+                 previous list"
+            )),
+            None => None,
+        }
+    }
+}
+
+const LACKS_RECORDS: &str = "lacks records that the previous voters may have committed";
+
+fn list(ids: impl Iterator<Item = NodeId>) -> String {
+    format!("[{}]", ids.map(|id| id.to_string()).collect::<Vec<_>>().join(", "))
+}

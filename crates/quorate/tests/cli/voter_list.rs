@@ -1,0 +1,111 @@
+//! Changes of `controller.quorum.voters`.
+
+use std::path::Path;
+
+use quorate_testkit::{End, NodeSpec, ProcessCluster};
+use tempfile::TempDir;
+
+use crate::repair::{BUSY, batches_below};
+use crate::support::{BINARY, quorate, text, wait_until};
+
+/// Returns `all` formatted static voters. The first `old` run as a quorum of their own.
+fn running(dir: &TempDir, old: i32, all: usize) -> ProcessCluster {
+    let builder = ProcessCluster::builder(Path::new(BINARY), dir.path());
+    let builder = builder.controllers(vec![NodeSpec::quorate(); all]).static_voters(true);
+    let mut cluster = builder.properties(BUSY).format().unwrap();
+    (1..=old).for_each(|id| start(&mut cluster, id, old));
+    cluster.wait_for_leader(0).unwrap();
+    cluster
+}
+
+/// Starts a node with the voters 1 to `voters`.
+fn start(cluster: &mut ProcessCluster, id: i32, voters: i32) {
+    let entry = |id| format!("{id}@{}", cluster.node(id).unwrap().endpoint());
+    let list = (1..=voters).map(entry).collect::<Vec<_>>().join(",");
+    let spec = NodeSpec::quorate().properties(&format!("controller.quorum.voters={list}"));
+    cluster.replace(id, spec).unwrap();
+    cluster.start(id).unwrap();
+}
+
+fn doctor(cluster: &ProcessCluster) -> String {
+    text(&quorate(["doctor", "--bootstrap-controller", &cluster.bootstrap()]).stdout)
+}
+
+/// Waits until these nodes have all that the leader has committed so far, and checks the content.
+fn wait_for_equal_logs(cluster: &mut ProcessCluster, last: i32) {
+    let now = cluster.wait_for_leader(0).unwrap();
+    let committed = |id| batches_below(cluster.node(id).unwrap(), now.high_watermark);
+    wait_until("equal logs", || (1..=last).all(|id| committed(id) == committed(now.leader)));
+}
+
+#[test]
+fn the_former_sole_voter_keeps_its_log_from_a_second_history() {
+    // Without a restart, both logs begin with many records of epoch 1.
+    for restarts in [0, 1] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = running(&dir, 1, 3);
+        for _ in 0..restarts {
+            cluster.end(1, End::Terminate).unwrap();
+            start(&mut cluster, 1, 1);
+            cluster.wait_for_leader(0).unwrap();
+        }
+        cluster.end(1, End::Terminate).unwrap();
+        let log = batches_below(cluster.node(1).unwrap(), i64::MAX);
+        let end = log.last().unwrap().end().0;
+        [2, 3].into_iter().for_each(|id| start(&mut cluster, id, 3));
+        wait_until("a longer log", || cluster.wait_for_leader(0).unwrap().high_watermark > end);
+        for _restart in 0..2 {
+            std::fs::remove_file(cluster.node(1).unwrap().log_dir().join("quorum-state")).unwrap();
+            start(&mut cluster, 1, 3);
+            wait_until("the alarm", || doctor(&cluster).contains("from [1] to [1, 2, 3]"));
+            cluster.end(1, End::Kill).unwrap();
+            assert_eq!(batches_below(cluster.node(1).unwrap(), i64::MAX), log);
+        }
+
+        // The manual's way out: wipe the new voters, and add them one at a time.
+        cluster.kill_all();
+        start(&mut cluster, 1, 1);
+        cluster.wait_for_leader(0).unwrap();
+        for voters in [2, 3] {
+            cluster.wipe(voters).unwrap();
+            for id in 1..voters {
+                cluster.end(id, End::Terminate).unwrap();
+                start(&mut cluster, id, voters);
+            }
+            start(&mut cluster, voters, voters);
+            wait_for_equal_logs(&mut cluster, voters);
+        }
+        assert_eq!(batches_below(cluster.node(3).unwrap(), end), log);
+    }
+}
+
+#[test]
+fn new_voters_that_copied_the_log_are_followed() {
+    for (old, all) in [(1, 3), (3, 5)] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = running(&dir, old, usize::try_from(all).unwrap());
+        let before = cluster.wait_for_leader(0).unwrap();
+        let log = batches_below(cluster.node(before.leader).unwrap(), before.high_watermark);
+        if old == 1 {
+            // A sole voter commits without the new ones, so a late record would be lost.
+            cluster.end(1, End::Terminate).unwrap();
+            let own = format!("controller.quorum.voters=1@{}", cluster.node(1).unwrap().endpoint());
+            let spec = NodeSpec::quorate().properties(&own);
+            cluster.replace(1, spec.properties(quorate_testkit::NO_IDLE_WRITES)).unwrap();
+            cluster.start(1).unwrap();
+            cluster.wait_for_leader(before.epoch).unwrap();
+        }
+        for id in old + 1..=all {
+            start(&mut cluster, id, all);
+            wait_for_equal_logs(&mut cluster, id);
+        }
+        for id in 1..=old {
+            cluster.end(id, End::Terminate).unwrap();
+            start(&mut cluster, id, all);
+            wait_for_equal_logs(&mut cluster, all);
+        }
+        cluster.wait_for_voters().unwrap();
+        assert!(!doctor(&cluster).contains("changed-voter-list"));
+        assert_eq!(batches_below(cluster.node(all).unwrap(), before.high_watermark), log);
+    }
+}
