@@ -131,6 +131,9 @@ counters! {
     SnapshotOvertaken "lag: snapshot overtaken by the leader's";
     Repaired "disk: repaired from a leader";
     ElectionStateLost "disk: election state lost";
+    StateDeleted "script: quorum-state deleted";
+    KafkaRan "script: deleted after Kafka ran";
+    FormattedAgain "script: formatted again";
     ReadOnLeader "reads: on the leader";
     ReadOnFollower "reads: on a follower";
     ReadOnObserver "reads: on an observer";

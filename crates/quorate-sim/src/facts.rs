@@ -303,7 +303,10 @@ impl Facts {
         match seen {
             Seen::Started { node, recovered, found, description, loss } => {
                 let facts = &mut self.nodes[*node];
-                if std::mem::take(&mut facts.is_damaged) && loss.is_some() {
+                let is_damaged = std::mem::take(&mut facts.is_damaged);
+                if *loss == Some(Loss::Votes) {
+                    facts.promised.push(Image::of(facts.durable.election.clone()));
+                } else if is_damaged && loss.is_some() {
                     facts.promised.push(facts.durable.clone());
                 }
                 facts.loss = *loss;

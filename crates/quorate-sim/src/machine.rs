@@ -47,6 +47,10 @@ pub(crate) struct Machine<M> {
     pub(crate) damaged_files: BTreeSet<PathBuf>,
     /// Whether it has ever lost its epoch, alone or with its disk.
     pub(crate) has_lost_epoch: bool,
+    /// Kafka has run since the last start, or the repair of the votes is not finished.
+    pub(crate) may_lose_votes: bool,
+    /// The time of the last start, and `quorate-synced` at that time.
+    pub(crate) found_synced: Option<(Micros, Vec<u8>)>,
     /// A start is under way.
     pub(crate) is_starting: bool,
 }

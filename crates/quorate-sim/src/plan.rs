@@ -354,10 +354,20 @@ pub enum Action {
     RaiseVersion,
 }
 
-/// [`Action`] is exhaustive, so reads and transfers are proposals of no records with these sizes.
+/// [`Action`] is exhaustive, so newer actions are proposals of no records with these sizes.
 /// The sizes from `TRANSFER` up to `READ` also carry the target.
+const START_SCRIPT: u64 = TRANSFER - 1;
 const TRANSFER: u64 = u64::MAX - 256;
 const READ: u64 = u64::MAX;
+
+/// The script that runs before each start. It always deletes `quorum-state`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StartScript {
+    /// It also deletes `meta.properties` and formats again.
+    pub(crate) formats: bool,
+    /// The percentage of the starts that follow a run of Kafka.
+    pub(crate) after_kafka: u64,
+}
 
 /// A client's call that [`Action`] has no variant for.
 #[derive(Clone, Copy, Debug)]
@@ -376,6 +386,17 @@ impl Action {
     /// selects.
     pub fn transfer(pick: u64, nth: u64) -> Action {
         Action::Propose { pick, records: 0, size: TRANSFER + nth % (READ - TRANSFER) }
+    }
+
+    /// Installs a start script on all nodes.
+    pub(crate) fn start_script(script: StartScript) -> Action {
+        let pick = script.after_kafka << 1 | u64::from(script.formats);
+        Action::Propose { pick, records: 0, size: START_SCRIPT }
+    }
+
+    pub(crate) fn as_start_script(self) -> Option<StartScript> {
+        let Action::Propose { pick, records: 0, size: START_SCRIPT } = self else { return None };
+        Some(StartScript { formats: pick & 1 == 1, after_kafka: pick >> 1 })
     }
 
     pub(crate) fn as_call(self) -> Option<Call> {

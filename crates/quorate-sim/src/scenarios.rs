@@ -49,6 +49,7 @@ mod slow_flushes;
 mod slow_start;
 mod snapshot_faults;
 mod snapshots;
+mod start_scripts;
 mod timers;
 mod unaware_voter;
 mod uncommitted_limit;
@@ -142,6 +143,7 @@ pub const ALL: &[Scenario] = &[
     slow_start::SCENARIO,
     snapshot_faults::SCENARIO,
     snapshots::SCENARIO,
+    start_scripts::SCENARIO,
     timers::SCENARIO,
     reads::TRANSFERS,
     unaware_voter::SCENARIO,

@@ -83,6 +83,7 @@ impl Statistics {
         let is_due = |name: &str| match scenario {
             _ if name.starts_with(CONTROLLER) => scenario == "controller",
             _ if name.starts_with(APP) => scenario == "app",
+            _ if name.starts_with("script:") => scenario == "start-scripts",
             _ if name.starts_with("reads:") => scenario == "reads",
             "default" => !name.starts_with("voters:") && !name.starts_with("lag:"),
             "slow-apply" => name.starts_with("lag:"),

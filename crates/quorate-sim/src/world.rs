@@ -9,6 +9,7 @@ mod members;
 mod network;
 mod quiet;
 mod reads;
+mod scripts;
 mod service;
 mod snapshots;
 mod starting;
@@ -31,6 +32,7 @@ use crate::facts::{Facts, Seen};
 use crate::history::History;
 use crate::machine::{Asker, Machine};
 use crate::plan::Plan;
+use crate::plan::StartScript;
 use crate::process::{Inbound, Reply};
 use crate::random::{Digest, Random, keyed};
 use crate::service::{ClientEvent, Simulation};
@@ -85,6 +87,7 @@ pub(crate) struct World<'a, W: Workload> {
     tools: u64,
     /// When a disk was lost last.
     last_loss: Micros,
+    start_script: Option<StartScript>,
     /// What state machines have in a snapshot, as a digest: worked out from the log.
     due_states: BTreeMap<OffsetAndEpoch, u64>,
     /// Whose replica took the last step.
@@ -225,6 +228,7 @@ impl<'a, W: Workload> World<'a, W> {
             wishes: BTreeMap::new(),
             tools: 0,
             last_loss: 0,
+            start_script: None,
             due_states: BTreeMap::new(),
             stepped: 0,
             quiet: None,

@@ -29,6 +29,12 @@ impl Checker for OneVote {
                 self.votes.retain(|_, voted| voted.id != facts.nodes[*node].id);
                 Ok(())
             }
+            // The same holds for the candidacies that Kafka forgot.
+            Seen::Started { node, loss: Some(Loss::Votes), found, .. } => {
+                let (id, known) = (facts.nodes[*node].id, found.election_epoch());
+                self.votes.retain(|(_, epoch), voted| voted.id != id || *epoch <= known);
+                Ok(())
+            }
             Seen::Submitted { node, write: StoreWrite::ElectionState(new), .. } => {
                 let node = &facts.nodes[*node];
                 let old = node.view.election.as_ref().filter(|old| old.epoch == new.epoch);

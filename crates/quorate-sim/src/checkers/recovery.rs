@@ -20,12 +20,14 @@ impl Checker for Recovery {
         ensure(before.loss.is_none() || loss.is_some(), || {
             format!("n{} forgets its repair in a restart", before.id)
         })?;
-        if let Some(loss) = loss.filter(|_| before.is_damaged) {
+        let are_votes_lost = *loss == Some(Loss::Votes);
+        if let Some(loss) = loss.filter(|_| before.is_damaged && !are_votes_lost) {
             return check_remains(facts, before, found, loss);
         }
         let mut image = before.durable.clone();
         let is_possible = |image: &Image, next: Option<&StoreWrite>| {
-            is_state(image, next, found) || is_snapshot(facts, before, image, found)
+            (are_votes_lost || image.election == found.election)
+                && (is_state(image, next, found) || is_snapshot(facts, before, image, found))
         };
         if is_possible(&image, before.pending.front().map(|(_, write)| write)) {
             return Ok(());
@@ -68,9 +70,6 @@ fn check_remains(facts: &Facts, node: &NodeFacts, found: &Image, loss: Loss) -> 
 
 /// Whether a disk may be found like this when these writes are done and the next was begun.
 fn is_state(image: &Image, next: Option<&StoreWrite>, found: &Image) -> bool {
-    if image.election != found.election {
-        return false;
-    }
     let last = |log: &[Entry]| log.last().map(|entry| entry.chain);
     if last(&image.log) == last(&found.log) {
         return true;
@@ -90,12 +89,10 @@ fn is_snapshot(facts: &Facts, node: &NodeFacts, image: &Image, found: &Image) ->
         let last = count.checked_sub(1).and_then(|last| Some((image.log.get(last)?, last)));
         last.is_some_and(|(mine, last)| mine.chain == facts.committed[last].0.chain)
     };
-    image.election == found.election
-        && node
-            .landed
-            .iter()
-            .filter_map(|id| facts.committed_below(*id))
-            .any(|count| found.log.len() == count && has(found, count) && !has(image, count))
+    node.landed
+        .iter()
+        .filter_map(|id| facts.committed_below(*id))
+        .any(|count| found.log.len() == count && has(found, count) && !has(image, count))
 }
 
 fn tell(image: &Image) -> String {

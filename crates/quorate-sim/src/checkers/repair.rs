@@ -24,7 +24,7 @@ impl Checker for Repair {
 
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
-            Seen::Started { node, loss: Some(Loss::ElectionState), .. } => {
+            Seen::Started { node, loss: Some(Loss::ElectionState | Loss::Votes), .. } => {
                 let epochs = facts.nodes.iter().map(|it| (it.key, it.durable.election_epoch()));
                 self.epochs.insert(*node, epochs.collect());
                 for epochs in self.epochs.values_mut() {

@@ -20,13 +20,14 @@ use crate::random::Random;
 use crate::trace::What;
 use crate::workload::Workload;
 
-const SYNCED_FILE: &str = "quorate-synced";
+pub(super) const SYNCED_FILE: &str = "quorate-synced";
 
 impl<W: Workload> World<'_, W> {
     /// Damages a disk, under a running process or between two. A repair can be hit again.
     pub(super) fn rot(&mut self, node: usize, live: bool, down: Micros) {
         let Some(process) = &self.machines[node].process else { return };
-        let is_repeated = !live && process.driver.replica().is_under_repair();
+        let is_repeated =
+            !live && self.machines[node].is_rotten && process.driver.replica().is_under_repair();
         if process.store_failed || !(is_repeated || self.can_lose(node)) {
             return;
         }
@@ -81,7 +82,10 @@ impl<W: Workload> World<'_, W> {
         }
         if std::mem::take(&mut process.driver.actions().finishes_repair) {
             match process.store.committer().finish_repair() {
-                Ok(()) => self.machines[node].is_rotten = false,
+                Ok(()) => {
+                    let machine = &mut self.machines[node];
+                    machine.is_rotten &= std::mem::take(&mut machine.may_lose_votes);
+                }
                 Err(error) => {
                     process.store_failed = true;
                     self.send_to_driver(node, Inbound::StoreFailed(error));
@@ -147,7 +151,7 @@ fn damage(disk: &MemFs, random: &mut Random) -> Damaged {
         5 => damage_file(disk, random, snapshots(disk).last().or(segments.last())?),
         6 => damage_file(disk, random, &state),
         7 => {
-            segments.iter().for_each(|path| remove(disk, path));
+            segments.iter().for_each(|path| _ = remove(disk, path));
             Some(("deleted all segments in", log_dir()))
         }
         8 => {
@@ -156,9 +160,15 @@ fn damage(disk: &MemFs, random: &mut Random) -> Damaged {
             remove(disk, &state);
             Some(("destroyed both copies of", state))
         }
+        9 => {
+            // As Strimzi does after a change of volumes. A removal must outlast it for `stays-out`.
+            let all = files(disk, |name| name != "removed-voter");
+            all.iter().for_each(|path| _ = remove(disk, path));
+            Some(("deleted everything in", log_dir()))
+        }
         _ => {
             let all = segments.into_iter().chain(snapshots(disk)).chain([state, synced]);
-            all.for_each(|path| remove(disk, &path));
+            all.for_each(|path| _ = remove(disk, &path));
             repair::begin(disk, &data_dir()).expect("the disk works");
             Some(("emptied and marked for repair", log_dir()))
         }
@@ -215,14 +225,14 @@ fn snapshots(disk: &MemFs) -> Vec<PathBuf> {
     files(disk, |name| checkpoint::parse_file_name(name).is_some_and(|id| id.offset.0 > 0))
 }
 
-fn files(disk: &MemFs, is_wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
+pub(super) fn files(disk: &MemFs, is_wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
     let mut names = disk.list(&log_dir()).unwrap_or_default();
     names.sort();
     names.iter().filter(|name| is_wanted(name)).map(|name| log_dir().join(name)).collect()
 }
 
-fn remove(disk: &MemFs, path: &Path) {
-    if disk.remove(path).is_ok() {
-        disk.sync_dir(path.parent().expect("a file has a directory")).expect("the disk works");
-    }
+/// Returns whether the file is durably gone.
+pub(super) fn remove(disk: &MemFs, path: &Path) -> bool {
+    let is_gone = disk.remove(path).is_ok() || disk.content(path).is_none();
+    is_gone && disk.sync_dir(path.parent().expect("a file has a directory")).is_ok()
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use quorate_core::repair::Loss;
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, Offset};
 use quorate_storage::repair;
@@ -33,6 +34,10 @@ impl<W: Workload> World<'_, W> {
     }
 
     pub(super) fn act(&mut self, action: Action) {
+        if let script @ Some(_) = action.as_start_script() {
+            self.start_script = script;
+            return;
+        }
         match action.as_call() {
             Some(Call::Read { pick }) => return self.begin_read(pick),
             Some(Call::Transfer { pick, to }) => {
@@ -287,7 +292,11 @@ impl<W: Workload> World<'_, W> {
         self.machines[node].disk = fresh;
         self.machines[node].directory = directory;
         self.machines[node].has_lost_epoch = true;
+        self.machines[node].found_synced = None;
         let facts = &mut self.facts.nodes[node];
+        if facts.loss.take_if(|loss| *loss == Loss::Votes).is_some() {
+            facts.promised.clear();
+        }
         let gone = std::mem::take(&mut facts.durable);
         if !machine::is_recorded(self.plan, node, directory) {
             facts.promised.push(gone.clone());

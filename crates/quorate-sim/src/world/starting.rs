@@ -59,6 +59,8 @@ pub(super) fn machines<M>(plan: &Plan, bootstrap: &[Bytes]) -> (Vec<Machine<M>>,
             is_rotten: false,
             damaged_files: BTreeSet::new(),
             has_lost_epoch: false,
+            may_lose_votes: false,
+            found_synced: None,
             is_starting: false,
         };
         facts.push(NodeFacts {
@@ -149,6 +151,7 @@ impl<W: Workload> World<'_, W> {
         if self.comes_later(node) {
             return self.start_in(node, SECOND);
         }
+        self.run_start_script(node);
         let machine = &mut self.machines[node];
         machine.boot += 1;
         let boot = machine.boot;
@@ -213,14 +216,17 @@ impl<W: Workload> World<'_, W> {
         let before = &self.facts.nodes[node];
         let survived = found.log.len() > before.durable.log.len() && !before.pending.is_empty();
         let machine = &mut self.machines[node];
-        if loss.is_some() && !machine.is_rotten {
+        let is_log_intact = loss == Some(Loss::Votes);
+        if loss.is_some() && !machine.is_rotten && !(is_log_intact && machine.may_lose_votes) {
             return self.fail("recovery", format!("n{} repairs a sound disk", node + 1));
         }
-        machine.is_rotten = loss.is_some();
+        machine.is_rotten = loss.is_some() && !is_log_intact;
+        machine.may_lose_votes = is_log_intact;
         if loss == Some(Loss::ElectionState) {
             machine.has_lost_epoch = true;
             self.counters.hit_extra(Extra::ElectionStateLost);
         }
+        self.remember_synced(node);
         let has_no_checkpoint = recovered.bootstrap.is_empty() && recovered.snapshots.is_empty();
         if loss.is_some() && has_no_checkpoint && machine::is_recorded(self.plan, node, id) {
             self.facts.nodes[node].first_voters = VoterSet::default();
