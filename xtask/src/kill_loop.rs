@@ -35,7 +35,7 @@ use crate::binary;
 use crate::step::target;
 use failure::Failure;
 use plant::Plant;
-use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, ProcessCluster};
+use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, ProcessCluster, Release};
 use rounds::{Figures, Loop, NODES};
 
 /// Flags of `cargo xtask kill-loop`.
@@ -54,9 +54,19 @@ pub(crate) struct Options {
     /// In each round, damage one voter's files while another lags, and await the repair.
     #[arg(long, conflicts_with_all = ["plant", "power_cut", "snapshots"])]
     corrupt: bool,
-    /// With --corrupt: repair from a leader that runs this Apache Kafka release, and check that it
-    /// refuses a directory under repair and causes no false alarm.
-    #[arg(long, value_name = "VERSION", requires = "corrupt")]
+    /// Delete quorum-state before every start, and stop nodes with SIGTERM in half of the rounds.
+    #[arg(long, conflicts_with_all = ["corrupt", "plant"])]
+    delete_quorum_state: bool,
+    /// List the voters in controller.quorum.voters.
+    #[arg(long = "static", conflicts_with = "corrupt")]
+    is_static: bool,
+    /// Run one voter instead of three.
+    #[arg(long, conflicts_with_all = ["corrupt", "plant", "snapshots"])]
+    sole_voter: bool,
+    /// Run this Apache Kafka release on the directories at the end, and then Quorate again. With
+    /// --corrupt: repair from a leader that runs it, and check that it refuses a directory under
+    /// repair and causes no false alarm.
+    #[arg(long, value_name = "VERSION", conflicts_with_all = ["plant", "power_cut", "snapshots"])]
     kafka: Option<String>,
     /// The random seed for victims and pauses. Process timing is not reproducible.
     #[arg(long)]
@@ -75,11 +85,17 @@ impl Options {
         let name = match self.plant {
             Some(plant) => format!("kill-loop plant {plant}"),
             None if self.power_cut => "kill-loop power-cut".to_owned(),
-            None if self.kafka.is_some() => "kill-loop corrupt kafka".to_owned(),
+            None if self.corrupt && self.kafka.is_some() => "kill-loop corrupt kafka".to_owned(),
             None if self.corrupt => "kill-loop corrupt".to_owned(),
             None => "kill-loop".to_owned(),
         };
-        name + if self.snapshots { " snapshots" } else { "" }
+        let flags = [
+            (self.snapshots, " snapshots"),
+            (self.delete_quorum_state, " delete-quorum-state"),
+            (self.is_static, " static"),
+            (self.sole_voter, " sole-voter"),
+        ];
+        flags.into_iter().filter(|(is_set, _)| *is_set).fold(name, |name, (_, word)| name + word)
     }
 }
 
@@ -102,7 +118,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let seed = options.seed.unwrap_or_else(clock_seed);
     let dir = target().join("kill-loop").join(format!("{}-{seed}", std::process::id()));
     println!("kill-loop: seed {seed}, directories and logs in {}", dir.display());
-    if let Some(version) = &options.kafka {
+    if let Some(version) = options.kafka.as_ref().filter(|_| options.corrupt) {
         let figures = java::run(&binary, &dir, version, options.rounds, seed)?;
         clean_up(&dir, options.keep)?;
         return Ok(figures);
@@ -139,15 +155,21 @@ fn judge(
 ) -> Result<Figures, Failure> {
     let properties = match options.snapshots {
         _ if options.corrupt => rounds::corrupt::PROPERTIES.to_owned(),
+        // Kafka logs an error for a small segment size.
+        _ if options.kafka.is_some() => String::new(),
         true => SMALL_SNAPSHOTS.to_owned(),
         false => format!("internal.metadata.log.segment.bytes={SEGMENT_BYTES}\n"),
     };
-    let cluster = ProcessCluster::builder(binary, dir)
-        .controllers(vec![NodeSpec::quorate(); NODES])
+    let kafka = options.kafka.as_deref().map(Release::installed).transpose()?;
+    let mut builder = ProcessCluster::builder(binary, dir)
+        .controllers(vec![NodeSpec::quorate(); if options.sole_voter { 1 } else { NODES }])
+        .static_voters(options.is_static)
         .properties(NO_SNAPSHOTS)
-        .properties(&properties)
-        .format()?;
-    let mut looping = Loop::start(cluster, seed, options.snapshots || options.corrupt)?;
+        .properties(&properties);
+    if let Some(release) = &kafka {
+        builder = builder.release(release);
+    }
+    let mut looping = Loop::start(builder.format()?, seed, options)?;
     for round in 1..=options.rounds {
         match options.corrupt {
             true => looping.corrupt_round(round, options.rounds)?,
@@ -155,7 +177,7 @@ fn judge(
         }
         *rounds_done = round;
     }
-    looping.finish()
+    looping.finish(kafka.as_ref())
 }
 
 fn clean_up(dir: &PathBuf, keep: bool) -> Result<()> {

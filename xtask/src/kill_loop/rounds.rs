@@ -1,6 +1,7 @@
 //! The rounds: load, kills, restarts, and the wait until records are acknowledged again.
 
 pub(super) mod corrupt;
+mod scripts;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -12,10 +13,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use quorate_admin::{Endpoint, block_on, create_snapshot};
-use quorate_testkit::{NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, Signal};
+use quorate_testkit::{NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, Release, Signal};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
+use super::Options;
 use super::elections::Elections;
 use super::failure::{Checked, found};
 use super::history::{History, Incarnation};
@@ -25,7 +27,7 @@ use super::output::{self, Event, Printed};
 use super::verdict;
 use crate::binary::POWER_CUT_SEED;
 
-/// The number of voters.
+/// The number of voters, except with `--sole-voter`.
 pub(super) const NODES: usize = 3;
 /// The node id for each index.
 const IDS: [i32; NODES] = [1, 2, 3];
@@ -71,6 +73,8 @@ pub(super) struct Loop {
     starts: [u32; NODES],
     /// Whether nodes make snapshots of what they append.
     has_snapshots: bool,
+    /// Whether `quorum-state` is deleted before every start.
+    has_start_script: bool,
     random: Xoshiro256PlusPlus,
     history: History,
     elections: Elections,
@@ -98,6 +102,7 @@ pub(super) struct Figures {
     rounds: u32,
     kills: u32,
     leader_kills: u32,
+    stops: u32,
     repairs: u32,
     /// Rounds in which a damaged voter had to wait for the third one, and said so.
     diagnoses: u32,
@@ -108,16 +113,19 @@ pub(super) struct Figures {
     /// Where the logs begin, and how many pairs of snapshots were compared, if there are any.
     snapshots: Option<(Vec<i64>, usize)>,
     leaderless_ms: Vec<u128>,
+    /// The release that ran on the directories at the end.
+    kafka: Option<String>,
     seconds: u64,
 }
 
 impl Loop {
     /// Starts all nodes and waits for the first acknowledged records.
-    pub(super) fn start(cluster: ProcessCluster, seed: u64, has_snapshots: bool) -> Checked<Loop> {
+    pub(super) fn start(cluster: ProcessCluster, seed: u64, options: &Options) -> Checked<Loop> {
         let mut this = Loop {
             cluster,
             starts: [0; NODES],
-            has_snapshots,
+            has_snapshots: options.snapshots || options.corrupt,
+            has_start_script: options.delete_quorum_state,
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
             history: History::default(),
             elections: Elections::new(NODES),
@@ -129,7 +137,7 @@ impl Loop {
             figures: Figures::default(),
             start: Instant::now(),
         };
-        for node in 0..NODES {
+        for node in 0..this.nodes() {
             this.start_node(node, true)?;
         }
         this.wait_for_progress()?;
@@ -147,15 +155,17 @@ impl Loop {
         let victims = self.victims(kind, round.is_multiple_of(3))?;
         let (kills, leader_kills) = (self.figures.kills, self.figures.leader_kills);
         let elections = self.figures.leaderless_ms.len();
+        let is_orderly = self.has_start_script && self.below(2) == 0;
+        let end = if is_orderly { Loop::stop } else { Loop::kill };
         match kind {
             Kind::One => {
-                self.kill(&victims)?;
+                end(self, &victims)?;
                 self.pause(0, 1500)?;
                 self.restart(victims.clone())?;
             }
             Kind::Two => {
                 for victim in &victims {
-                    self.kill(&[*victim])?;
+                    end(self, &[*victim])?;
                     self.pause(0, 300)?;
                 }
                 self.restart(victims.clone())?;
@@ -176,7 +186,7 @@ impl Loop {
                 self.restart(vec![next, victims.first().copied().unwrap_or(next)])?;
             }
             Kind::All => {
-                self.kill(&victims)?;
+                end(self, &victims)?;
                 let disks = self.read_disks()?;
                 self.restart(victims.clone())?;
                 self.check_disks(disks)?;
@@ -218,10 +228,10 @@ impl Loop {
     }
 
     /// Stops the load, lets the quorum come to rest, stops it and judges the logs.
-    pub(super) fn finish(mut self) -> Checked<Figures> {
+    pub(super) fn finish(mut self, kafka: Option<&Release>) -> Checked<Figures> {
         self.pause(300, 600)?;
         self.stop_all()?;
-        for (node, id) in IDS.into_iter().enumerate() {
+        for (node, id) in IDS.into_iter().enumerate().take(self.nodes()) {
             // Snapshots can be compared only if the log stops growing.
             if self.has_snapshots {
                 self.cluster.replace(id, NodeSpec::quorate().properties(NO_IDLE_WRITES))?;
@@ -244,6 +254,9 @@ impl Loop {
             }
             self.figures.snapshots = Some((logs.iter().map(|log| log.start).collect(), compared));
         }
+        if let Some(release) = kafka {
+            self.switch_to_kafka_and_back(release, high_watermark)?;
+        }
         self.figures.acknowledged = self.history.acknowledged().len();
         self.figures.unknown = self.history.unknown();
         self.figures.not_appended = self.history.not_appended();
@@ -252,9 +265,16 @@ impl Loop {
         Ok(self.figures)
     }
 
+    fn nodes(&self) -> usize {
+        self.cluster.controllers().count()
+    }
+
     /// Rare kinds come at fixed rounds, so that ten rounds have one of each.
     fn kind(&mut self, round: u32) -> Kind {
         match round % 10 {
+            _ if self.nodes() == 1 && round.is_multiple_of(3) => Kind::Again,
+            _ if self.nodes() == 1 => Kind::All,
+            2 | 7 if self.has_start_script => Kind::All,
             _ if round.is_multiple_of(6) => Kind::Election,
             4 => Kind::Deposed,
             8 => Kind::Diverged,
@@ -269,7 +289,7 @@ impl Loop {
 
     /// The first nodes to be killed, in order.
     fn victims(&mut self, kind: Kind, leader_first: bool) -> Checked<Vec<usize>> {
-        let mut nodes: Vec<usize> = (0..NODES).collect();
+        let mut nodes: Vec<usize> = (0..self.nodes()).collect();
         self.shuffle(&mut nodes);
         if leader_first || kind == Kind::Election {
             let (leader, _) = self.wait_for_leader()?;
@@ -344,7 +364,12 @@ impl Loop {
 
     fn check_election(&mut self, node: usize) -> Checked {
         let led = self.history.latest_led_by(node);
-        self.elections.check(node, &self.cluster.node(IDS[node])?.log_dir(), led)
+        let log_dir = self.cluster.node(IDS[node])?.log_dir();
+        // Killed before it restored the file. The next check compares with the earlier content.
+        if self.has_start_script && !log_dir.join("quorum-state").exists() {
+            return Ok(());
+        }
+        self.elections.check(node, &log_dir, led)
     }
 
     /// Waits until everything that an ended process wrote was read.
@@ -368,6 +393,7 @@ impl Loop {
     fn start_node(&mut self, node: usize, appends: bool) -> Checked {
         let seed = self.random.next_u64() >> 32;
         let keys = if self.has_snapshots { format!(",keys={KEYS}") } else { String::new() };
+        self.run_start_script(node)?;
         self.starts[node] += 1;
         let who = Incarnation { node, start: self.starts[node] };
         let log = self.log_file(who);
@@ -380,8 +406,8 @@ impl Loop {
         })?;
         output::watch(process, who, &log, &self.said.0)?;
         // Without a majority there can be no leader: that time is ours, not the quorum's.
-        if let Some((since, _)) = &mut self.leaderless
-            && self.cluster.running().len() == NODES / 2 + 1
+        if self.cluster.running().len() == self.nodes() / 2 + 1
+            && let Some((since, _)) = &mut self.leaderless
         {
             *since = Instant::now();
         }
@@ -422,7 +448,8 @@ impl Loop {
 
     /// What all disks have. Nobody is up, nor waits for us to make sense of it: that would be leaderless time.
     fn read_disks(&self) -> Checked<Disks> {
-        let logs = (0..NODES).map(|node| Files::read(&self.cluster.node(IDS[node])?.log_dir()));
+        let logs =
+            (0..self.nodes()).map(|node| Files::read(&self.cluster.node(IDS[node])?.log_dir()));
         let logs: Vec<Files> = logs.collect::<anyhow::Result<_>>()?;
         let below = self.history.acknowledged().last_key_value().map_or(0, |(last, _)| last + 1);
         let parse = move || logs.into_iter().map(LogCopy::parse).collect();
@@ -447,9 +474,13 @@ impl Loop {
         Ok(logs.join().map_err(|_| anyhow!("a log cannot be taken apart"))?)
     }
 
-    /// SIGTERM to all; each must hand over and exit with 0.
     fn stop_all(&mut self) -> Checked {
-        let stopping = self.signal(0..NODES, Signal::TERM)?;
+        self.stop(&Vec::from_iter(0..self.nodes()))
+    }
+
+    /// Sends SIGTERM; each node must hand over and exit with 0.
+    fn stop(&mut self, nodes: &[usize]) -> Checked {
+        let stopping = self.signal(nodes.iter().copied(), Signal::TERM)?;
         let deadline = Instant::now() + STOP_BOUND;
         for (who, mut process) in stopping {
             let name = who.node + 1;
@@ -465,6 +496,7 @@ impl Loop {
             if !status.success() {
                 return found("stop", format!("node {name} ended with {status} after SIGTERM"));
             }
+            self.figures.stops += 1;
             self.drain(who)?;
             self.check_election(who.node)?;
         }
@@ -477,7 +509,7 @@ impl Loop {
             let description = self.cluster.describe();
             if let Ok(Some(now)) = &description
                 && now.high_watermark > 0
-                && now.log_ends == [now.high_watermark; NODES]
+                && now.log_ends == vec![now.high_watermark; self.nodes()]
             {
                 return Ok(now.high_watermark);
             }
@@ -615,7 +647,10 @@ impl fmt::Display for Figures {
             at(leaderless.len().saturating_sub(1)),
             self.seconds,
         )?;
-        write!(f, " repairs={} diagnoses={}", self.repairs, self.diagnoses)?;
+        write!(f, " stops={} repairs={} diagnoses={}", self.stops, self.repairs, self.diagnoses)?;
+        if let Some(version) = &self.kafka {
+            write!(f, " kafka={version}")?;
+        }
         if let Some((starts, compared)) = &self.snapshots {
             write!(f, " log_starts={starts:?} snapshots_compared={compared}")?;
         }

@@ -1,0 +1,57 @@
+//! `--delete-quorum-state`: the start script of Strimzi, and a switch to Kafka and back under it.
+
+use std::fs;
+use std::io::ErrorKind;
+
+use anyhow::Context;
+use quorate_testkit::{NodeSpec, Release, SMALL_JVM};
+
+use super::{IDS, Loop};
+use crate::kill_loop::failure::{Checked, found};
+use crate::kill_loop::verdict;
+
+impl Loop {
+    /// Deletes a stopped node's `quorum-state`, if the run has a start script.
+    pub(super) fn run_start_script(&self, node: usize) -> Checked {
+        if !self.has_start_script {
+            return Ok(());
+        }
+        let path = self.cluster.node(IDS[node])?.log_dir().join("quorum-state");
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            result => Ok(result.with_context(|| path.display().to_string())?),
+        }
+    }
+
+    /// Lets Kafka commit on the stopped nodes' directories, and then Quorate again. Quorate cannot
+    /// trust its copy of the election state at that start.
+    pub(super) fn switch_to_kafka_and_back(&mut self, release: &Release, end: i64) -> Checked {
+        for node in 0..self.nodes() {
+            self.cluster.replace(IDS[node], NodeSpec::java(release).properties(SMALL_JVM))?;
+            self.run_start_script(node)?;
+        }
+        self.cluster.start_controllers()?;
+        let with_kafka = self.cluster.wait_for_voters()?.high_watermark;
+        let errors = self.cluster.java_errors()?;
+        if with_kafka <= end || !errors.is_empty() {
+            return found("kafka", format!("committed to {with_kafka} after {end}: {errors:?}"));
+        }
+        self.cluster.kill_all();
+        for node in 0..self.nodes() {
+            self.cluster.replace(IDS[node], NodeSpec::quorate())?;
+            self.start_node(node, true)?;
+        }
+        self.wait_for_progress()?;
+        self.stop_all()?;
+        for node in 0..self.nodes() {
+            self.start_node(node, false)?;
+        }
+        let high_watermark = self.wait_until_settled()?;
+        self.stop_all()?;
+        let disks = self.read_disks()?;
+        let logs = self.parsed(disks.logs)?;
+        verdict::final_state(&self.history, &logs, high_watermark)?;
+        self.figures.kafka = Some(release.version().to_owned());
+        Ok(())
+    }
+}
