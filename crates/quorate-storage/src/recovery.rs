@@ -191,7 +191,8 @@ pub(crate) fn recover<F: FileSystem>(
     let Survey { bases, mut standing, mut found, replacement, election, repair, mut notes, .. } =
         survey;
     let me = ReplicaKey::new(meta.node, meta.directory);
-    if let (Some((id, _)), None) = (&replacement, removed_at)
+    if let (Some(id), None) = (standing.latest(), removed_at)
+        && (replacement.is_some() || found.may_remove(me, id.offset))
         && standing.removes(me, election.as_ref(), &files, &found)?
     {
         removed_at = Some(Offset(id.offset.0 - 1));

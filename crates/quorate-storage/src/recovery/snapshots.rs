@@ -198,8 +198,8 @@ impl Standing {
         Ok(Some((latest, format!("{why}: this snapshot replaces the log"))))
     }
 
-    /// Whether the voters of the latest snapshot lack this replica, and those that it is about to replace had it. The core
-    /// notes that before an install; a start that does the install in its place is the last that can tell.
+    /// Whether the voters of the latest snapshot lack this replica, and earlier ones had it. The
+    /// core notes a removal, but a snapshot that covers it can become durable before that note.
     pub(crate) fn removes<F: FileSystem>(
         &self,
         me: ReplicaKey,
@@ -207,13 +207,7 @@ impl Standing {
         files: &Snapshots<F>,
         found: &Found<F>,
     ) -> Result<bool, StorageError> {
-        let has_me = |record: &ControlRecord| match record {
-            ControlRecord::Voters(set) => Some(set.voters.iter().any(|voter| {
-                voter.voter_id == me.id.0
-                    && DirectoryId::from_bytes(voter.voter_directory_id.0) == me.directory
-            })),
-            _ => None,
-        };
+        let has_me = |record: &ControlRecord| has_voter(record, me);
         if self.control.iter().find_map(has_me) != Some(false) {
             return Ok(false);
         }
@@ -231,6 +225,12 @@ impl Standing {
 }
 
 impl<F: FileSystem> Found<F> {
+    /// Whether the log changes the voters below `end`, and does not list `me` from there on.
+    pub(super) fn may_remove(&self, me: ReplicaKey, end: Offset) -> bool {
+        let sets = || self.control.iter().filter_map(|(at, it)| Some((*at, has_voter(it, me)?)));
+        sets().any(|(at, _)| at < end) && !sets().any(|(at, has_me)| at >= end && has_me)
+    }
+
     /// Why this log does not have all that is in a snapshot which ends at or above its start; `None` if it has.
     fn lacks(&self, id: OffsetAndEpoch) -> Option<String> {
         let is_inside = id.offset != self.start && self.unaligned.contains(&id.offset);
@@ -263,4 +263,13 @@ fn needed(error: StorageError, why: &str) -> StorageError {
          from another controller of this cluster; or {LEAVE}"
     );
     StorageError::Corrupt { path, position, reason }
+}
+
+/// Whether a Voters record lists this replica; `None` for other records.
+fn has_voter(record: &ControlRecord, replica: ReplicaKey) -> Option<bool> {
+    let ControlRecord::Voters(set) = record else { return None };
+    Some(set.voters.iter().any(|voter| {
+        voter.voter_id == replica.id.0
+            && DirectoryId::from_bytes(voter.voter_directory_id.0) == replica.directory
+    }))
 }

@@ -445,7 +445,7 @@ fn an_older_snapshot_of_another_log_is_refused() {
 
 // KAFKA-19850, with a crash after the leader's snapshot has its name, and another anywhere in the start after it.
 #[test]
-fn a_start_that_installs_a_snapshot_remembers_the_removal_in_it() {
+fn a_start_remembers_the_removal_in_a_snapshot() {
     let voters = |has_me: bool| {
         let directory = if has_me { "QuorateDirOfNode001AAA" } else { "QuorateDirOfNode002AAA" };
         let voter_directory_id = directory.parse().unwrap();
@@ -461,6 +461,15 @@ fn a_start_that_installs_a_snapshot_remembers_the_removal_in_it() {
         }
         writer.freeze().unwrap();
     };
+    // The node's own snapshot became durable before its note of the removal.
+    for (is_added_again, expected) in [(false, Some(Offset(2))), (true, None)] {
+        let sets = [(1, true), (2, false), (3, is_added_again)].map(|(at, has_me)| {
+            super::encoded(at, 1, 1, encode_control(at, 1, 1001, &[voters(has_me)]).unwrap())
+        });
+        let fs = with_log(&[&[opening(0, 1)], &sets[..]].concat());
+        freeze(&fs, id(3, 1), false);
+        assert_eq!(open_mem(&fs).unwrap().removed_at, expected);
+    }
     let removed = Some(Offset(89));
     for (in_older, in_log, in_latest, expected) in [
         (true, false, false, removed),
