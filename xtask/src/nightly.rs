@@ -56,6 +56,7 @@ const CHECKS: &[&str] = &[
     "interop brokers",
     "interop tools",
     "interop inherit",
+    "interop eligibility",
     "interop follow",
     "interop lead",
     "interop snapshots",

@@ -210,7 +210,7 @@ fn a_voter_under_repair_is_shown_and_does_not_count() {
     let [damaged, absent] = quorum.followers;
     let all = quorum.cluster.bootstrap();
     quorum.kill(damaged);
-    fs::remove_file(quorum.cluster.node(damaged).unwrap().log_dir().join("quorum-state")).unwrap();
+    fs::write(quorum.cluster.node(damaged).unwrap().log_dir().join("quorum-state"), "").unwrap();
     // The repair of a lost election state cannot finish while a voter is down.
     quorum.kill(absent);
     quorum.restart(damaged, "");
