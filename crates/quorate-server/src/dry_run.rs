@@ -56,7 +56,7 @@ fn check_http(config: &Config) -> Result<(), Error> {
     });
     let bound = match is_taken {
         true => Err(io::Error::new(ErrorKind::AddrInUse, "a controller listener has this port")),
-        false => http::bind(&Endpoint::new(&*endpoint.host, 0)).map(drop),
+        false => http::bind(&Endpoint::new(&endpoint.host, 0)).map(drop),
     };
     bound.map_err(|error| http::bind_error(endpoint, &error))
 }

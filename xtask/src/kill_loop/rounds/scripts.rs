@@ -26,8 +26,8 @@ impl Loop {
     /// Lets Kafka commit on the stopped nodes' directories, and then Quorate again. Quorate cannot
     /// trust its copy of the election state at that start.
     pub(super) fn switch_to_kafka_and_back(&mut self, release: &Release, end: i64) -> Checked {
-        for node in 0..self.nodes() {
-            self.cluster.replace(IDS[node], NodeSpec::java(release).properties(SMALL_JVM))?;
+        for (node, id) in IDS.into_iter().enumerate().take(self.nodes()) {
+            self.cluster.replace(id, NodeSpec::java(release).properties(SMALL_JVM))?;
             self.run_start_script(node)?;
         }
         self.cluster.start_controllers()?;
@@ -37,8 +37,8 @@ impl Loop {
             return found("kafka", format!("committed to {with_kafka} after {end}: {errors:?}"));
         }
         self.cluster.kill_all();
-        for node in 0..self.nodes() {
-            self.cluster.replace(IDS[node], NodeSpec::quorate())?;
+        for (node, id) in IDS.into_iter().enumerate().take(self.nodes()) {
+            self.cluster.replace(id, NodeSpec::quorate())?;
             self.start_node(node, true)?;
         }
         self.wait_for_progress()?;
