@@ -38,6 +38,12 @@ impl Loop {
         }
         self.cluster.kill_all();
         for (node, id) in IDS.into_iter().enumerate().take(self.nodes()) {
+            if self.cluster.node(id)?.log_dir().join("quorate-last-run.deleted").exists() {
+                return found(
+                    "kafka",
+                    format!("node {id} still has the proof that Quorate ran last"),
+                );
+            }
             self.cluster.replace(id, NodeSpec::quorate())?;
             self.start_node(node, true)?;
         }
