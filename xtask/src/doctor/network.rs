@@ -100,11 +100,11 @@ pub(super) fn unknown_name(stage: &Stage) -> Result<()> {
         let mut doctor = stage.doctor_at(&format!("typo.invalid:9093{others}"));
         doctor.names(&[("unresolvable-name", -1)], &texts)?;
     }
-    // The voter records an address that no node can resolve.
+    // The leader does not record an address that it cannot resolve.
     let advertised = format!("advertised.listeners=CONTROLLER://gone.invalid:{}", cluster.port(3)?);
     restart(&mut cluster, 3, NodeSpec::quorate().properties(&advertised))?;
-    let texts = ["cannot reach node 3 at gone.invalid", "`getent hosts gone.invalid` on node 1"];
-    stage.doctor(&cluster).names(&[("unresolvable-name", 3)], &texts).map(drop)
+    let texts = ["voter 3 advertises gone.invalid", "Correct that voter's advertised.listeners"];
+    stage.doctor(&cluster).names(&[("wrong-address", 3)], &texts).map(drop)
 }
 
 /// The stopped voters have no DNS records, as on Kubernetes.

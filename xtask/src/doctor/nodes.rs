@@ -147,7 +147,7 @@ pub(super) fn under_repair(stage: &Stage) -> Result<()> {
     let mut doctor = stage.doctor(&cluster);
     cluster.end(4, End::Kill)?;
     cluster.end(5, End::Kill)?;
-    fs::remove_file(cluster.node(4)?.log_dir().join("quorum-state"))?;
+    fs::write(cluster.node(4)?.log_dir().join("quorum-state"), "")?;
     cluster.start(4)?;
     doctor.names(&[("under-repair", 4), ("voter-down", 5)], &["Keep this node running"])?;
     cluster.end(3, End::Kill)?;
