@@ -118,8 +118,6 @@ kinds! {
     StaleRegistration = "stale-registration",
     /// A node has a log from before the quorum was recovered or restored.
     RetiredVoter = "retired-voter",
-    /// A stored config has a value that a newer Kafka release rejects.
-    InvalidConfig = "invalid-config",
     /// The thread that runs a node's state machine makes no progress.
     StalledApply = "stalled-apply",
     /// A node's service cannot replay the log.
@@ -128,6 +126,8 @@ kinds! {
     ChangedVoterList = "changed-voter-list",
     /// A node has auto-join enabled, but does not join because it was removed from the voters.
     RemovedVoter = "removed-voter",
+    /// A stored config has a value that a newer Kafka release rejects.
+    InvalidConfig = "invalid-config",
 }
 
 /// Recent incidents, each with its expiry time and message.

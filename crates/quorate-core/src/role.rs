@@ -159,6 +159,7 @@ impl Replica {
     pub(crate) fn try_candidacy(&mut self, turn: &mut Turn<'_>) {
         if let Role::Prospective(role) = &self.role
             && role.tally.is_won()
+            && self.has_previous_majority(&role.tally)
         {
             self.become_candidate(turn, "won the pre-vote");
         }
@@ -184,7 +185,7 @@ impl Replica {
         let Role::Candidate(role) = &self.role else {
             return;
         };
-        if !role.tally.is_won() {
+        if !role.tally.is_won() || !self.has_previous_majority(&role.tally) {
             return;
         }
         assert!(self.may_stand(), "only voters lead");

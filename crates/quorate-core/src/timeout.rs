@@ -1,11 +1,16 @@
 //! What each role does when its deadline passes, and which deadline is next.
 
+use core::time::Duration;
+
 use crate::ids::Instant;
 use crate::io::{Event, Timeout};
 use crate::message::Unreachable;
 use crate::outbox::Turn;
 use crate::replica::{Replica, Shutdown};
-use crate::role::Role;
+use crate::role::{Late, Role};
+
+/// The longest time for which a stopping sole voter waits for its observers.
+const OBSERVER_DRAIN: Duration = Duration::from_secs(1);
 
 impl Replica {
     /// Acts on all that is due. A tick also cuts the open batch.
@@ -162,7 +167,36 @@ impl Replica {
         if self.is_shutting_down() {
             return;
         }
-        self.shutdown = Shutdown::Wanted { deadline: turn.now + self.config.shutdown_timeout };
+        let mut timeout = self.config.shutdown_timeout;
+        if self.is_sole_static_leader() {
+            timeout = timeout.min(OBSERVER_DRAIN);
+        }
+        self.shutdown = Shutdown::Wanted { deadline: turn.now + timeout };
+    }
+
+    /// Such a leader commits alone, and its observers can be voters of a changed list that elect
+    /// its successor. It therefore serves them its whole log before it stops.
+    pub(crate) fn drains_observers(&self) -> bool {
+        matches!(self.shutdown, Shutdown::Wanted { .. }) && self.is_sole_static_leader()
+    }
+
+    /// Whether a further record would be committed here alone.
+    #[inline]
+    pub(crate) fn has_drained_observers(&self) -> bool {
+        self.shutdown == Shutdown::Complete && self.is_sole_static_leader()
+    }
+
+    fn is_sole_static_leader(&self) -> bool {
+        matches!(self.role, Role::Leader(_))
+            && self.is_only_voter()
+            && self.voters_offset().is_none()
+    }
+
+    fn has_lagging_observer(&self, now: Instant) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let end = self.log.end().plus(usize::from(!leader.open.is_empty()));
+        let late = Late { now, time: OBSERVER_DRAIN };
+        self.is_sole_static_leader() && leader.has_observer_below(end, &late)
     }
 
     /// A shutdown is complete once nobody waits for this node: another leads, or it was never needed.
@@ -174,7 +208,7 @@ impl Replica {
             || !self.takes_part()
             || self.is_under_repair()
             || self.is_idle_observer()
-            || self.is_only_voter()
+            || self.is_only_voter() && !self.has_lagging_observer(turn.now)
             || self.other_leader().is_some();
         if complete {
             self.shutdown = Shutdown::Complete;

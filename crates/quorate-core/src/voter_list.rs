@@ -17,9 +17,10 @@ use bytes::Bytes;
 
 use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch};
 use crate::io::ElectionState;
-use crate::message::{ControlRecord, FetchOutcome, Received};
+use crate::message::{ControlRecord, FetchOutcome, Received, VoteRequest};
 use crate::outbox::Turn;
 use crate::replica::Replica;
+use crate::role::Tally;
 
 /// A change of the list that the log does not confirm yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -28,6 +29,8 @@ pub(crate) struct ListChange {
     pub(crate) previous: Vec<NodeId>,
     /// Whether the new voters are a majority by themselves, and so can have another history.
     can_fork: bool,
+    /// Whether voters were only added, so that the previous ones can still decide elections.
+    is_growth: bool,
     /// The log end at the start.
     end: OffsetAndEpoch,
     /// The batch that ends there. Its timestamps tell two histories apart.
@@ -54,15 +57,16 @@ impl Replica {
         let stored = stored.map_or(Vec::new(), |state| state.voters.clone());
         let (mut previous, led_from) = match last_change {
             // This replica can have been elected under the new list, and committed nothing.
-            Some((_, ControlRecord::LeaderChange { leader, voters, .. }))
+            Some((at, ControlRecord::LeaderChange { leader, voters, .. }))
                 if leader == me && self.is_configured_list(&voters) =>
             {
-                (stored, None)
+                (stored, Some(at))
             }
             Some((at, ControlRecord::LeaderChange { leader, voters, .. })) => {
                 (voters, (leader == me).then_some(at))
             }
-            _ => (stored, None),
+            // It may have led the last epoch.
+            _ => (stored, Some(self.log.end_of_epoch(Epoch(end.epoch.0 - 1)).offset)),
         };
         previous.sort_unstable();
         previous.dedup();
@@ -79,10 +83,12 @@ impl Replica {
         let can_fork = needed(current.len()) == 0;
         // A stopped leader often has an uncommitted tail. If the tail is committed after all,
         // another voter keeps it.
-        let has_witness = !can_fork && common == previous.len();
+        let is_growth = common == previous.len();
+        let has_witness = is_growth && !can_fork;
         Some(Box::new(ListChange {
             previous,
             can_fork,
+            is_growth,
             end,
             last_batch: None,
             kept: led_from.filter(|_| has_witness).unwrap_or(end.offset),
@@ -109,6 +115,26 @@ impl Replica {
     /// Whether other voters may have a log with another history.
     pub(crate) fn suspects_fork(&self) -> bool {
         self.list_change.as_ref().is_some_and(|change| change.can_fork)
+    }
+
+    /// Whether the previous voters agree with an election. With a majority of them, the winner has
+    /// all that they have committed.
+    pub(crate) fn has_previous_majority(&self, tally: &Tally) -> bool {
+        self.list_change.as_ref().filter(|change| change.is_growth).is_none_or(|change| {
+            let granted = tally.granted().filter(|id| change.previous.contains(id));
+            granted.count() > change.previous.len() / 2
+        })
+    }
+
+    /// Whether a candidate is a new voter, which would not ask for that majority. New voters that
+    /// are a majority by themselves cannot be stopped.
+    pub(crate) fn is_premature_candidate(&self, request: &VoteRequest) -> bool {
+        self.list_change.as_ref().is_some_and(|change| {
+            change.is_growth
+                && !change.can_fork
+                && !change.previous.contains(&request.replica.id)
+                && request.log_end.epoch <= self.log.last_epoch()
+        })
     }
 
     /// The log end to name in a pre-vote request. A new voter that may have another history is
@@ -242,6 +268,10 @@ impl Replica {
                 "{changed}, and node {me} does not ask new voters that have records to elect it, \
                  because they could have another history. Start all voters, or restore the \
                  previous list"
+            )),
+            None if change.is_growth && self.is_leaderless_for_long(now) => Some(format!(
+                "{changed}, and the first leader under the new list needs a majority of the \
+                 previous voters. Start them"
             )),
             None => None,
         }

@@ -351,6 +351,12 @@ impl Leader {
         self.voters.get(&voter).and_then(|progress| progress.directory)
     }
 
+    /// Whether an observer that has fetched recently lacks records below `end`.
+    pub(crate) fn has_observer_below(&self, end: Offset, late: &Late) -> bool {
+        let mut observers = self.observers.values();
+        observers.any(|it| late.includes(it.last_fetch) && it.end.is_some_and(|at| at < end))
+    }
+
     /// Whether this observer has fetched of late, and had all that the leader had.
     pub(crate) fn is_caught_up(&self, observer: &ReplicaKey, late: &Late) -> bool {
         self.observers.get(observer).is_some_and(|progress| {

@@ -89,7 +89,9 @@ impl Replica {
             return Err(ErrorCode::UNKNOWN_LEADER_EPOCH);
         }
         match &self.role {
-            Role::Leader(_) if self.is_shutting_down() => Err(ErrorCode::BROKER_NOT_AVAILABLE),
+            Role::Leader(_) if self.is_shutting_down() && !self.drains_observers() => {
+                Err(ErrorCode::BROKER_NOT_AVAILABLE)
+            }
             Role::Leader(_) => Ok(()),
             _ => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         }

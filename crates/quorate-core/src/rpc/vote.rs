@@ -106,7 +106,7 @@ impl Replica {
 
     /// Decides the vote, by role, for a request in the current epoch.
     fn can_grant(&self, request: &VoteRequest) -> bool {
-        if !self.takes_part() {
+        if !self.takes_part() || self.is_premature_candidate(request) {
             return false;
         }
         let up_to_date = request.log_end >= self.log.end_and_epoch();

@@ -80,21 +80,29 @@ fn the_former_sole_voter_keeps_its_log_from_a_second_history() {
 }
 
 #[test]
+fn new_voters_do_not_elect_a_lagging_voter() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = running(&dir, 3, 5);
+    wait_for_equal_logs(&mut cluster, 3);
+    cluster.end(3, End::Terminate).unwrap();
+    let end = batches_below(cluster.node(3).unwrap(), i64::MAX).last().unwrap().end().0 + 10;
+    wait_until("more commits", || cluster.wait_for_leader(0).unwrap().high_watermark >= end);
+    cluster.kill_all();
+    let log = batches_below(cluster.node(1).unwrap(), end);
+    (3..=5).for_each(|id| start(&mut cluster, id, 5));
+    wait_until("the alarm", || doctor(&cluster).contains("a majority of the previous voters"));
+    (1..=2).for_each(|id| start(&mut cluster, id, 5));
+    wait_for_equal_logs(&mut cluster, 5);
+    assert_eq!(batches_below(cluster.node(5).unwrap(), end), log);
+}
+
+#[test]
 fn new_voters_that_copied_the_log_are_followed() {
     for (old, all) in [(1, 3), (3, 5)] {
         let dir = tempfile::tempdir().unwrap();
         let mut cluster = running(&dir, old, usize::try_from(all).unwrap());
         let before = cluster.wait_for_leader(0).unwrap();
         let log = batches_below(cluster.node(before.leader).unwrap(), before.high_watermark);
-        if old == 1 {
-            // A sole voter commits without the new ones, so a late record would be lost.
-            cluster.end(1, End::Terminate).unwrap();
-            let own = format!("controller.quorum.voters=1@{}", cluster.node(1).unwrap().endpoint());
-            let spec = NodeSpec::quorate().properties(&own);
-            cluster.replace(1, spec.properties(quorate_testkit::NO_IDLE_WRITES)).unwrap();
-            cluster.start(1).unwrap();
-            cluster.wait_for_leader(before.epoch).unwrap();
-        }
         for id in old + 1..=all {
             start(&mut cluster, id, all);
             wait_for_equal_logs(&mut cluster, id);
