@@ -26,6 +26,8 @@ pub fn run(data: &[u8]) {
 /// A file of the log directory that only a start reads.
 fn in_directory(name: &str, content: &[u8]) {
     let fs = formatted();
+    // Both files are written after the first segment, so they would prove its loss.
+    fs.install(&log_dir().join("00000000000000000000.log"), &[]);
     fs.install(&log_dir().join(name), content);
     if let Some(opened) = check_directory(&fs, content.len()) {
         opened.store.close().expect("the disk is sound");
