@@ -146,7 +146,7 @@ impl Replica {
                 add(*kind, *node, message.clone());
             }
         }
-        if let Some(message) = self.list_change_alarm(now) {
+        if let Some(message) = self.list_change_alarm() {
             add(AlarmKind::ChangedVoterList, me, message);
         }
         if let Some(fault) = self.integrity_fault.as_ref().filter(|_| !self.refuses_leader()) {
@@ -170,7 +170,11 @@ impl Replica {
             );
             add(AlarmKind::RemovedVoter, me, message);
         }
-        if self.awaits_bootstrap() && self.is_voter() && self.is_leaderless_for_long(now) {
+        let is_overdue = |since| now.since(since) >= self.config.election_timeout * 2;
+        if self.awaits_bootstrap()
+            && self.is_voter()
+            && self.leaderless_since.is_some_and(is_overdue)
+        {
             let message = format!(
                 "voter {me} has an empty log and does not campaign until a bootstrap server \
                  responds, because it could start a second quorum. Check \
@@ -298,11 +302,6 @@ impl Replica {
         );
         let node = if peer.is_replica() { peer } else { me };
         self.raise(now, AlarmKind::ClusterIdMismatch, node, message);
-    }
-
-    pub(crate) fn is_leaderless_for_long(&self, now: Instant) -> bool {
-        let is_overdue = |since| now.since(since) >= self.config.election_timeout * 2;
-        self.leaderless_since.is_some_and(is_overdue)
     }
 
     fn has_live_leader(&self) -> bool {

@@ -115,7 +115,7 @@ impl Replica {
         records: Vec<Bytes>,
     ) {
         let refused = match &self.role {
-            Role::Leader(leader) if epoch == self.epoch && !self.has_drained_observers() => {
+            Role::Leader(leader) if epoch == self.epoch => {
                 let bytes = OpenBatch::default().len_with(&records);
                 let waiting = leader.uncommitted_bytes() + leader.open.records_len;
                 if records.is_empty() || records.iter().any(Bytes::is_empty) {

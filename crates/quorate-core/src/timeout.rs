@@ -123,6 +123,7 @@ impl Replica {
     pub(crate) fn give_up_pre_vote(&mut self, turn: &mut Turn<'_>, reason: &'static str) {
         if matches!(&self.role, Role::Prospective(role) if role.early.is_none()) {
             self.search_for_voters();
+            self.on_pre_vote_failed();
         }
         let Role::Prospective(role) = &self.role else {
             return;
@@ -168,35 +169,22 @@ impl Replica {
             return;
         }
         let mut timeout = self.config.shutdown_timeout;
-        if self.is_sole_static_leader() {
+        // A sole static voter commits alone, and its observers can be the voters of a changed list
+        // that elect its successor. It stops appending, and serves them its whole log.
+        if self.is_only_voter()
+            && self.voters_offset().is_none()
+            && let Role::Leader(leader) = &mut self.role
+        {
+            leader.is_draining = true;
             timeout = timeout.min(OBSERVER_DRAIN);
         }
         self.shutdown = Shutdown::Wanted { deadline: turn.now + timeout };
     }
 
-    /// Such a leader commits alone, and its observers can be voters of a changed list that elect
-    /// its successor. It therefore serves them its whole log before it stops.
-    pub(crate) fn drains_observers(&self) -> bool {
-        matches!(self.shutdown, Shutdown::Wanted { .. }) && self.is_sole_static_leader()
-    }
-
-    /// Whether a further record would be committed here alone.
-    #[inline]
-    pub(crate) fn has_drained_observers(&self) -> bool {
-        self.shutdown == Shutdown::Complete && self.is_sole_static_leader()
-    }
-
-    fn is_sole_static_leader(&self) -> bool {
-        matches!(self.role, Role::Leader(_))
-            && self.is_only_voter()
-            && self.voters_offset().is_none()
-    }
-
     fn has_lagging_observer(&self, now: Instant) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let end = self.log.end().plus(usize::from(!leader.open.is_empty()));
         let late = Late { now, time: OBSERVER_DRAIN };
-        self.is_sole_static_leader() && leader.has_observer_below(end, &late)
+        leader.is_draining && leader.has_observer_below(self.log.end(), &late)
     }
 
     /// A shutdown is complete once nobody waits for this node: another leads, or it was never needed.

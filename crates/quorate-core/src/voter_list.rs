@@ -15,12 +15,15 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch};
+use crate::ids::{Epoch, NodeId, Offset, OffsetAndEpoch};
 use crate::io::ElectionState;
 use crate::message::{ControlRecord, FetchOutcome, Received, VoteRequest};
 use crate::outbox::Turn;
 use crate::replica::Replica;
 use crate::role::Tally;
+
+/// The number of failed pre-votes after which the change raises an alarm.
+const FAILED_ROUNDS: u8 = 2;
 
 /// A change of the list that the log does not confirm yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -41,6 +44,8 @@ pub(crate) struct ListChange {
     verified: Option<Epoch>,
     /// The offset of the latest LeaderChange record, if that has the new list.
     confirmed_at: Option<Offset>,
+    /// The pre-votes that have failed since a leader last responded, up to `FAILED_ROUNDS`.
+    failed_rounds: u8,
     /// The leader that this replica does not follow, and the reason.
     refusal: Option<(NodeId, &'static str)>,
 }
@@ -94,6 +99,7 @@ impl Replica {
             kept: led_from.filter(|_| has_witness).unwrap_or(end.offset),
             verified: None,
             confirmed_at: None,
+            failed_rounds: 0,
             refusal: None,
         }))
     }
@@ -190,7 +196,11 @@ impl Replica {
         target: Offset,
         diverging: OffsetAndEpoch,
     ) -> bool {
-        let keeps = self.list_change.as_ref().is_some_and(|change| target < change.kept);
+        let keeps = self.list_change.as_ref().is_some_and(|change| {
+            // Such a leader was elected by a majority of the previous voters.
+            let is_previous = self.leader().is_some_and(|id| change.previous.contains(&id));
+            target < change.kept && !(is_previous && change.is_growth && !change.can_fork)
+        });
         if keeps {
             self.refuse_leader(turn, LACKS_RECORDS, diverging);
         }
@@ -215,10 +225,16 @@ impl Replica {
     /// Notes the log start of a verified leader. Once its log no longer has the last batch, a
     /// successor could not be verified.
     pub(crate) fn on_leader_log_start(&mut self, start: Option<Offset>) {
-        if let Some(change) = &mut self.list_change
-            && start.is_some_and(|start| start >= change.end.offset)
-        {
+        let Some(change) = &mut self.list_change else { return };
+        change.failed_rounds = 0;
+        if start.is_some_and(|start| start >= change.end.offset) {
             change.confirmed_at = Some(change.end.offset);
+        }
+    }
+
+    pub(crate) fn on_pre_vote_failed(&mut self) {
+        if let Some(change) = &mut self.list_change {
+            change.failed_rounds = FAILED_ROUNDS.min(change.failed_rounds + 1);
         }
     }
 
@@ -248,7 +264,7 @@ impl Replica {
     }
 
     /// The message of the alarm, if the change keeps this replica out of the quorum.
-    pub(crate) fn list_change_alarm(&self, now: Instant) -> Option<String> {
+    pub(crate) fn list_change_alarm(&self) -> Option<String> {
         let change = self.list_change.as_ref()?;
         let me = self.config.node;
         let changed = format!(
@@ -256,6 +272,7 @@ impl Replica {
             list(change.previous.iter().copied()),
             list(self.voters().ids())
         );
+        let is_blocked = change.failed_rounds == FAILED_ROUNDS && self.leading_epoch().is_none();
         match change.refusal {
             Some((leader, reason)) => Some(format!(
                 "{changed}, and the log of leader {leader} {reason}, so node {me} keeps its log, \
@@ -264,12 +281,12 @@ impl Replica {
                  docs/operating/voters.md",
                 self.log.end_and_epoch()
             )),
-            None if change.can_fork && self.is_leaderless_for_long(now) => Some(format!(
+            None if change.can_fork && is_blocked => Some(format!(
                 "{changed}, and node {me} does not ask new voters that have records to elect it, \
                  because they could have another history. Start all voters, or restore the \
                  previous list"
             )),
-            None if change.is_growth && self.is_leaderless_for_long(now) => Some(format!(
+            None if change.is_growth && is_blocked => Some(format!(
                 "{changed}, and the first leader under the new list needs a majority of the \
                  previous voters. Start them"
             )),

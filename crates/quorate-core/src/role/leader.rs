@@ -29,6 +29,8 @@ pub(crate) struct Leader {
     me: ReplicaKey,
     voters: BTreeMap<NodeId, Progress>,
     observers: BTreeMap<ReplicaKey, Progress>,
+    /// A sole static voter is stopping, and only serves its observers.
+    pub(crate) is_draining: bool,
     /// Voters other than this one that were heard from since the last majority, ascending.
     heard: Vec<NodeId>,
     pub(crate) check_quorum_deadline: Instant,
@@ -160,6 +162,7 @@ impl Leader {
             me,
             voters: voters.ids().map(|id| (id, Progress::default())).collect(),
             observers: BTreeMap::new(),
+            is_draining: false,
             heard: Vec::new(),
             check_quorum_deadline: now + check_quorum_timeout,
             begin_quorum_deadline: now,
@@ -327,9 +330,9 @@ impl Leader {
         self.voters.get(&voter)?.end
     }
 
-    /// Whether a transfer holds back the open batch.
+    /// Whether a transfer or a shutdown holds back the open batch.
     pub(crate) fn is_paused(&self) -> bool {
-        self.transfer.as_ref().is_some_and(|transfer| transfer.is_paused)
+        self.is_draining || self.transfer.as_ref().is_some_and(|transfer| transfer.is_paused)
     }
 
     /// The live voters that have repeated one Fetch for `limit`, with its offset and first repeat.

@@ -77,7 +77,7 @@ impl Replica {
             integrity_fault: self
                 .integrity_fault
                 .as_ref()
-                .map(|fault| self.list_change_alarm(now).unwrap_or_else(|| format!("{fault}"))),
+                .map(|fault| self.list_change_alarm().unwrap_or_else(|| format!("{fault}"))),
             unreachable: self
                 .unreachable
                 .iter()

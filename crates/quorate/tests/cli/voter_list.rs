@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use quorate_testkit::{End, NodeSpec, ProcessCluster};
+use quorate_testkit::{End, NodeSpec, ProcessCluster, wait_for};
 use tempfile::TempDir;
 
-use crate::repair::{BUSY, batches_below};
-use crate::support::{BINARY, quorate, text, wait_until};
+use crate::repair::{BUSY, batches_below, log};
+use crate::support::{BINARY, TIMEOUT, quorate, text, wait_until};
 
 /// Returns `all` formatted static voters. The first `old` run as a quorum of their own.
 fn running(dir: &TempDir, old: i32, all: usize) -> ProcessCluster {
@@ -35,7 +35,12 @@ fn doctor(cluster: &ProcessCluster) -> String {
 fn wait_for_equal_logs(cluster: &mut ProcessCluster, last: i32) {
     let now = cluster.wait_for_leader(0).unwrap();
     let committed = |id| batches_below(cluster.node(id).unwrap(), now.high_watermark);
-    wait_until("equal logs", || (1..=last).all(|id| committed(id) == committed(now.leader)));
+    let are_equal =
+        || Ok((1..=last).all(|id| committed(id) == committed(now.leader)).then_some(()));
+    if let Err(error) = wait_for("equal logs", TIMEOUT, are_equal) {
+        let logs: Vec<_> = (1..=last).map(|id| log(cluster.node(id).unwrap())).collect();
+        panic!("{error}\n{}\n{}", doctor(cluster), logs.join("\n"));
+    }
 }
 
 #[test]
