@@ -2,7 +2,7 @@
 //!
 //! [`Brokers`] holds the active controller's soft state and schedules the work that takes several
 //! steps. A new leader needs none of that state: it reads the log, and brokers repeat their
-//! requests until they see the result.
+//! requests until they see the result. The exception is [`Replaced`].
 
 mod heartbeat;
 mod offsets;
@@ -27,7 +27,7 @@ use self::removal::FenceReason;
 pub(crate) use self::removal::Removals;
 use self::sessions::Sessions;
 use crate::error::{ApiError, code};
-use crate::partitions::{PendingAlteration, PendingElection, Sweeps};
+use crate::partitions::{PendingAlteration, PendingElection, Replaced, Sweeps};
 use crate::turn::Turn;
 use crate::warnings::RateLimit;
 
@@ -42,6 +42,7 @@ pub(crate) struct Brokers {
     offsets: Offsets,
     removals: Removals,
     sweeps: Sweeps,
+    replaced: Replaced,
     alterations: VecDeque<PendingAlteration>,
     elections: VecDeque<PendingElection>,
     /// The kinds of work, starting with the one that has waited longest.
@@ -68,6 +69,7 @@ impl Brokers {
             offsets: Offsets::new(turn.next_offset()),
             removals: Removals::new(turn.latest()),
             sweeps: Sweeps::new(turn),
+            replaced: Replaced::default(),
             alterations: VecDeque::new(),
             elections: VecDeque::new(),
             rotation: [Work::Removal, Work::Sweep, Work::Alteration, Work::Election],
@@ -136,6 +138,10 @@ impl Brokers {
         &self.removals
     }
 
+    pub(crate) fn removals_and_replaced(&mut self) -> (&Removals, &mut Replaced) {
+        (&self.removals, &mut self.replaced)
+    }
+
     /// Appends records and tracks their offset. All partition changes go through this method,
     /// because any of them can move a leadership for which a controlled shutdown must wait.
     pub(crate) fn append(
@@ -143,6 +149,7 @@ impl Brokers {
         turn: &mut Turn<'_, '_>,
         records: Vec<MetadataRecord>,
     ) -> Result<(), ApiError> {
+        self.replaced.observe(turn.latest(), &records);
         if let Some(ticket) = turn.append(records)? {
             self.offsets.on_append(ticket);
         }
@@ -155,6 +162,7 @@ impl Brokers {
         turn: &mut Turn<'_, '_>,
         records: Vec<MetadataRecord>,
     ) -> Result<(), ApiError> {
+        self.replaced.observe(turn.latest(), &records);
         if let Some(ticket) = turn.append_atomic(records)? {
             self.offsets.on_append(ticket);
         }

@@ -11,6 +11,7 @@ mod elect;
 mod planner;
 mod reassign;
 mod reassignments;
+mod replaced;
 mod stale_elrs;
 mod sweeps;
 
@@ -20,5 +21,6 @@ pub(crate) use self::elect::{PendingElection, elect_leaders};
 pub(crate) use self::planner::Planner;
 pub(crate) use self::reassign::reassign;
 pub(crate) use self::reassignments::list_reassignments;
+pub(crate) use self::replaced::Replaced;
 pub(crate) use self::stale_elrs::StaleElrs;
 pub(crate) use self::sweeps::Sweeps;

@@ -329,6 +329,20 @@ const RULES: &[Rule] = &[
     rule("A replica that moves from a lost directory to another one counts as empty", |it| {
         it.is(AssignReplicasToDirs) && it.disqualifies(|id| it.is_lost(id, 0) || it.is_lost(id, 1))
     }),
+    rule("A clean registration with as many directories as before loses no copy", |it| {
+        let (before, id) = (it.before("partition"), &it.body()["brokerId"]);
+        let (old, new) = (it.sender()["logDirs"].list(), it.body()["logDirs"].list());
+        let mut directories = before["directories"].list().to_vec();
+        let index = before["replicas"].list().iter().position(|replica| replica == id);
+        let Some(own) = index.and_then(|index| directories.get_mut(index)) else { return false };
+        let own = std::mem::replace(own, uuid(1).into());
+        it.is(BrokerRegistration)
+            && it.body()["previousBrokerEpoch"] == it.sender()["brokerEpoch"]
+            && old.len() == new.len()
+            && (old.contains(&own) && !new.contains(&own))
+            && it.after(1, "directories").list() == directories
+            && it.differs_only_in("partition", &["directories"])
+    }),
     rule("A replica whose directory is not yet known leaves the ELR", |it| {
         let is_kept = |id| it.body()["logDirs"].list().contains(id);
         let is_unknown = |id: &Value| {

@@ -98,6 +98,25 @@ impl Removals {
 
     /// Whether a broker is registering without one of its directories.
     pub(crate) fn removes_directory(&self, broker: &Broker) -> bool {
+        self.drops_directory_id(broker) && !self.renames_directories(broker)
+    }
+
+    /// Whether a broker is registering with all its directories, but some under new ids.
+    ///
+    /// A registration is clean only if every directory has the marker of the last shutdown, so
+    /// none of them is a new disk.
+    pub(crate) fn renames_directories(&self, broker: &Broker) -> bool {
+        let keeps_all = |removal: &Removal| {
+            let count = removal.registration.as_ref().map(|it| it.request().log_dirs.len());
+            count == Some(broker.directories().len())
+                && !removal.is_unclean
+                && removal.failed_directories.is_empty()
+                && removal.unregistrations.is_empty()
+        };
+        self.by_broker.get(&broker.id()).is_some_and(keeps_all) && self.drops_directory_id(broker)
+    }
+
+    fn drops_directory_id(&self, broker: &Broker) -> bool {
         let next = self.registration(broker.id());
         next.is_some_and(|next| broker.directories().iter().any(|id| !next.log_dirs.contains(id)))
     }
@@ -209,8 +228,12 @@ impl Brokers {
             || !removal.failed_directories.is_empty()
             || !removal.unregistrations.is_empty()
             || turn.latest().broker(id).is_some_and(|it| self.removals.removes_directory(it));
+        let renames =
+            turn.latest().broker(id).is_some_and(|it| self.removals.renames_directories(it));
         let cursor = match planner.update(turn.latest().partitions_in(set, after)) {
             Some(last) => Some((set, Some(last))),
+            // This set also has the partitions of which the broker is only the last known leader.
+            None if renames && set != PartitionSet::WithElr => Some((PartitionSet::WithElr, None)),
             None if leaves_elrs && set != elr && is_in_elr => Some((elr, None)),
             None => None,
         };

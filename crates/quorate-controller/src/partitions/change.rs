@@ -131,6 +131,14 @@ impl<'a> Change<'a> {
         self.last_known.retain(|&other| other != replica);
     }
 
+    /// Makes a replica the last candidate again, unless the ISR or the ELR has a member.
+    pub(super) fn restore(&mut self, replica: i32) {
+        if self.isr.is_empty() && self.elr.is_empty() {
+            self.last_known.clear();
+            if self.rules.elr_enabled { &mut self.last_known } else { &mut self.isr }.push(replica);
+        }
+    }
+
     /// Keeps the leader or elects another. With `prefers_first`, the first replica takes over.
     pub(super) fn elect(&mut self, prefers_first: bool, can_lead: impl Fn(i32) -> bool) {
         let can_lead =
@@ -168,6 +176,11 @@ impl<'a> Change<'a> {
         self.last_known.clear();
         self.recovery_state = RECOVERING;
         self.is_unclean = true;
+    }
+
+    /// Whether a replica is in the ISR or the ELR, or is the last known leader.
+    pub(super) fn is_candidate(&self, replica: i32) -> bool {
+        [&self.isr, &self.elr, &self.last_known].iter().any(|list| list.contains(&replica))
     }
 
     /// Returns a record with the changed fields, without the partition's id and directories.

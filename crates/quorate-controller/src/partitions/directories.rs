@@ -86,12 +86,17 @@ pub(crate) fn assign_directories(
         });
     }
 
-    let mut planner = Planner::new(turn, active.brokers.removals());
+    let (removals, replaced) = active.brokers.removals_and_replaced();
+    let mut planner = Planner::new(turn, removals);
     for (partition, directory) in assignments.into_values() {
         let mut both = partition.directory_of(broker).into_iter().chain([directory]);
         let is_move = both.all(|directory| is_online(registration.directories(), directory));
         let election = if is_move { Election::Clean } else { Election::Configured };
-        let target = Target { directory: Some((broker, directory)), election, ..Target::default() };
+        let mut target =
+            Target { directory: Some((broker, directory)), election, ..Target::default() };
+        if planner.is_emptied(partition, broker, directory) {
+            target.last_candidate = replaced.insert(latest, partition, broker);
+        }
         planner.change(partition, target);
     }
     let records = planner.into_records();

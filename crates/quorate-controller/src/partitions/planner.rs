@@ -13,7 +13,7 @@ use super::directories::{LOST, is_online, is_unknown};
 use super::reassignments::Assignment;
 use crate::brokers::Removals;
 use crate::configs;
-use crate::placement::default_directory;
+use crate::placement::{UNASSIGNED_DIRECTORY, default_directory};
 use crate::turn::Turn;
 
 /// The changes that an operation requests, beyond those that broker availability requires.
@@ -23,6 +23,8 @@ pub(super) struct Target<'a> {
     pub recovery_state: Option<i8>,
     /// A replica and its new directory.
     pub directory: Option<(i32, Uuid)>,
+    /// The replica that becomes the last candidate again, because no other copy can return.
+    pub last_candidate: Option<i32>,
     pub assignment: Option<&'a Assignment>,
     pub election: Election,
 }
@@ -51,6 +53,7 @@ struct Replica<'t> {
     broker: Option<&'t Broker>,
     is_active: bool,
     is_unregistering: bool,
+    renames_directories: bool,
     /// The directories of a registration in progress, if any.
     next_directories: &'t [Uuid],
 }
@@ -137,14 +140,15 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             let default = || default_directory(self.broker(replica));
             partition.directory_of(replica).unwrap_or_else(default)
         };
+        // The new id of a renamed directory would count as lost until the registration is written,
+        // which a failover can delay. The broker reports that id once it runs.
         let directory = |replica| match target.directory {
             Some((moved, directory)) if moved == replica => directory,
+            _ if self.is_renamed(replica, || recorded(replica)) => UNASSIGNED_DIRECTORY,
             _ => recorded(replica),
         };
-        // A broker that no longer has a replica's directory creates an empty log in another.
-        let emptied = target.directory.and_then(|(id, to)| {
-            (to != LOST && to != recorded(id) && self.is_lost(id, recorded(id))).then_some(id)
-        });
+        let emptied =
+            target.directory.and_then(|(id, to)| self.is_emptied(partition, id, to).then_some(id));
         let is_lost = |id| emptied == Some(id) || self.is_lost(id, directory(id));
         let is_intact = |id| !is_lost(id) && !self.may_lack_messages(id, directory(id));
         let is_available = |id| self.is_available(id, directory(id));
@@ -173,15 +177,29 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         if let Some(replica) = emptied.filter(|_| partition.replicas().len() > 1) {
             change.disqualify(replica);
         }
+        if let Some(replica) = target.last_candidate {
+            change.restore(replica);
+        }
         let prefers_first = target.election == Election::Preferred;
         change.elect(prefers_first, is_available);
 
         let version = self.turn.metadata_version();
         let mut record = change.to_record(version);
+        let replicas = &change.assignment.replicas;
+        let is_renamed = |id| self.is_renamed(id, || recorded(id));
         if version.supports_directories()
-            && (record.replicas.is_some() || target.directory.is_some())
+            && (record.replicas.is_some()
+                || target.directory.is_some()
+                || replicas.iter().copied().any(is_renamed))
         {
-            let directories = change.assignment.replicas.iter().map(|&replica| directory(replica));
+            // Only a candidate has a place to lose when it reports the new id.
+            let directories = replicas.iter().map(|&id| {
+                if is_renamed(id) && !change.is_candidate(id) {
+                    recorded(id)
+                } else {
+                    directory(id)
+                }
+            });
             if directories.clone().ne(partition.directories()) {
                 record.directories = Some(directories.collect());
             }
@@ -221,6 +239,21 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             || self.removals.has_failed(id, directory)
     }
 
+    /// Whether a replica that moves to this directory may be empty. A broker that no longer has a
+    /// replica's directory creates an empty log in another.
+    pub(super) fn is_emptied(&self, partition: Partition<'_>, id: i32, to: Uuid) -> bool {
+        let from = partition.directory_of(id).unwrap_or_else(|| default_directory(self.broker(id)));
+        to != LOST && to != from && self.is_lost(id, from)
+    }
+
+    /// Whether a registration in progress has this working directory under a new id.
+    fn is_renamed(&self, id: i32, directory: impl Fn() -> Uuid) -> bool {
+        let Replica { broker, next_directories, renames_directories, .. } = self.replica(id);
+        renames_directories
+            && broker.is_some_and(|broker| broker.directories().contains(&directory()))
+            && !next_directories.contains(&directory())
+    }
+
     /// Whether a restart that is being registered may have cost this copy some messages.
     fn may_lack_messages(&self, id: i32, directory: Uuid) -> bool {
         let removes_directory = |broker| self.removals.removes_directory(broker);
@@ -240,7 +273,16 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             let is_unregistering = self.removals.is_unregistering(id);
             let next_directories =
                 self.removals.registration(id).map_or(&[][..], |it| &it.log_dirs);
-            let replica = Replica { id, broker, is_active, is_unregistering, next_directories };
+            let renames_directories =
+                broker.is_some_and(|it| self.removals.renames_directories(it));
+            let replica = Replica {
+                id,
+                broker,
+                is_active,
+                is_unregistering,
+                renames_directories,
+                next_directories,
+            };
             slot.set(Some(replica));
             replica
         })

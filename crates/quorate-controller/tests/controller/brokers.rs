@@ -9,6 +9,7 @@ mod heartbeats;
 mod overview;
 mod producer_ids;
 mod reassignments;
+mod reformatting;
 mod registration;
 mod steps;
 mod unregistration;

@@ -12,7 +12,7 @@ use crate::fixtures::{election, feature_update};
 const UNASSIGNED: Uuid = Uuid(1u128.to_be_bytes());
 const LOST: Uuid = Uuid(2u128.to_be_bytes());
 
-fn stop(cluster: &mut Cluster, id: i32) {
+pub(super) fn stop(cluster: &mut Cluster, id: i32) {
     let mut beats = 0..5;
     while !cluster.beat(id, |it| it.want_shut_down = true).should_shut_down {
         assert!(beats.next().is_some(), "broker {id} cannot shut down");

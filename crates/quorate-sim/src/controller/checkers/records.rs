@@ -213,7 +213,16 @@ impl Change<'_> {
                 old.isr.iter().all(|id| self.history.condition(key, *id) >= Condition::Missing);
             rule(!new.isr.is_empty() || are_lost, "the ISR is emptied, but its copy exists")?;
         }
-        let may_be_member = |id: &i32| old.isr.contains(id) || self.after.is_active(*id);
+        // When every copy has left its directory, the last candidate gets its place back. If it is
+        // elected at once, the history already counts it as sound.
+        let is_missing =
+            |id: &i32| *id == new.leader || self.history.condition(key, *id) >= Condition::Missing;
+        let is_restored = old.leader == NO_LEADER
+            && old.directories != new.directories
+            && new.isr.len() == 1
+            && old.replicas.iter().all(is_missing);
+        let may_be_member =
+            |id: &i32| old.isr.contains(id) || self.after.is_active(*id) || is_restored;
         rule(new.isr.iter().all(may_be_member), "an inactive broker joins the ISR")?;
         let were_in_sync = new.elr.iter().all(|id| old.is_candidate(*id));
         rule(were_in_sync, "a replica joins the ELR from outside the ISR")?;
@@ -222,11 +231,15 @@ impl Change<'_> {
             let is_alone = new.isr == [new.leader];
             rule(election == Election::Isr || is_alone, "the ISR is kept but has no leader")?;
             rule(
-                election != Election::Unclean || is_allowed,
+                election != Election::Unclean || is_allowed || is_restored,
                 "the leader is elected from outside the ISR and the ELR",
             )?;
             if matches!(election, Election::Unclean | Election::LastKnownLeader) {
-                rule(new.is_recovering, "an unclean leader is not marked as recovering")?;
+                let is_last_member = is_restored && !self.after.has_elr;
+                rule(
+                    new.is_recovering || is_last_member,
+                    "an unclean leader is not marked as recovering",
+                )?;
                 if is_allowed {
                     return Ok(());
                 }
