@@ -145,6 +145,8 @@ impl Replica {
         } else if self.repair_target().is_some_and(|target| self.is_repaired(target)) {
             self.repair = None;
         } else if self.recovers_votes_alone(turn.now) && self.unconfirmed_voters().next().is_none()
+            // A Fetch that waited for the local disk says nothing about the leader.
+            && !(matches!(self.role, Role::Follower(_)) && self.outbox.is_fetching())
         {
             self.skip_epochs(turn);
         }
