@@ -47,7 +47,11 @@ impl<W: Workload> World<'_, W> {
         let found = self.machines[node].found_synced.take();
         let has_truncated =
             |since| self.history.truncations.iter().any(|(at, of, _)| *of == node && *at >= since);
+        let durable = &self.facts.nodes[node].durable;
+        let has_skipped = durable.election_epoch().0 - durable.last_epoch().0 >= 1000;
         match found {
+            // Only Quorate skips epochs, and it records that in `quorate-synced`.
+            _ if has_skipped => {}
             _ if is_first_switch => _ = remove(&disk, &synced),
             // Nothing tells Kafka's truncation from a loss, so that leads to an ordinary repair.
             Some((since, content)) if !has_truncated(since) => disk.install(&synced, &content),
