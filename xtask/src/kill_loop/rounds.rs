@@ -5,6 +5,7 @@ mod scripts;
 
 use std::collections::HashMap;
 use std::fmt;
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -13,7 +14,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use quorate_admin::{Endpoint, block_on, create_snapshot};
-use quorate_testkit::{NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, Release, Signal};
+use quorate_testkit::{
+    NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, Release, Signal, wait_for,
+};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
@@ -480,6 +483,11 @@ impl Loop {
 
     /// Sends SIGTERM; each node must hand over and exit with 0.
     fn stop(&mut self, nodes: &[usize]) -> Checked {
+        // A process that has just started handles signals only by the time it listens.
+        for node in nodes.iter().filter(|node| self.incarnation(**node).is_some()) {
+            let address = self.cluster.node(IDS[*node])?.endpoint();
+            wait_for("a listener", STOP_BOUND, || Ok(TcpStream::connect(&address).ok()))?;
+        }
         let stopping = self.signal(nodes.iter().copied(), Signal::TERM)?;
         let deadline = Instant::now() + STOP_BOUND;
         for (who, mut process) in stopping {
