@@ -29,7 +29,7 @@ fn plan(random: &mut Random) -> Plan {
     let after_kafka = random.pick(&[0, 20, 50, 100]);
     plan.at(0, Action::start_script(StartScript { formats, after_kafka }));
     let mut at = 2 * SECOND;
-    while at < plan.quiet_at {
+    while at + SECOND < plan.quiet_at {
         let down = random.pick(&[5 * MS, 200 * MS, 2 * SECOND]);
         let count = random.pick(&[1, 2, plan.nodes()]);
         let (first, is_orderly) = (random.index(plan.nodes()), random.percent(50));
