@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use crate::ids::Instant;
+use crate::ids::{Instant, Offset};
 use crate::io::{Event, Timeout};
 use crate::message::Unreachable;
 use crate::outbox::Turn;
@@ -169,11 +169,13 @@ impl Replica {
             return;
         }
         let mut timeout = self.config.shutdown_timeout;
+        let late = Late { now: turn.now, time: OBSERVER_DRAIN };
         // A sole static voter commits alone, and its observers can be the voters of a changed list
         // that elect its successor. It stops appending, and serves them its whole log.
         if self.is_only_voter()
             && self.voters_offset().is_none()
             && let Role::Leader(leader) = &mut self.role
+            && leader.has_observer_below(Offset(i64::MAX), &late)
         {
             leader.is_draining = true;
             timeout = timeout.min(OBSERVER_DRAIN);
@@ -199,6 +201,10 @@ impl Replica {
             || self.is_only_voter() && !self.has_lagging_observer(turn.now)
             || self.other_leader().is_some();
         if complete {
+            if matches!(&self.role, Role::Leader(leader) if leader.is_draining) {
+                // This rejects the proposals that were held back.
+                self.become_resigned(turn, "shutting down");
+            }
             self.shutdown = Shutdown::Complete;
             turn.output.events.push(Event::ShutDown);
         }

@@ -13,7 +13,7 @@ use crate::message::{
     Via,
 };
 use crate::outbox::Turn;
-use crate::replica::{Replica, Shutdown};
+use crate::replica::Replica;
 use crate::role::{Parked, Role};
 
 /// A Fetch is held no longer, whatever it asks for: its client may be gone, and each step looks at all that are held.
@@ -89,9 +89,7 @@ impl Replica {
             return Err(ErrorCode::UNKNOWN_LEADER_EPOCH);
         }
         match &self.role {
-            Role::Leader(leader) if leader.is_draining && self.shutdown != Shutdown::Complete => {
-                Ok(())
-            }
+            Role::Leader(leader) if leader.is_draining => Ok(()),
             Role::Leader(_) if self.is_shutting_down() => Err(ErrorCode::BROKER_NOT_AVAILABLE),
             Role::Leader(_) => Ok(()),
             _ => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
