@@ -21,7 +21,8 @@ pub(crate) struct Replaced {
     prune_at: usize,
 }
 
-/// What has happened since a partition lost its leader. Under a leader, a new disk gets a copy.
+/// The directory changes of a partition since it lost its leader. Earlier changes do not count,
+/// because a replica on a new disk can copy the data from the leader.
 #[derive(Default)]
 struct Outage {
     replaced: Vec<i32>,

@@ -1,6 +1,6 @@
-//! What has happened to each copy of a partition, and which replicas could lead it when it lost its
-//! leader. The checkers use this instead of the current ISR and ELR, so a controller that forgets a
-//! candidate is not excused.
+//! The history of each replica's data, and the replicas that were eligible when a partition lost
+//! its leader. The checkers use this instead of the current ISR and ELR, so a controller that
+//! forgets a candidate is not excused.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What start scripts do to a stopped node's directory, and what Kafka leaves there.
+//! Simulated changes to a stopped node's directory, made by start scripts or by a run of Kafka.
 
 use quorate_core::repair::Loss;
 use quorate_storage::meta_properties::{self, MetaProperties};

@@ -21,7 +21,7 @@ use crate::fs::FileSystem;
 use crate::segment::{self, Segment};
 use crate::synced::Extent;
 
-/// What is known of the epochs apart from the batches.
+/// Evidence about the log's epochs from sources other than its batches.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Witness {
     /// The entries of `leader-epoch-checkpoint`; none if it is unreadable.
@@ -31,7 +31,7 @@ pub(crate) struct Witness {
     is_strict: bool,
 }
 
-/// What `leader-epoch-checkpoint` says about a batch.
+/// The result of comparing a batch with `leader-epoch-checkpoint`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Confirmed,

@@ -2,7 +2,7 @@
 
 mod fixture;
 mod install;
-mod partitions;
+pub(crate) mod partitions;
 mod sources;
 
 use std::fs;

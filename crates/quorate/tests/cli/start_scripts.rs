@@ -1,4 +1,4 @@
-//! What the start scripts of deployment tools do to a stopped controller's directories.
+//! Restarts after a deployment tool's start script has changed a controller's directories.
 
 use std::fs;
 

@@ -19,7 +19,7 @@ pub(super) struct Directory {
     pub(super) clean_epoch: Option<i64>,
 }
 
-/// What an operator does about a bad directory while its broker is down.
+/// An operator's fix for a failed log directory, applied while the broker is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Repair {
     /// It returns with its flushed messages.

@@ -10,11 +10,12 @@ use quorate_wire::batch::{encode_control, encode_data};
 use quorate_wire::control::{ControlRecord, LeaderChangeMessage};
 use quorate_wire::message::RegisteredFeature;
 use quorate_wire::metadata::{
-    ConfigRecord, FeatureLevelRecord, MetadataRecord, RegisterBrokerRecord, TopicRecord,
+    FeatureLevelRecord, MetadataRecord, RegisterBrokerRecord, TopicRecord,
 };
 use serde_json::Value;
 
 use super::{Tree, all, broker_config, contents};
+use crate::recover::partitions::config as topic_config;
 use crate::support::{Home, quorate, text, wait_until};
 
 const ACTIVE: &str = "this node is the active controller";
@@ -27,16 +28,6 @@ fn version(feature_level: i16) -> MetadataRecord {
 fn topic(name: &str, id: u8) -> MetadataRecord {
     let (name, topic_id) = (name.to_owned(), Uuid([id; 16]));
     MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() })
-}
-
-fn topic_config(topic: &str, name: &str, value: &str) -> MetadataRecord {
-    MetadataRecord::Config(ConfigRecord {
-        resource_type: 2,
-        resource_name: topic.to_owned(),
-        name: name.to_owned(),
-        value: Some(value.to_owned()),
-        ..Default::default()
-    })
 }
 
 fn log_file(home: &Home, name: &str) -> PathBuf {

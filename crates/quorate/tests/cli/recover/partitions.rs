@@ -24,7 +24,7 @@ fn partition(topic: u8, partition_id: i32, replicas: &[u8], isr: &[i32]) -> Meta
     })
 }
 
-fn config(topic: &str, name: &str, value: &str) -> MetadataRecord {
+pub(crate) fn config(topic: &str, name: &str, value: &str) -> MetadataRecord {
     MetadataRecord::Config(ConfigRecord {
         resource_type: 2,
         resource_name: topic.to_owned(),
