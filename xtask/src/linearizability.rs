@@ -8,7 +8,6 @@ mod clients;
 mod cluster;
 mod faults;
 mod history;
-pub(crate) mod network;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use self::cluster::Cluster;
 use self::faults::Injector;
 use self::history::Keys;
+use crate::network;
 use crate::scratch::{self, Scratch};
 use crate::step::{output, step, target};
 use crate::{confine, go, kv};

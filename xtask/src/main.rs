@@ -4,46 +4,32 @@
 //! or `FAIL name: reason`, and exits with 0 or 1 to match.
 
 mod bench;
-mod binary;
 mod ci;
 mod compat;
-mod confine;
-mod demo;
-mod dirs;
 mod dist;
-mod doctor;
-mod drills;
-mod embed;
 mod explore;
 mod fix;
 mod fuzz;
 mod go;
-mod idle;
-mod interop;
 mod kafka;
 mod kafka_tests;
 mod kill_loop;
 mod kv;
 mod linearizability;
-mod load;
 mod manual;
-mod monitoring;
 mod nightly;
 mod oracle;
-mod page;
-mod partitions;
 mod planted;
-mod properties;
 mod scratch;
-mod secure;
 mod sim;
-mod step;
-mod vectors;
-mod voters;
 
 use std::process::ExitCode;
 
 use clap::Parser;
+use quorate_system_tests::{
+    binary, confine, demo, dirs, doctor, drills, embed, idle, interop, load, markdown, monitoring,
+    network, page, partitions, properties, secure, step, vectors, voters,
+};
 
 /// The load generator decodes millions of records.
 #[global_allocator]

@@ -1,8 +1,7 @@
 //! Checks the manual: its links, the messages that it quotes, and the commands for a new user.
 
 mod links;
-pub(crate) mod markdown;
-mod messages;
+pub(crate) mod messages;
 mod session;
 
 use std::path::PathBuf;

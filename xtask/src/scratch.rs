@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail};
 use crate::step::{root, succeed, target};
 
 /// What is copied: all that a build and its tests need.
-const COPIED: [&str; 9] = [
+const COPIED: [&str; 10] = [
     "Cargo.toml",
     "Cargo.lock",
     ".cargo",
@@ -21,6 +21,7 @@ const COPIED: [&str; 9] = [
     "docs",
     "examples",
     "testdata",
+    "tests",
     "xtask",
 ];
 

@@ -13,7 +13,7 @@ const MOST_LINES: usize = 800;
 /// Counts the lines of every `.rs` file.
 pub(super) fn check() -> Result<String> {
     let mut files = Vec::new();
-    for folder in ["bench", "crates", "examples", "fuzz/src", "xtask"] {
+    for folder in ["bench", "crates", "examples", "fuzz/src", "tests", "xtask"] {
         source_files(&root().join(folder), &mut files)?;
     }
     let mut longest = (0, PathBuf::new());

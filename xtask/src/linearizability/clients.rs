@@ -10,8 +10,8 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use super::Random;
 use super::history::{Keys, Operation};
-use super::network::{self, NODES};
 use crate::kv::Client;
+use crate::network::{self, NODES};
 
 /// All clients start a burst at the same tick, so that operations overlap even at a low rate.
 const TICK: Duration = Duration::from_millis(200);

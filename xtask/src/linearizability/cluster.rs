@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 use quorate_testkit::{End, Process, Signal, wait_for};
 use redis_protocol::resp2::types::OwnedFrame;
 
-use super::network::{self, NODES};
 use crate::kv::{Client, Layout, Member, Status};
+use crate::network::{self, NODES};
 
 /// Frequent snapshots, so that restarted and partitioned nodes load and download them.
 const FLAGS: [&str; 4] = ["--snapshot-bytes", "65536", "--timeout-ms", "4000"];

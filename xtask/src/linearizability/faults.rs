@@ -9,9 +9,9 @@ use anyhow::{Context, Result};
 use quorate_testkit::Signal;
 
 use super::cluster::{self, Cluster};
-use super::network::{self, Cut, NODES};
 use super::{CHECK, Counts, Random};
 use crate::kv::Status;
+use crate::network::{self, Cut, NODES};
 
 #[derive(Clone, Copy)]
 pub(super) enum Kind {

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-use super::network::NODES;
 use super::{Counts, Random};
+use crate::network::NODES;
 
 /// The number of keys that are written at any time. Few keys make operations conflict.
 const ACTIVE: usize = 3;

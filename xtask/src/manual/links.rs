@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 
-use super::markdown::Page;
+use crate::markdown::Page;
 
 /// Returns the number of relative links, or an error that lists the broken ones.
 pub(super) fn check(root: &Path, pages: &[PathBuf]) -> Result<usize> {

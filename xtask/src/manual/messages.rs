@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 
-use super::markdown::Page;
+use crate::markdown::Page;
 use crate::step::root;
 
 const PAGE: &str = "docs/operating/troubleshooting.md";

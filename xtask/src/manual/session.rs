@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use quorate_testkit::kafka::{SERVER, STORAGE};
 use quorate_testkit::{Process, Release};
 
-use super::markdown::{Block, Page};
+use crate::markdown::{Block, Page};
 use crate::step::{cargo, root, target};
 use crate::{binary, confine};
 

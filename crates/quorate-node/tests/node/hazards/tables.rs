@@ -38,7 +38,7 @@ fn is_found(name: &str) -> bool {
         return true;
     }
     if let Some((check, step)) = name.split_once(": ") {
-        let path = root().join(format!("xtask/src/interop/{check}.rs"));
+        let path = root().join(format!("tests/system/src/interop/{check}.rs"));
         assert!(read(&path).contains(&format!("\"{step}")), "{} has no {step:?}", path.display());
         return true;
     }

@@ -1,0 +1,105 @@
+//! The `quorate` binary under test: built from this tree, unless `QUORATE_BIN` names another.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::step::{cargo, step, succeed, target};
+
+/// The environment variable that replaces the binary in every check and benchmark.
+pub const OVERRIDE: &str = "QUORATE_BIN";
+
+/// The environment variable that seeds a power-cut build. Other builds do not contain its name.
+pub const POWER_CUT_SEED: &str = "QUORATE_POWER_CUT_SEED";
+
+const POWER_CUT: &[&str] = &["--features", "power-cut"];
+
+/// Returns the release binary.
+pub fn release(check: &str) -> Result<PathBuf> {
+    overridden(check)?.map_or_else(|| build(check, None, &target(), &[]), Ok)
+}
+
+/// Returns the binary with link-time optimization, as the packages have it.
+pub fn lto(check: &str) -> Result<PathBuf> {
+    overridden(check)?.map_or_else(|| build_as("lto", check, None, &target(), &[]), Ok)
+}
+
+/// Returns the binary for a benchmark. A smoke test does not wait for link-time optimization.
+pub fn measured(check: &str, is_quick: bool) -> Result<PathBuf> {
+    if is_quick { release(check) } else { lto(check) }
+}
+
+/// Returns the debug binary.
+pub fn debug(check: &str) -> Result<PathBuf> {
+    if let Some(path) = overridden(check)? {
+        return Ok(path);
+    }
+    step(check, "build", || {
+        succeed(cargo().args(["build", "--locked", "--package", "quorate"]))?;
+        Ok(String::new())
+    })?;
+    Ok(target().join("debug/quorate"))
+}
+
+/// Returns the test build that keeps unsynced writes in memory. It has its own target directory, so
+/// that it never replaces the release binary.
+pub fn power_cut(check: &str) -> Result<PathBuf> {
+    let Some(path) = overridden(check)? else {
+        return build(check, None, &target().join("power-cut"), POWER_CUT);
+    };
+    // An ordinary build would pass the check without ever losing a write.
+    ensure!(
+        String::from_utf8_lossy(&std::fs::read(&path)?).contains(POWER_CUT_SEED),
+        "{OVERRIDE}={} cannot simulate power cuts: build it with --features power-cut",
+        path.display()
+    );
+    Ok(path)
+}
+
+/// Returns the build with Kerberos, which has its own target directory too.
+pub fn gssapi(check: &str) -> Result<PathBuf> {
+    let build = || build(check, None, &target().join("gssapi"), &["--features", "gssapi"]);
+    overridden(check)?.map_or_else(build, Ok)
+}
+
+/// Builds the power-cut binary of another source tree, regardless of [`OVERRIDE`].
+pub fn power_cut_of(check: &str, source: &Path, target: &Path) -> Result<PathBuf> {
+    build(check, Some(source), target, POWER_CUT)
+}
+
+fn overridden(check: &str) -> Result<Option<PathBuf>> {
+    let Some(value) = std::env::var_os(OVERRIDE) else { return Ok(None) };
+    let path = Path::new(&value).canonicalize();
+    let path = path.with_context(|| format!("{OVERRIDE}={}", value.display()))?;
+    println!("{check}: using {OVERRIDE}={}", path.display());
+    Ok(Some(path))
+}
+
+fn build(check: &str, source: Option<&Path>, target: &Path, features: &[&str]) -> Result<PathBuf> {
+    build_as("release", check, source, target, features)
+}
+
+fn build_as(
+    profile: &str,
+    check: &str,
+    source: Option<&Path>,
+    target: &Path,
+    features: &[&str],
+) -> Result<PathBuf> {
+    let path = target.join(profile).join("quorate");
+    step(check, "build", || {
+        let mut command = cargo();
+        command.args(["build", "--profile", profile, "--locked", "--package", "quorate"]);
+        command.args(features);
+        command.arg("--target-dir").arg(target);
+        match source {
+            Some(source) => command.current_dir(source),
+            // Crates that the features do not affect are compiled once for all binaries.
+            None => command.env("CARGO_BUILD_BUILD_DIR", crate::step::target()),
+        };
+        succeed(&mut command)?;
+        Ok(path.display().to_string())
+    })?;
+    ensure!(path.exists(), "cargo did not build {}", path.display());
+    Ok(path)
+}

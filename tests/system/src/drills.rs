@@ -1,0 +1,99 @@
+//! `cargo xtask drills`: stages disasters with real processes and brokers, and runs the manual's
+//! runbooks as they are written. Steps in prose, such as stopping a node, are done here.
+
+mod addresses;
+mod majority;
+mod restore;
+mod runbook;
+mod site;
+mod topics;
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use clap::ValueEnum;
+use quorate_testkit::kafka::VERSIONS;
+use quorate_testkit::{NodeSpec, Release, stdout_of};
+
+use self::restore::BrokerLogs;
+use crate::interop::in_work_dir;
+
+/// Flags of `cargo xtask drills`.
+#[derive(clap::Args)]
+pub struct Options {
+    /// The drills to run [default: all]
+    #[arg(value_enum)]
+    drills: Vec<Drill>,
+    /// The Kafka release of the brokers and Java controllers.
+    #[arg(long, default_value = VERSIONS[0])]
+    version: String,
+    /// Run only old-voters and damaged-backup.
+    #[arg(long, conflicts_with = "drills")]
+    quick: bool,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Drill {
+    /// Two of three Quorate disks are destroyed, and the survivor lags.
+    LostMajority,
+    /// The same with Java controllers, and Java is started on the result.
+    LostJavaMajority,
+    /// The lost voters come back after a recovery.
+    OldVoters,
+    /// The same with Java as the old voters.
+    OldJavaVoters,
+    /// A backup is restored after leaders, ISRs and assignments have changed.
+    Restore,
+    /// The same with a backup from a Java leader, and brokers that have newer metadata.
+    RestoreJava,
+    /// All controllers get new addresses while the quorum is down.
+    Addresses,
+    /// Damaged backups are refused, and nothing is written.
+    DamagedBackup,
+}
+
+/// The inputs of one drill.
+struct Setting<'a> {
+    /// The prefix of its output.
+    check: String,
+    binary: &'a Path,
+    dir: &'a Path,
+    release: &'a Release,
+}
+
+pub fn run(options: &Options) -> Result<String> {
+    stdout_of(Command::new("kcat").arg("-V")).context("install kcat: apt-get install kcat")?;
+    let release = &Release::installed(&options.version)?;
+    let drills = match &options.drills[..] {
+        [] if options.quick => &[Drill::OldVoters, Drill::DamagedBackup],
+        [] => Drill::value_variants(),
+        named => named,
+    };
+    in_work_dir("drills", |binary, dir| {
+        let mut names = Vec::new();
+        for (index, drill) in drills.iter().enumerate() {
+            let name = drill.to_possible_value().context("a hidden drill")?.get_name().to_owned();
+            let (dir, start) = (&dir.join(format!("{index}-{name}")), Instant::now());
+            let setting = &Setting { check: format!("drills {name}"), binary, dir, release };
+            let (quorate, java) = (NodeSpec::quorate(), NodeSpec::java(release));
+            let result = match drill {
+                Drill::LostMajority => majority::lose_disks(setting, quorate),
+                Drill::LostJavaMajority => majority::lose_disks(setting, java),
+                Drill::OldVoters => majority::old_voters_return(setting, quorate),
+                Drill::OldJavaVoters => majority::old_voters_return(setting, java),
+                Drill::Restore => {
+                    restore::after_changes(setting, vec![quorate; 3], BrokerLogs::Lost)
+                }
+                Drill::RestoreJava => restore::after_changes(setting, vec![java], BrokerLogs::Kept),
+                Drill::Addresses => addresses::change_all(setting),
+                Drill::DamagedBackup => restore::damaged(setting),
+            };
+            result.context(name.clone())?;
+            println!("{}: passed in {} s", setting.check, start.elapsed().as_secs());
+            names.push(name);
+        }
+        Ok(format!("{} with Kafka {}", names.join(", "), release.version()))
+    })
+}

@@ -1,0 +1,268 @@
+//! A load generator for Quorate and Java controllers: simulated brokers and admin clients on real
+//! sockets. It tracks what it has asked for, and [`Load::verify`] compares that with the log.
+
+mod broker;
+mod client;
+mod observer;
+mod view;
+mod work;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use quorate_admin::{Endpoint, block_on, create_snapshot};
+use quorate_storage::checkpoint;
+use quorate_testkit::{ProcessCluster, TIMEOUT, wait_for};
+use rustix::process::{Resource, getrlimit, setrlimit};
+
+use self::broker::{Broker, Task};
+use self::client::Client;
+use self::observer::{Fetched, Observer};
+use self::view::View;
+use crate::interop::history::decode;
+
+/// The id of the first simulated broker. The others follow it.
+pub const FIRST_BROKER: i32 = 11;
+/// The replica id with which the verification fetches.
+const VERIFIER: i32 = 10;
+/// The pause between the heartbeats that measure how long another broker has to wait.
+const PROBE_PAUSE: Duration = Duration::from_millis(2);
+
+/// Running controllers and their simulated brokers.
+pub struct Load {
+    pub cluster: ProcessCluster,
+    client: Client,
+    brokers: BTreeMap<i32, Broker>,
+    observer: Observer,
+    view: View,
+    /// The high watermark right after the latest work was acknowledged.
+    committed: i64,
+    /// The number of topic names used so far.
+    names: usize,
+    // The expected state.
+    epoch: i32,
+    partitions: usize,
+    acls: usize,
+    absent: Option<i32>,
+}
+
+/// The fencing or the controlled shutdown of a broker.
+pub struct Departure {
+    pub elapsed: Duration,
+    /// The longest that another broker waited for a heartbeat response meanwhile.
+    pub longest_wait: Duration,
+    /// The number of partitions whose ISR shrank.
+    pub partitions: usize,
+}
+
+impl Load {
+    /// Starts formatted controllers, and registers brokers that send heartbeats but do not fetch.
+    pub fn start(mut cluster: ProcessCluster, brokers: usize) -> Result<Load> {
+        // A broker has three connections. The controllers inherit the limit.
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = limit.maximum.or(limit.current);
+        setrlimit(Resource::Nofile, limit).context("cannot raise the limit on open files")?;
+        cluster.start_controllers()?;
+        let epoch = cluster.wait_for_leader(0)?.epoch;
+        let client = Client::new(&cluster);
+        let mut load = Load {
+            observer: Observer::new(client.fork(), VERIFIER),
+            cluster,
+            client,
+            brokers: BTreeMap::new(),
+            view: View::default(),
+            committed: 0,
+            names: 0,
+            epoch,
+            partitions: 0,
+            acls: 0,
+            absent: None,
+        };
+        for id in (FIRST_BROKER..).take(brokers) {
+            let mut broker = Broker::register(load.client.fork(), id, -1)?;
+            broker.join()?;
+            load.brokers.insert(id, broker);
+        }
+        // Controllers that start together may need several elections.
+        load.epoch = load.cluster.wait_for_voters()?.epoch;
+        Ok(load)
+    }
+
+    pub fn leader(&mut self) -> Result<i32> {
+        Ok(self.cluster.wait_for_leader(0)?.leader)
+    }
+
+    /// Makes every broker fetch the log, and waits until all have caught up.
+    pub fn start_fetching(&mut self) -> Result<()> {
+        self.brokers.values_mut().filter(|it| it.fetches.is_none()).for_each(Broker::fetch);
+        self.mark_committed()?;
+        self.wait_for_brokers()
+    }
+
+    /// Waits until every broker has fetched the records of the latest work.
+    pub fn wait_for_brokers(&mut self) -> Result<()> {
+        let start = Instant::now();
+        for broker in self.brokers.values_mut() {
+            while broker.offset.load(Relaxed) < self.committed {
+                broker.check()?;
+                ensure!(start.elapsed() < TIMEOUT, "broker {} does not catch up", broker.id);
+                client::back_off(start);
+            }
+        }
+        Ok(())
+    }
+
+    /// Has a broker fenced or shut down at its own request, and verifies the result.
+    pub fn remove_broker(&mut self, id: i32, shut_down: bool) -> Result<Departure> {
+        let other = self.brokers.values().find(|it| it.id != id).context("no other broker")?;
+        let probe = other.send_heartbeats(PROBE_PAUSE);
+        let elapsed = self.broker(id)?.leave(shut_down)?;
+        self.mark_committed()?;
+        let longest_wait = probe.stop()?;
+        self.absent = Some(id);
+        Ok(Departure { elapsed, longest_wait, partitions: self.verify()? })
+    }
+
+    /// Unfences a broker. It stays out of the ISRs until [`Load::expand_isrs`].
+    pub fn unfence(&mut self, id: i32) -> Result<()> {
+        self.broker(id)?.join()?;
+        self.mark_committed()
+    }
+
+    /// Starts a new incarnation of a broker that has shut down. It fetches the log from the start.
+    pub fn restart_broker(&mut self, id: i32) -> Result<()> {
+        let mut previous = self.brokers.remove(&id).with_context(|| format!("no broker {id}"))?;
+        Task::stop_all(previous.fetches.take())?;
+        self.brokers.insert(id, Broker::register(self.client.fork(), id, previous.epoch)?);
+        self.start_fetching()?;
+        self.unfence(id)
+    }
+
+    /// Returns the size of a controller's log directory.
+    pub fn disk_mib(&self, id: i32) -> Result<f64> {
+        // A file may be deleted between the listing and the reading.
+        let files = fs::read_dir(self.cluster.node(id)?.log_dir())?;
+        let bytes: u64 = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum();
+        Ok(bytes as f64 / f64::from(1 << 20))
+    }
+
+    /// Stops a broker's heartbeats, like a crash. Returns their longest response time.
+    pub fn silence(&mut self, id: i32) -> Result<Duration> {
+        Task::stop_all(self.broker(id)?.heartbeats.take())
+    }
+
+    /// Replays the log as it was when the latest work was acknowledged. Fails on missing work, an
+    /// unplanned election or a fenced live broker. Returns the number of ISRs that lack a broker.
+    pub fn verify(&mut self) -> Result<usize> {
+        self.replay()?;
+        self.brokers.values_mut().try_for_each(Broker::check)?;
+        self.check_epoch()?;
+        let acls = self.view.acls;
+        ensure!(acls == self.acls, "the log has {acls} ACLs, expected {}", self.acls);
+        self.view.check(self.partitions, self.absent)
+    }
+
+    /// Verifies the state that a new broker would get: the latest snapshot and the log after it.
+    pub fn verify_from_start(&mut self) -> Result<()> {
+        (self.observer, self.view) = (Observer::new(self.client.fork(), VERIFIER), View::default());
+        self.replay()?;
+        // These were checked when they were new.
+        self.view.fencings.clear();
+        self.verify().map(drop)
+    }
+
+    fn replay(&mut self) -> Result<()> {
+        let Load { observer, view, committed, .. } = self;
+        let mut progress = (observer.offset, Instant::now());
+        while observer.offset < *committed {
+            observer.poll(*committed, &mut |fetched| match fetched {
+                Fetched::Snapshot => {
+                    view.clear();
+                    Ok(())
+                }
+                Fetched::Batch(batch) => {
+                    decode(&batch)?.into_iter().try_for_each(|(record, _)| view.apply(record))
+                }
+            })?;
+            if observer.offset > progress.0 {
+                progress = (observer.offset, Instant::now());
+            }
+            ensure!(progress.1.elapsed() < TIMEOUT, "cannot fetch offset {}", observer.offset);
+        }
+        Ok(())
+    }
+
+    /// Fails if there was an election since the start or the last [`Load::first_write`].
+    pub fn check_epoch(&mut self) -> Result<()> {
+        let (before, now) = (self.epoch, self.cluster.wait_for_leader(0)?.epoch);
+        ensure!(now == before, "an election moved the epoch from {before} to {now}");
+        Ok(())
+    }
+
+    /// Waits until replay, snapshots and compilation leave the controllers below a fifth of a core.
+    pub fn settle(&mut self) -> Result<()> {
+        let cpu = |cluster: &ProcessCluster| -> Result<f64> {
+            cluster.running().into_iter().map(|id| Ok(cluster.usage(id)?.cpu_seconds)).sum()
+        };
+        wait_for("the controllers to become idle", TIMEOUT, || {
+            let before = cpu(&self.cluster)?;
+            thread::sleep(Duration::from_millis(250));
+            Ok((cpu(&self.cluster)? - before < 0.05).then_some(()))
+        })
+    }
+
+    /// Fences a broker as soon as a Quorate controller has begun a requested snapshot.
+    pub fn fence_during_snapshot(&mut self, controller: i32, broker: i32) -> Result<()> {
+        // Without a new record there would be no new snapshot.
+        self.first_write(Instant::now())?;
+        let endpoint = Endpoint::new("127.0.0.1", self.cluster.port(controller)?);
+        let dir = self.cluster.node(controller)?.log_dir();
+        let interval = Duration::from_millis(100);
+        let snapshot = thread::spawn(move || {
+            block_on(create_snapshot(&endpoint, TIMEOUT, interval, |_, _| {})).map(drop)
+        });
+        let start = Instant::now();
+        let is_part = |file: fs::DirEntry| file.path().extension().is_some_and(|it| it == "part");
+        while !snapshot.is_finished() && !fs::read_dir(&dir)?.flatten().any(is_part) {
+            client::back_off(start);
+        }
+        self.remove_broker(broker, false)?;
+        Ok(snapshot.join().map_err(|_| anyhow!("the snapshot request panicked"))??)
+    }
+
+    /// Has a Quorate controller write a snapshot that goes beyond the leader's current log end.
+    pub fn snapshot(&mut self, id: i32) -> Result<PathBuf> {
+        let cluster = &mut self.cluster;
+        let end = cluster.wait_for_leader(0)?.log_ends.into_iter().max().context("no voters")?;
+        wait_for("all voters to fetch another record", TIMEOUT, || {
+            Ok(cluster.describe()?.filter(|now| now.log_ends.iter().all(|&offset| offset > end)))
+        })?;
+        let endpoint = Endpoint::new("127.0.0.1", cluster.port(id)?);
+        let created = wait_for(&format!("a snapshot beyond offset {end}"), TIMEOUT, || {
+            let interval = Duration::from_millis(100);
+            let created = block_on(create_snapshot(&endpoint, TIMEOUT, interval, |_, _| {}))?;
+            Ok(Some(created.id).filter(|created| created.offset.0 > end))
+        })?;
+        Ok(cluster.node(id)?.log_dir().join(checkpoint::file_name(created)))
+    }
+
+    /// Stops the brokers, then the controllers. Returns the longest response time of a heartbeat.
+    pub fn finish(mut self) -> Result<Duration> {
+        Task::stop_all(self.brokers.values_mut().filter_map(|it| it.fetches.take()))?;
+        Task::stop_all(self.brokers.values_mut().filter_map(|it| it.heartbeats.take()))
+    }
+
+    fn broker(&mut self, id: i32) -> Result<&mut Broker> {
+        self.brokers.get_mut(&id).with_context(|| format!("no broker {id}"))
+    }
+
+    fn mark_committed(&mut self) -> Result<()> {
+        self.committed = self.cluster.wait_for_leader(0)?.high_watermark;
+        Ok(())
+    }
+}

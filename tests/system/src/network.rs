@@ -1,0 +1,111 @@
+//! One network namespace per node, joined by a bridge. Clients run beside the bridge, so they reach
+//! every node during a partition.
+
+use std::fmt::Write as _;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use quorate_testkit::stdout_of;
+use serde_json::Value;
+
+/// The ids of the nodes.
+pub const NODES: [u8; 5] = [1, 2, 3, 4, 5];
+
+const RAFT_PORT: u16 = 9093;
+
+/// The way in which a link fails, as seen by the receiver.
+#[derive(Clone, Copy)]
+pub enum Cut {
+    /// All packets are dropped.
+    Packets,
+    /// Connections that the sender opens stall. Those that the receiver opens still work.
+    Connections,
+    /// Connections that the sender opens are reset, as if the receiver had died.
+    Refused,
+}
+
+/// Returns an address from a range that is reserved for documentation.
+fn ip(node: u8) -> Ipv4Addr {
+    Ipv4Addr::new(192, 0, 2, node)
+}
+
+pub fn raft_address(node: u8) -> SocketAddr {
+    (ip(node), RAFT_PORT).into()
+}
+
+pub fn client_address(node: u8) -> SocketAddr {
+    (ip(node), 6379).into()
+}
+
+/// Creates the namespaces. They disappear with this process, which must be confined.
+pub fn create() -> Result<()> {
+    let links = shell("ip -brief link show")?;
+    ensure!(
+        std::process::id() == 1 && links.lines().all(|line| line.starts_with("lo ")),
+        "this process is not in namespaces of its own: run the check without --confined"
+    );
+    shell("nft --version").context("install nftables")?;
+    // A private /run keeps the names of the namespaces from the host.
+    shell(&format!(
+        "mount -t tmpfs tmpfs /run
+         ip link add name hub up type bridge
+         ip address add {}/24 dev hub",
+        ip(254)
+    ))?;
+    for node in NODES {
+        shell(&format!(
+            "ip netns add node{node}
+             ip link add name node{node} up master hub type veth peer name eth0 netns node{node}
+             ip -n node{node} address add {}/24 dev eth0
+             ip -n node{node} link set eth0 up
+             ip -n node{node} link set lo up",
+            ip(node)
+        ))?;
+    }
+    Ok(())
+}
+
+/// Returns a command that runs its arguments in a node's namespace, under the same process id.
+pub fn command(node: u8) -> Command {
+    let mut command = Command::new("nsenter");
+    command.arg(format!("--net=/run/netns/node{node}"));
+    command
+}
+
+/// Cuts links, each given as (sender, receiver).
+pub fn cut(links: &[(u8, u8)], how: Cut) -> Result<()> {
+    let action = match how {
+        Cut::Packets => "counter drop".to_owned(),
+        Cut::Connections => format!("tcp dport {RAFT_PORT} counter drop"),
+        Cut::Refused => format!("tcp dport {RAFT_PORT} counter reject with tcp reset"),
+    };
+    for node in NODES {
+        let mut rules = "add table faults; \
+            add chain faults input { type filter hook input priority 0; };"
+            .to_owned();
+        for (sender, _) in links.iter().filter(|(_, receiver)| *receiver == node) {
+            write!(rules, "add rule faults input ip saddr {} {action};", ip(*sender))?;
+        }
+        stdout_of(command(node).args(["nft", &rules]))?;
+    }
+    Ok(())
+}
+
+/// Restores all links. Returns the number of packets that the cut stopped.
+pub fn heal() -> Result<u64> {
+    let mut packets = 0;
+    for node in NODES {
+        let listed = stdout_of(command(node).args(["nft", "--json", "list", "ruleset"]))?;
+        let listed: Value = serde_json::from_str(&listed)?;
+        let objects = listed["nftables"].as_array().into_iter().flatten();
+        let terms = objects.filter_map(|object| object["rule"]["expr"].as_array()).flatten();
+        packets += terms.filter_map(|term| term["counter"]["packets"].as_u64()).sum::<u64>();
+        stdout_of(command(node).args(["nft", "delete", "table", "faults"]))?;
+    }
+    Ok(packets)
+}
+
+fn shell(script: &str) -> Result<String> {
+    stdout_of(Command::new("sh").args(["-euc", script]))
+}

@@ -1,0 +1,158 @@
+//! `cargo xtask page`: the status page in a real browser, through a failover.
+
+mod browser;
+
+use std::fs;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use quorate_testkit::{End, FakeBroker, NodeSpec, ProcessCluster};
+
+use self::browser::Browser;
+use crate::monitoring::quorum::{Listeners, create_topic};
+use crate::step::{root, step};
+
+const CHECK: &str = "page";
+const HOST: &str = "<img src=x onerror=alert(1)>";
+const RACK: &str = "</td><script>alert(2)</script>&amp;";
+const SCREENSHOT: &str = "docs/images/status.png";
+
+/// Flags of `cargo xtask page`.
+#[derive(clap::Args)]
+pub struct Options {
+    /// Skip the loss of the majority, and the page's recovery after a restart.
+    #[arg(long)]
+    quick: bool,
+    /// Write docs/images/status.png.
+    #[arg(long)]
+    screenshot: bool,
+}
+
+struct Scene {
+    browser: Browser,
+    cluster: ProcessCluster,
+    listeners: Listeners,
+    /// The node whose page is open.
+    watched: i32,
+}
+
+pub fn run(options: &Options) -> Result<String> {
+    let binary = crate::binary::debug(CHECK)?;
+    let (dir, listeners) = (tempfile::tempdir()?, Listeners::reserve()?);
+    let specs = listeners.specs(&NodeSpec::quorate().args(&["--workload", "size=64,rate=20"]));
+    let mut cluster = ProcessCluster::builder(&binary, dir.path()).controllers(specs).format()?;
+    cluster.start_controllers()?;
+    cluster.wait_for_clean_start()?;
+    let browser = Browser::start(dir.path())?;
+    listeners.wait_until_ready()?;
+    let broker = |id: u8, rack| {
+        FakeBroker::start_at(&cluster, id, (&format!("broker-{id}.example.com"), 9092), Some(rack))
+    };
+    let _brokers = [broker(101, "zone-a")?, broker(102, "zone-b")?];
+    let failing = broker(103, "zone-c")?;
+    create_topic(&cluster, "orders", 24, &[101, 102, 103])?;
+    create_topic(&cluster, "audit-log", 3, &[103])?;
+    failing.stop()?;
+    let watched = cluster.wait_for_leader(0)?.leader % 3 + 1;
+    let mut scene = Scene { browser, cluster, listeners, watched };
+
+    step(CHECK, "a follower's page", || scene.open())?;
+    step(CHECK, "a broker fails", || scene.offline_partitions())?;
+    step(CHECK, "failover", || scene.fail_over(options.screenshot))?;
+    step(CHECK, "markup stays text", || scene.markup())?;
+    step(CHECK, "the node stops", || scene.outage(options.quick))?;
+    Ok("the page followed a failover and an outage, and showed markup as text".to_owned())
+}
+
+impl Scene {
+    fn open(&self) -> Result<String> {
+        self.browser.open(&format!("http://{}/", self.listeners.address(self.watched)))?;
+        self.expect_healthy()?;
+        self.browser.wait_for("#chart path[d*='L']", |lines| lines.len() == 3)?;
+        Ok(String::new())
+    }
+
+    fn expect_healthy(&self) -> Result<()> {
+        self.browser.wait_for("#verdict", |text| text == ["Ready"])?;
+        self.browser.wait_for("#voters .badge.good", |text| text == ["follower"; 2])
+    }
+
+    fn offline_partitions(&self) -> Result<String> {
+        self.browser.wait_for("#brokers .badge", |text| text == ["active", "active", "fenced"])?;
+        self.browser.wait_for("#offline td:first-child", |text| text == ["audit-log"; 3])?;
+        self.browser.wait_for("#offline td:last-child", |text| text == ["broker 103"; 3])?;
+        Ok(String::new())
+    }
+
+    fn fail_over(&mut self, takes_screenshot: bool) -> Result<String> {
+        // On a busy machine, an election may have made the watched node the leader.
+        let mut before = self.cluster.wait_for_leader(0)?;
+        while before.leader == self.watched {
+            let other = (self.watched % 3 + 1).to_string();
+            self.cluster.run_quorum_command(&["transfer", "--to", &other])?;
+            before = self.cluster.wait_for_leader(before.epoch)?;
+        }
+        self.cluster.end(before.leader, End::Kill)?;
+        let after = self.cluster.wait_for_leader(before.epoch)?;
+        self.browser.wait_for("#elections tr:first-child td", |cells| {
+            let [_, epoch, leader, reason, _] = cells else { return false };
+            let is_new = epoch.parse().is_ok_and(|epoch: i32| epoch >= after.epoch);
+            is_new && !leader.ends_with(&format!("→ {}", before.leader)) && !reason.is_empty()
+        })?;
+        self.browser.wait_for("#voters .badge.bad", |text| text == ["not fetching"])?;
+        self.browser.wait_for("#chart line.election", |lines| !lines.is_empty())?;
+        self.cluster.start(before.leader)?;
+        self.expect_healthy()?;
+        if takes_screenshot {
+            self.screenshot(before.leader)?;
+        }
+        Ok(self.browser.texts("#elections tr:first-child td")?[1..].join(", "))
+    }
+
+    /// Restarts a voter first, so that the chart shows some lag.
+    fn screenshot(&mut self, voter: i32) -> Result<()> {
+        sleep(Duration::from_secs(3));
+        self.cluster.end(voter, End::Kill)?;
+        sleep(Duration::from_secs(6));
+        self.cluster.start(voter)?;
+        self.expect_healthy()?;
+        sleep(Duration::from_secs(4));
+        fs::create_dir_all(root().join("docs/images"))?;
+        Ok(fs::write(root().join(SCREENSHOT), self.browser.screenshot()?)?)
+    }
+
+    fn markup(&self) -> Result<String> {
+        let _broker = FakeBroker::start_at(&self.cluster, 104, (HOST, 9092), Some(RACK))?;
+        let expected = [format!("{HOST}:9092"), RACK.to_owned()];
+        self.browser.wait_for("#brokers tr:last-child .text", |text| text == expected)?;
+        let elements = self.browser.texts("main img, main script, #brokers .text *")?;
+        ensure!(elements.is_empty(), "the markup created elements: {elements:?}");
+        let foreign = self.browser.evaluate(
+            "performance.getEntriesByType('resource').filter(e => !e.name.startsWith(origin)).length",
+        )?;
+        ensure!(foreign == 0, "the page loaded {foreign} external resources");
+        let log = self.browser.take_log()?;
+        ensure!(log.is_empty(), "the browser's console has {log:?}");
+        Ok(String::new())
+    }
+
+    fn outage(&mut self, is_quick: bool) -> Result<String> {
+        if !is_quick {
+            for id in (1..=3).filter(|id| *id != self.watched) {
+                self.cluster.end(id, End::Kill)?;
+            }
+            self.browser.wait_for("#reason", |text| text[0].contains("because 1 of 3 voters"))?;
+            self.browser.wait_for("#leader", |text| text == ["none"])?;
+        }
+        self.cluster.end(self.watched, End::Kill)?;
+        self.browser.wait_for("#verdict", |text| text == ["No response"])?;
+        self.browser.wait_for("main.stale #voters tr", |rows| rows.len() == 3)?;
+        if !is_quick {
+            self.cluster.start_controllers()?;
+            self.expect_healthy()?;
+            self.browser.wait_for("main.stale", <[String]>::is_empty)?;
+        }
+        Ok(String::new())
+    }
+}

@@ -1,0 +1,74 @@
+//! Mutual TLS for a cluster of processes, for the checks and the benchmarks.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use quorate_admin::Connector;
+use quorate_security::Settings;
+use quorate_testkit::pki::{Authority, Identity, replace_file};
+use quorate_testkit::{ClusterBuilder, NodeSpec, ProcessCluster};
+
+/// Formats `controllers` with a certificate each from a new CA, and an SSL listener that requires
+/// client certificates. The cluster's admin client gets a certificate too.
+pub fn format(
+    builder: ClusterBuilder,
+    dir: &Path,
+    controllers: Vec<NodeSpec>,
+) -> Result<(ProcessCluster, Authority)> {
+    let ca = Authority::new("ca")?;
+    let mut specs = Vec::new();
+    for (id, spec) in (1..).zip(controllers) {
+        let stores = Stores::create(dir, id, &ca)?;
+        specs.push(spec.properties(&format!(
+            "listener.security.protocol.map=CONTROLLER:SSL\nssl.client.auth=required\n\
+             ssl.keystore.type=PEM\nssl.keystore.location={}\n\
+             ssl.truststore.type=PEM\nssl.truststore.location={}",
+            stores.keys.display(),
+            stores.trust.display()
+        )));
+    }
+    let mut cluster = builder.controllers(specs).format()?;
+    cluster.set_connector(connector(&ca.issue("admin")?, ca.pem())?);
+    Ok((cluster, ca))
+}
+
+/// The PEM files of one node.
+pub(super) struct Stores {
+    pub(super) keys: PathBuf,
+    pub(super) trust: PathBuf,
+    id: i32,
+}
+
+impl Stores {
+    pub(super) fn of(dir: &Path, id: i32) -> Stores {
+        let path = |name| dir.join(format!("node-{id}.{name}.pem"));
+        Stores { keys: path("keystore"), trust: path("truststore"), id }
+    }
+
+    pub(super) fn create(dir: &Path, id: i32, ca: &Authority) -> Result<Stores> {
+        fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
+        let stores = Stores::of(dir, id);
+        stores.issue(ca)?;
+        replace_file(&stores.trust, ca.pem())?;
+        Ok(stores)
+    }
+
+    /// Replaces the key and the certificate, and keeps the subject.
+    pub(super) fn issue(&self, ca: &Authority) -> Result<()> {
+        replace_file(&self.keys, &ca.issue(&format!("node-{}", self.id))?.pem())
+    }
+}
+
+pub(super) fn client_settings(identity: &Identity, trusted: &str) -> Settings {
+    Settings::new([
+        ("security.protocol", "SSL"),
+        ("ssl.keystore.key", identity.key_pem()),
+        ("ssl.keystore.certificate.chain", identity.chain_pem()),
+        ("ssl.truststore.certificates", trusted),
+    ])
+}
+
+pub(super) fn connector(identity: &Identity, trusted: &str) -> Result<Connector> {
+    Ok(Connector::new(&client_settings(identity, trusted))?)
+}
