@@ -218,6 +218,12 @@ impl<F: FileSystem> Directory<F> {
         Some(if repair.is_vote_unknown { Loss::ElectionState } else { Loss::Records })
     }
 
+    /// When the directory was formatted, or a later time, in milliseconds since 1970.
+    #[doc(hidden)]
+    pub fn formatted_ms(&self) -> Option<i64> {
+        self.fs.changed_ms(&self.options.dir.join(meta_properties::FILE_NAME))
+    }
+
     /// The arguments with which the directory was opened.
     pub fn opened_with(&self) -> (F, Options) {
         (self.fs.clone(), self.options.clone())

@@ -89,12 +89,16 @@ pub struct DriverConfig {
     pub records_steps: bool,
     /// The [loss](crate::Directory::loss) of the directory. Omitting it lets a damaged voter vote.
     pub loss: Option<Loss>,
+    /// See [`Directory::formatted_ms`](crate::Directory::formatted_ms).
+    #[doc(hidden)]
+    pub formatted_ms: Option<i64>,
 }
 
 impl DriverConfig {
     /// Creates a configuration with the default limits.
     pub fn new(core: Config) -> DriverConfig {
-        DriverConfig { core, limits: Limits::default(), records_steps: false, loss: None }
+        let limits = Limits::default();
+        DriverConfig { core, limits, records_steps: false, loss: None, formatted_ms: None }
     }
 }
 
@@ -159,10 +163,11 @@ impl<R: Replies> Driver<R> {
         reader: LogReader<F>,
         wall_ms: i64,
     ) -> Result<(Driver<R>, ApplyQueue), StartError> {
-        let DriverConfig { core, limits, records_steps, loss } = config;
+        let DriverConfig { core, limits, records_steps, loss, formatted_ms } = config;
         let now = Instant::default();
         let election = recovered.election.as_ref();
-        let alarms = Alarms::new(election.and_then(|state| Some((state.epoch, state.leader?))));
+        let leader = election.and_then(|state| Some((state.epoch, state.leader?)));
+        let alarms = Alarms::new(leader, formatted_ms);
         let log = Log::new(recovered.log_end, limits.tail_bytes);
         let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
         let (calls, handover) = (Calls::new(&core), Handover::new(core.shutdown_timeout));
@@ -434,7 +439,9 @@ impl<R: Replies> Driver<R> {
                 );
             }
             self.recorder.on_write(now, &write);
-            self.actions.writes.push((id, self.log.submit(id, write, self.wall_ms)));
+            let write = self.log.submit(id, write, self.wall_ms);
+            self.alarms.on_write(&write);
+            self.actions.writes.push((id, write));
         }
         self.appends.on_append(now);
         let offset = self.replica.voters_offset();

@@ -267,6 +267,7 @@ fn start_driver<F: FileSystem>(
     let mut driver_config = DriverConfig::new(config.core.clone());
     (driver_config.limits, driver_config.loss) = (limits, directory.loss());
     driver_config.limits.tail_bytes = config.tail_bytes;
+    driver_config.formatted_ms = directory.formatted_ms();
     let (recovered, store) = directory.into_parts();
     let (driver, queue) = Driver::start(driver_config, recovered, store.reader(), wall_ms())?;
     Ok((driver, queue, store))

@@ -42,6 +42,11 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
     fn is_same_file(&self, path: &Path, _file: &Self::File) -> io::Result<bool> {
         self.open(path, OpenHow::Read).map(|_| true)
     }
+    /// When a file was last written or copied here, in milliseconds since 1970, if that is known.
+    #[doc(hidden)]
+    fn changed_ms(&self, _path: &Path) -> Option<i64> {
+        None
+    }
 }
 
 /// The mode in which a file is opened.

@@ -115,6 +115,12 @@ impl FileSystem for RealFs {
         Ok((named.dev(), named.ino()) == (open.dev(), open.ino()))
     }
 
+    fn changed_ms(&self, path: &Path) -> Option<i64> {
+        // Unlike the modification time, the change time is not preserved by a copy.
+        let file = fs::metadata(path).ok()?;
+        file.ctime().checked_mul(1000)?.checked_add(file.ctime_nsec() / 1_000_000)
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Option<RealLock>> {
         let mut held = held();
         let held = held.get_or_insert_default();

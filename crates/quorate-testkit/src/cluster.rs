@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorate_admin::{Admin, Connector, Endpoint, FindingKind, block_on};
+use quorate_admin::{Admin, Connector, Endpoint, block_on};
 
 pub use self::setup::ClusterBuilder;
 use crate::kafka::Release;
@@ -191,19 +191,12 @@ impl ProcessCluster {
         })
     }
 
-    /// Waits until all voters fetch, and restarts those that voted before their first fetch. An
-    /// early second election causes that, and their warning would stay for ten minutes.
+    /// Waits until all voters have caught up and all nodes respond to the admin client.
     pub fn wait_for_clean_start(&mut self) -> Result<()> {
-        wait_for("voters without the warning empty-log-vote", TIMEOUT, || {
+        wait_for("all nodes to respond", TIMEOUT, || {
             self.wait_for_voters()?;
-            let Ok((survey, _)) = block_on(self.admin().describe()) else { return Ok(None) };
-            let mut findings = survey.findings(None);
-            findings.retain(|finding| finding.kind == FindingKind::EmptyLogVote);
-            for finding in &findings {
-                self.end(finding.node, End::Kill)?;
-                self.start(finding.node)?;
-            }
-            Ok((findings.is_empty() && survey.unreachable.is_empty()).then_some(()))
+            let described = block_on(self.admin().describe());
+            Ok(described.is_ok_and(|(survey, _)| survey.unreachable.is_empty()).then_some(()))
         })
     }
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::io::Event;
-use quorate_core::{Epoch, Instant, NodeId, Replica};
+use quorate_core::{Epoch, Instant, NodeId, Offset, Replica};
+use quorate_storage::StoreWrite;
 
 use super::logging::TARGET;
 
@@ -26,11 +27,37 @@ pub(super) struct Alarms {
     has_logged_setting: bool,
     /// Tools compare this across nodes to find two histories.
     leaders: BTreeMap<Epoch, NodeId>,
+    formatted_ms: Option<i64>,
+    /// The timestamp of the batch at offset 0, if it was appended since the start.
+    first_batch_ms: Option<i64>,
 }
 
 impl Alarms {
-    pub(super) fn new(stored_leader: Option<(Epoch, NodeId)>) -> Alarms {
-        Alarms { leaders: stored_leader.into_iter().collect(), ..Alarms::default() }
+    pub(super) fn new(stored_leader: Option<(Epoch, NodeId)>, formatted_ms: Option<i64>) -> Alarms {
+        Alarms { leaders: stored_leader.into_iter().collect(), formatted_ms, ..Alarms::default() }
+    }
+
+    /// Returns the replica's alarms, except for a harmless vote with an empty log.
+    ///
+    /// To the replica, a voter of a new quorum that has not fetched yet looks like one whose disk
+    /// was replaced. But a directory that is older than the first batch cannot have replaced one
+    /// that held records. The alarm therefore waits for the first batch or snapshot.
+    fn active(&self, now: Instant, replica: &Replica) -> Vec<Alarm> {
+        let is_harmless = self.formatted_ms.is_some_and(|formatted_ms| match self.first_batch_ms {
+            Some(first_batch_ms) => formatted_ms <= first_batch_ms,
+            None => replica.log_end() == Offset::ZERO,
+        });
+        let mut alarms = replica.alarms(now);
+        alarms.retain(|alarm| !(is_harmless && alarm.kind == AlarmKind::EmptyLogVote));
+        alarms
+    }
+
+    pub(super) fn on_write(&mut self, write: &StoreWrite) {
+        if let StoreWrite::Append(batch) = write
+            && batch.base == Offset::ZERO
+        {
+            self.first_batch_ms.get_or_insert(batch.max_timestamp);
+        }
     }
 
     /// Logs the active alarms. It needs no timer, because their causes keep waking the driver.
@@ -39,7 +66,7 @@ impl Alarms {
             return;
         }
         self.next_check = now + CHECK_INTERVAL;
-        for Alarm { kind, node, message, .. } in replica.alarms(now) {
+        for Alarm { kind, node, message, .. } in self.active(now, replica) {
             let is_due = match kind {
                 // These have their own log lines.
                 AlarmKind::IntegrityFault | AlarmKind::UnderRepair => false,
@@ -73,7 +100,7 @@ impl Alarms {
     }
 
     pub(super) fn diagnostics(&self, now: Instant, replica: &Replica) -> Option<Bytes> {
-        quorate_rpc::diagnostics::encode(replica.alarms(now), self.leaders.clone())
+        quorate_rpc::diagnostics::encode(self.active(now, replica), self.leaders.clone())
     }
 }
 

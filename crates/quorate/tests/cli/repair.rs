@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
+use quorate_admin::{FindingKind, block_on};
 use quorate_storage::{RealFs, read_log, repair};
 use quorate_testkit::{End, Node, ProcessCluster};
 use serde_json::{Value, json};
@@ -83,7 +84,7 @@ fn a_damaged_voter_waits_for_the_intact_one_and_nothing_is_lost() {
         wait_until("a diagnosis", || log(cluster.node(b).unwrap()).contains(WAITING));
     }
     let election = cluster.admin().with_timeout(std::time::Duration::from_secs(2));
-    assert!(quorate_admin::block_on(election.leader()).is_err());
+    assert!(block_on(election.leader()).is_err());
     cluster.start(a).unwrap();
     cluster.wait_for_voters().unwrap();
     wait_for_repair(cluster.node(b).unwrap());
@@ -202,4 +203,27 @@ fn a_replaced_disk_in_a_static_quorum_is_repaired_before_it_votes() {
     cluster.start(3).unwrap();
     wait_for_repair(cluster.node(3).unwrap());
     assert_eq!(batches_below(cluster.node(3).unwrap(), end), committed);
+}
+
+#[test]
+fn a_vote_with_an_empty_log_is_reported_after_a_lost_disk_but_not_after_a_late_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = three_controllers(&dir).properties(BUSY).format().unwrap();
+    [1, 2].into_iter().for_each(|id| cluster.start(id).unwrap());
+    cluster.wait_for_leader(0).unwrap();
+    for is_disk_lost in [false, true] {
+        cluster.kill_all();
+        if is_disk_lost {
+            cluster.wipe(3).unwrap();
+        }
+        // Node 3 cannot fetch until it has elected node 2.
+        [2, 3].into_iter().for_each(|id| cluster.start(id).unwrap());
+        cluster.wait_for_leader(0).unwrap();
+        let (survey, _) = block_on(cluster.admin().with_timeout(TIMEOUT).describe()).unwrap();
+        let mut findings = survey.findings(None);
+        findings.retain(|finding| finding.kind == FindingKind::EmptyLogVote);
+        assert_eq!(findings.len(), usize::from(is_disk_lost), "{findings:?}");
+        let is_logged = || log(cluster.node(3).unwrap()).contains("empty-log-vote");
+        wait_until("the log agrees", || is_logged() == is_disk_lost);
+    }
 }

@@ -21,18 +21,6 @@ pub(super) fn partitions(stage: &Stage) -> Result<()> {
         start_within(&mut cluster, id.into(), &mut network::command(id))?;
     }
     let mut doctor = stage.doctor(&cluster);
-    // Like `wait_for_clean_start`, which reaches only 127.0.0.1.
-    wait_for("a start without findings", TIMEOUT, || {
-        let findings = doctor.findings()?;
-        if findings.iter().all(|(kind, _)| kind == "empty-log-vote") {
-            for (_, id) in &findings {
-                let id = u8::try_from(*id)?;
-                cluster.end(id.into(), End::Kill)?;
-                start_within(&mut cluster, id.into(), &mut network::command(id))?;
-            }
-        }
-        Ok(findings.is_empty().then_some(()))
-    })?;
     let leader = doctor.finds_nothing()?["leaderId"].as_i64().context("no leader")?;
     let leader = u8::try_from(leader)?;
     let [first, second] = followers(leader.into()).map(u8::try_from);
