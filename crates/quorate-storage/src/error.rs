@@ -12,6 +12,19 @@ use rustix::process::{Resource, getrlimit};
 pub(crate) const LEAVE: &str = "take this replica out of the quorum with `quorate quorum remove ID`, then add it again with \
  an empty directory formatted with --no-initial-controllers";
 
+/// Separates the problem from the advice in the reason of an error. [`StorageError`] has no field
+/// for advice, and its variants are public.
+pub(crate) const BEFORE_ADVICE: &str = "; ";
+
+/// Removes the advice from the text of an error about the file `path`.
+pub(crate) fn remove_advice(text: &mut String, path: &Path) {
+    // The text may begin with the path, which may contain the separator.
+    let after_path = text.strip_prefix(&*path.to_string_lossy()).unwrap_or(text);
+    if let Some(index) = after_path.find(BEFORE_ADVICE) {
+        text.truncate(text.len() - after_path.len() + index);
+    }
+}
+
 /// An error in opening or writing a directory. It names the file, the value and any next step. It
 /// is cheap to clone, because a failed store returns its first error from every call.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -83,8 +96,9 @@ pub enum StorageError {
         path: PathBuf,
     },
     /// The log starts above offset 0, and no snapshot covers the earlier records.
-    #[error("{}: the log begins at offset {start}, and no snapshot covers the earlier records; copy a \
-     snapshot of offset {start} or above from another controller of this cluster; or {LEAVE}", path.display())]
+    #[error("{}: the log begins at offset {start}, and no snapshot covers the earlier records\
+     {BEFORE_ADVICE}copy a snapshot of offset {start} or above from another controller of this \
+     cluster; or {LEAVE}", path.display())]
     MissingSnapshot {
         /// The first segment.
         path: PathBuf,

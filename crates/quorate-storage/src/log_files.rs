@@ -10,8 +10,7 @@ use quorate_wire::batch::{BatchError, BatchHeader, HEADER_LEN};
 use crate::checkpoint;
 use crate::error::StorageError;
 use crate::fs::{File, FileSystem, OpenHow};
-use crate::recovery::written_to;
-use crate::scan::{LogBatch, Scan, zeros_from};
+use crate::scan::{LogBatch, Scan, data_end, zeros_from};
 use crate::segment;
 
 /// A batch and the file that it is in.
@@ -157,7 +156,7 @@ impl<F: FileSystem> BatchFile<F> {
 
     /// Where that ends which was written to the file, behind the next batch or there: zeros that end it are room.
     pub(crate) fn written_to(&self) -> Result<u64, StorageError> {
-        written_to(&*self.file, &self.path, self.position(), self.size()?)
+        data_end(&*self.file, &self.path, self.position(), self.size()?)
     }
 
     /// The position of the next batch or, after an error, of the unreadable data.

@@ -8,7 +8,7 @@ use quorate_core::{Offset, OffsetAndEpoch};
 use crate::error::StorageError;
 use crate::fs::{File, FileSystem, OpenHow};
 use crate::log::remove_segment;
-use crate::recovery::written_to;
+use crate::scan::{data_end, open_with_size};
 use crate::{checkpoint, segment, small_file};
 
 /// The suffix of every quarantined file.
@@ -52,11 +52,10 @@ pub(crate) fn copy<F: FileSystem>(
     position: u64,
     to: &Path,
 ) -> Result<(), StorageError> {
-    let source = fs.open(from, OpenHow::Read).map_err(StorageError::io("open", from))?;
-    let size = source.size().map_err(StorageError::io("read", from))?;
+    let (source, size) = open_with_size(fs, from)?;
     let tmp = to.with_file_name(format!("{COPY}.tmp"));
     let target = fs.open(&tmp, OpenHow::Truncate).map_err(StorageError::io("create", &tmp))?;
-    let written = written_to(&source, from, position, size)?;
+    let written = data_end(&source, from, position, size)?;
     let mut buffer = vec![0; COPY_BYTES];
     for at in (position..written).step_by(COPY_BYTES) {
         let len = source.read_at(&mut buffer, at).map_err(StorageError::io("read", from))?;

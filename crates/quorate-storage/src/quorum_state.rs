@@ -11,7 +11,7 @@ use quorate_core::message::KRaftVersion;
 use quorate_core::{DirectoryId, Epoch, NodeId, ReplicaKey};
 use serde_json::{Map, Value};
 
-use crate::error::{LEAVE, StorageError};
+use crate::error::{BEFORE_ADVICE, LEAVE, StorageError};
 use crate::fs::FileSystem;
 use crate::meta_properties::parse_uuid;
 use crate::small_file;
@@ -80,16 +80,18 @@ const NO_DIRECTORY: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
 fn parse(text: &str, path: &Path) -> Result<ElectionState, StorageError> {
     let refuse = |field: &str, reason: String| StorageError::unreadable(path, field, reason);
+    let malformed = |problem: &str| {
+        refuse("line 1", format!("{problem}{BEFORE_ADVICE}{NEXT_STEP}; or {LEAVE}"))
+    };
     if text.is_empty() {
-        return Err(refuse("line 1", format!("the file is empty; {NEXT_STEP}; or {LEAVE}")));
+        return Err(malformed("the file is empty"));
     }
     // As Kafka does: later lines do not count.
     let line = text.lines().next().unwrap_or("");
-    let value: Value = serde_json::from_str(line).map_err(|error| {
-        refuse("line 1", format!("is not one line of JSON ({error}); {NEXT_STEP}; or {LEAVE}"))
-    })?;
+    let value: Value = serde_json::from_str(line)
+        .map_err(|error| malformed(&format!("is not one line of JSON ({error})")))?;
     let Value::Object(fields) = value else {
-        return Err(refuse("line 1", format!("is not a JSON object; {NEXT_STEP}; or {LEAVE}")));
+        return Err(malformed("is not a JSON object"));
     };
     let fields = Fields { fields: &fields, path };
     let version = match fields.int("data_version")? {

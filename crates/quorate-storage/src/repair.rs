@@ -14,9 +14,9 @@ use quorate_wire::control::{ControlRecord, VotersRecord};
 use serde_json::{Value, json};
 
 use crate::error::StorageError;
-use crate::fs::{File, FileSystem, OpenHow};
-use crate::recovery::{Evidence, Survey};
-use crate::scan::{Scan, find_batch};
+use crate::fs::{FileSystem, OpenHow};
+use crate::recovery::{Evidence, RecoveryPlan};
+use crate::scan::{Scan, find_batch, open_with_size};
 use crate::snapshot::remove_if_there;
 use crate::store::{LOG_DIR, not_formatted};
 use crate::synced::{self, Stored};
@@ -43,7 +43,7 @@ pub struct Repair {
     pub is_log_intact: bool,
 }
 
-/// The reason of a repair that [`begin`] starts.
+/// The reason of a repair that [`begin`] starts. Stored markers contain it, so it must not change.
 const REPLACEMENT: &str = "the directory replaces a lost one, whose records and votes are unknown";
 
 impl Repair {
@@ -153,10 +153,10 @@ pub fn inspect<F: FileSystem>(fs: &F, dir: &Path) -> Result<Inspection, StorageE
     let meta = meta_properties::read(fs, dir)?.ok_or_else(|| not_formatted(fs, dir))?;
     let log_dir = dir.join(LOG_DIR);
     let evidence = Evidence::read(fs, &log_dir, Some(&meta))?;
-    let survey = Survey::new(fs, &log_dir, &names(fs, &log_dir)?, &evidence, OpenHow::Read)?;
-    let extent = survey.extent();
+    let plan = RecoveryPlan::new(fs, &log_dir, &names(fs, &log_dir)?, &evidence, OpenHow::Read)?;
+    let extent = plan.extent();
     Ok(Inspection {
-        repair: survey.repair,
+        repair: plan.repair,
         log_start: extent.start,
         log_end: extent.end.offset,
         last_epoch: extent.end.epoch,
@@ -207,8 +207,7 @@ fn read_voters<F: FileSystem>(
     path: &Path,
     found: &mut dyn FnMut(OffsetAndEpoch, VotersRecord),
 ) -> Result<(), StorageError> {
-    let file = fs.open(path, OpenHow::Read).map_err(StorageError::io("open", path))?;
-    let size = file.size().map_err(StorageError::io("read", path))?;
+    let (file, size) = open_with_size(fs, path)?;
     let mut from = 0;
     while let Some(position) = find_batch(&file, path, from..size, None)? {
         let mut scan = Scan::new(&file, path, position, size);

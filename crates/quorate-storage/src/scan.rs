@@ -11,7 +11,7 @@ use quorate_wire::control::ControlRecord;
 
 use crate::checkpoint::MAX_BATCH_BYTES;
 use crate::error::StorageError;
-use crate::fs::File;
+use crate::fs::{File, FileSystem, OpenHow};
 
 /// A complete batch of a log or checkpoint, with a valid CRC.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -241,7 +241,29 @@ pub(crate) fn find_batch<F: File>(
     Ok(None)
 }
 
-/// Where the zeros begin that are the last bytes of this part of a file; `to` if there are none.
+/// Opens a file for reading, and returns it with its size.
+pub(crate) fn open_with_size<F: FileSystem>(
+    fs: &F,
+    path: &Path,
+) -> Result<(F::File, u64), StorageError> {
+    let file = fs.open(path, OpenHow::Read).map_err(StorageError::io("open", path))?;
+    let size = file.size().map_err(StorageError::io("read", path))?;
+    Ok((file, size))
+}
+
+/// The end of the data from `position` on, without preallocated space. A run of zeros that is
+/// shorter than a batch header counts as data.
+pub(crate) fn data_end<F: File>(
+    file: &F,
+    path: &Path,
+    position: u64,
+    size: u64,
+) -> Result<u64, StorageError> {
+    let zeros = zeros_from(file, path, position, size)?;
+    Ok(if size - zeros < HEADER_LEN as u64 { size } else { zeros })
+}
+
+/// The position of the trailing zeros in this part of a file; `to` if there are none.
 pub(crate) fn zeros_from<F: File>(
     file: &F,
     path: &Path,

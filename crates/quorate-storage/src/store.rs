@@ -8,7 +8,7 @@ use quorate_wire::control::ControlRecord;
 
 use crate::checkpoint::{BOOTSTRAP_FILE, Checkpoint};
 use crate::commit::Committer;
-use crate::error::{LEAVE, StorageError};
+use crate::error::{BEFORE_ADVICE, LEAVE, StorageError};
 use crate::fs::FileSystem;
 use crate::log::RollLimits;
 use crate::meta_properties::{self, MetaProperties};
@@ -209,7 +209,7 @@ pub(crate) fn check_epochs(
     };
     let reason = format!(
         "{election} is below {what}: either this file was restored from an older backup, or \
-         that batch is damaged; restore both together; or {LEAVE}"
+         that batch is damaged{BEFORE_ADVICE}restore both together; or {LEAVE}"
     );
     let path = log_dir.join(quorum_state::FILE_NAME);
     Err(StorageError::unreadable(&path, "leaderEpoch", reason))

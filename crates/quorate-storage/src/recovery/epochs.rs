@@ -7,14 +7,14 @@
 //! append one.
 //!
 //! Where the file cannot decide, the batch is accepted provisionally. If nothing else confirms it,
-//! the log is read again with a [strict](Witness::strict) witness.
+//! the log is read again with [strict](EpochEvidence::strict) evidence.
 
 use std::cmp::Ordering;
 use std::path::Path;
 
 use quorate_core::{Epoch, Offset};
 
-use super::{Cut, Evidence, Found};
+use super::{Evidence, LogDamage, ScannedLog};
 use crate::epoch_checkpoint;
 use crate::error::StorageError;
 use crate::fs::FileSystem;
@@ -23,7 +23,7 @@ use crate::synced::Extent;
 
 /// Evidence about the log's epochs from sources other than its batches.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Witness {
+pub(crate) struct EpochEvidence {
     /// The entries of `leader-epoch-checkpoint`; none if it is unreadable.
     entries: Vec<(Epoch, Offset)>,
     /// The synced part of the log, if `quorate-synced` is current.
@@ -42,21 +42,21 @@ enum Verdict {
     Refuted,
 }
 
-impl Witness {
+impl EpochEvidence {
     pub(crate) fn read<F: FileSystem>(
         fs: &F,
         dir: &Path,
         evidence: Option<&Evidence>,
-    ) -> Result<Witness, StorageError> {
+    ) -> Result<EpochEvidence, StorageError> {
         let entries = epoch_checkpoint::read(fs, dir)?.unwrap_or_default();
         let synced = evidence.filter(|evidence| evidence.is_position_current());
         let synced = synced.and_then(Evidence::synced).map(|synced| synced.log);
-        Ok(Witness { entries, synced, is_strict: false })
+        Ok(EpochEvidence { entries, synced, is_strict: false })
     }
 
-    /// The same witness, but it accepts nothing provisionally.
-    pub(crate) fn strict(&self) -> Witness {
-        Witness { is_strict: true, ..self.clone() }
+    /// The same evidence, but it accepts nothing provisionally.
+    pub(crate) fn strict(&self) -> EpochEvidence {
+        EpochEvidence { is_strict: true, ..self.clone() }
     }
 
     fn verdict(&self, epoch: Epoch, base: Offset, is_first: bool) -> Verdict {
@@ -90,7 +90,7 @@ impl Witness {
 /// The state of the check while a log is read.
 #[derive(Debug, Default)]
 pub(super) struct EpochCheck {
-    witness: Witness,
+    evidence: EpochEvidence,
     /// The last epoch has had its LeaderChange record.
     has_leader_change: bool,
     /// The log has the first batch of the last epoch.
@@ -100,20 +100,20 @@ pub(super) struct EpochCheck {
     /// The epochs of those batches, while they have no LeaderChange record.
     without_leader_change: Vec<Epoch>,
     /// The last batch, if only the next one can reveal that its epoch is wrong.
-    pub(super) opening: Option<Opening>,
+    pub(super) epoch_start: Option<EpochStart>,
 }
 
 /// The place of a batch that is the first of its epoch or has the LeaderChange record.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Opening {
+pub(super) struct EpochStart {
     pub(super) segment: Offset,
     pub(super) offset: Offset,
     pub(super) position: u64,
 }
 
 impl EpochCheck {
-    pub(super) fn new(witness: Witness) -> EpochCheck {
-        EpochCheck { witness, ..EpochCheck::default() }
+    pub(super) fn new(evidence: EpochEvidence) -> EpochCheck {
+        EpochCheck { evidence, ..EpochCheck::default() }
     }
 
     /// Accepts the batch at `base`, which follows one of epoch `last`, or says why its epoch is
@@ -154,10 +154,10 @@ impl EpochCheck {
                 // An irregular batch looks regular with the previous or a later epoch.
                 let may_be_late =
                     is_leader_change && self.has_first_batch && !self.has_leader_change;
-                let is_refuted = self.witness.begins_another(epoch, base)
-                    || may_be_late && self.witness.verdict(epoch, base, true) == Verdict::Refuted;
+                let is_refuted = self.evidence.begins_another(epoch, base)
+                    || may_be_late && self.evidence.verdict(epoch, base, true) == Verdict::Refuted;
                 if is_refuted
-                    && self.witness.is_synced(base) != Some(false)
+                    && self.evidence.is_synced(base) != Some(false)
                     && !self.accepts_provisionally(epoch, base, Verdict::Refuted)
                 {
                     return Err(format!(
@@ -175,10 +175,10 @@ impl EpochCheck {
     }
 
     fn accepts_irregular(&mut self, epoch: Epoch, base: Offset, is_first: bool) -> bool {
-        match self.witness.verdict(epoch, base, is_first) {
+        match self.evidence.verdict(epoch, base, is_first) {
             Verdict::Confirmed => true,
             // Kafka's file never lags, and nothing else describes an unsynced tail.
-            Verdict::Plausible if self.witness.is_synced(base) != Some(true) => true,
+            Verdict::Plausible if self.evidence.is_synced(base) != Some(true) => true,
             // A late LeaderChange record would be the only evidence for itself.
             Verdict::Unknown if !is_first && !self.has_first_batch => {
                 self.accepts_provisionally(epoch, base, Verdict::Refuted)
@@ -188,8 +188,8 @@ impl EpochCheck {
     }
 
     fn accepts_provisionally(&mut self, epoch: Epoch, base: Offset, verdict: Verdict) -> bool {
-        let is_undecided = self.witness.is_synced(base).unwrap_or(verdict == Verdict::Unknown);
-        if !is_undecided || self.witness.is_strict {
+        let is_undecided = self.evidence.is_synced(base).unwrap_or(verdict == Verdict::Unknown);
+        if !is_undecided || self.evidence.is_strict {
             return false;
         }
         self.is_provisional = true;
@@ -198,13 +198,13 @@ impl EpochCheck {
     }
 }
 
-impl<F: FileSystem> Found<F> {
+impl<F: FileSystem> ScannedLog<F> {
     /// Whether the batches that were accepted provisionally are sound: `quorate-synced` has the
     /// same epochs or, without it, each of their epochs has a LeaderChange record.
     pub(crate) fn are_epochs_confirmed(&self) -> bool {
         let check = &self.epoch_check;
         !check.is_provisional
-            || match check.witness.synced {
+            || match check.evidence.synced {
                 Some(synced) => {
                     let end = self.end().min(synced.end.offset);
                     Extent::new(self.start, end, &self.epochs) == synced
@@ -213,24 +213,30 @@ impl<F: FileSystem> Found<F> {
             }
     }
 
-    /// Cuts the log at this batch, whose epoch does not fit. If the previous batch opens an epoch,
-    /// that one may be the wrong one. It is cut too, because a log that ends with an epoch that
+    /// Ends the log at this batch, whose epoch does not fit. If the previous batch opens an epoch,
+    /// that one may be the wrong one. It is dropped too, because a log that ends with an epoch that
     /// never existed could win an election.
-    pub(super) fn cut_epoch(&mut self, mut segment: Segment<F>, position: u64, reason: String) {
-        let Some(opening) = self.epoch_check.opening.take() else {
-            self.cut = Some(Cut { base: segment.base, position, reason });
+    pub(super) fn end_at_wrong_epoch(
+        &mut self,
+        mut segment: Segment<F>,
+        position: u64,
+        reason: String,
+    ) {
+        let Some(epoch_start) = self.epoch_check.epoch_start.take() else {
+            self.damage = Some(LogDamage { base: segment.base, position, reason });
             segment::push(&mut self.segments, segment);
             return;
         };
-        if segment.base == opening.segment {
-            segment.truncate(opening.offset, opening.position);
+        if segment.base == epoch_start.segment {
+            segment.truncate(epoch_start.offset, epoch_start.position);
             segment::push(&mut self.segments, segment);
         } else if let Some(before) = self.segments.last_mut() {
-            before.truncate(opening.offset, opening.position);
+            before.truncate(epoch_start.offset, epoch_start.position);
         }
-        self.epochs.retain(|(_, start)| *start < opening.offset);
-        self.control.retain(|(offset, _)| *offset < opening.offset);
+        self.epochs.retain(|(_, start)| *start < epoch_start.offset);
+        self.control.retain(|(offset, _)| *offset < epoch_start.offset);
         let reason = format!("this batch opens an epoch, but after it {reason}");
-        self.cut = Some(Cut { base: opening.segment, position: opening.position, reason });
+        self.damage =
+            Some(LogDamage { base: epoch_start.segment, position: epoch_start.position, reason });
     }
 }

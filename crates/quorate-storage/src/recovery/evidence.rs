@@ -6,7 +6,7 @@ use quorate_core::io::ElectionState;
 use quorate_core::message::KRaftVersion;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 
-use super::Found;
+use super::ScannedLog;
 use crate::error::StorageError;
 use crate::fs::FileSystem;
 use crate::last_run::{self, LastRun};
@@ -112,38 +112,38 @@ impl Evidence {
     }
 
     /// Whether the log or the latest snapshot accounts for everything that was synced.
-    pub(super) fn is_reached<F: FileSystem>(
+    pub(super) fn has_synced_records<F: FileSystem>(
         &self,
-        found: &Found<F>,
+        log: &ScannedLog<F>,
         snapshot: Option<OffsetAndEpoch>,
     ) -> bool {
         let Some(synced) = self.synced_end() else { return true };
         if snapshot.is_some_and(|id| id.offset >= synced.offset) {
             return true;
         }
-        let epoch = found.last_epoch(snapshot).unwrap_or_default();
-        if found.end() >= synced.offset && epoch >= synced.epoch {
+        let epoch = log.last_epoch(snapshot).unwrap_or_default();
+        if log.end() >= synced.offset && epoch >= synced.epoch {
             return true;
         }
         // Another implementation truncates without lowering the position, but only for the leader
         // of a later epoch. It leaves either a clean log end or records of that epoch.
         let has_later_records = epoch > synced.epoch && synced.epoch > Epoch(0);
         match self.foreign_epoch() {
-            Some(foreign) => has_later_records || foreign > synced.epoch && found.ends_cleanly(),
-            None => has_later_records && (found.ends_cleanly() || self.is_writer_unknown()),
+            Some(foreign) => has_later_records || foreign > synced.epoch && log.ends_cleanly(),
+            None => has_later_records && (log.ends_cleanly() || self.is_writer_unknown()),
         }
     }
 
     /// The offset of a batch whose epoch was altered. Neighbouring batches reveal such damage
     /// unless the batch is the only one of its epoch.
-    pub(super) fn altered_epoch<F: FileSystem>(&self, found: &Found<F>) -> Option<Offset> {
+    pub(super) fn altered_epoch<F: FileSystem>(&self, log: &ScannedLog<F>) -> Option<Offset> {
         let synced = self.synced().filter(|_| self.is_position_current())?.log;
-        let extent = Extent::new(found.start, found.end().min(synced.end.offset), &found.epochs);
+        let extent = Extent::new(log.start, log.end().min(synced.end.offset), &log.epochs);
         let is_impossible = |epoch: Epoch| match &self.election {
             StoredElection::Sealed(state, _) => epoch > state.epoch && !self.is_election_stale(),
             _ => false,
         };
-        let mut candidates = found.single_batch_epochs.iter().filter(|(_, at)| *at < found.end());
+        let mut candidates = log.single_batch_epochs.iter().filter(|(_, at)| *at < log.end());
         let altered =
             candidates.find(|(epoch, at)| synced.differs_at(&extent, *at) || is_impossible(*epoch));
         altered.map(|(_, at)| *at)
@@ -216,14 +216,14 @@ impl Evidence {
     /// Whether the files agree with a log that was read without errors.
     pub(crate) fn confirms<F: FileSystem>(
         &self,
-        found: &Found<F>,
+        log: &ScannedLog<F>,
         snapshot: Option<OffsetAndEpoch>,
     ) -> bool {
         self.repair().is_none()
-            && !found.segments.is_empty()
-            && self.is_reached(found, snapshot)
-            && self.altered_epoch(found).is_none()
-            && self.election_damage(found.last_epoch(snapshot)).is_none()
+            && !log.segments.is_empty()
+            && self.has_synced_records(log, snapshot)
+            && self.altered_epoch(log).is_none()
+            && self.election_damage(log.last_epoch(snapshot)).is_none()
     }
 
     /// Records that were copied into a new directory do not count: it cannot have voted.

@@ -1,31 +1,32 @@
-//! Decides what recovery keeps, and whether synced data was lost. Removes no record.
+//! Decides which data recovery keeps, and whether synced data was lost. Removes no record.
 
 use std::path::Path;
 
 use quorate_core::io::ElectionState;
-use quorate_core::{Offset, OffsetAndEpoch};
+use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 
-use super::{Cut, Evidence, Found, Note, Standing, Witness, check_names};
+use super::snapshots::read_summary;
+use super::{EpochEvidence, Evidence, LogDamage, Note, ScannedLog, SnapshotSet, check_names};
 use crate::error::StorageError;
 use crate::fs::{File, FileSystem, OpenHow};
 use crate::repair::Repair;
-use crate::scan::{Scan, find_batch};
+use crate::scan::{Scan, find_batch, open_with_size};
 use crate::snapshot::Snapshots;
 use crate::store::{check_epochs, last_epoch};
-use crate::synced::Extent;
+use crate::synced::{Extent, Synced};
 use crate::{quorum_state, segment};
 
 /// The plan for recovering a log directory.
 #[derive(Debug)]
-pub(crate) struct Survey<F: FileSystem> {
+pub(crate) struct RecoveryPlan<F: FileSystem> {
     /// The base offsets of the segments, except the orphans.
     pub(super) bases: Vec<Offset>,
     /// Segments that are unusable because no snapshot has the records before them.
     pub(super) orphans: Vec<Offset>,
-    pub(crate) standing: Standing,
-    pub(crate) found: Found<F>,
-    /// Damage below the latest snapshot. `found` starts behind it.
-    pub(crate) covered: Option<Covered>,
+    pub(crate) snapshots: SnapshotSet,
+    pub(crate) log: ScannedLog<F>,
+    /// Damage below the latest snapshot. `log` starts after it.
+    pub(crate) covered: Option<CoveredDamage>,
     /// The snapshot that replaces the log, and why.
     pub(super) replacement: Option<(OffsetAndEpoch, String)>,
     pub(super) election: Option<ElectionState>,
@@ -37,13 +38,13 @@ pub(crate) struct Survey<F: FileSystem> {
 
 /// Damage that costs only a prefix of the log.
 #[derive(Debug)]
-pub(crate) struct Covered {
-    pub(super) damage: Cut,
+pub(crate) struct CoveredDamage {
+    pub(super) damage: LogDamage,
     /// The segment and position of the new log start, if that is inside a segment.
     pub(crate) split: Option<(Offset, u64)>,
 }
 
-impl<F: FileSystem> Survey<F> {
+impl<F: FileSystem> RecoveryPlan<F> {
     /// Reads the log directory `dir`, whose sorted file names are `names`.
     pub(crate) fn new(
         fs: &F,
@@ -51,45 +52,43 @@ impl<F: FileSystem> Survey<F> {
         names: &[String],
         evidence: &Evidence,
         how: OpenHow,
-    ) -> Result<Survey<F>, StorageError> {
+    ) -> Result<RecoveryPlan<F>, StorageError> {
         let mut notes = Vec::new();
         let mut bases = check_names(dir, names, &mut notes)?;
         let files = Snapshots::new(fs.clone(), dir);
-        let snapshots = if names.is_empty() { Vec::new() } else { files.list()?.snapshots };
-        let find = |start| {
-            Standing::find(dir, start, snapshots.clone(), &mut |id| {
-                files.open(id)?.map(|file| file.check(&mut |_| ())).transpose()
-            })
+        let sorted = if names.is_empty() { Vec::new() } else { files.list()?.snapshots };
+        let select = |start| {
+            SnapshotSet::select(dir, start, sorted.clone(), &mut |id| read_summary(&files, id))
         };
         let mut orphans = Vec::new();
-        let mut standing = match find(bases.first().copied().unwrap_or_default()) {
+        let mut snapshots = match select(bases.first().copied().unwrap_or_default()) {
             Err(StorageError::MissingSnapshot { .. } | StorageError::Corrupt { .. })
                 if evidence.is_tracked() =>
             {
                 orphans = std::mem::take(&mut bases);
-                find(Offset::ZERO)?
+                select(Offset::ZERO)?
             }
-            standing => standing?,
+            snapshots => snapshots?,
         };
-        standing.witness = Witness::read(fs, dir, Some(evidence))?;
-        let mut found = standing.log().read(fs, dir, &bases, how)?;
-        if !found.are_epochs_confirmed() {
-            standing.witness = standing.witness.strict();
+        snapshots.epoch_evidence = EpochEvidence::read(fs, dir, Some(evidence))?;
+        let mut log = read_log(snapshots.empty_log(), fs, dir, &bases, how)?;
+        if !log.are_epochs_confirmed() {
+            snapshots.epoch_evidence = snapshots.epoch_evidence.strict();
             // The first read has removed the zeros, and must remain the one to report them.
-            let zeros = std::mem::take(&mut found.zeros);
-            found = Found { zeros, ..standing.log().read(fs, dir, &bases, how)? };
+            let zeros = std::mem::take(&mut log.zeros);
+            log = ScannedLog { zeros, ..read_log(snapshots.empty_log(), fs, dir, &bases, how)? };
         }
-        if let altered @ Some(_) = evidence.altered_epoch(&found) {
-            found = Found { altered, ..standing.log() }.read(fs, dir, &bases, how)?;
+        if let altered @ Some(_) = evidence.altered_epoch(&log) {
+            log = read_log(ScannedLog { altered, ..snapshots.empty_log() }, fs, dir, &bases, how)?;
         }
         // Nothing can confirm a provisional batch in a part of the log.
-        standing.witness = standing.witness.strict();
-        notes.extend(standing.skip_unaligned(dir, &files, &found)?);
-        let mut survey = Survey {
+        snapshots.epoch_evidence = snapshots.epoch_evidence.strict();
+        notes.extend(snapshots.skip_unaligned(dir, &files, &log)?);
+        let mut plan = RecoveryPlan {
             bases,
             orphans,
-            standing,
-            found,
+            snapshots,
+            log,
             covered: None,
             replacement: None,
             election: None,
@@ -97,55 +96,71 @@ impl<F: FileSystem> Survey<F> {
             repair: evidence.repair(),
             notes,
         };
-        survey.skip_covered_damage(fs, dir, evidence)?;
-        survey.replacement = match evidence.is_tracked() {
-            true => survey.standing.replacement(dir, &survey.found)?,
-            false => survey.standing.judge(dir, &survey.found)?,
+        plan.skip_covered_damage(fs, dir, evidence)?;
+        plan.replacement = match evidence.is_tracked() {
+            true => plan.snapshots.replacement(dir, &plan.log)?,
+            false => plan.snapshots.replacement_without_repair(dir, &plan.log)?,
         };
-        if let Some(reason) = survey.loss(dir, evidence) {
-            survey.add_repair(Repair::new(&reason, evidence.synced_end(), false));
+        if let Some(reason) = plan.loss(dir, evidence) {
+            plan.add_repair(Repair::new(&reason, evidence.synced_end(), false));
         }
-        survey.check_election(dir, evidence)?;
-        Ok(survey)
+        plan.check_election(dir, evidence)?;
+        Ok(plan)
     }
 
     /// The repair, unless the log is intact and only `quorum-state` was deleted.
-    pub(crate) fn damage(&self) -> Option<&Repair> {
+    pub(crate) fn log_repair(&self) -> Option<&Repair> {
         self.repair.as_ref().filter(|repair| !repair.is_log_intact)
     }
 
     /// The log after recovery.
     pub(crate) fn extent(&self) -> Extent {
-        let is_empty = self.replacement.is_some() || self.found.start == self.found.end();
-        match self.standing.latest().filter(|_| is_empty) {
+        let is_empty = self.replacement.is_some() || self.log.start == self.log.end();
+        match self.snapshots.latest().filter(|_| is_empty) {
             Some(id) => Extent::after(id),
-            None => Extent::new(self.found.start, self.found.end(), &self.found.epochs),
+            None => Extent::new(self.log.start, self.log.end(), &self.log.epochs),
+        }
+    }
+
+    /// The epochs of the log after recovery.
+    pub(super) fn epochs(&self) -> &[(Epoch, Offset)] {
+        if self.replacement.is_some() { &[] } else { &self.log.epochs }
+    }
+
+    /// The contents of `quorate-synced` after recovery.
+    pub(super) fn synced(&self, evidence: &Evidence) -> Synced {
+        Synced {
+            log: self.extent(),
+            election: self.election.clone(),
+            election_sequence: evidence.election_sequence(),
+            is_under_repair: self.log_repair().is_some(),
+            are_votes_unknown: self.repair.is_some() && self.log_repair().is_none(),
         }
     }
 
     /// Whether an interrupted write explains the unreadable part of the log.
     pub(super) fn is_torn(&self, evidence: &Evidence) -> bool {
         evidence.is_position_current()
-            && evidence.synced_end().is_some_and(|synced| synced.offset <= self.found.end())
-            && self.bases.last().is_none_or(|last| *last <= self.found.end())
+            && evidence.synced_end().is_some_and(|synced| synced.offset <= self.log.end())
+            && self.bases.last().is_none_or(|last| *last <= self.log.end())
     }
 
-    /// Continues behind damage that lies below the latest snapshot.
+    /// Continues after damage that lies below the latest snapshot.
     fn skip_covered_damage(
         &mut self,
         fs: &F,
         dir: &Path,
         evidence: &Evidence,
     ) -> Result<(), StorageError> {
-        let Some(snapshot) = self.standing.latest() else { return Ok(()) };
-        if !self.found.is_cut() || self.found.end() >= snapshot.offset || self.is_torn(evidence) {
+        let Some(snapshot) = self.snapshots.latest() else { return Ok(()) };
+        if !self.log.is_damaged() || self.log.end() >= snapshot.offset || self.is_torn(evidence) {
             return Ok(());
         }
         if let Some(rest) = self.read_from_snapshot(fs, dir, snapshot)? {
-            self.standing.move_start(rest.start);
+            self.snapshots.move_start(rest.start);
             let split = rest.split;
-            let damage = std::mem::replace(&mut self.found, rest).cut;
-            self.covered = damage.map(|damage| Covered { damage, split });
+            let damage = std::mem::replace(&mut self.log, rest).damage;
+            self.covered = damage.map(|damage| CoveredDamage { damage, split });
         }
         Ok(())
     }
@@ -157,20 +172,19 @@ impl<F: FileSystem> Survey<F> {
         fs: &F,
         dir: &Path,
         snapshot: OffsetAndEpoch,
-    ) -> Result<Option<Found<F>>, StorageError> {
+    ) -> Result<Option<ScannedLog<F>>, StorageError> {
         const MAX_CANDIDATES: usize = 8;
         let index = self.bases.partition_point(|base| *base <= snapshot.offset).saturating_sub(1);
         let mut bases = self.bases[index..].to_vec();
         let Some(&base) = bases.first() else { return Ok(None) };
-        if base > self.found.end() {
-            let rest = self.standing.log_from(base).read(fs, dir, &bases, OpenHow::Read)?;
+        if base > self.log.end() {
+            let rest = read_log(self.snapshots.empty_log_at(base), fs, dir, &bases, OpenHow::Read)?;
             if rest.end() >= snapshot.offset {
                 return Ok(Some(rest));
             }
         }
         let path = segment::path(dir, base, segment::LOG);
-        let file = fs.open(&path, OpenHow::Read).map_err(StorageError::io("open", &path))?;
-        let size = file.size().map_err(StorageError::io("read", &path))?;
+        let (file, size) = open_with_size(fs, &path)?;
         bases[0] = snapshot.offset;
         let mut from = 0;
         for _ in 0..MAX_CANDIDATES {
@@ -178,9 +192,9 @@ impl<F: FileSystem> Survey<F> {
             else {
                 break;
             };
-            let rest = self.standing.log_from(snapshot.offset);
-            let rest = Found { split: Some((base, position)), ..rest };
-            let rest = rest.read(fs, dir, &bases, OpenHow::Read)?;
+            let rest = self.snapshots.empty_log_at(snapshot.offset);
+            let rest = ScannedLog { split: Some((base, position)), ..rest };
+            let rest = read_log(rest, fs, dir, &bases, OpenHow::Read)?;
             // An earlier batch with an altered offset also matches, but no batch follows it.
             if rest.batches > 1
                 || counted_offset(&file, &path, base, position)?
@@ -195,7 +209,7 @@ impl<F: FileSystem> Survey<F> {
 
     /// Describes the loss of synced records, if there is one.
     fn loss(&self, dir: &Path, evidence: &Evidence) -> Option<String> {
-        if let Some(error) = self.standing.needed_damage(&self.found) {
+        if let Some(error) = self.snapshots.needed_damage(&self.log) {
             return Some(format!("{error}; the log does not have this snapshot's records"));
         }
         if let Some(start) = self.orphans.first() {
@@ -205,17 +219,18 @@ impl<F: FileSystem> Survey<F> {
             ));
         }
         let end = self.extent().end.offset;
-        let place = match &self.found.cut {
-            Some(Cut { base, position, reason }) => {
+        let place = match &self.log.damage {
+            Some(LogDamage { base, position, reason }) => {
                 let path = segment::path(dir, *base, segment::LOG);
                 format!("{}, position {position}: {reason};", path.display())
             }
             None => format!("{}:", dir.display()),
         };
         // A segment is synced before the next one is created.
-        let rolled = self.bases.last().copied().filter(|last| self.found.is_cut() && *last > end);
+        let rolled = self.bases.last().copied().filter(|last| self.log.is_damaged() && *last > end);
         let synced = evidence.synced_end().map(|synced| synced.offset);
-        let synced = synced.filter(|_| !evidence.is_reached(&self.found, self.standing.latest()));
+        let synced =
+            synced.filter(|_| !evidence.has_synced_records(&self.log, self.snapshots.latest()));
         if let Some(synced) = synced.max(rolled) {
             return Some(format!(
                 "{place} the log is readable up to offset {end}, but was synced up to {synced}"
@@ -223,26 +238,25 @@ impl<F: FileSystem> Survey<F> {
         }
         // A valid batch is no torn write, unless it is known to lie above the synced position.
         let is_out_of_order =
-            self.found.is_out_of_order && !self.is_torn(evidence) && self.found.end() >= end;
-        if is_out_of_order || self.found.altered.is_some_and(|altered| altered >= end) {
+            self.log.is_out_of_order && !self.is_torn(evidence) && self.log.end() >= end;
+        if is_out_of_order || self.log.altered.is_some_and(|altered| altered >= end) {
             return Some(format!("{place} the log is readable up to offset {end}"));
         }
         // Only the installation of a snapshot removes the last segment of a used directory.
         let is_emptied =
-            self.bases.is_empty() && self.standing.latest().is_none() && evidence.has_started;
+            self.bases.is_empty() && self.snapshots.latest().is_none() && evidence.has_started;
         is_emptied.then(|| format!("{place} all log segments are missing"))
     }
 
     fn check_election(&mut self, dir: &Path, evidence: &Evidence) -> Result<(), StorageError> {
-        let epochs = if self.replacement.is_some() { &[] } else { self.found.epochs.as_slice() };
-        let last = last_epoch(epochs, self.standing.latest());
+        let last = last_epoch(self.epochs(), self.snapshots.latest());
         self.election = evidence.election(last);
         if let Some(election) = &self.election {
-            check_epochs(dir, election.epoch, epochs, self.standing.latest())?;
+            check_epochs(dir, election.epoch, self.epochs(), self.snapshots.latest())?;
         }
         if let Some(damage) = evidence.election_damage(last) {
             self.is_election_damaged = true;
-            if evidence.is_election_damage_ordinary() && self.damage().is_none() {
+            if evidence.is_election_damage_ordinary() && self.log_repair().is_none() {
                 self.repair = Some(Repair::of_votes());
                 return Ok(());
             }
@@ -250,9 +264,9 @@ impl<F: FileSystem> Survey<F> {
             let damage = format!("{damage}, so this replica may have forgotten a vote");
             let reason = format!("{} {damage}", path.display());
             self.add_repair(Repair::new(&reason, evidence.synced_end(), true));
-            self.notes.push(Note::odd(path, damage));
+            self.notes.push(Note::new(path, damage));
         } else if let (None, Some(last)) = (&self.election, last) {
-            self.notes.push(Note::no_election(dir, last));
+            self.notes.push(Note::missing_quorum_state(dir, last));
         }
         Ok(())
     }
@@ -260,6 +274,18 @@ impl<F: FileSystem> Survey<F> {
     fn add_repair(&mut self, new: Repair) {
         self.repair = self.repair.take().into_iter().chain([new]).reduce(Repair::merge);
     }
+}
+
+/// Reads the segments `bases` into the empty `log`.
+fn read_log<F: FileSystem>(
+    mut log: ScannedLog<F>,
+    fs: &F,
+    dir: &Path,
+    bases: &[Offset],
+    how: OpenHow,
+) -> Result<ScannedLog<F>, StorageError> {
+    log.read(fs, dir, bases, how, &mut |_, _| ())?;
+    Ok(log)
 }
 
 /// The offset of the batch at `position` in the segment `base`, counted from the batches before it.
