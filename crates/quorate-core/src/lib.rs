@@ -27,6 +27,8 @@ pub mod message;
 mod outbox;
 mod quorum;
 pub mod read;
+#[doc(hidden)]
+pub mod reasons;
 pub mod reassignment;
 pub mod repair;
 mod replica;

@@ -22,6 +22,7 @@ use crate::message::{
     ControlRecord, ElectionRound, ErrorCode, KRaftVersion, Request, Response, Unreachable,
 };
 use crate::outbox::{Outbox, Turn};
+use crate::reasons;
 use crate::repair::{Loss, Repair};
 use crate::retired::{REJECTION, Retirement};
 use crate::role::{Role, Spoiled, Unattached};
@@ -570,14 +571,14 @@ impl Replica {
 
     fn on_storage_failed(&mut self, turn: &mut Turn<'_>) {
         if matches!(self.role, Role::Leader(_)) {
-            self.become_resigned(turn, "storage failed");
+            self.become_resigned(turn, reasons::STORAGE_FAILED);
         }
         self.storage_failed = true;
     }
 
     fn on_resign(&mut self, turn: &mut Turn<'_>, epoch: Epoch) {
         if matches!(self.role, Role::Leader(_)) && epoch == self.epoch {
-            self.become_resigned(turn, "its state machine resigned");
+            self.become_resigned(turn, reasons::STATE_MACHINE_RESIGNED);
         }
     }
 

@@ -24,6 +24,7 @@ use crate::ids::{Endpoints, Epoch, Instant, NodeId, Offset, ReplicaKey};
 use crate::io::{CorrelationId, Destination};
 use crate::message::{CurrentLeader, ErrorCode, Received, Response, Unreachable, Via};
 use crate::outbox::{Answered, RequestKind, Turn};
+use crate::reasons::NAMED_AS_LEADER;
 use crate::replica::Replica;
 use crate::role::Role;
 
@@ -370,7 +371,7 @@ impl Replica {
         if contradicts || (is_mine && !matches!(self.role, Role::Leader(_) | Role::Resigned(_))) {
             let (epoch, leader) = (current.epoch, current.leader.unwrap_or(self.config.node));
             let what =
-                format!("the response wrongly names node {leader} as leader of epoch {epoch}");
+                format!("the response wrongly names node {leader} {NAMED_AS_LEADER} {epoch}");
             self.odd(turn, Some(from), what);
             return Handled::BackOff;
         }
@@ -378,7 +379,7 @@ impl Replica {
             self.odd(
                 turn,
                 Some(from),
-                format!("the response names this node as leader of epoch {}", current.epoch),
+                format!("the response names this node {NAMED_AS_LEADER} {}", current.epoch),
             );
             return Handled::BackOff;
         }

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use crate::ids::Endpoints;
 use crate::io::ElectionState;
 use crate::outbox::Turn;
+use crate::reasons;
 use crate::replica::Replica;
 use crate::role::{Candidate, Follower, Role, Tally, Unattached};
 
@@ -60,7 +61,8 @@ impl Replica {
         if let Role::Follower(role) = &mut self.role {
             role.is_resumed = true;
         }
-        let event = crate::io::Event::Role { role: self.role.name(), epoch, reason: "started" };
+        let event =
+            crate::io::Event::Role { role: self.role.name(), epoch, reason: reasons::STARTED };
         turn.output.events.push(event);
         self.note_leader(now);
         if matches!(self.role, Role::Candidate(_)) {

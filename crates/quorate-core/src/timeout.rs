@@ -6,6 +6,7 @@ use crate::ids::{Instant, Offset};
 use crate::io::{Event, Timeout};
 use crate::message::Unreachable;
 use crate::outbox::Turn;
+use crate::reasons;
 use crate::replica::{Replica, Shutdown};
 use crate::role::{Late, Role};
 
@@ -43,7 +44,7 @@ impl Replica {
         }
         if matches!(self.role, Role::Leader(_)) && self.stuck_deadline().is_some_and(|at| at <= now)
         {
-            self.become_resigned(turn, "its oldest write is stuck");
+            self.become_resigned(turn, reasons::WRITE_STUCK);
             return true;
         }
         let is_shutting_down = self.is_shutting_down();
@@ -63,7 +64,7 @@ impl Replica {
                     }
                     let reason = match role.early(now) {
                         Some(early) if early.handed_over => "the leader has handed over",
-                        Some(_) => "the leader refuses connections",
+                        Some(_) => reasons::LEADER_REFUSES_CONNECTIONS,
                         None => "fetch timeout",
                     };
                     self.become_prospective(turn, reason);
@@ -80,7 +81,7 @@ impl Replica {
             }
             Role::Prospective(role) => {
                 if role.election_deadline <= now {
-                    self.give_up_pre_vote(turn, "pre-vote timeout");
+                    self.give_up_pre_vote(turn, reasons::PRE_VOTE_TIMEOUT);
                     return true;
                 }
             }
@@ -93,16 +94,16 @@ impl Replica {
                 }
             }
             Role::Leader(_) if is_shutting_down && !self.is_only_voter() => {
-                self.become_resigned(turn, "shutting down");
+                self.become_resigned(turn, reasons::SHUTTING_DOWN);
                 return true;
             }
             Role::Leader(_) if self.is_removed() => {
-                self.become_resigned(turn, "it was removed from the voters");
+                self.become_resigned(turn, reasons::REMOVED);
                 return true;
             }
             Role::Leader(role) => {
                 if self.checks_quorum() && role.check_quorum_deadline <= now {
-                    self.become_resigned(turn, "a majority of the voters stopped fetching");
+                    self.become_resigned(turn, reasons::NO_QUORUM);
                     return true;
                 }
             }
@@ -203,7 +204,7 @@ impl Replica {
         if complete {
             if matches!(&self.role, Role::Leader(leader) if leader.is_draining) {
                 // This rejects the proposals that were held back.
-                self.become_resigned(turn, "shutting down");
+                self.become_resigned(turn, reasons::SHUTTING_DOWN);
             }
             self.shutdown = Shutdown::Complete;
             turn.output.events.push(Event::ShutDown);

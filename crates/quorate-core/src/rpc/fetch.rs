@@ -13,6 +13,7 @@ use crate::message::{
     Via,
 };
 use crate::outbox::Turn;
+use crate::reasons::LATE_FETCH;
 use crate::replica::Replica;
 use crate::role::{Parked, Role};
 
@@ -145,7 +146,7 @@ impl Replica {
             if let Some(before) = before {
                 let what = format!(
                     "voter {replica} fetches from offset {offset} after acknowledging up to \
-                     {before}: either an old Fetch arrived late, or the voter has lost its log"
+                     {before}: either {LATE_FETCH}, or the voter has lost its log"
                 );
                 self.odd(turn, Some(replica.id), what);
                 self.audit_regression(turn.now, replica);

@@ -10,6 +10,7 @@ use crate::message::{
     VoterAnswer,
 };
 use crate::outbox::Turn;
+use crate::reasons;
 use crate::replica::Replica;
 use crate::role::Role;
 
@@ -192,13 +193,13 @@ impl Replica {
         }
         match &self.role {
             Role::Prospective(role) if role.is_lost() => {
-                self.give_up_pre_vote(turn, "lost the pre-vote")
+                self.give_up_pre_vote(turn, reasons::PRE_VOTE_LOST)
             }
             // The death that a hint told of is none.
             Role::Prospective(role)
                 if role.is_hinted() && role.leader == Some(from) && !response.granted =>
             {
-                self.give_up_pre_vote(turn, "the leader is alive")
+                self.give_up_pre_vote(turn, reasons::LEADER_ALIVE)
             }
             Role::Candidate(role) if role.tally.is_lost() => self.end_round(turn, Some(false)),
             _ => {
@@ -228,7 +229,7 @@ impl Replica {
             && matches!(&self.role, Role::Prospective(role) if !role.is_hinted())
             && self.can_campaign(turn.now)
         {
-            self.become_candidate(turn, "a voter does not support pre-vote");
+            self.become_candidate(turn, reasons::PRE_VOTE_UNSUPPORTED);
         }
     }
 

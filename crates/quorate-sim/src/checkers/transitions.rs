@@ -1,6 +1,7 @@
 //! Replicas move between roles only as the table in the core's `role.rs` says.
 
 use quorate_core::io::Event;
+use quorate_core::reasons;
 
 use super::{Checker, ensure};
 use crate::facts::{Facts, Seen};
@@ -18,7 +19,7 @@ impl Checker for Transitions {
         };
         let before = &facts.nodes[*node];
         // Its first role: `Started` has checked it.
-        if *reason == "started" {
+        if *reason == reasons::STARTED {
             return Ok(());
         }
         let (from, old) = (before.role, before.role_epoch);

@@ -1,5 +1,7 @@
 //! A leader whose disk is full, fails, or hangs must not stay leader.
 
+use quorate_core::reasons;
+
 use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -36,7 +38,7 @@ fn expect(plan: &Plan, history: &History) -> Result<(), String> {
         .find(|change| change.node == leader && change.role == "resigned" && change.at > AT);
     let Some(step_down) = step_down else { return Err("it did not resign".to_owned()) };
     let limit = match step_down.reason {
-        "storage failed" => micros(plan.timeouts.election),
+        reasons::STORAGE_FAILED => micros(plan.timeouts.election),
         // The watchdog is as patient as check-quorum.
         _ => micros(plan.timeouts.fetch) * 3 / 2,
     };

@@ -1,6 +1,8 @@
 //! A leader that is shut down in good order hands over to its best successor: one round, one epoch. Where links differ and
 //! clients go on, the first round may come too soon, and is tried again.
 
+use quorate_core::reasons;
+
 use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -39,7 +41,7 @@ fn plan(random: &mut Random) -> Plan {
 }
 
 fn expect(plan: &Plan, history: &History) -> Result<(), String> {
-    let resigned = history.roles.iter().find(|change| change.reason == "shutting down");
+    let resigned = history.roles.iter().find(|change| change.reason == reasons::SHUTTING_DOWN);
     let Some(resigned) = resigned else { return Err("nobody handed over".to_owned()) };
     let after: Vec<&RoleChange> =
         history.leaders().filter(|change| change.at >= resigned.at).collect();

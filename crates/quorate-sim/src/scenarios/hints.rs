@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use quorate_core::reasons;
+
 use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -92,7 +94,7 @@ fn expect(plan: &Plan, history: &History) -> Result<(), String> {
     let fell = history.roles.iter().filter(later).find(|change| change.role == "resigned");
     ensure(fell.is_none(), || format!("a leader that lives gave up: {fell:?}"))?;
     let hinted = history.roles.iter().filter(later);
-    let hinted = hinted.filter(|change| change.reason == "the leader refuses connections");
+    let hinted = hinted.filter(|change| change.reason == reasons::LEADER_REFUSES_CONNECTIONS);
     let nodes: Vec<usize> = hinted.map(|change| change.node).collect();
     let takes_hints = plan.hints.iter().all(|takes| *takes);
     let different = nodes.iter().collect::<BTreeSet<_>>().len();

@@ -1,6 +1,8 @@
 //! A leader whose own append fails after a follower fetched it resigns, and never uses that offset again in its
 //! epoch.
 
+use quorate_core::reasons;
+
 use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -26,6 +28,6 @@ fn plan(random: &mut Random) -> Plan {
 }
 
 fn expect(_: &Plan, history: &History) -> Result<(), String> {
-    let failed = history.roles.iter().filter(|change| change.reason == "storage failed");
+    let failed = history.roles.iter().filter(|change| change.reason == reasons::STORAGE_FAILED);
     at_least("resignations", failed.count(), 1)
 }

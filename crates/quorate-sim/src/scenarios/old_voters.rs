@@ -1,5 +1,7 @@
 //! Voters that have no pre-vote beside one that has: each time a leader falls, another is elected.
 
+use quorate_core::reasons;
+
 use super::*;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -34,6 +36,6 @@ fn expect(_: &Plan, history: &History) -> Result<(), String> {
         format!("the leader was there {} times of 20", history.hits.len())
     })?;
     let fallbacks =
-        history.roles.iter().filter(|change| change.reason == "a voter does not support pre-vote");
+        history.roles.iter().filter(|change| change.reason == reasons::PRE_VOTE_UNSUPPORTED);
     at_least("fallbacks", fallbacks.count(), 1)
 }

@@ -2,6 +2,7 @@
 
 use quorate_core::io::{Event, Input, Message, SnapshotWrite};
 use quorate_core::message::Request;
+use quorate_core::reasons;
 use quorate_core::{Epoch, NodeId};
 use quorate_driver::driver::{Replies, Step};
 use quorate_storage::StoreWrite;
@@ -171,10 +172,10 @@ impl<W: Workload> World<'_, W> {
     pub(super) fn on_refused(&mut self, node: usize, peer: Option<NodeId>, what: &str) {
         // Correct replicas send nothing that is rejected as invalid. The exceptions are a wiped
         // node that hears of its former leadership, a local disk error, and late messages.
-        let excused = self.machines[node].past_disks > 0 && what.contains("as leader of epoch")
+        let excused = self.machines[node].past_disks > 0 && what.contains(reasons::NAMED_AS_LEADER)
             || what.contains(ITS_DISK)
-            || what.starts_with("the leader's high watermark")
-            || what.contains("an old Fetch arrived late");
+            || what.starts_with(reasons::LOWER_HIGH_WATERMARK)
+            || what.contains(reasons::LATE_FETCH);
         if !excused {
             self.fail("nothing-odd", format!("n{} refuses what {peer:?} sent: {what}", node + 1));
         }
@@ -183,14 +184,16 @@ impl<W: Workload> World<'_, W> {
     fn on_role(&mut self, node: usize, role: &'static str, epoch: Epoch, reason: &'static str) {
         self.history.roles.push(RoleChange { at: self.now, node, role, epoch, reason });
         let path = match reason {
-            "a majority of the voters stopped fetching" => Count::CheckQuorum,
-            "a voter does not support pre-vote" => Count::NoPreVote,
-            "lost the pre-vote" | "pre-vote timeout" | "the leader is alive" => Count::PreVoteLost,
-            "its oldest write is stuck" => Count::StuckResignation,
-            "storage failed" => Count::DiskResignation,
-            "its state machine resigned" => Count::StateMachineResigns,
-            "shutting down" => Count::HandOver,
-            "it was removed from the voters" => Count::LeaderRemoved,
+            reasons::NO_QUORUM => Count::CheckQuorum,
+            reasons::PRE_VOTE_UNSUPPORTED => Count::NoPreVote,
+            reasons::PRE_VOTE_LOST | reasons::PRE_VOTE_TIMEOUT | reasons::LEADER_ALIVE => {
+                Count::PreVoteLost
+            }
+            reasons::WRITE_STUCK => Count::StuckResignation,
+            reasons::STORAGE_FAILED => Count::DiskResignation,
+            reasons::STATE_MACHINE_RESIGNED => Count::StateMachineResigns,
+            reasons::SHUTTING_DOWN => Count::HandOver,
+            reasons::REMOVED => Count::LeaderRemoved,
             _ => return,
         };
         self.count(path);

@@ -11,6 +11,7 @@ use crate::message::{
     ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark, Received, Request,
 };
 use crate::outbox::Turn;
+use crate::reasons::LOWER_HIGH_WATERMARK;
 use crate::repair::ANONYMOUS;
 use crate::replica::Replica;
 use crate::role::Role;
@@ -310,7 +311,7 @@ impl Replica {
                     turn,
                     Some(from),
                     format!(
-                        "the leader's high watermark {theirs} is below this node's {ours} and is \
+                        "{LOWER_HIGH_WATERMARK} {theirs} is below this node's {ours} and is \
                      ignored"
                     ),
                 );
