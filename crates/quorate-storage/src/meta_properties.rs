@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::{DirectoryId, NodeId};
 use quorate_wire::Uuid;
+use time::UtcDateTime;
 
 use crate::error::StorageError;
 use crate::fs::FileSystem;
@@ -161,30 +162,9 @@ fn escape(value: &str) -> String {
 
 /// A time as `java.util.Date` prints it in UTC: `Thu Jan 01 00:00:00 UTC 2026`.
 fn java_date(now_ms: i64) -> String {
-    const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    const MONTHS: [&str; 12] =
-        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let seconds = now_ms.div_euclid(1000);
-    let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    // Years that begin in March, eras of 400 years: the leap day comes last in each.
-    let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let (month, later) = if month < 10 { (month + 2, 0) } else { (month - 10, 1) };
-    let year = year_of_era + era * 400 + later;
-    let name = |names: &[&'static str], i: i64| {
-        usize::try_from(i).ok().and_then(|i| names.get(i).copied()).unwrap_or("?")
-    };
-    format!(
-        "{} {} {day:02} {:02}:{:02}:{:02} UTC {year}",
-        name(&DAYS, days.rem_euclid(7)),
-        name(&MONTHS, month),
-        second / 3600,
-        second / 60 % 60,
-        second % 60,
-    )
+    let at = UtcDateTime::from_unix_timestamp(now_ms.div_euclid(1000));
+    let at = at.unwrap_or(UtcDateTime::UNIX_EPOCH);
+    let (weekday, month) = (at.weekday().to_string(), at.month().to_string());
+    let (day, (hour, minute, second), year) = (at.day(), at.as_hms(), at.year());
+    format!("{weekday:.3} {month:.3} {day:02} {hour:02}:{minute:02}:{second:02} UTC {year}")
 }
