@@ -133,6 +133,22 @@ impl StorageError {
         matches!(self.errno(), Some(Errno::MFILE | Errno::NFILE))
     }
 
+    /// Describes the error without the advice for the operator of a node.
+    #[doc(hidden)]
+    pub fn without_advice(&self) -> String {
+        let mut text = self.to_string();
+        match self {
+            StorageError::Io { action, path, source } => {
+                text = format!("cannot {action} {}: {source}", path.display());
+            }
+            StorageError::Corrupt { path, .. } | StorageError::Unreadable { path, .. } => {
+                remove_advice(&mut text, path);
+            }
+            _ => {}
+        }
+        text
+    }
+
     fn errno(&self) -> Option<Errno> {
         match self {
             StorageError::Io { source, .. } => Errno::from_io_error(source),
