@@ -15,6 +15,7 @@
 use std::fmt::Debug;
 use std::io;
 use std::path::Path;
+use std::time::SystemTime;
 
 /// A file system.
 pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
@@ -47,6 +48,24 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
     fn changed_ms(&self, _path: &Path) -> Option<i64> {
         None
     }
+    /// Describes a path, following symbolic links. The default has no modification times.
+    #[doc(hidden)]
+    fn stat(&self, path: &Path) -> io::Result<Stat> {
+        let is_dir = self.list(path).is_ok();
+        let len = if is_dir { 0 } else { self.open(path, OpenHow::Read)?.size()? };
+        Ok(Stat { is_dir, is_file: !is_dir, len, modified: SystemTime::UNIX_EPOCH })
+    }
+}
+
+/// The result of [`FileSystem::stat`]. A pipe or a device is neither a directory nor a file.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Stat {
+    pub is_dir: bool,
+    pub is_file: bool,
+    pub len: u64,
+    pub modified: SystemTime,
 }
 
 /// The mode in which a file is opened.

@@ -66,6 +66,8 @@ pub mod checkpoint;
 mod commit;
 mod epoch_checkpoint;
 mod error;
+#[doc(hidden)]
+pub mod format;
 pub mod fs;
 mod last_run;
 mod log;

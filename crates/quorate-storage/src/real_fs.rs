@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::FlockOperation;
 
-use crate::fs::{File, FileSystem, OpenHow};
+use crate::fs::{File, FileSystem, OpenHow, Stat};
 
 /// The file system of this machine.
 #[derive(Clone, Copy, Debug, Default)]
@@ -119,6 +119,12 @@ impl FileSystem for RealFs {
         // Unlike the modification time, the change time is not preserved by a copy.
         let file = fs::metadata(path).ok()?;
         file.ctime().checked_mul(1000)?.checked_add(file.ctime_nsec() / 1_000_000)
+    }
+
+    fn stat(&self, path: &Path) -> io::Result<Stat> {
+        let found = fs::metadata(path)?;
+        let (is_dir, is_file) = (found.is_dir(), found.is_file());
+        Ok(Stat { is_dir, is_file, len: found.len(), modified: found.modified()? })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<RealLock>> {

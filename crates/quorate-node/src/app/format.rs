@@ -1,17 +1,17 @@
 //! Creates the directory of a new node.
 
-use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::voters::{Voter, VoterSet};
 use quorate_core::{DirectoryId, Endpoints, ListenerName, NodeId};
 use quorate_driver::random_directory_id;
 use quorate_rpc::records::control_out;
-use quorate_storage::fs::FileSystem as _;
+use quorate_storage::format::{self, Contents, WriteError};
 use quorate_storage::meta_properties::{self, MetaProperties};
-use quorate_storage::{LOG_DIR, RealFs, checkpoint};
-use quorate_wire::batch::encode_control;
+use quorate_storage::{LOG_DIR, RealFs, StorageError};
 
 use super::error::parse_address;
 use super::{FormatError, LISTENER};
@@ -90,30 +90,29 @@ impl Format {
         FormatError::Io { dir: self.dir.clone(), source }
     }
 
-    /// Writes `meta.properties` last, so that an interrupted format can be repeated.
     fn write(self, id: DirectoryId, voters: Option<VoterSet>) -> Result<(), FormatError> {
         self.check()?;
-        let log_dir = self.dir.join(LOG_DIR);
-        create_dirs(&log_dir).map_err(|source| self.io(source))?;
-        if is_used(&log_dir).map_err(|source| self.io(source))? {
-            return Err(FormatError::NotEmpty(self.dir));
+        let created = format::create_dirs(&RealFs, &self.dir.join(LOG_DIR));
+        match created.and_then(|()| format::leftovers(&RealFs, &self.dir)) {
+            Ok(leftovers) if leftovers.is_empty() => {}
+            Ok(_) => return Err(FormatError::NotEmpty(self.dir)),
+            Err(StorageError::Io { source, .. }) => {
+                return Err(self.io(Arc::try_unwrap(source).unwrap_or_else(io::Error::other)));
+            }
+            Err(error) => return Err(error.into()),
         }
-        let now_ms = wall_ms();
-        let mut first = vec![
-            ControlRecord::SnapshotHeader { last_contained_log_timestamp: now_ms },
-            ControlRecord::KRaftVersion(KRaftVersion(1)),
-        ];
-        first.extend(voters.map(ControlRecord::Voters));
-        let footer_offset = i64::try_from(first.len()).unwrap_or_default();
-        let mut batches = Vec::new();
-        for (offset, records) in [(0, first), (footer_offset, vec![ControlRecord::SnapshotFooter])]
-        {
-            let records: Vec<_> = records.iter().map(control_out).collect();
-            batches.push(encode_control(offset, 0, now_ms, &records).map_err(invalid)?);
-        }
-        checkpoint::write(&RealFs, &log_dir, checkpoint::BOOTSTRAP, &batches)?;
-        let meta = MetaProperties { cluster: self.cluster, node: self.node, directory: Some(id) };
-        Ok(meta_properties::write(&RealFs, &self.dir, &meta, now_ms)?)
+        let mut control = vec![ControlRecord::KRaftVersion(KRaftVersion(1))];
+        control.extend(voters.map(ControlRecord::Voters));
+        let contents = Contents {
+            meta: MetaProperties { cluster: self.cluster, node: self.node, directory: Some(id) },
+            bootstrap_file: None,
+            checkpoint: Some((control.iter().map(control_out).collect(), Vec::new())),
+            is_under_repair: false,
+        };
+        format::write(&RealFs, &self.dir, contents, wall_ms()).map_err(|error| match error {
+            WriteError::Content(error) => invalid(error),
+            WriteError::Storage(error) => error.into(),
+        })
     }
 
     fn check(&self) -> Result<(), FormatError> {
@@ -152,26 +151,4 @@ fn voter(directory: DirectoryId, address: &str) -> Result<Voter, FormatError> {
         endpoints: Endpoints::from([(ListenerName::new(LISTENER), parse_address(address)?)]),
         kraft_versions: KRaftVersion::SUPPORTED,
     })
-}
-
-/// Creates a directory and its parents, each durably.
-fn create_dirs(dir: &Path) -> io::Result<()> {
-    if dir.is_dir() {
-        return Ok(());
-    }
-    let parent = dir.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
-    create_dirs(parent)?;
-    RealFs.create_dir(dir).and_then(|()| RealFs.sync_dir(parent))
-}
-
-/// Whether the log directory holds more than an interrupted format leaves behind.
-fn is_used(log_dir: &Path) -> io::Result<bool> {
-    let own = checkpoint::file_name(checkpoint::BOOTSTRAP);
-    let own = own.trim_end_matches(".checkpoint");
-    for entry in fs::read_dir(log_dir)? {
-        if !entry?.file_name().to_string_lossy().starts_with(own) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
