@@ -18,10 +18,11 @@ pub enum ErrorKind {
 
 /// An error for an operator. It names the file, key or value, and usually the next step.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
+#[error("{message}{}", next_step.as_ref().map(|step| format!("\n  {step}")).unwrap_or_default())]
 pub struct Error {
     kind: ErrorKind,
-    pub(crate) message: String,
+    message: String,
+    next_step: Option<String>,
     /// The key whose value is invalid.
     pub(crate) key: Option<String>,
 }
@@ -32,8 +33,21 @@ impl Error {
         self.kind
     }
 
+    /// Returns the description of what went wrong, without the next step.
+    #[doc(hidden)]
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+
+    /// Returns the advice for an operator.
+    #[doc(hidden)]
+    pub fn next_step(&self) -> Option<&str> {
+        self.next_step.as_deref()
+    }
+
     pub(crate) fn new(kind: ErrorKind, message: impl Display) -> Error {
-        Error { kind, message: escape(&message.to_string()).into_owned(), key: None }
+        let message = escape(&message.to_string()).into_owned();
+        Error { kind, message, next_step: None, key: None }
     }
 
     pub(crate) fn config(message: impl Display) -> Error {
@@ -50,6 +64,7 @@ impl Error {
 
     /// Appends the next step on an indented line.
     pub(crate) fn next(self, step: impl Display) -> Error {
-        Error { message: format!("{}\n  {}", self.message, escape(&step.to_string())), ..self }
+        let earlier = self.next_step.map(|it| it + "\n  ").unwrap_or_default();
+        Error { next_step: Some(earlier + &escape(&step.to_string())), ..self }
     }
 }

@@ -19,8 +19,8 @@ fn load_bytes(bytes: &[u8]) -> Result<Config, String> {
     file.write_all(bytes).expect("written");
     let name = file.path().display().to_string();
     Config::load(file.path()).map_err(|failure| {
-        assert!(failure.message.lines().count() <= 3, "{}", failure.message);
-        failure.message.replace(&name, "FILE")
+        assert!(failure.to_string().lines().count() <= 3, "{failure}");
+        failure.to_string().replace(&name, "FILE")
     })
 }
 
@@ -30,7 +30,7 @@ fn with(lines: &str) -> Result<Config, String> {
 }
 
 fn runs(lines: &str) -> Result<(), String> {
-    with(lines)?.check_can_run().map_err(|error| error.message)
+    with(lines)?.check_can_run().map_err(|error| error.to_string())
 }
 
 fn without(key: &str) -> Result<Config, String> {
@@ -221,7 +221,7 @@ fn what_cannot_run_is_refused_only_by_run() {
     ] {
         let config = with(lines).expect("can be formatted");
         let failure = config.check_can_run().expect_err(lines);
-        assert!(failure.message.contains(expected), "{}", failure.message);
+        assert!(failure.to_string().contains(expected), "{failure}");
     }
     with("authorizer.class.name=").expect("good").check_can_run().expect("can run");
 }

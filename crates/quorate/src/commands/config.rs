@@ -73,9 +73,8 @@ pub(crate) struct Problem {
 impl Problem {
     /// Uses `step` if the error has no next step of its own.
     pub(crate) fn new(error: &quorate_server::Error, step: &str) -> Problem {
-        let text = error.to_string();
-        let (message, step) = text.split_once("\n  ").unwrap_or((&text, step));
-        Problem { message: message.to_owned(), next_step: step.to_owned() }
+        let next_step = error.next_step().unwrap_or(step).to_owned();
+        Problem { message: error.message().to_owned(), next_step }
     }
 }
 

@@ -34,7 +34,8 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let config = args.source.load_and_warn()?;
     let mut found = look(&directories::survey(&config.directories));
     if let Err(error) = config.check_log_location(&quorate_storage::RealFs) {
-        found.problems.push(error.to_string().replace("\n  ", "; "));
+        let step = error.next_step().map(|step| format!("; {step}")).unwrap_or_default();
+        found.problems.push(format!("{}{step}", error.message()));
     }
     // An unreadable directory is among the problems already.
     if let Ok(Some(repair)) = repair::status(&quorate_storage::RealFs, &config.metadata_dir) {

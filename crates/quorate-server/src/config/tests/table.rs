@@ -112,6 +112,7 @@ fn a_custom_provider_is_refused_only_where_its_value_is_needed() {
     config.check_can_run().unwrap();
     assert!(config.warnings[0].contains("a config provider is ignored"));
     // `format` and `info` only load the file.
-    let message = uses("delegation.token.secret.key").unwrap().check_can_run().unwrap_err().message;
+    let message =
+        uses("delegation.token.secret.key").unwrap().check_can_run().unwrap_err().to_string();
     assert!(message.contains("config.providers.v.class=a.Vault is not supported"), "{message}");
 }

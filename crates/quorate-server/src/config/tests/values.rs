@@ -96,7 +96,7 @@ fn the_ipv4_wildcard_binds_both_families() {
 #[test]
 fn large_input_gives_short_output() {
     let endless = Config::load("/dev/zero".as_ref()).unwrap_err();
-    assert!(endless.message.contains("larger than the limit of 1 MiB"));
+    assert!(endless.to_string().contains("larger than the limit of 1 MiB"));
     let many: String = (0..50_000).map(|n| format!("some.key{n}=1\n")).collect();
     assert!(with(&many).unwrap().warnings[0].ends_with("and 49980 more"));
     let long = "a.".repeat(400_000);
