@@ -76,6 +76,18 @@ impl From<quorate_server::Error> for Failure {
     }
 }
 
+impl From<quorate_offline::Error> for Failure {
+    fn from(error: quorate_offline::Error) -> Failure {
+        use quorate_offline::ErrorKind;
+        let exit = match error.kind {
+            ErrorKind::Directory | ErrorKind::Locked => Exit::Directory,
+            ErrorKind::Internal => Exit::Internal,
+            _ => Exit::Refused,
+        };
+        Failure { exit, message: error.to_string() }
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Only indented lines start a new line, so outside text cannot pose as another message.

@@ -3,16 +3,12 @@
 //! Subcommands print results on stdout and errors on stderr. `--help` lists the exit codes.
 
 mod client;
-mod clock;
 mod commands;
 mod counts;
-mod directories;
 mod failure;
 mod kerberos;
 mod memory;
-mod recovery;
-mod replay;
-mod secrets;
+mod progress;
 mod terminal;
 mod units;
 

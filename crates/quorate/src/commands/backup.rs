@@ -5,13 +5,15 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_offline::clock;
+use quorate_offline::replay::backup::{self, Backup, FORMAT_VERSION};
+use quorate_storage::RealFs;
 use serde_json::json;
 
 use crate::failure::Failure;
-use crate::replay::Replay;
-use crate::replay::backup::{self, Backup, FORMAT_VERSION, Header};
+use crate::progress::printer;
 use crate::terminal::{note, say};
-use crate::{client, clock, replay, units};
+use crate::{client, units};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -56,7 +58,7 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let (verb, path, backup) = match (&args.verify, &args.output) {
-        (Some(path), _) => ("Verified", path, backup::read(path)?),
+        (Some(path), _) => ("Verified", path, backup::read(&RealFs, path, &printer())?),
         (None, Some(path)) => ("Wrote and verified", path, take(args, path)?),
         (None, None) => return Err(Failure::new("--output or --verify is required")),
     };
@@ -118,43 +120,20 @@ fn take(args: &Args, path: &Path) -> Result<Backup, Failure> {
     }
     tempfile::tempfile_in(dir).map_err(unwritable)?;
 
-    let (header, replay) = download(args)?;
+    let (controllers, security) = (&args.bootstrap_controller[..], &args.security);
+    let admin = client::admin(client::Bootstrap { controllers, security }, args.timeout.into())?;
+    let timeout = Duration::from_secs(args.timeout.into());
+    let (header, replay) = backup::download(&admin, timeout, &printer())?;
     note(&format!("writing the metadata up to offset {}", header.end_offset));
     // A temporary file has mode 0600, and is deleted on any error.
     let file = tempfile::Builder::new().prefix(".quorate-backup-").tempfile_in(dir);
     let file = file.map_err(unwritable)?;
-    backup::write(file.as_file(), &header, &replay).map_err(unwritable)?;
+    backup::write(&mut file.as_file(), &header, &replay).map_err(unwritable)?;
     file.as_file().sync_all().map_err(unwritable)?;
     drop(replay);
-    let backup = backup::read(file.path())?;
+    let backup = backup::read(&RealFs, file.path(), &printer())?;
     let renamed = if args.force { file.persist(path) } else { file.persist_noclobber(path) };
     renamed.map_err(|error| unwritable(error.error))?;
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(unwritable)?;
     Ok(backup)
-}
-
-fn download(args: &Args) -> Result<(Header, Replay), Failure> {
-    let (controllers, security) = (&args.bootstrap_controller[..], &args.security);
-    let admin = client::admin(client::Bootstrap { controllers, security }, args.timeout.into())?;
-    let timeout = Duration::from_secs(args.timeout.into());
-    let (cluster_id, leader, replay) = replay::quorum::read_with_origin(&admin, timeout)?;
-    if replay.metadata().metadata_version().is_none() {
-        return Err(Failure::new("the quorum has not committed its initial metadata yet")
-            .next("try again in a few seconds"));
-    }
-    let mut voters: Vec<_> = replay.quorum.voters.iter().map(|voter| voter.voter_id).collect();
-    if voters.is_empty() {
-        voters.extend(leader.partition.current_voters.iter().map(|voter| voter.replica_id));
-    }
-    voters.sort_unstable();
-    let header = Header {
-        cluster_id,
-        end_offset: replay.end.offset.0,
-        epoch: replay.end.epoch.0,
-        leader_epoch: leader.partition.leader_epoch,
-        created_ms: clock::now_ms(),
-        kraft_version: replay.quorum.kraft_version,
-        voters,
-    };
-    Ok((header, replay))
 }

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use quorate_offline::Problem;
 use quorate_server::Config;
 use quorate_server::keys::Support;
 
@@ -59,28 +60,6 @@ impl Source {
             })
         });
         pairs.collect()
-    }
-}
-
-/// A reason that a controller cannot start.
-#[derive(Debug, serde::Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Problem {
-    pub(crate) message: String,
-    pub(crate) next_step: String,
-}
-
-impl Problem {
-    /// Uses `step` if the error has no next step of its own.
-    pub(crate) fn new(error: &quorate_server::Error, step: &str) -> Problem {
-        let next_step = error.next_step().unwrap_or(step).to_owned();
-        Problem { message: error.message().to_owned(), next_step }
-    }
-}
-
-impl From<quorate_server::Error> for Problem {
-    fn from(error: quorate_server::Error) -> Problem {
-        Problem::new(&error, "correct the file")
     }
 }
 

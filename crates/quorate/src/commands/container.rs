@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_admin::{Admin, ErrorKind, block_on};
+use quorate_offline::directories::{self, State};
 use quorate_server::Config;
+use quorate_storage::RealFs;
 
 use super::{format, run};
-use crate::directories::{self, State};
 use crate::failure::Failure;
 use crate::terminal::note;
 
@@ -70,7 +71,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
              is lost with the container; see KAFKA_LOG_DIRS.",
         );
     }
-    let found = directories::survey(&config.directories);
+    let found = directories::survey(&RealFs, &config.directories);
     if let Some(cluster) = non_empty(&args.cluster_id) {
         directories::check_identity(&found, cluster, config.node)?;
     }
@@ -136,7 +137,7 @@ fn cluster_exists(config: &Config, voters: &str) -> Result<bool, Failure> {
     let mut endpoints = config.quorum_endpoints();
     if !matches!(voters, "static" | "standalone") {
         // The bootstrap servers may name only this node.
-        let voters = format::voters::parse(voters, config.default_listener())?;
+        let voters = quorate_offline::format::voters::parse(voters, config.default_listener())?;
         endpoints.extend(voters.iter().flat_map(|(_, voter)| voter.endpoints.values().cloned()));
     }
     let admin =

@@ -4,13 +4,14 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use quorate_admin::{Admin, Diagnosis, Finding, FindingKind, LogComparison, Severity, block_on};
+use quorate_offline::replay;
 use quorate_server::outdated_configs;
 use serde_json::{Value, json};
 
 use super::quorum::findings;
 use crate::client::{self, Bootstrap, Security};
 use crate::failure::Failure;
-use crate::replay;
+use crate::progress::printer;
 use crate::terminal::{note, say};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -87,7 +88,7 @@ fn upgrade_obstacles(
     if upgrades.is_empty() {
         return Ok(Vec::new());
     }
-    let replay = replay::quorum::read(admin, timeout)?;
+    let replay = replay::quorum::read(admin, timeout, &printer())?;
     let brokers = replay.metadata().brokers().map(|broker| (broker.record(), broker.is_fenced()));
     let mut findings = upgrades.blockers(brokers, replay.metadata().controllers());
     let invalid =

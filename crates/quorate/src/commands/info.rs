@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::PathBuf;
 
+use quorate_offline::directories::{self, State};
 use quorate_storage::meta_properties::MetaProperties;
-use quorate_storage::repair;
+use quorate_storage::{RealFs, repair};
 
 use super::config::Source;
-use crate::directories::{self, State};
 use crate::failure::Failure;
 use crate::say;
 
@@ -32,13 +32,13 @@ struct Found {
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let config = args.source.load_and_warn()?;
-    let mut found = look(&directories::survey(&config.directories));
-    if let Err(error) = config.check_log_location(&quorate_storage::RealFs) {
+    let mut found = look(&directories::survey(&RealFs, &config.directories));
+    if let Err(error) = config.check_log_location(&RealFs) {
         let step = error.next_step().map(|step| format!("; {step}")).unwrap_or_default();
         found.problems.push(format!("{}{step}", error.message()));
     }
     // An unreadable directory is among the problems already.
-    if let Ok(Some(repair)) = repair::status(&quorate_storage::RealFs, &config.metadata_dir) {
+    if let Ok(Some(repair)) = repair::status(&RealFs, &config.metadata_dir) {
         found.problems.push(super::log::repair::summary(&config.metadata_dir, &repair));
     }
     if args.json {

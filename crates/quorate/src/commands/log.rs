@@ -2,7 +2,6 @@
 
 mod batches;
 pub(super) mod dump;
-pub(crate) mod progress;
 pub(super) mod repair;
 mod verify;
 

@@ -7,12 +7,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum as _;
+use quorate_offline::replay;
 use quorate_server::text::escape;
+use quorate_storage::RealFs;
 use serde_json::Value;
 
 use self::sections::{Section, View};
+use crate::client;
 use crate::failure::Failure;
-use crate::{client, replay};
+use crate::progress::printer;
 
 /// A longer cell does not widen its column.
 const MAX_COLUMN_WIDTH: usize = 60;
@@ -67,12 +70,12 @@ struct Source {
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let replay = match &args.source {
-        Source { directory: Some(dir), .. } => replay::files::directory(dir)?,
-        Source { snapshot: Some(file), .. } => replay::files::snapshot(file)?,
+        Source { directory: Some(dir), .. } => replay::files::directory(&RealFs, dir, &printer())?,
+        Source { snapshot: Some(file), .. } => replay::files::snapshot(&RealFs, file, &printer())?,
         Source { bootstrap_controller: controllers, .. } => {
             let bootstrap = client::Bootstrap { controllers, security: &args.security };
             let admin = client::admin(bootstrap, args.timeout.into())?;
-            replay::quorum::read(&admin, Duration::from_secs(args.timeout.into()))?
+            replay::quorum::read(&admin, Duration::from_secs(args.timeout.into()), &printer())?
         }
     };
     let view = View::new(&replay, args.topic.as_deref())?;

@@ -2,22 +2,22 @@
 
 mod report;
 
-use std::io::Write;
-use std::path::PathBuf;
+use std::io::{ErrorKind, Write};
+use std::path::{Path, PathBuf};
 
-use quorate_core::ListenerName;
-use quorate_storage::LOG_DIR;
+use clap::builder::{PossibleValue, PossibleValuesParser};
+use quorate_offline::recovery::file::PlanFile;
+use quorate_offline::recovery::inventory::{Directory, Inventory};
+use quorate_offline::recovery::plan::{self, Margins, Wanted};
+use quorate_offline::recovery::risks::Kind;
+use quorate_offline::recovery::{Base, install, probe, sources};
+use quorate_offline::replay::backup;
+use quorate_storage::{LOG_DIR, RealFs};
 
 use self::report::{Origin, Report};
 use crate::client::{self, Security};
-use crate::clock;
 use crate::failure::Failure;
-use crate::recovery::file::{PlanFile, write_new};
-use crate::recovery::inventory::{Directory, Inventory};
-use crate::recovery::plan::{self, Margins, Wanted};
-use crate::recovery::risks::{Kind, Risks};
-use crate::recovery::{Base, Position, install, probe, sources};
-use crate::replay::backup;
+use crate::progress::printer;
 use crate::terminal::note;
 
 const EXIT_CODES: &str = "\
@@ -82,7 +82,7 @@ struct PlanArgs {
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
     /// The risks that you accept, as the dry run names them.
-    #[arg(long, value_name = "RISKS", value_delimiter = ',', value_parser = Kind::parser())]
+    #[arg(long, value_name = "RISKS", value_delimiter = ',', value_parser = risk_parser())]
     accept: Vec<String>,
     /// The first of the new voters' controller.listener.names [default: as in the old quorum]
     #[arg(long, value_name = "NAME")]
@@ -133,45 +133,40 @@ enum Step {
     },
 }
 
+/// Parses one entry of `--accept`. An empty entry accepts nothing.
+fn risk_parser() -> PossibleValuesParser {
+    let kinds = Kind::ALL.into_iter().map(|kind| PossibleValue::new(kind.name()));
+    PossibleValuesParser::new(kinds.chain([PossibleValue::new("").hide(true)]))
+}
+
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     match &args.step {
         Some(Step::Inventory { directories, output, json }) => {
-            let inventory = Inventory::read(directories, note)?;
+            let inventory = Inventory::read(&RealFs, directories, &printer())?;
             write_new(output, &report::to_json(&inventory)?.into_bytes())?;
             let damage = inventory.directories.iter().flat_map(Directory::damage);
             damage.for_each(|damage| note(&format!("warning: {damage}")));
             report::inventory(&inventory, output, *json, out)
         }
         Some(Step::Install { plan, config, execute, json }) => {
-            let (plan, config) = (PlanFile::read(plan)?, config.load()?);
-            let action = install::run(&plan, &config, *execute)?;
+            let (plan, config) = (PlanFile::read(&RealFs, plan)?, config.load()?);
+            let action = install::run(&RealFs, &plan, &config, *execute, &printer())?;
             report::install(&plan.manifest, &config, action, *execute, *json, out)
         }
         None => {
             let mut paths = args.source.clone();
             let brokers = args.plan.broker_data.iter().filter(|dir| dir.join(LOG_DIR).is_dir());
             paths.extend(brokers.filter(|dir| !args.source.contains(dir)).cloned());
-            let (base, comparison) = sources::compare(&paths)?;
+            let (base, comparison) = sources::compare(&RealFs, &paths, &printer())?;
             plan(&args.plan, base, Origin::Comparison(comparison), out)
         }
     }
 }
 
 pub(crate) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Failure> {
-    let backup::Backup { header, replay, .. } = backup::read(&args.backup)?;
-    let (end, time) = (Position::from(replay.end), clock::utc(header.created_ms));
-    let mut risks = Risks::default();
-    risks.add(Kind::LostMetadata, format!("anything after {time}, {end}"));
-    let base = Base {
-        cluster_id: header.cluster_id,
-        replay,
-        highest: Position { epoch: header.leader_epoch.max(end.epoch), ..end },
-        newest_log: None,
-        source_ends: Vec::new(),
-        is_complete: false,
-        risks,
-    };
-    plan(&args.plan, base, Origin::BackupCreatedMs(header.created_ms), out)
+    let backup = backup::read(&RealFs, &args.backup, &printer())?;
+    let origin = Origin::BackupCreatedMs(backup.header.created_ms);
+    plan(&args.plan, backup.into(), origin, out)
 }
 
 fn plan(
@@ -181,16 +176,7 @@ fn plan(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let voters = plan::parse_voters(&args.voters)?;
-    let listener = args.listener.as_deref().map(ListenerName::new);
-    let listener = match listener.or_else(|| plan::listener(&base.replay)) {
-        Some(listener) => listener,
-        // A static quorum does not record it.
-        None if base.replay.quorum.kraft_version == 0 => ListenerName::new("CONTROLLER"),
-        None => {
-            return Err(Failure::new("the old voters do not have exactly one listener")
-                .next("name the first of controller.listener.names with --listener"));
-        }
-    };
+    let listener = plan::listener(&base.replay, args.listener.as_deref())?;
     let mut endpoints = probe::recorded_endpoints(&base.replay, listener.as_str());
     endpoints.extend(voters.iter().map(|(_, endpoint)| endpoint.clone()));
     for entry in &args.bootstrap_controller {
@@ -203,14 +189,31 @@ fn plan(
         note(&format!("warning: the controller at {at} is running; stop it, and use its log"));
         base.highest.cover(running.highest);
     }
-    let directories = &Inventory::read(&args.broker_data, note)?.directories;
+    let directories = &Inventory::read(&RealFs, &args.broker_data, &printer())?.directories;
     let margins = Margins::times(args.margin_factor);
     let plan = plan::build(base, &Wanted { voters: &voters, listener, directories, margins })?;
     let written = args.output.as_ref().map(|path| {
         plan.risks.check_accepted(&args.accept)?;
-        plan.file.write(path).map(|()| path.as_path())
+        write_new(path, &plan.file.encode()).map(|()| path.as_path())
     });
     let output = written.as_ref().and_then(|written| written.as_ref().ok().copied());
     Report { plan: &plan, origin, directories, margins, output }.print(args.json, out)?;
     written.transpose().map(drop)
+}
+
+/// Creates a file atomically and durably, readable only by its owner. It never replaces a
+/// file: some nodes may already have installed that plan.
+fn write_new(path: &Path, content: &[u8]) -> Result<(), Failure> {
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let written = tempfile::NamedTempFile::new_in(dir).and_then(|mut file| {
+        file.write_all(content)?;
+        file.as_file().sync_all()?;
+        file.persist_noclobber(path)?;
+        std::fs::File::open(dir)?.sync_all()
+    });
+    written.map_err(|error| match error.kind() {
+        ErrorKind::AlreadyExists => Failure::new(format!("{} already exists", path.display()))
+            .next("it may be from an earlier recovery or rehearsal; choose another --output"),
+        _ => Failure::new(format!("cannot write {}: {error}", path.display())),
+    })
 }

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use quorate_storage::verify::{Verified, verify as look_over};
 use quorate_storage::{LOG_DIR, RealFs};
 
-use super::log::progress::Meter;
 use crate::failure::Failure;
+use crate::progress::Meter;
 
 /// Creates, lists, verifies and dumps metadata snapshots.
 #[derive(Debug, clap::Subcommand)]
@@ -68,7 +68,7 @@ pub(super) fn with_name(dir: &Path) -> Cow<'_, Path> {
 fn look(dir: &Path) -> Result<Verified, Failure> {
     log_dir(dir)?;
     let dir = &with_name(dir);
-    let mut meter = Meter::new(true);
+    let meter = Meter::new(true);
     let mut progress = |at: quorate_storage::verify::Progress<'_>| meter.at(at.path, at.bytes);
     look_over(&RealFs, dir, &mut progress).map_err(|error| Failure::new(error.to_string()))
 }

@@ -9,12 +9,13 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_core::Endpoint;
+use quorate_offline::format;
 use quorate_server::{Config, uuid};
+use quorate_storage::RealFs;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::broker::Broker;
 use super::escape;
-use crate::commands::format;
 use crate::failure::{Exit, Failure};
 
 /// How many voters there are.
@@ -122,9 +123,14 @@ impl Cluster {
                 spell(&home.join("data"))
             );
             fs::write(&config, text).map_err(|error| cannot("write to the directory", error))?;
-            let loaded = Config::load(&config)?;
-            let plan = format::plan_release(&loaded, &quorum.cluster_id, &voters, &release)?;
-            format::format(&plan, &mut io::sink())?;
+            let options = format::Options {
+                cluster: quorum.cluster_id.clone(),
+                initial_controllers: Some(voters.clone()),
+                release: Some(release.clone()),
+                ignore_formatted: true,
+                ..format::Options::default()
+            };
+            format::run::<Failure>(&RealFs, &Config::load(&config)?, &options, &mut |_| Ok(()))?;
             nodes.push(Node {
                 id,
                 endpoint: Endpoint::new("127.0.0.1", *port),

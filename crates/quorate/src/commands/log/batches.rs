@@ -304,7 +304,7 @@ fn metadata_content(value: Bytes, secrets: bool) -> Content {
     match MetadataRecord::decode(value.clone()) {
         Ok((mut record, version)) => {
             if !secrets {
-                crate::secrets::mask(&mut record);
+                quorate_offline::secrets::mask(&mut record);
             }
             let (r#type, data) = (upper_snake(record.name()), record.to_json(version));
             Content::Metadata { r#type, version, data }

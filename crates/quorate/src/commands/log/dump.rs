@@ -9,8 +9,8 @@ use quorate_storage::{
 use serde::Serialize;
 
 use super::batches::ShownBatch;
-use super::progress::Meter;
 use crate::failure::Failure;
+use crate::progress::Meter;
 use crate::say;
 
 /// Prints the batches and records of segments and checkpoints, as kafka-dump-log does.
@@ -64,7 +64,7 @@ struct Damaged<'a> {
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let mut meter = Meter::new(!std::io::stdout().is_terminal());
+    let meter = Meter::new(!std::io::stdout().is_terminal());
     let mut out = BufWriter::new(out);
     let mut broken = 0;
     for file in &args.files {
@@ -73,7 +73,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
             json: args.json,
             show_secrets: args.show_secrets,
             out: &mut out,
-            meter: &mut meter,
+            meter: &meter,
         };
         if !dump.file()? {
             broken += 1;
@@ -93,7 +93,7 @@ pub(crate) struct Dump<'a, W: Write> {
     pub(crate) json: bool,
     pub(crate) show_secrets: bool,
     pub(crate) out: &'a mut W,
-    pub(crate) meter: &'a mut Meter,
+    pub(crate) meter: &'a Meter,
 }
 
 /// Where nothing can be read any more, and why.

@@ -1,17 +1,13 @@
 //! `quorate log repair`: shows whether a directory has lost synced data, and accepts the loss.
 
-mod voters;
-
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use quorate_server::Config;
+use quorate_offline::repair::Peers;
 use quorate_storage::repair::{self, Inspection, Repair};
-use quorate_storage::{LOG_DIR, Options, RealFs, RollLimits, StorageError, Store};
-use quorate_wire::control::ControlRecord;
+use quorate_storage::{LOG_DIR, RealFs, StorageError};
 use serde_json::{Value, json};
 
-use self::voters::Peers;
 use crate::commands::config::Source;
 use crate::failure::{Exit, Failure};
 use crate::say;
@@ -67,10 +63,9 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let mut report =
         Report { dir, found, peers: None, quarantined: Vec::new(), is_accepted: false };
     if let (Some(config), Some(_)) = (&config, &report.found.repair) {
-        let peers = report.peers.insert(Peers::contact(config)?);
+        let peers = report.peers.insert(Peers::contact(&RealFs, config)?);
         if args.accept_loss {
-            peers.check_loss(&args.lost_voter)?;
-            accept_loss(config, peers)?;
+            peers.accept_loss(&RealFs, config, &args.lost_voter)?;
             report.is_accepted = true;
         }
     }
@@ -98,24 +93,6 @@ pub(super) fn to_json(repair: &Repair) -> Value {
         "syncedEpoch": repair.synced.map(|synced| synced.epoch.0),
         "voteUnknown": repair.is_vote_unknown,
     })
-}
-
-fn accept_loss(config: &Config, peers: &Peers) -> Result<(), Failure> {
-    let (dir, limits) = (config.metadata_dir.clone(), RollLimits::default());
-    let opened =
-        Store::open(RealFs, Options { dir, node: config.node, limits }).map_err(unusable)?;
-    let bootstrap = opened.bootstrap.iter().flat_map(|checkpoint| &checkpoint.control);
-    let in_log = opened.control.iter().map(|(_, record)| record);
-    let mut control = bootstrap.chain(&opened.snapshot_control).chain(in_log);
-    let has_voters = control.any(|record| matches!(record, ControlRecord::Voters(_)));
-    if peers.voters.is_empty() && config.static_voters.is_empty() && !has_voters {
-        opened.store.close().map_err(unusable)?;
-        return Err(Failure::new(
-            "the remaining data has no voter set, so the node could not lead",
-        )
-        .next("copy a snapshot from a backup or a broker into the log directory, and retry"));
-    }
-    opened.store.accept_loss().map_err(unusable)
 }
 
 fn unusable(error: StorageError) -> Failure {

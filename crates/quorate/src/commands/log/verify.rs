@@ -8,9 +8,9 @@ use quorate_storage::verify::{AtStart, Damage, Verified, verify};
 use quorate_storage::{LOG_DIR, RealFs};
 use serde_json::{Value, json};
 
-use super::progress::Meter;
 use crate::commands::snapshot::with_name;
 use crate::failure::Failure;
+use crate::progress::Meter;
 use crate::{say, units};
 
 /// Checks a metadata log directory for damage, without changing it.
@@ -36,7 +36,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let mut meter = Meter::new(true);
+    let meter = Meter::new(true);
     let mut progress = |at: quorate_storage::verify::Progress<'_>| meter.at(at.path, at.bytes);
     let found = verify(&RealFs, &with_name(&args.dir), &mut progress).map_err(|error| {
         Failure::new(error.to_string()).next(

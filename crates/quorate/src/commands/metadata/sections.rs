@@ -3,11 +3,11 @@
 use quorate_core::Endpoint;
 use quorate_metadata::features::{KRAFT_VERSION, METADATA_VERSION};
 use quorate_metadata::{MetadataVersion, NO_LEADER, Partition, TOPIC_RESOURCE, Topic};
+use quorate_offline::replay::Replay;
 use quorate_wire::metadata::MetadataRecord;
 use serde_json::{Map, Value, json};
 
 use crate::failure::Failure;
-use crate::replay::Replay;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Section {

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use quorate_admin::{Admin, Connection, Endpoint, QuorumDescription, block_on};
 use quorate_metadata::Metadata;
+use quorate_offline::replay;
 use quorate_wire::message::{Listener, RegisteredListener};
 
 use crate::failure::Failure;
-use crate::replay;
+use crate::progress::printer;
 use crate::terminal::note;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,7 +35,7 @@ pub(super) fn refuse(
     }
     // Reading the log needs a permission that changing the voters does not. A broker's listener is
     // still refused later, when the node is about to be added.
-    let Ok(replay) = replay::quorum::read(admin, TIMEOUT) else {
+    let Ok(replay) = replay::quorum::read(admin, TIMEOUT, &printer()) else {
         note("warning: cannot read the brokers' registrations; make sure that no new voter is one");
         return Ok(());
     };

@@ -3,12 +3,13 @@
 use std::io::Write;
 
 use quorate_admin::block_on;
+use quorate_offline::clock;
 
 use super::report::Report;
 use super::{findings, snapshots, text, views};
 use crate::client::Bootstrap;
 use crate::failure::Failure;
-use crate::{client, clock, say};
+use crate::{client, say};
 
 /// Shows the leader, the voters, replication lag and any alarms.
 ///

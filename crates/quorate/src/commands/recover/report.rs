@@ -3,18 +3,18 @@
 use std::io::Write;
 use std::path::Path;
 
+use quorate_offline::clock;
+use quorate_offline::recovery::file::Manifest;
+use quorate_offline::recovery::install::Action;
+use quorate_offline::recovery::inventory::{Directory, Inventory};
+use quorate_offline::recovery::plan::{Margins, Plan};
+use quorate_offline::recovery::sources::{Comparison, State};
 use quorate_server::Config;
 use quorate_storage::{RealFs, reseed};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::clock;
 use crate::failure::Failure;
-use crate::recovery::file::Manifest;
-use crate::recovery::install::Action;
-use crate::recovery::inventory::{Directory, Inventory};
-use crate::recovery::plan::{Margins, Plan};
-use crate::recovery::sources::{Comparison, State};
 use crate::terminal::{say, say_lines};
 use crate::units::count;
 
@@ -45,7 +45,7 @@ impl Report<'_> {
             return self.lines().iter().try_for_each(|line| say(out, line));
         }
         let listed = risks.0.iter().map(|(kind, items)| {
-            json!({"kind": kind, "consequence": kind.consequence(), "items": items})
+            json!({"kind": kind.name(), "consequence": kind.consequence(), "items": items})
         });
         let inventories = self.directories.iter().map(|dir| {
             let replicas = dir.replicas.len();

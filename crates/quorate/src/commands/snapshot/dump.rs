@@ -4,8 +4,8 @@ use std::io::{BufWriter, IsTerminal as _, Write};
 use std::path::PathBuf;
 
 use crate::commands::log::dump::Dump;
-use crate::commands::log::progress::Meter;
 use crate::failure::Failure;
+use crate::progress::Meter;
 
 /// Prints the decoded records of a snapshot.
 #[derive(Debug, clap::Args)]
@@ -41,14 +41,14 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     super::check_file(&args.file)?;
-    let mut meter = Meter::new(!std::io::stdout().is_terminal());
+    let meter = Meter::new(!std::io::stdout().is_terminal());
     let mut out = BufWriter::new(out);
     let mut dump = Dump {
         path: &args.file,
         json: args.json,
         show_secrets: args.show_secrets,
         out: &mut out,
-        meter: &mut meter,
+        meter: &meter,
     };
     let damage = dump.snapshot()?;
     out.flush().map_err(|error| Failure::new(format!("cannot write to stdout: {error}")))?;

@@ -4,13 +4,14 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use quorate_core::OffsetAndEpoch;
+use quorate_offline::clock;
 use quorate_storage::checkpoint::BOOTSTRAP_FILE;
 use quorate_storage::verify::Verified;
 use quorate_storage::{RealFs, Snapshots, checkpoint};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
-use crate::{clock, say};
+use crate::say;
 
 /// Lists the snapshots in a directory, and shows which one is loaded at startup.
 #[derive(Debug, clap::Args)]

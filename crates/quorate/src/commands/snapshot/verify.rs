@@ -121,7 +121,7 @@ fn file(path: &Path) -> Result<Judged, Failure> {
     let Some(file) = SnapshotFile::open(&RealFs, path).map_err(disk)? else {
         return Err(Failure::new(format!("{} does not exist", path.display())));
     };
-    let mut meter = super::Meter::new(true);
+    let meter = super::Meter::new(true);
     let checked = file.check(&mut |batch| meter.at(path, batch.position()));
     let contents = match checked {
         Ok(summary) => Ok((summary.batches, summary.records)),

@@ -2,12 +2,14 @@
 //! `docs/reference/files.md` describes the format.
 
 use std::fmt::Display;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek as _, Write};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_admin::Admin;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
+use quorate_storage::FileSystem;
 use quorate_wire::batch::{self, Batch, BatchHeader, HEADER_LEN};
 use quorate_wire::control::{
     ControlRecord, KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
@@ -15,13 +17,15 @@ use quorate_wire::control::{
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::quorum::MAX_BATCH_BYTES;
-use super::{Replay, failure};
-use crate::commands::log::progress::Meter;
-use crate::failure::Failure;
+use super::Replay;
+use super::quorum::{self, MAX_BATCH_BYTES};
+use crate::ErrorKind::{Damaged, Invalid, Io, Remote};
+use crate::log_dir::{self, Reader};
+use crate::{Error, OnProgress, Progress, Result, clock};
 
 const MAGIC: &str = "quorate-backup ";
-pub(crate) const FORMAT_VERSION: u32 = 1;
+/// The version that this release reads and writes.
+pub const FORMAT_VERSION: u32 = 1;
 const CHECKSUM_BYTES: u64 = 32;
 const MAX_LINE_BYTES: u64 = 1 << 16;
 /// A batch is closed once its records reach this size.
@@ -30,31 +34,62 @@ const BATCH_BYTES: usize = 1 << 18;
 /// The origin of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Header {
-    pub(crate) cluster_id: String,
+#[allow(missing_docs)]
+pub struct Header {
+    pub cluster_id: String,
     /// The backup covers the log below this offset.
-    pub(crate) end_offset: i64,
+    pub end_offset: i64,
     /// The epoch of the last record.
-    pub(crate) epoch: i32,
-    pub(crate) leader_epoch: i32,
-    pub(crate) created_ms: i64,
-    pub(crate) kraft_version: i16,
+    pub epoch: i32,
+    pub leader_epoch: i32,
+    pub created_ms: i64,
+    pub kraft_version: i16,
     /// The ids of the voters, which a static quorum does not record in its snapshots.
-    pub(crate) voters: Vec<i32>,
+    pub voters: Vec<i32>,
 }
 
 /// A verified backup.
-pub(crate) struct Backup {
-    pub(crate) header: Header,
-    pub(crate) replay: Replay,
+#[allow(missing_docs)]
+pub struct Backup {
+    pub header: Header,
+    pub replay: Replay,
     /// The size of the file.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// The checksum at the end of the file, in hexadecimal.
-    pub(crate) sha256: String,
+    pub sha256: String,
+}
+
+/// Reads the committed metadata of a running quorum, and describes its origin.
+pub fn download(
+    admin: &Admin,
+    timeout: Duration,
+    progress: OnProgress<'_>,
+) -> Result<(Header, Replay)> {
+    let (cluster_id, leader, replay) = quorum::read_with_origin(admin, timeout, progress)?;
+    if replay.metadata().metadata_version().is_none() {
+        return Err(Remote
+            .error("the quorum has not committed its initial metadata yet")
+            .next("try again in a few seconds"));
+    }
+    let mut voters: Vec<_> = replay.quorum.voters.iter().map(|voter| voter.voter_id).collect();
+    if voters.is_empty() {
+        voters.extend(leader.partition.current_voters.iter().map(|voter| voter.replica_id));
+    }
+    voters.sort_unstable();
+    let header = Header {
+        cluster_id,
+        end_offset: replay.end.offset.0,
+        epoch: replay.end.epoch.0,
+        leader_epoch: leader.partition.leader_epoch,
+        created_ms: clock::now_ms(),
+        kraft_version: replay.quorum.kraft_version,
+        voters,
+    };
+    Ok((header, replay))
 }
 
 /// Writes a complete backup of `replay`.
-pub(crate) fn write(out: impl Write, header: &Header, replay: &Replay) -> io::Result<()> {
+pub fn write(out: &mut dyn Write, header: &Header, replay: &Replay) -> io::Result<()> {
     let values = replay.image.snapshot();
     let mut values = values.ok_or_else(|| io::Error::other("the log has no metadata yet"))?;
     let (mut out, mut digest) = (BufWriter::new(out), Sha256::new());
@@ -97,39 +132,40 @@ pub(crate) fn write(out: impl Write, header: &Header, replay: &Replay) -> io::Re
 }
 
 /// Verifies the checksum of a backup, and then replays all its records.
-pub(crate) fn read(path: &Path) -> Result<Backup, Failure> {
+pub fn read(fs: &impl FileSystem, path: &Path, progress: OnProgress<'_>) -> Result<Backup> {
     let name = path.display();
-    let unreadable = |error: io::Error| failure(format!("cannot read {name}: {error}"));
+    let unreadable = |error: io::Error| Io.error(format!("cannot read {name}: {error}"));
     // Checked before opening, which would block on a named pipe.
-    if !path.metadata().map_err(unreadable)?.is_file() {
-        return Err(failure(format!("{name} is not a regular file"))
+    if !fs.stat(path).map_err(unreadable)?.is_file {
+        return Err(Invalid
+            .error(format!("{name} is not a regular file"))
             .next("name a file that `quorate backup` wrote"));
     }
-    let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
-    let bytes = file.get_ref().metadata().map_err(unreadable)?.len();
-    let mut meter = Meter::new(true);
+    let mut file = log_dir::reader(fs, path).map_err(unreadable)?;
+    let bytes = file.get_ref().size().map_err(unreadable)?;
+    let progress = |bytes| progress(Progress::File { path, bytes });
 
     check_version(path, &line(&mut file).map_err(unreadable)?)?;
     let content_bytes = bytes.saturating_sub(CHECKSUM_BYTES);
-    let checksum = verified_checksum(&mut file, content_bytes, |done| meter.at(path, done));
-    let checksum = checksum.map_err(unreadable)?;
+    let mut file = Reader::rewind(file);
+    let checksum = verified_checksum(&mut file, content_bytes, &progress).map_err(unreadable)?;
     let checksum = checksum.ok_or_else(|| damaged(path, "its checksum does not match"))?;
 
-    file.rewind().map_err(unreadable)?;
-    let mut content = file.take(content_bytes);
+    let mut content = Reader::rewind(file).take(content_bytes);
     let header = line(&mut content).and_then(|_| line(&mut content)).map_err(unreadable)?;
     let header: Header = serde_json::from_slice(&header)
         .map_err(|error| damaged(path, format!("invalid header: {error}")))?;
     let mut last = None;
-    let batches = std::iter::from_fn(|| {
-        meter.at(path, content_bytes - content.limit());
+    let mut batches = std::iter::from_fn(|| {
+        progress(content_bytes - content.limit());
         (content.limit() > 0).then(|| {
             let batch = next_batch(&mut content).map_err(|error| damaged(path, error))?;
             Ok(last.insert(batch).clone())
         })
     });
     let mut replay = Replay::new();
-    replay.load(OffsetAndEpoch::new(Offset(header.end_offset), Epoch(header.epoch)), batches)?;
+    replay
+        .load(OffsetAndEpoch::new(Offset(header.end_offset), Epoch(header.epoch)), &mut batches)?;
     let last = last.and_then(|batch| batch::control_records(&batch).ok()?.pop());
     if !matches!(last, Some((_, ControlRecord::SnapshotFooter(_))))
         || replay.image.metadata_version().is_none()
@@ -146,8 +182,9 @@ pub(crate) fn read(path: &Path) -> Result<Backup, Failure> {
     Ok(Backup { header, replay, bytes, sha256 })
 }
 
-fn damaged(path: &Path, reason: impl Display) -> Failure {
-    failure(format!("the backup {} is damaged or incomplete: {reason}", path.display()))
+fn damaged(path: &Path, reason: impl Display) -> Error {
+    Damaged
+        .error(format!("the backup {} is damaged or incomplete: {reason}", path.display()))
         .next("use another copy of the file, or an earlier backup")
 }
 
@@ -157,28 +194,29 @@ fn line(from: &mut impl BufRead) -> io::Result<Vec<u8>> {
     Ok(line)
 }
 
-fn check_version(path: &Path, line: &[u8]) -> Result<(), Failure> {
+fn check_version(path: &Path, line: &[u8]) -> Result<()> {
     let version = str::from_utf8(line).ok().and_then(|line| line.strip_prefix(MAGIC));
     let name = path.display();
     match version.and_then(|version| version.trim_end().parse::<u32>().ok()) {
         Some(FORMAT_VERSION) => Ok(()),
-        Some(version) => Err(failure(format!(
-            "the backup {name} has format version {version}; this release reads version \
+        Some(version) => Err(Damaged
+            .error(format!(
+                "the backup {name} has format version {version}; this release reads version \
              {FORMAT_VERSION}"
-        ))
-        .next("use the release that wrote it, or a later one")),
-        None => Err(failure(format!("{name} is not a backup, or its first line is damaged"))
+            ))
+            .next("use the release that wrote it, or a later one")),
+        None => Err(Invalid
+            .error(format!("{name} is not a backup, or its first line is damaged"))
             .next("name a file that `quorate backup` wrote; decompress or decrypt it first")),
     }
 }
 
 /// Returns the checksum that follows the first `len` bytes, if it matches them.
 fn verified_checksum(
-    file: &mut BufReader<File>,
+    file: &mut BufReader<Reader>,
     len: u64,
-    mut progress: impl FnMut(u64),
+    progress: &dyn Fn(u64),
 ) -> io::Result<Option<[u8; 32]>> {
-    file.rewind()?;
     let (mut content, mut digest) = (file.take(len), Sha256::new());
     while let chunk @ [_, ..] = content.fill_buf()? {
         digest.update(chunk);
@@ -206,8 +244,8 @@ fn next_batch(from: &mut impl Read) -> io::Result<Batch> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
+    use quorate_storage::RealFs;
+    use quorate_storage::mem_fs::MemFs;
     use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
     use super::*;
@@ -215,7 +253,7 @@ mod tests {
 
     fn kafkas(name: &str) -> Replay {
         let dirs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testdata/dirs");
-        files::directory(&dirs.join(name).join("n1")).unwrap()
+        files::directory(&RealFs, &dirs.join(name).join("n1"), &|_| ()).unwrap()
     }
 
     fn encode(replay: &Replay) -> (Header, Vec<u8>) {
@@ -233,10 +271,10 @@ mod tests {
         (header, bytes)
     }
 
-    fn decode(bytes: &[u8]) -> Result<Backup, Failure> {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(&file, bytes).unwrap();
-        read(file.path())
+    fn decode(bytes: &[u8]) -> Result<Backup> {
+        let (fs, path) = (MemFs::default(), Path::new("/backup"));
+        fs.install(path, bytes);
+        read(&fs, path, &|_| ())
     }
 
     fn values(replay: &Replay) -> Vec<Bytes> {

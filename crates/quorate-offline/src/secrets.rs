@@ -6,7 +6,7 @@ use quorate_server::text::HIDDEN;
 use quorate_wire::metadata::MetadataRecord;
 
 /// Replaces sensitive config values with `[hidden]`, and empties SCRAM salts and keys.
-pub(crate) fn mask(record: &mut MetadataRecord) {
+pub fn mask(record: &mut MetadataRecord) {
     match record {
         MetadataRecord::Config(config) if config.value.is_some() => {
             // As in Kafka, an unknown broker config is sensitive: it may be a plug-in's password.

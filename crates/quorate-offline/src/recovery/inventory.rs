@@ -2,21 +2,17 @@
 //! the host that plans the recovery.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, BufReader, Read as _};
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
-use quorate_storage::{
-    BatchFile, FileSystem as _, LOG_DIR, RealFs, StorageError, meta_properties, reseed,
-};
+use quorate_storage::{FileSystem, LOG_DIR, StorageError, reseed};
 use quorate_wire::Uuid;
 use serde::{Deserialize, Serialize};
 
-use super::sources::{Source, segment_base};
-use super::{Position, failure, unusable};
-use crate::clock;
-use crate::failure::{Exit, Failure};
+use super::sources::Source;
+use super::{Position, stopped_node, unusable};
+use crate::log_dir::{self, LogDir};
+use crate::{Error, ErrorKind, OnProgress, Progress, Result, clock};
 
 const VERSION: u32 = 1;
 const MAX_TEXT_BYTES: u64 = 64 << 20;
@@ -26,46 +22,51 @@ const MAX_PRODUCER_ID: i64 = 1 << 60;
 /// The contents of an inventory file.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Inventory {
+#[allow(missing_docs)]
+pub struct Inventory {
     inventory_version: u32,
-    pub(crate) directories: Vec<Directory>,
+    pub directories: Vec<Directory>,
 }
 
+/// One data directory of a broker.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Directory {
-    pub(crate) path: String,
+#[allow(missing_docs)]
+pub struct Directory {
+    pub path: String,
     /// The time at which the directory was read, in milliseconds since 1970.
-    pub(crate) taken_ms: i64,
-    pub(crate) cluster_id: String,
-    pub(crate) node_id: i32,
-    pub(crate) directory_id: Option<String>,
+    pub taken_ms: i64,
+    pub cluster_id: String,
+    pub node_id: i32,
+    pub directory_id: Option<String>,
     /// The end of the metadata log, if this directory has one.
-    pub(crate) metadata_end: Option<Position>,
+    pub metadata_end: Option<Position>,
     /// The start of the last plan that was installed in this directory.
-    pub(crate) last_recovery: Option<Position>,
-    pub(crate) replicas: Vec<Replica>,
+    pub last_recovery: Option<Position>,
+    pub replicas: Vec<Replica>,
 }
 
+/// The state of a partition's log in one directory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Replica {
-    pub(crate) topic: String,
-    pub(crate) topic_id: String,
-    pub(crate) partition: i32,
-    pub(crate) end_offset: i64,
+#[allow(missing_docs)]
+pub struct Replica {
+    pub topic: String,
+    pub topic_id: String,
+    pub partition: i32,
+    pub end_offset: i64,
     /// Each leader epoch with its first offset, in ascending order.
-    pub(crate) epochs: Vec<(i32, i64)>,
+    pub epochs: Vec<(i32, i64)>,
     /// The time of the last write to the log, in milliseconds since 1970.
-    pub(crate) modified_ms: i64,
+    pub modified_ms: i64,
     /// The highest producer id in the last segment.
-    pub(crate) producer_id: Option<i64>,
-    pub(crate) damage: Vec<String>,
+    pub producer_id: Option<i64>,
+    pub damage: Vec<String>,
 }
 
 impl Directory {
     /// Describes each damaged file.
-    pub(crate) fn damage(&self) -> impl Iterator<Item = String> {
+    pub fn damage(&self) -> impl Iterator<Item = String> {
         self.replicas.iter().flat_map(move |Replica { topic, partition, damage, .. }| {
             let broker = self.node_id;
             damage.iter().map(move |it| format!("{topic}-{partition} on broker {broker}: {it}"))
@@ -98,37 +99,41 @@ impl Replica {
 }
 
 impl Inventory {
-    /// Reads data directories and inventory files. `progress` receives a line every second.
-    pub(crate) fn read(paths: &[PathBuf], progress: fn(&str)) -> Result<Inventory, Failure> {
+    /// Reads data directories and inventory files.
+    pub fn read(
+        fs: &impl FileSystem,
+        paths: &[PathBuf],
+        progress: OnProgress<'_>,
+    ) -> Result<Inventory> {
         let mut directories = Vec::new();
         for path in paths {
-            match path.is_file() {
-                true => directories.extend(read_file(path)?),
-                false => directories.push(read_directory(path, progress)?),
+            match fs.stat(path).is_ok_and(|it| it.is_file) {
+                true => directories.extend(read_file(fs, path)?),
+                false => directories.push(read_directory(fs, path, progress)?),
             }
         }
         let mut seen = BTreeSet::new();
         for dir in &directories {
             if !seen.insert((dir.node_id, dir.directory_id.as_ref().unwrap_or(&dir.path))) {
                 let (path, node) = (&dir.path, dir.node_id);
-                return Err(failure(format!(
-                    "the directory {path} of broker {node} is given twice"
-                ))
-                .next("give each data directory once, or its latest inventory"));
+                return Err(ErrorKind::Invalid
+                    .error(format!("the directory {path} of broker {node} is given twice"))
+                    .next("give each data directory once, or its latest inventory"));
             }
         }
         Ok(Inventory { inventory_version: VERSION, directories })
     }
 }
 
-fn read_file(path: &Path) -> Result<Vec<Directory>, Failure> {
+fn read_file(fs: &impl FileSystem, path: &Path) -> Result<Vec<Directory>> {
     let invalid = |reason: String| {
-        failure(format!("{} is not a valid inventory: {reason}", path.display()))
+        ErrorKind::Invalid
+            .error(format!("{} is not a valid inventory: {reason}", path.display()))
             .next("create it with `quorate recover inventory`")
     };
-    let file = File::open(path).map_err(|error| cannot_read(path, &error))?;
+    let file = log_dir::reader(fs, path).map_err(|error| cannot_read(path, &error))?;
     let inventory: Inventory =
-        serde_json::from_reader(BufReader::new(file)).map_err(|it| invalid(it.to_string()))?;
+        serde_json::from_reader(file).map_err(|it| invalid(it.to_string()))?;
     if inventory.inventory_version != VERSION {
         return Err(invalid(format!("version {} is not supported", inventory.inventory_version)));
     }
@@ -144,37 +149,28 @@ fn read_file(path: &Path) -> Result<Vec<Directory>, Failure> {
     Ok(inventory.directories)
 }
 
-fn read_directory(dir: &Path, progress: fn(&str)) -> Result<Directory, Failure> {
-    let mut names = RealFs.list(dir).map_err(|error| cannot_read(dir, &error))?;
+fn read_directory(fs: &impl FileSystem, dir: &Path, progress: OnProgress<'_>) -> Result<Directory> {
+    let mut names = fs.list(dir).map_err(|error| cannot_read(dir, &error))?;
     names.sort_unstable();
-    let meta = meta_properties::read(&RealFs, dir).map_err(unusable)?.ok_or_else(|| {
-        failure(format!("{} has no meta.properties", dir.display()))
-            .next("use a directory from the broker's log.dirs")
-            .exit(Exit::Directory)
-    })?;
-    reseed::check_unlocked(&RealFs, dir).map_err(unusable)?;
+    let meta = stopped_node(fs, dir, "use a directory from the broker's log.dirs")?;
     let mut directory = Directory {
         path: dir.display().to_string(),
         taken_ms: clock::now_ms(),
-        last_recovery: reseed::marker(&RealFs, dir).map_err(unusable)?.map(|it| it.start.into()),
+        last_recovery: reseed::marker(fs, dir).map_err(unusable)?.map(|it| it.start.into()),
         cluster_id: meta.cluster,
         node_id: meta.node.0,
         directory_id: meta.directory.map(|id| id.to_string()),
         ..Directory::default()
     };
-    let mut reported = Instant::now();
     for (index, name) in names.iter().enumerate() {
         if name == LOG_DIR {
-            directory.metadata_end = Some(Source::read(dir)?.end);
+            directory.metadata_end = Some(Source::read(fs, dir, progress)?.end);
         } else if let Some((topic, partition)) = parse_name(name)
-            && dir.join(name).is_dir()
+            && fs.stat(&dir.join(name)).is_ok_and(|it| it.is_dir)
         {
-            directory.replicas.extend(read_replica(&dir.join(name), topic, partition)?);
+            directory.replicas.extend(read_replica(fs, &dir.join(name), topic, partition)?);
         }
-        if reported.elapsed().as_secs() > 0 {
-            reported = Instant::now();
-            progress(&format!("{}: read {index} of {} entries", dir.display(), names.len()));
-        }
+        progress(Progress::Directory { path: dir, done: index, total: names.len() });
     }
     Ok(directory)
 }
@@ -191,10 +187,15 @@ fn is_topic(name: &str) -> bool {
 }
 
 /// Returns `None` for a directory that its broker had only begun to create.
-fn read_replica(dir: &Path, topic: &str, partition: i32) -> Result<Option<Replica>, Failure> {
+fn read_replica(
+    fs: &impl FileSystem,
+    dir: &Path,
+    topic: &str,
+    partition: i32,
+) -> Result<Option<Replica>> {
     let mut replica = Replica { topic: topic.to_owned(), partition, ..Replica::default() };
     // The batches supply the epochs that a damaged checkpoint lacks.
-    let checkpoint = read_text(&dir.join("leader-epoch-checkpoint"))?;
+    let checkpoint = read_text(fs, &dir.join("leader-epoch-checkpoint"))?;
     let entries = checkpoint.lines().skip(2).filter_map(|line| line.split_once(' '));
     let entries = entries.filter_map(|(epoch, at)| Some((epoch.parse().ok()?, at.parse().ok()?)));
     replica.epochs = entries.collect();
@@ -203,48 +204,43 @@ fn read_replica(dir: &Path, topic: &str, partition: i32) -> Result<Option<Replic
         replica.damage.push("leader-epoch-checkpoint is malformed".to_owned());
     }
 
-    let names = RealFs.list(dir).map_err(|error| cannot_read(dir, &error))?;
-    let mut segments: Vec<_> =
-        names.iter().filter_map(|it| Some((segment_base(it)?, it))).collect();
-    segments.sort_unstable();
-    while let Some((base, name)) = segments.pop() {
-        replica.end_offset = replica.end_offset.max(base);
-        if read_segment(&dir.join(name), &mut replica)? {
+    let log = LogDir::list(fs, dir).map_err(|error| cannot_read(dir, &error))?;
+    for (base, path) in log.segments.iter().rev() {
+        replica.end_offset = replica.end_offset.max(*base);
+        if read_segment(fs, path, &mut replica)? {
             break;
         }
     }
 
     let path = dir.join("partition.metadata");
-    let text = read_text(&path)?;
+    let text = read_text(fs, &path)?;
     let id =
         text.lines().find_map(|line| line.strip_prefix("topic_id:")?.trim().parse::<Uuid>().ok());
     match id.filter(|id| *id != Uuid::ZERO) {
         Some(id) => Ok(Some(Replica { topic_id: id.to_string(), ..replica })),
         None if replica.end_offset == 0 => Ok(None),
-        None => Err(failure(format!("{} has no topic id", path.display()))
-            .next("copy that file from another replica of the partition")
-            .exit(Exit::Directory)),
+        None => Err(ErrorKind::Directory
+            .error(format!("{} has no topic id", path.display()))
+            .next("copy that file from another replica of the partition")),
     }
 }
 
 /// Reads up to the first invalid batch, where Kafka truncates. Returns whether there was a batch.
-fn read_segment(path: &Path, replica: &mut Replica) -> Result<bool, Failure> {
-    let modified = fs::metadata(path).and_then(|it| it.modified());
-    let modified = modified.map_err(|error| cannot_read(path, &error))?;
-    let since_1970 = modified.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    replica.modified_ms = i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX);
-    let mut file = BatchFile::open(&RealFs, path, 0).map_err(unusable)?;
-    loop {
-        let batch = match file.next_batch() {
-            Ok(Some(batch)) => batch,
-            Ok(None) => return Ok(file.position() > 0),
+fn read_segment(fs: &impl FileSystem, path: &Path, replica: &mut Replica) -> Result<bool> {
+    let stat = fs.stat(path).map_err(|error| cannot_read(path, &error))?;
+    replica.modified_ms = clock::to_ms(stat.modified);
+    let mut has_batch = false;
+    for batch in log_dir::batches(fs, path, &|_| ()) {
+        let batch = match batch.map_err(|rest| rest.error) {
+            Ok(batch) => batch,
             Err(StorageError::Corrupt { .. }) => {
                 let (name, end) = (path.file_name().unwrap_or_default(), replica.end_offset);
                 replica.damage.push(format!("{} is unreadable from offset {end}", name.display()));
-                return Ok(file.position() > 0);
+                break;
             }
             Err(error) => return Err(unusable(error)),
         };
+        has_batch = true;
         replica.end_offset = replica.end_offset.max(batch.end().0);
         let producer = Some(batch.batch().header().producer_id);
         let producer = producer.filter(|id| (0..=MAX_PRODUCER_ID).contains(id));
@@ -253,17 +249,20 @@ fn read_segment(path: &Path, replica: &mut Replica) -> Result<bool, Failure> {
             replica.epochs.push((batch.epoch().0, batch.base().0));
         }
     }
+    Ok(has_batch)
 }
 
 /// A missing file reads as empty.
-fn read_text(path: &Path) -> Result<String, Failure> {
+fn read_text(fs: &impl FileSystem, path: &Path) -> Result<String> {
     let mut bytes = Vec::new();
-    match File::open(path).and_then(|file| file.take(MAX_TEXT_BYTES).read_to_end(&mut bytes)) {
+    match log_dir::reader(fs, path)
+        .and_then(|file| file.take(MAX_TEXT_BYTES).read_to_end(&mut bytes))
+    {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(cannot_read(path, &error)),
         _ => Ok(String::from_utf8_lossy(&bytes).into_owned()),
     }
 }
 
-fn cannot_read(path: &Path, error: &io::Error) -> Failure {
-    failure(format!("cannot read {}: {error}", path.display())).exit(Exit::Directory)
+fn cannot_read(path: &Path, error: &io::Error) -> Error {
+    ErrorKind::Directory.error(format!("cannot read {}: {error}", path.display()))
 }

@@ -1,13 +1,14 @@
 //! Turns the surviving metadata into the first snapshot of a new quorum.
 
 use bytes::Bytes;
+use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::retired::{RECOVERY_EPOCH_MARGIN, RECOVERY_OFFSET_MARGIN};
 use quorate_core::voters::VoterSet;
 use quorate_core::{Endpoint, Epoch, ListenerName, NodeId};
 use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE, encode_record};
+use quorate_rpc::records::control_out;
 use quorate_server::{split_host_port, uuid};
 use quorate_storage::SnapshotContent;
-use quorate_wire::control::{ControlRecord, KRaftVersionRecord};
 use quorate_wire::metadata::{
     MetadataRecord, ProducerIdsRecord, RegisterBrokerRecord, UnregisterControllerRecord,
 };
@@ -17,11 +18,11 @@ use super::file::{Manifest, NewVoter, PlanFile};
 use super::inventory::Directory;
 use super::partitions::{Reconciler, config};
 use super::risks::{Kind, Risks};
-use super::{Base, Position, failure};
-use crate::clock;
-use crate::commands::format::{checkpoint::voters_record, voters::voter};
-use crate::failure::Failure;
+use super::{Base, Position};
+use crate::ErrorKind::{Damaged, Invalid, Mismatch};
+use crate::format::voters::voter;
 use crate::replay::Replay;
+use crate::{Error, Result, clock};
 
 pub(super) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 const PRODUCER_ID_MARGIN: i64 = 1_000_000_000;
@@ -29,16 +30,18 @@ const PRODUCER_ID_MARGIN: i64 = 1_000_000_000;
 /// The amounts by which counters advance beyond the highest known values.
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Margins {
-    pub(crate) offset: i64,
-    pub(crate) epoch: i32,
+#[allow(missing_docs)]
+pub struct Margins {
+    pub offset: i64,
+    pub epoch: i32,
     /// Applies to leader epochs and to partition epochs.
-    pub(crate) partition_epochs: i32,
-    pub(crate) producer_ids: i64,
+    pub partition_epochs: i32,
+    pub producer_ids: i64,
 }
 
 impl Margins {
-    pub(crate) fn times(factor: u8) -> Margins {
+    /// Multiplies the default margins.
+    pub fn times(factor: u8) -> Margins {
         Margins {
             offset: RECOVERY_OFFSET_MARGIN * i64::from(factor),
             epoch: RECOVERY_EPOCH_MARGIN * i32::from(factor),
@@ -49,26 +52,29 @@ impl Margins {
 }
 
 /// The operator's choices.
-pub(crate) struct Wanted<'a> {
-    pub(crate) voters: &'a [(NodeId, Endpoint)],
-    pub(crate) listener: ListenerName,
-    pub(crate) directories: &'a [Directory],
-    pub(crate) margins: Margins,
+#[allow(missing_docs)]
+pub struct Wanted<'a> {
+    pub voters: &'a [(NodeId, Endpoint)],
+    pub listener: ListenerName,
+    pub directories: &'a [Directory],
+    pub margins: Margins,
 }
 
-pub(crate) struct Plan {
-    pub(crate) file: PlanFile,
+/// A plan, with the facts that the operator reviews.
+#[allow(missing_docs)]
+pub struct Plan {
+    pub file: PlanFile,
     /// The end of the old log that the plan builds on.
-    pub(crate) base: Position,
-    pub(crate) risks: Risks,
+    pub base: Position,
+    pub risks: Risks,
     /// Changes to the metadata that lose nothing.
-    pub(crate) changes: Vec<String>,
-    pub(crate) topics: usize,
-    pub(crate) partitions: usize,
+    pub changes: Vec<String>,
+    pub topics: usize,
+    pub partitions: usize,
 }
 
 /// Parses `--voters`.
-pub(crate) fn parse_voters(entries: &[String]) -> Result<Vec<(NodeId, Endpoint)>, Failure> {
+pub fn parse_voters(entries: &[String]) -> Result<Vec<(NodeId, Endpoint)>> {
     let mut voters: Vec<(NodeId, Endpoint)> = Vec::new();
     for entry in entries {
         let parsed = entry.trim().split_once('@').and_then(|(id, address)| {
@@ -77,19 +83,20 @@ pub(crate) fn parse_voters(entries: &[String]) -> Result<Vec<(NodeId, Endpoint)>
             (!host.is_empty() && port > 0).then(|| (NodeId(id), Endpoint::new(host, port)))
         });
         let (id, endpoint) = parsed.ok_or_else(|| {
-            failure(format!("--voters has {entry}, which is not ID@HOST:PORT"))
+            Invalid
+                .error(format!("--voters has {entry}, which is not ID@HOST:PORT"))
                 .next("for example 1@c1:9093,2@c2:9093,3@c3:9093; the directory ids are generated")
         })?;
         if voters.iter().any(|other| other.0 == id || other.1 == endpoint) {
-            return Err(failure(format!("--voters repeats the id or the address of {entry}")));
+            return Err(Invalid.error(format!("--voters repeats the id or the address of {entry}")));
         }
         voters.push((id, endpoint));
     }
     Ok(voters)
 }
 
-/// The controller listener of the old quorum. `None` if the metadata has none, or several.
-pub(crate) fn listener(replay: &Replay) -> Option<ListenerName> {
+/// The controller listener of the new quorum: the given one, or else that of the old quorum.
+pub fn listener(replay: &Replay, given: Option<&str>) -> Result<ListenerName> {
     let recorded = replay.quorum.voters.iter().flat_map(|it| &it.endpoints).map(|it| &it.name);
     let registered = replay.metadata().controllers().flat_map(|it| &it.end_points);
     let mut names: Vec<_> = recorded.map(|name| ListenerName::new(name)).collect();
@@ -97,10 +104,19 @@ pub(crate) fn listener(replay: &Replay) -> Option<ListenerName> {
         names.extend(registered.map(|it| ListenerName::new(&it.name)));
     }
     names.dedup();
-    names.pop().filter(|_| names.is_empty())
+    match (given, &names[..]) {
+        (Some(name), _) => Ok(ListenerName::new(name)),
+        (None, [name]) => Ok(name.clone()),
+        // A static quorum does not record it.
+        _ if replay.quorum.kraft_version == 0 => Ok(ListenerName::new("CONTROLLER")),
+        _ => Err(Invalid
+            .error("the old voters do not have exactly one listener")
+            .next("name the first of controller.listener.names with --listener")),
+    }
 }
 
-pub(crate) fn build(mut base: Base, wanted: &Wanted<'_>) -> Result<Plan, Failure> {
+/// Reconciles the metadata with the brokers' inventories. It reads and writes no file.
+pub fn build(mut base: Base, wanted: &Wanted<'_>) -> Result<Plan> {
     wanted.directories.iter().try_for_each(|dir| review_inventory(&mut base, dir))?;
     let Base { cluster_id, mut replay, highest, newest_log, is_complete, mut risks, .. } = base;
     let (base, margins) = (Position::from(replay.end), wanted.margins);
@@ -109,7 +125,8 @@ pub(crate) fn build(mut base: Base, wanted: &Wanted<'_>) -> Result<Plan, Failure
     let start = start(highest, margins)?;
 
     let metadata = replay.metadata();
-    let version = metadata.metadata_version().ok_or_else(|| failure("there is no metadata"))?;
+    let version =
+        metadata.metadata_version().ok_or_else(|| Damaged.error("there is no metadata"))?;
     let mut changes = Vec::new();
     let generations = start.generation() - base.generation();
     let next_producer_id = next_producer_id(metadata, generations, wanted)?;
@@ -126,7 +143,7 @@ pub(crate) fn build(mut base: Base, wanted: &Wanted<'_>) -> Result<Plan, Failure
     records.extend(reconciler.records()?);
     let id = start.into();
     for record in records {
-        let value = encode_record(&record, version).map_err(failure)?;
+        let value = encode_record(&record, version).map_err(|it| Damaged.error(it))?;
         replay.image.apply(id, [(replay.end.offset, &value[..])])?;
     }
 
@@ -140,16 +157,15 @@ pub(crate) fn build(mut base: Base, wanted: &Wanted<'_>) -> Result<Plan, Failure
     let kraft_version = replay.quorum.kraft_version;
     let mut control = Vec::new();
     if kraft_version > 0 {
-        let record = KRaftVersionRecord { kraft_version, ..Default::default() };
-        control =
-            vec![ControlRecord::KRaftVersion(record), ControlRecord::Voters(voters_record(&set))];
+        let version = ControlRecord::KRaftVersion(KRaftVersion(kraft_version));
+        control.extend([version, ControlRecord::Voters(set)].iter().map(control_out));
     }
     let now_ms = clock::now_ms();
-    let values = replay.image.snapshot().ok_or_else(|| failure("there is no metadata"))?;
+    let values = replay.image.snapshot().ok_or_else(|| Damaged.error("there is no metadata"))?;
     let mut snapshot = Vec::new();
     let content = SnapshotContent { id, last_contained_log_timestamp: now_ms, control };
     for batch in content.batches(values, || now_ms) {
-        snapshot.extend_from_slice(&batch.map_err(failure)?);
+        snapshot.extend_from_slice(&batch.map_err(|it| Damaged.error(it))?);
     }
     let manifest = Manifest {
         id: format!("{:016x}", u64::from_be_bytes(uuid::random_bytes()?)),
@@ -168,22 +184,23 @@ pub(crate) fn build(mut base: Base, wanted: &Wanted<'_>) -> Result<Plan, Failure
 }
 
 /// Refuses an inventory that does not fit the metadata, and adds what it knows to `base`.
-fn review_inventory(base: &mut Base, dir: &Directory) -> Result<(), Failure> {
+fn review_inventory(base: &mut Base, dir: &Directory) -> Result<()> {
     let (broker, taken) = (dir.node_id, clock::utc(dir.taken_ms));
     let name = format!("{} of broker {broker}", dir.path);
     if dir.cluster_id != base.cluster_id {
         let (theirs, ours) = (&dir.cluster_id, &base.cluster_id);
-        return Err(failure(format!("{name} belongs to cluster {theirs}, not to {ours}")));
+        return Err(Mismatch.error(format!("{name} belongs to cluster {theirs}, not to {ours}")));
     }
     dir.damage().for_each(|item| base.risks.add(Kind::DamagedReplicas, item));
     base.highest.cover(dir.last_recovery.unwrap_or_default());
     let Some(end) = dir.metadata_end else { return Ok(()) };
     if let Some((_, later)) = base.source_ends.iter().find(|it| it.0 == broker && it.1 > end) {
-        return Err(failure(format!(
-            "the inventory of {name} from {taken} is outdated: its metadata ends at {end}, but \
+        return Err(Mismatch
+            .error(format!(
+                "the inventory of {name} from {taken} is outdated: its metadata ends at {end}, but \
              a --source of that broker reaches {later}"
-        ))
-        .next("take a new inventory of every broker"));
+            ))
+            .next("take a new inventory of every broker"));
     }
     base.highest.cover(end);
     let newest = Position::from(base.replay.end);
@@ -204,11 +221,7 @@ fn review_inventory(base: &mut Base, dir: &Directory) -> Result<(), Failure> {
 
 /// Skips one margin for each generation since the metadata, because the quorum of each may have
 /// issued ids. It also stays a margin above the ids on the brokers' disks.
-fn next_producer_id(
-    metadata: &Metadata,
-    generations: i64,
-    wanted: &Wanted<'_>,
-) -> Result<i64, Failure> {
+fn next_producer_id(metadata: &Metadata, generations: i64, wanted: &Wanted<'_>) -> Result<i64> {
     let recorded = metadata.next_producer_id();
     let replicas = wanted.directories.iter().flat_map(|dir| &dir.replicas);
     let used = replicas.filter_map(|it| it.producer_id).fold(recorded, i64::max);
@@ -218,7 +231,7 @@ fn next_producer_id(
 }
 
 /// The id of the new snapshot. A random part keeps two plans from sharing it.
-fn start(highest: Position, margins: Margins) -> Result<Position, Failure> {
+fn start(highest: Position, margins: Margins) -> Result<Position> {
     let random = i64::from(u32::from_be_bytes(uuid::random_bytes()?));
     let offset = highest.offset.checked_add(margins.offset + random);
     let offset = offset.filter(|offset| offset.checked_add(RECOVERY_OFFSET_MARGIN).is_some());
@@ -265,7 +278,8 @@ fn cluster_records(
     records
 }
 
-pub(super) fn overflow(what: &str) -> Failure {
-    failure(format!("{what} is too high to be advanced by its margin"))
+pub(super) fn overflow(what: &str) -> Error {
+    Invalid
+        .error(format!("{what} is too high to be advanced by its margin"))
         .next("lower --margin-factor, or leave out a source whose value is damaged")
 }

@@ -1,26 +1,28 @@
-//! Finds the other voters, and decides whether a loss may be accepted.
+//! Finds the other voters of a node under repair, and decides whether a loss may be accepted.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use quorate_admin::{
-    Admin, Endpoint, ErrorKind, Finding, FindingKind, ReachableNode, Survey, block_on,
-};
+use quorate_admin::{Endpoint, Finding, FindingKind, ReachableNode, Survey};
 use quorate_server::Config;
-use quorate_storage::{RealFs, repair};
+use quorate_storage::{FileSystem, Options, RollLimits, StorageError, Store, repair};
+use quorate_wire::control::ControlRecord;
 
-use super::unusable;
-use crate::failure::Failure;
+use crate::ErrorKind::{Damaged, Directory, Invalid, Locked, Running, Unsafe};
+use crate::recovery::probe;
+use crate::{Error, Result};
 
+/// The state of another voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
+#[allow(missing_docs)]
+pub enum State {
     Running,
     UnderRepair,
     Unreachable,
 }
 
 impl State {
-    pub(super) fn name(self) -> &'static str {
+    /// The name in reports.
+    pub fn name(self) -> &'static str {
         match self {
             State::Running => "running",
             State::UnderRepair => "under repair",
@@ -30,10 +32,11 @@ impl State {
 }
 
 /// The rest of the quorum.
-pub(super) struct Peers {
-    pub(super) leader: Option<i32>,
+pub struct Peers {
+    /// The leader's id, if one responds.
+    pub leader: Option<i32>,
     /// The voters other than this node.
-    pub(super) voters: BTreeMap<i32, State>,
+    pub voters: BTreeMap<i32, State>,
     /// A configured controller besides an apparent sole voter. The records that added it as a voter
     /// may be among the lost ones.
     unexplained: Option<Endpoint>,
@@ -41,25 +44,20 @@ pub(super) struct Peers {
 
 impl Peers {
     /// Contacts the voters that the directory, the configuration and other nodes name.
-    pub(super) fn contact(config: &Config) -> Result<Peers, Failure> {
-        let mut known = stored_voters(config)?;
+    pub fn contact(fs: &impl FileSystem, config: &Config) -> Result<Peers> {
+        let mut known = stored_voters(fs, config)?;
         let mut own = known.remove(&config.node.0).unwrap_or_default();
         own.extend(config.advertised_address().map(|(host, port)| Endpoint::new(host, port)));
         let mut configured = config.quorum_endpoints();
         configured.retain(|endpoint| !own.iter().any(|own| is_own(endpoint, own)));
-        let admin = Admin::new(known.values().flatten().chain(&configured).cloned())
-            .with_connector(config.connector()?);
+        let endpoints = known.values().flatten().chain(&configured).cloned().collect();
         let not_lost = |error: &quorate_admin::Error| {
-            Failure::new(error.message()).next(
+            Running.error(error.message()).next(
                 "that node may be running, so it does not count as lost; check this node's TLS and \
                  SASL settings and their provider, and try again",
             )
         };
-        let (survey, quorum) = match block_on(admin.with_timeout(Duration::ZERO).describe()) {
-            Err(error) if error.may_be_running() => return Err(not_lost(&error)),
-            Err(error) if error.kind() == ErrorKind::Unreachable => (Survey::default(), None),
-            result => result?,
-        };
+        let (survey, quorum) = probe::survey(endpoints, config.connector()?, &not_lost)?;
         if let Some(error) = survey.failure_of_running_node() {
             return Err(not_lost(error));
         }
@@ -75,17 +73,39 @@ impl Peers {
         })
     }
 
+    /// Ends the repair without the lost records, if `lost` are exactly the unreachable voters.
+    pub fn accept_loss(&self, fs: &impl FileSystem, config: &Config, lost: &[i32]) -> Result<()> {
+        self.check_loss(lost)?;
+        let (dir, limits) = (config.metadata_dir.clone(), RollLimits::default());
+        let opened = Store::open(fs.clone(), Options { dir, node: config.node, limits })
+            .map_err(unusable)?;
+        let bootstrap = opened.bootstrap.iter().flat_map(|checkpoint| &checkpoint.control);
+        let in_log = opened.control.iter().map(|(_, record)| record);
+        let mut control = bootstrap.chain(&opened.snapshot_control).chain(in_log);
+        let has_voters = control.any(|record| matches!(record, ControlRecord::Voters(_)));
+        if self.voters.is_empty() && config.static_voters.is_empty() && !has_voters {
+            opened.store.close().map_err(unusable)?;
+            return Err(Damaged
+                .error("the remaining data has no voter set, so the node could not lead")
+                .next(
+                    "copy a snapshot from a backup or a broker into the log directory, and retry",
+                ));
+        }
+        opened.store.accept_loss().map_err(unusable)
+    }
+
     /// Fails if the quorum can still repair the node, or unless `lost` are the unreachable voters.
-    pub(super) fn check_loss(&self, lost: &[i32]) -> Result<(), Failure> {
+    fn check_loss(&self, lost: &[i32]) -> Result<()> {
         let unreachable = self.in_state(State::Unreachable);
         if self.can_repair() {
-            return Err(Failure::new("the other voters can restore the log, so nothing is lost")
+            return Err(Unsafe
+                .error("the other voters can restore the log, so nothing is lost")
                 .next(
                     "start this node; it repairs itself. Remove or replace any voter that is lost",
                 ));
         }
         if let Some(id) = lost.iter().find(|id| !unreachable.contains(id)) {
-            return Err(Failure::new(match self.voters.contains_key(id) {
+            return Err(Invalid.error(match self.voters.contains_key(id) {
                 true => format!("--lost-voter {id}: voter {id} responds, so it is not lost"),
                 false => format!("--lost-voter {id}: node {id} is not one of the other voters"),
             }));
@@ -94,11 +114,12 @@ impl Peers {
         let unnamed: Vec<String> = unnamed.map(ToString::to_string).collect();
         if !unnamed.is_empty() {
             let ids = unnamed.join(", ");
-            return Err(Failure::new(format!("unreachable voters may have the records: {ids}"))
+            return Err(Unsafe
+                .error(format!("unreachable voters may have the records: {ids}"))
                 .next("start them; name a voter with --lost-voter ID only if its data is gone"));
         }
         match &self.unexplained {
-            Some(endpoint) => Err(Failure::new(format!(
+            Some(endpoint) => Err(Unsafe.error(format!(
                 "the remaining log names no other voter, but the configuration lists {endpoint}"
             ))
             .next(
@@ -109,7 +130,8 @@ impl Peers {
         }
     }
 
-    pub(super) fn next_step(&self, is_accepted: bool) -> &'static str {
+    /// Advises the operator, before or after the loss is accepted.
+    pub fn next_step(&self, is_accepted: bool) -> &'static str {
         let remaining = self.voters.len() + 1 - self.in_state(State::Unreachable).len();
         match is_accepted {
             true if remaining < self.majority() => "Too few voters remain to elect a leader.",
@@ -136,8 +158,8 @@ impl Peers {
 }
 
 /// The newest readable voter set, or else the static one.
-fn stored_voters(config: &Config) -> Result<BTreeMap<i32, Vec<Endpoint>>, Failure> {
-    let Some(record) = repair::last_voters(&RealFs, &config.metadata_dir).map_err(unusable)? else {
+fn stored_voters(fs: &impl FileSystem, config: &Config) -> Result<BTreeMap<i32, Vec<Endpoint>>> {
+    let Some(record) = repair::last_voters(fs, &config.metadata_dir).map_err(unusable)? else {
         return Ok(config.static_voters.iter().map(|(id, at)| (id.0, vec![at.clone()])).collect());
     };
     let voters = record.voters.iter().map(|voter| {
@@ -145,6 +167,10 @@ fn stored_voters(config: &Config) -> Result<BTreeMap<i32, Vec<Endpoint>>, Failur
         (voter.voter_id, endpoints.collect())
     });
     Ok(voters.collect())
+}
+
+fn unusable(error: StorageError) -> Error {
+    if matches!(error, StorageError::Locked { .. }) { Locked } else { Directory }.error(error)
 }
 
 fn is_own(endpoint: &Endpoint, own: &Endpoint) -> bool {

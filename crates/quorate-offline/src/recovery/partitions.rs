@@ -14,7 +14,8 @@ use quorate_wire::metadata::{
 use super::inventory::{Directory, Replica};
 use super::plan::overflow;
 use super::risks::{Kind, Risks};
-use crate::failure::Failure;
+use crate::ErrorKind::Invalid;
+use crate::Result;
 
 /// Kafka's directory id for a replica whose broker has yet to report where it is (KIP-858).
 const UNASSIGNED: Uuid = Uuid(1_u128.to_be_bytes());
@@ -47,7 +48,7 @@ pub(super) struct Reconciler<'a> {
 
 impl<'a> Reconciler<'a> {
     /// Returns the records that turn the metadata into that of the new quorum.
-    pub(super) fn records(&mut self) -> Result<Vec<MetadataRecord>, Failure> {
+    pub(super) fn records(&mut self) -> Result<Vec<MetadataRecord>> {
         let metadata = self.metadata;
         let inspected: BTreeSet<i32> = self.directories.iter().map(|dir| dir.node_id).collect();
         self.report_unchecked(&inspected);
@@ -133,8 +134,9 @@ impl<'a> Reconciler<'a> {
         partitions: usize,
     ) -> Vec<MetadataRecord> {
         let replaces = if replaced.is_some() { ", replaces a topic of that name" } else { "" };
-        let partitions = crate::units::count(partitions as u64, "partition");
-        self.risks.add(Kind::RebuiltTopics, format!("topic {name} ({partitions}{replaces})"));
+        let noun = if partitions == 1 { "partition" } else { "partitions" };
+        self.risks
+            .add(Kind::RebuiltTopics, format!("topic {name} ({partitions} {noun}{replaces})"));
         let configs: &[_] = match name {
             "__consumer_offsets" | "__transaction_state" => &[("cleanup.policy", "compact")],
             _ => &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")],
@@ -153,7 +155,7 @@ impl<'a> Reconciler<'a> {
         name: &str,
         topic_id: Uuid,
         found: &FoundTopic<'_>,
-    ) -> Result<Vec<PartitionRecord>, Failure> {
+    ) -> Result<Vec<PartitionRecord>> {
         let mut records: Vec<_> =
             self.metadata.topic_partitions(topic_id).map(|it| it.to_record()).collect();
         let first = records.last().map_or(0, |last| last.partition_id.saturating_add(1));
@@ -162,7 +164,7 @@ impl<'a> Reconciler<'a> {
             return Ok(records);
         };
         if usize::try_from(last - first).is_ok_and(|n| n > found.len() + MAX_MISSING_PARTITIONS) {
-            return Err(Failure::new(format!(
+            return Err(Invalid.error(format!(
                 "a broker has {name}-{last}, but over {MAX_MISSING_PARTITIONS} lower partitions \
                  are on no broker"
             ))
@@ -194,7 +196,7 @@ impl<'a> Reconciler<'a> {
         old: PartitionRecord,
         found: &[Found<'_>],
         inspected: &BTreeSet<i32>,
-    ) -> Result<PartitionRecord, Failure> {
+    ) -> Result<PartitionRecord> {
         let name = format!("{topic}-{}", old.partition_id);
         let mut new = old.clone();
         new.replicas = replicas(&old.replicas, found, inspected);

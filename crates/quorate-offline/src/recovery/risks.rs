@@ -2,15 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use clap::ValueEnum;
-use clap::builder::{PossibleValue, PossibleValuesParser};
-use serde::Serialize;
+use crate::ErrorKind::Unsafe;
+use crate::Result;
 
-use crate::failure::Failure;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Kind {
+/// A kind of risk. [`Kind::consequence`] describes each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs)]
+pub enum Kind {
     LostMetadata,
     DamagedLog,
     NewerMetadata,
@@ -24,17 +22,38 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) fn name(self) -> String {
-        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    /// Every kind, in the order of the report.
+    pub const ALL: [Kind; 10] = [
+        Kind::LostMetadata,
+        Kind::DamagedLog,
+        Kind::NewerMetadata,
+        Kind::UncheckedReplicas,
+        Kind::DamagedReplicas,
+        Kind::UncleanLeader,
+        Kind::RebuiltTopics,
+        Kind::EmptyPartitions,
+        Kind::StrayReplicas,
+        Kind::TruncatedReplicas,
+    ];
+
+    /// The name in `--accept` and in the report.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::LostMetadata => "lost-metadata",
+            Kind::DamagedLog => "damaged-log",
+            Kind::NewerMetadata => "newer-metadata",
+            Kind::UncheckedReplicas => "unchecked-replicas",
+            Kind::DamagedReplicas => "damaged-replicas",
+            Kind::UncleanLeader => "unclean-leader",
+            Kind::RebuiltTopics => "rebuilt-topics",
+            Kind::EmptyPartitions => "empty-partitions",
+            Kind::StrayReplicas => "stray-replicas",
+            Kind::TruncatedReplicas => "truncated-replicas",
+        }
     }
 
-    /// Parses one entry of `--accept`. An empty entry accepts nothing.
-    pub(crate) fn parser() -> PossibleValuesParser {
-        let kinds = Kind::value_variants().iter().filter_map(Kind::to_possible_value);
-        PossibleValuesParser::new(kinds.chain([PossibleValue::new("").hide(true)]))
-    }
-
-    pub(crate) fn consequence(self) -> &'static str {
+    /// Explains the risk to the operator.
+    pub fn consequence(self) -> &'static str {
         match self {
             Kind::LostMetadata => {
                 "Later changes to topics, configs, ACLs, quotas, users and features are lost. \
@@ -77,7 +96,7 @@ impl Kind {
 
 /// The affected items of each kind.
 #[derive(Debug, Default)]
-pub(crate) struct Risks(pub(crate) BTreeMap<Kind, Vec<String>>);
+pub struct Risks(pub BTreeMap<Kind, Vec<String>>);
 
 impl Risks {
     pub(crate) fn add(&mut self, kind: Kind, item: String) {
@@ -85,17 +104,19 @@ impl Risks {
     }
 
     /// The value of `--accept` that covers all risks.
-    pub(crate) fn names(&self) -> String {
+    pub fn names(&self) -> String {
         self.0.keys().map(|kind| kind.name()).collect::<Vec<_>>().join(",")
     }
 
-    pub(crate) fn check_accepted(&self, accepted: &[String]) -> Result<(), Failure> {
+    /// Fails unless `accepted` has the name of every risk.
+    pub fn check_accepted(&self, accepted: &[String]) -> Result<()> {
         let names = self.0.keys().map(|kind| kind.name());
-        let open: Vec<String> = names.filter(|name| !accepted.contains(name)).collect();
+        let open: Vec<_> = names.filter(|name| !accepted.iter().any(|it| it == name)).collect();
         if open.is_empty() {
             return Ok(());
         }
-        Err(Failure::new(format!("these risks are not accepted: {}", open.join(", ")))
+        Err(Unsafe
+            .error(format!("these risks are not accepted: {}", open.join(", ")))
             .next(format!("nothing was written; review them, then add --accept {}", self.names())))
     }
 }

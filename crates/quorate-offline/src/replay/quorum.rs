@@ -2,7 +2,6 @@
 //!
 //! The requests have no replica id, so the leader does not list this client as an observer.
 
-use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -16,9 +15,9 @@ use quorate_wire::message::{
     FetchSnapshotRequest, FetchSnapshotRequestPartition, FetchSnapshotRequestTopic, FetchTopic,
 };
 
-use super::{Replay, failure};
-use crate::failure::Failure;
-use crate::terminal::note;
+use super::Replay;
+use crate::ErrorKind::Remote;
+use crate::{Error, OnProgress, Progress, Result};
 
 const TOPIC: &str = "__cluster_metadata";
 const CHUNK_BYTES: i32 = 1 << 20;
@@ -29,18 +28,18 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Reads everything that was committed when the leader was found. After an election, a lost
 /// connection or the deletion of a snapshot, this starts again, for `timeout` from the first failure.
-pub(crate) fn read(admin: &Admin, timeout: Duration) -> Result<Replay, Failure> {
-    Ok(with_leader(admin, timeout, |reader, leader| reader.read(leader.partition.high_watermark))?
-        .1)
+pub fn read(admin: &Admin, timeout: Duration, progress: OnProgress<'_>) -> Result<Replay> {
+    Ok(with_leader(admin, timeout, progress, |reader, end| reader.read(end))?.1)
 }
 
 /// Like [`read`], and also returns the cluster id and the leader that sent the metadata.
-pub(crate) fn read_with_origin(
+pub(super) fn read_with_origin(
     admin: &Admin,
     timeout: Duration,
-) -> Result<(String, QuorumDescription, Replay), Failure> {
-    let (leader, (cluster_id, replay)) = with_leader(admin, timeout, |reader, leader| {
-        Ok((reader.cluster_id()?, reader.read(leader.partition.high_watermark)?))
+    progress: OnProgress<'_>,
+) -> Result<(String, QuorumDescription, Replay)> {
+    let (leader, (cluster_id, replay)) = with_leader(admin, timeout, progress, |reader, end| {
+        Ok((reader.cluster_id()?, reader.read(end)?))
     })?;
     Ok((cluster_id, leader, replay))
 }
@@ -48,20 +47,21 @@ pub(crate) fn read_with_origin(
 fn with_leader<T>(
     admin: &Admin,
     timeout: Duration,
-    read: impl Fn(&mut Reader<'_>, &QuorumDescription) -> Result<T, Failure>,
-) -> Result<(QuorumDescription, T), Failure> {
+    progress: OnProgress<'_>,
+    read: fn(&mut Reader<'_>, i64) -> Result<T>,
+) -> Result<(QuorumDescription, T)> {
     let mut first_failure = None;
     loop {
         let leader = block_on(admin.leader())?;
         let mut is_transient = true;
-        let result = connect(admin, &leader, &mut is_transient)
-            .and_then(|mut reader| read(&mut reader, &leader));
+        let result = connect(admin, &leader, &mut is_transient, progress)
+            .and_then(|mut reader| read(&mut reader, leader.partition.high_watermark));
         match result {
             Ok(value) => return Ok((leader, value)),
-            Err(failure) => {
+            Err(error) => {
                 let since = first_failure.get_or_insert_with(Instant::now);
                 if !is_transient || since.elapsed() >= timeout {
-                    return Err(failure);
+                    return Err(error);
                 }
                 std::thread::sleep(RETRY_INTERVAL);
             }
@@ -73,9 +73,11 @@ fn connect<'a>(
     admin: &Admin,
     leader: &QuorumDescription,
     is_transient: &'a mut bool,
-) -> Result<Reader<'a>, Failure> {
+    progress: OnProgress<'a>,
+) -> Result<Reader<'a>> {
     if leader.partition.high_watermark <= 0 {
-        return Err(failure("the leader has not committed anything in its epoch yet")
+        return Err(Remote
+            .error("the leader has not committed anything in its epoch yet")
             .next("`quorate quorum describe` shows whether a majority is running"));
     }
     Ok(Reader {
@@ -86,7 +88,7 @@ fn connect<'a>(
         )?,
         epoch: leader.partition.leader_epoch,
         is_transient,
-        reported: Instant::now(),
+        progress,
     })
 }
 
@@ -95,11 +97,11 @@ struct Reader<'a> {
     epoch: i32,
     /// Whether the latest request failed in a way that another attempt can overcome.
     is_transient: &'a mut bool,
-    reported: Instant,
+    progress: OnProgress<'a>,
 }
 
 impl Reader<'_> {
-    fn cluster_id(&mut self) -> Result<String, Failure> {
+    fn cluster_id(&mut self) -> Result<String> {
         const CONTROLLERS: i8 = 2;
         let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
         let response = self.connection.send(&request)?;
@@ -107,13 +109,14 @@ impl Reader<'_> {
             ErrorCode::NONE => Ok(response.cluster_id),
             code => {
                 *self.is_transient = false;
-                Err(failure(format!("the leader refused to send its cluster id: {code}"))
+                Err(Remote
+                    .error(format!("the leader refused to send its cluster id: {code}"))
                     .next("this needs Alter on the cluster, and metadata.version 3.7-IV0 or later"))
             }
         }
     }
 
-    fn read(&mut self, high_watermark: i64) -> Result<Replay, Failure> {
+    fn read(&mut self, high_watermark: i64) -> Result<Replay> {
         let mut replay = Replay::new();
         while replay.end.offset.0 < high_watermark {
             let from = replay.end;
@@ -121,7 +124,7 @@ impl Reader<'_> {
             let (offset, epoch) = (response.snapshot_id.end_offset, response.snapshot_id.epoch);
             if offset > from.offset.0 {
                 let id = OffsetAndEpoch::new(Offset(offset), Epoch(epoch));
-                replay.load(id, self.snapshot(id))?;
+                replay.load(id, &mut self.snapshot(id))?;
             }
             for batch in batch::batches(response.records.unwrap_or_default().into_bytes()) {
                 match batch {
@@ -135,12 +138,13 @@ impl Reader<'_> {
                 *self.is_transient = true;
                 return Err(invalid(format!("no records at offset {}", from.offset)));
             }
-            self.progress("log", replay.end.offset.0, high_watermark);
+            let done = replay.end.offset.0;
+            (self.progress)(Progress::Download { what: "log", done, total: high_watermark });
         }
         replay.finish()
     }
 
-    fn fetch(&mut self, from: OffsetAndEpoch) -> Result<FetchPartitionData, Failure> {
+    fn fetch(&mut self, from: OffsetAndEpoch) -> Result<FetchPartitionData> {
         let partitions = vec![FetchPartition {
             current_leader_epoch: self.epoch,
             fetch_offset: from.offset.0,
@@ -161,7 +165,7 @@ impl Reader<'_> {
     }
 
     /// Downloads a snapshot batch by batch.
-    fn snapshot(&mut self, id: OffsetAndEpoch) -> impl Iterator<Item = Result<Batch, Failure>> {
+    fn snapshot(&mut self, id: OffsetAndEpoch) -> impl Iterator<Item = Result<Batch>> {
         let (mut buffer, mut position, mut size) = (BytesMut::new(), 0, i64::MAX);
         let mut next = move || loop {
             match BatchHeader::parse(&buffer).map(|header| header.total_len()) {
@@ -178,13 +182,13 @@ impl Reader<'_> {
             (chunk, size) = self.chunk(id, position)?;
             buffer.extend_from_slice(&chunk);
             position += i64::try_from(chunk.len()).map_err(invalid)?;
-            self.progress("snapshot", position, size);
+            (self.progress)(Progress::Download { what: "snapshot", done: position, total: size });
         };
         std::iter::from_fn(move || next().transpose())
     }
 
     /// Returns a part of a snapshot, and the snapshot's size.
-    fn chunk(&mut self, id: OffsetAndEpoch, position: i64) -> Result<(Bytes, i64), Failure> {
+    fn chunk(&mut self, id: OffsetAndEpoch, position: i64) -> Result<(Bytes, i64)> {
         let (end_offset, epoch) = (id.offset.0, id.epoch.0);
         let partitions = vec![FetchSnapshotRequestPartition {
             current_leader_epoch: self.epoch,
@@ -207,7 +211,7 @@ impl Reader<'_> {
         Ok((partition.unaligned_records.into_bytes(), partition.size))
     }
 
-    fn check(&mut self, code: i16) -> Result<(), Failure> {
+    fn check(&mut self, code: i16) -> Result<()> {
         let is_denied = ErrorCode(code) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         *self.is_transient = code != 0 && !is_denied;
         let step = match code {
@@ -215,17 +219,12 @@ impl Reader<'_> {
             _ if is_denied => "this needs ClusterAction on the cluster",
             _ => "try again, or raise --timeout",
         };
-        Err(failure(format!("the leader refused to send its log: {}", ErrorCode(code))).next(step))
-    }
-
-    fn progress(&mut self, what: &str, done: i64, total: i64) {
-        if self.reported.elapsed().as_secs() > 0 && std::io::stderr().is_terminal() {
-            self.reported = Instant::now();
-            note(&format!("reading the {what}: {} %", done.saturating_mul(100) / total.max(1)));
-        }
+        Err(Remote
+            .error(format!("the leader refused to send its log: {}", ErrorCode(code)))
+            .next(step))
     }
 }
 
-fn invalid(what: impl std::fmt::Display) -> Failure {
-    failure(format!("invalid response from the leader: {what}"))
+fn invalid(what: impl std::fmt::Display) -> Error {
+    Remote.error(format!("invalid response from the leader: {what}"))
 }

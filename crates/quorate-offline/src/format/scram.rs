@@ -7,15 +7,16 @@ use quorate_security::sasl::{ScramCredential, ScramMechanism};
 use quorate_server::uuid;
 use quorate_wire::metadata::UserScramCredentialRecord;
 
-use crate::failure::Failure;
+use crate::ErrorKind::Invalid;
+use crate::Result;
 
 /// How many iterations Kafka allows, and how many it takes if none are given.
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16384;
 
 /// Reads `MECHANISM=[name=..,password=..]`, or with `salt` and `saltedpassword`, and makes the record.
-pub(super) fn credential(argument: &str) -> Result<UserScramCredentialRecord, Failure> {
+pub(super) fn credential(argument: &str) -> Result<UserScramCredentialRecord> {
     make(argument).map_err(|what| {
-        Failure::new(format!("--add-scram: {what}")).next(
+        Invalid.error(format!("--add-scram: {what}")).next(
             "for example --add-scram 'SCRAM-SHA-256=[name=alice,password=secret]', or with \
              salt=\"BASE64\",saltedpassword=\"BASE64\" in place of the password, and iterations=N",
         )

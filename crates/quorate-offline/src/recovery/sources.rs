@@ -6,42 +6,47 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use quorate_storage::FileSystem;
 use quorate_wire::control::VotersRecordVoter;
 use serde::Serialize;
 
-pub(crate) use self::log::{Source, segment_base};
+pub(super) use self::log::Source;
 use super::risks::{Kind, Risks};
 use super::{Base, Position};
-use crate::failure::Failure;
+use crate::ErrorKind::{Damaged, Invalid, Mismatch};
 use crate::replay::Replay;
+use crate::{OnProgress, Result};
 
 /// The result of the comparison.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Comparison {
+pub struct Comparison {
     /// The best source comes first.
-    pub(crate) sources: Vec<Compared>,
+    pub sources: Vec<Compared>,
     /// Records below this offset are known to have been committed.
-    pub(crate) committed_offset: i64,
+    pub committed_offset: i64,
     /// The offset of an unfinished metadata transaction, which is discarded.
-    pub(crate) aborted_transaction: Option<i64>,
+    pub aborted_transaction: Option<i64>,
 }
 
+/// One source, as the report shows it.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Compared {
-    pub(crate) path: String,
-    pub(crate) node_id: i32,
-    pub(crate) is_voter: bool,
-    pub(crate) end: Position,
-    pub(crate) state: State,
-    pub(crate) damage: Vec<String>,
+#[allow(missing_docs)]
+pub struct Compared {
+    pub path: String,
+    pub node_id: i32,
+    pub is_voter: bool,
+    pub end: Position,
+    pub state: State,
+    pub damage: Vec<String>,
 }
 
 /// How a source relates to the chosen log.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum State {
+#[allow(missing_docs)]
+pub enum State {
     Chosen,
     /// It supplies records from beyond its damage.
     Continues,
@@ -51,21 +56,27 @@ pub(crate) enum State {
     Diverged,
 }
 
-pub(crate) fn compare(paths: &[PathBuf]) -> Result<(Base, Comparison), Failure> {
-    let mut sources = paths.iter().map(|path| Source::read(path)).collect::<Result<Vec<_>, _>>()?;
+/// Reads the metadata log directories in `paths`, without changing them.
+pub fn compare(
+    fs: &impl FileSystem,
+    paths: &[PathBuf],
+    progress: OnProgress<'_>,
+) -> Result<(Base, Comparison)> {
+    let sources = paths.iter().map(|path| Source::read(fs, path, progress));
+    let mut sources = sources.collect::<Result<Vec<_>>>()?;
     sources.sort_by_key(|source| (Reverse(source.end), source.damage.len()));
-    let best = sources.first().ok_or_else(|| Failure::new("there is no --source"))?;
+    let best = sources.first().ok_or_else(|| Invalid.error("there is no --source"))?;
     for (index, source) in sources.iter().enumerate() {
         sources.iter().take(index).try_for_each(|better| check_same_history(better, source))?;
     }
 
-    let mut replay = best.replay()?;
+    let mut replay = best.replay(fs, progress)?;
     let mut states = vec![State::Chosen];
     states.extend(sources.iter().skip(1).map(|source| relation(best, source)));
     loop {
         let before = replay.end;
         for (source, state) in sources.iter().zip(&mut states) {
-            if source.extend(&mut replay)? && *state != State::Chosen {
+            if source.extend(fs, &mut replay, progress)? && *state != State::Chosen {
                 *state = State::Continues;
             }
         }
@@ -73,24 +84,30 @@ pub(crate) fn compare(paths: &[PathBuf]) -> Result<(Base, Comparison), Failure> 
             break;
         }
     }
+    assess(&sources, states, replay)
+}
+
+/// Decides what the sources prove about the replay of the best one, which comes first.
+fn assess(sources: &[Source], states: Vec<State>, replay: Replay) -> Result<(Base, Comparison)> {
     let aborted_transaction = replay.image.transaction_start().map(|offset| offset.0);
     let replay = replay.finish()?;
     if replay.metadata().metadata_version().is_none() {
-        return Err(Failure::new("no source has usable cluster metadata")
+        return Err(Damaged
+            .error("no source has usable cluster metadata")
             .next("add the brokers' metadata logs with --source, or use `quorate restore`"));
     }
 
     let end = Position::from(replay.end);
     let mut risks = Risks::default();
     let mut highest = end;
-    for source in &sources {
+    for source in sources {
         highest.cover(source.highest);
         if source.newest > end {
             let (path, newest) = (source.path.display(), source.newest);
             risks.add(Kind::DamagedLog, format!("{path} had reached {newest}"));
         }
     }
-    let voters = voter_count(&replay, &sources);
+    let voters = voter_count(&replay, sources);
     let mut witnesses = BTreeMap::new();
     for source in sources.iter().filter(|source| is_voter(&replay, source)) {
         witnesses.entry(source.meta.node).or_insert(source);
@@ -126,21 +143,20 @@ pub(crate) fn compare(paths: &[PathBuf]) -> Result<(Base, Comparison), Failure> 
     });
     let comparison =
         Comparison { sources: compared.collect(), committed_offset, aborted_transaction };
-    let cluster_id = best.meta.cluster.clone();
+    let cluster_id = sources[0].meta.cluster.clone();
     let newest_log = Some(end);
     let source_ends = sources.iter().map(|source| (source.meta.node.0, source.end)).collect();
     let base = Base { cluster_id, replay, highest, newest_log, source_ends, is_complete, risks };
     Ok((base, comparison))
 }
 
-fn check_same_history(better: &Source, source: &Source) -> Result<(), Failure> {
+fn check_same_history(better: &Source, source: &Source) -> Result<()> {
     let (first, second) = (better.path.display(), source.path.display());
     if better.meta.cluster != source.meta.cluster {
         let (ours, theirs) = (&better.meta.cluster, &source.meta.cluster);
-        return Err(Failure::new(format!(
-            "{first} belongs to cluster {ours}, but {second} to cluster {theirs}"
-        ))
-        .next("leave out the directory of the other cluster"));
+        return Err(Mismatch
+            .error(format!("{first} belongs to cluster {ours}, but {second} to cluster {theirs}"))
+            .next("leave out the directory of the other cluster"));
     }
     // A snapshot holds only committed records, which every later log must have.
     let committed = source.snapshot;
@@ -149,11 +165,12 @@ fn check_same_history(better: &Source, source: &Source) -> Result<(), Failure> {
     let conflict = better.first_conflict(source);
     match conflict.or(drops_committed.then_some(committed.offset)) {
         None => Ok(()),
-        Some(offset) => Err(Failure::new(format!(
-            "{first} and {second} have different histories at or below offset {offset}: two \
+        Some(offset) => Err(Mismatch
+            .error(format!(
+                "{first} and {second} have different histories at or below offset {offset}: two \
              quorums have used this cluster id"
-        ))
-        .next("inspect both with `quorate metadata --directory`, and leave out the wrong one")),
+            ))
+            .next("inspect both with `quorate metadata --directory`, and leave out the wrong one")),
     }
 }
 

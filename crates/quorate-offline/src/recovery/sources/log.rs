@@ -1,19 +1,16 @@
 //! One surviving metadata log, which may be damaged anywhere. It is only read.
 
-use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 
 use quorate_core::NodeId;
-use quorate_storage::meta_properties::{self, MetaProperties};
-use quorate_storage::{
-    BatchFile, FileSystem as _, LOG_DIR, LogBatch, RealFs, SnapshotFile, StorageError, Unsound,
-    checkpoint, quorum_state, repair, reseed,
-};
+use quorate_storage::meta_properties::MetaProperties;
+use quorate_storage::{FileSystem, LOG_DIR, LogBatch, SnapshotFile, quorum_state, repair};
 
-use crate::commands::log::progress::Meter;
-use crate::failure::{Exit, Failure};
-use crate::recovery::{Position, failure, unusable};
+use crate::ErrorKind::Directory;
+use crate::log_dir::{self, LogDir};
+use crate::recovery::{Position, stopped_node};
 use crate::replay::{Replay, files};
+use crate::{Error, OnProgress, Progress, Result};
 
 pub(crate) struct Source {
     pub(super) path: PathBuf,
@@ -45,19 +42,14 @@ struct Entry {
 
 impl Source {
     /// Reads a metadata log directory, or a log that an earlier recovery moved aside.
-    pub(crate) fn read(dir: &Path) -> Result<Source, Failure> {
-        let meta = meta_properties::read(&RealFs, dir).map_err(unusable)?.ok_or_else(|| {
-            failure(format!("{} has no meta.properties", dir.display()))
-                .next(format!("use the directory that contains meta.properties and {LOG_DIR}"))
-                .exit(Exit::Directory)
-        })?;
-        reseed::check_unlocked(&RealFs, dir).map_err(unusable)?;
-        let log_dir = Some(dir.join(LOG_DIR)).filter(|it| it.exists()).unwrap_or(dir.to_owned());
-        let mut names = RealFs.list(&log_dir).map_err(|error| {
-            failure(format!("cannot list {}: {error}", log_dir.display())).exit(Exit::Directory)
-        })?;
-        names.sort_unstable();
-        let segments = names.iter().filter(|name| segment_base(name).is_some());
+    pub(crate) fn read(
+        fs: &impl FileSystem,
+        dir: &Path,
+        progress: OnProgress<'_>,
+    ) -> Result<Source> {
+        let step = format!("use the directory that contains meta.properties and {LOG_DIR}");
+        let meta = stopped_node(fs, dir, &step)?;
+        let log = LogDir::metadata(fs, dir).map_err(|it| Error { kind: Directory, ..it })?;
         let mut source = Source {
             path: dir.to_owned(),
             meta,
@@ -68,24 +60,24 @@ impl Source {
             static_voters: Vec::new(),
             damage: Vec::new(),
             snapshot_file: None,
-            segments: segments.map(|name| log_dir.join(name)).collect(),
+            segments: log.segments.iter().map(|(_, path)| path.clone()).collect(),
             epoch_limit: i32::MAX,
             batches: Vec::new(),
         };
-        match quorum_state::read(&RealFs, &log_dir) {
+        match quorum_state::read(fs, &log.path) {
             Ok(Some(state)) => {
                 (source.epoch_limit, source.highest.epoch) = (state.epoch.0, state.epoch.0);
                 source.static_voters = state.voters;
             }
             Ok(None) => source.damage.push("there is no quorum-state file".to_owned()),
-            Err(error) => source.damage.push(summary(&error)),
+            Err(error) => source.damage.push(error.without_advice()),
         }
-        source.find_snapshot(&log_dir, &names);
-        source.index();
+        source.find_snapshot(fs, &log, progress);
+        source.index(fs, progress);
         // Quorate records what it has synced, which reveals a log that was shortened.
-        if let Some(repair) = repair::inspect(&RealFs, dir).ok().and_then(|found| found.repair)
+        if let Some(repair) = repair::inspect(fs, dir).ok().and_then(|found| found.repair)
             && !repair.is_log_intact
-            && log_dir != dir
+            && log.path != dir
         {
             source.newest = source.newest.max(repair.synced.map(Into::into).unwrap_or_default());
             if source.damage.is_empty() {
@@ -96,32 +88,28 @@ impl Source {
         Ok(source)
     }
 
-    fn find_snapshot(&mut self, log_dir: &Path, names: &[String]) {
-        let mut ids: Vec<_> =
-            names.iter().filter_map(|it| checkpoint::parse_file_name(it)).collect();
-        ids.sort_unstable_by_key(|id| Reverse(id.offset));
-        let mut meter = Meter::new(true);
-        for id in ids {
+    fn find_snapshot(&mut self, fs: &impl FileSystem, log: &LogDir, progress: OnProgress<'_>) {
+        for &(id, ref path) in &log.snapshots {
             self.newest = self.newest.max(id.into());
-            let path = log_dir.join(checkpoint::file_name(id));
-            let checked = SnapshotFile::open(&RealFs, &path).and_then(|file| {
-                file.map(|it| it.check(&mut |batch| meter.at(&path, batch.position()))).transpose()
-            });
+            let mut report =
+                |at: &LogBatch| progress(Progress::File { path, bytes: at.position() });
+            let checked = SnapshotFile::open(fs, path)
+                .and_then(|file| file.map(|it| it.check(&mut report)).transpose());
             match checked {
                 Ok(Some(_)) => {
-                    (self.snapshot, self.snapshot_file) = (id.into(), Some(path));
+                    (self.snapshot, self.snapshot_file) = (id.into(), Some(path.clone()));
                     return;
                 }
                 Ok(None) => {}
-                Err(error) => self.damage.push(summary(&error)),
+                Err(error) => self.damage.push(error.without_advice()),
             }
         }
     }
 
-    fn index(&mut self) {
+    fn index(&mut self, fs: &impl FileSystem, progress: OnProgress<'_>) {
         let (mut batches, mut end) = (Vec::<Entry>::new(), self.snapshot);
         let mut damage = Vec::new();
-        let _ = self.scan(&mut damage, |batch| {
+        let _ = self.scan(fs, progress, &mut damage, &mut |batch| {
             let entry = entry(batch);
             // A snapshot of Kafka 3.6 to 3.9 can end inside a batch.
             let has_snapshot_end = end == self.snapshot
@@ -147,71 +135,74 @@ impl Source {
     /// Visits each readable batch. `damage` receives the first problem of each segment.
     fn scan(
         &self,
+        fs: &impl FileSystem,
+        progress: OnProgress<'_>,
         damage: &mut Vec<String>,
-        mut visit: impl FnMut(&LogBatch) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let mut meter = Meter::new(true);
+        visit: &mut dyn FnMut(&LogBatch) -> Result<()>,
+    ) -> Result<()> {
         for path in &self.segments {
             let mut problem = None;
-            let mut file = BatchFile::open(&RealFs, path, 0);
-            while let Ok(reader) = &mut file {
-                match reader.next_batch() {
-                    Ok(None) => break,
+            for batch in log_dir::batches(fs, path, progress) {
+                match batch {
                     // The checksum does not cover the epoch.
-                    Ok(Some(batch)) if batch.epoch().0 > self.epoch_limit => {
+                    Ok(batch) if batch.epoch().0 > self.epoch_limit => {
                         let (path, base) = (path.display(), batch.base());
                         problem.get_or_insert(format!(
                             "{path}: the epoch at offset {base} exceeds that of quorum-state"
                         ));
                     }
-                    Ok(Some(batch)) => visit(&batch)?,
-                    Err(error) => {
-                        problem.get_or_insert(summary(&error));
-                        if !matches!(reader.step_over(), Ok(Unsound::Batch(_))) {
-                            break;
-                        }
-                    }
+                    Ok(batch) => visit(&batch)?,
+                    Err(rest) => problem = problem.or(Some(rest.error.without_advice())),
                 }
-                meter.at(path, reader.position());
             }
-            damage.extend(problem.or(file.err().as_ref().map(summary)));
+            damage.extend(problem);
         }
         Ok(())
     }
 
     /// Replays the snapshot and the log up to [`Source::end`].
-    pub(super) fn replay(&self) -> Result<Replay, Failure> {
+    pub(super) fn replay(&self, fs: &impl FileSystem, progress: OnProgress<'_>) -> Result<Replay> {
         let mut replay = Replay::new();
         if let Some(path) = &self.snapshot_file {
-            files::load(&RealFs, &mut replay, path, &mut Meter::new(true))?;
+            files::load(fs, &mut replay, path, progress)?;
         }
         // The first leader appends the bootstrap records of the 0-0 checkpoint to the log.
         if self.snapshot.offset == 0 {
             replay.image = Default::default();
         }
-        self.append_to(&mut replay)?;
+        self.append_to(fs, &mut replay, progress)?;
         Ok(replay)
     }
 
     /// Continues another source's replay, if this log has its last batch and the next one. By
     /// Raft's log matching property, the two logs are then the same up to there.
-    pub(super) fn extend(&self, replay: &mut Replay) -> Result<bool, Failure> {
+    pub(super) fn extend(
+        &self,
+        fs: &impl FileSystem,
+        replay: &mut Replay,
+        progress: OnProgress<'_>,
+    ) -> Result<bool> {
         let end = Position::from(replay.end);
         let follows = |pair: &[Entry]| match pair {
             [last, next] => last.end == end && next.base == end.offset,
             _ => false,
         };
         if self.batches.windows(2).any(follows) {
-            self.append_to(replay)?;
+            self.append_to(fs, replay, progress)?;
         }
         Ok(end != replay.end.into())
     }
 
-    fn append_to(&self, replay: &mut Replay) -> Result<(), Failure> {
-        let appended = self.scan(&mut Vec::new(), |batch| {
+    fn append_to(
+        &self,
+        fs: &impl FileSystem,
+        replay: &mut Replay,
+        progress: OnProgress<'_>,
+    ) -> Result<()> {
+        let appended = self.scan(fs, progress, &mut Vec::new(), &mut |batch| {
             if replay.is_next(batch.batch()) { replay.apply(batch.batch()) } else { Ok(()) }
         });
-        appended.map_err(|failure| failure.next(format!("the source is {}", self.path.display())))
+        appended.map_err(|error| error.next(format!("the source is {}", self.path.display())))
     }
 
     /// The epoch of the record before `offset`, if this log still has it.
@@ -240,14 +231,4 @@ impl Source {
 fn entry(batch: &LogBatch) -> Entry {
     let end = Position { epoch: batch.epoch().0, offset: batch.end().0 };
     Entry { base: batch.base().0, end, crc: batch.batch().header().crc }
-}
-
-/// The base offset in the name of a log segment.
-pub(crate) fn segment_base(name: &str) -> Option<i64> {
-    name.strip_suffix(".log").filter(|digits| digits.len() == 20)?.parse().ok()
-}
-
-/// Drops the advice, which is meant for a quorum that still works.
-fn summary(error: &StorageError) -> String {
-    error.to_string().split("; ").next().unwrap_or_default().to_owned()
 }

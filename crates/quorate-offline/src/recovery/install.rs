@@ -7,47 +7,54 @@ use quorate_core::{DirectoryId, Endpoint};
 use quorate_server::{Config, split_host_port};
 use quorate_storage::meta_properties::{self, MetaProperties};
 use quorate_storage::reseed::{self, Seed};
-use quorate_storage::{LOG_DIR, RealFs};
+use quorate_storage::{FileSystem, LOG_DIR, format};
 use serde::Serialize;
 
 use super::file::{Manifest, NewVoter, PlanFile};
 use super::plan::UNCLEAN_ELECTION;
 use super::sources::Source;
-use super::{Position, failure, probe, unusable};
-use crate::commands::format::create_dirs;
-use crate::failure::{Exit, Failure};
-use crate::{clock, directories};
+use super::{Position, probe, unusable};
+use crate::ErrorKind::{Damaged, Directory, Mismatch, Unsafe};
+use crate::{Error, OnProgress, Result, clock, directories};
 
+/// The change to one directory.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Action {
+pub enum Action {
     /// A new voter gets the snapshot and its directory id.
     InstallSnapshot,
     /// Any other node fetches the snapshot when it starts.
     MoveLogAside,
+    /// The directory already has the plan.
     Nothing,
 }
 
 /// Checks everything, and changes the directory only if `execute` is set.
-pub(crate) fn run(plan: &PlanFile, config: &Config, execute: bool) -> Result<Action, Failure> {
+pub fn run(
+    fs: &impl FileSystem,
+    plan: &PlanFile,
+    config: &Config,
+    execute: bool,
+    progress: OnProgress<'_>,
+) -> Result<Action> {
     let (manifest, dir) = (&plan.manifest, &config.metadata_dir);
-    let found = directories::survey(&config.directories);
+    let found = directories::survey(fs, &config.directories);
     directories::check_identity(&found, &manifest.cluster_id, config.node)
-        .map_err(|failure| failure.exit(Exit::Directory))?;
-    config.check_log_location(&RealFs)?;
-    let current = meta_properties::read(&RealFs, dir).map_err(unusable)?;
+        .map_err(|error| Error { kind: Directory, ..error })?;
+    config.check_log_location(fs)?;
+    let current = meta_properties::read(fs, dir).map_err(unusable)?;
     let voter = manifest.voters.iter().find(|voter| voter.id == config.node.0);
     let wanted = voter.map(|voter| identity(manifest, voter, config)).transpose()?;
     if wanted.is_some() && wanted == current {
         return Ok(Action::Nothing);
     }
     for (dir, _) in &found {
-        reseed::check_unlocked(&RealFs, dir).map_err(unusable)?;
+        reseed::check_unlocked(fs, dir).map_err(unusable)?;
     }
-    let is_marked = check_marker(manifest, config)?;
-    let has_log = dir.join(LOG_DIR).exists();
+    let is_marked = check_marker(fs, manifest, config)?;
+    let has_log = fs.stat(&dir.join(LOG_DIR)).is_ok();
     if current.is_some() && has_log {
-        let end = Source::read(dir)?.end;
+        let end = Source::read(fs, dir, progress)?.end;
         let follows_plan =
             end.offset >= manifest.start.offset && end.generation() == manifest.start.generation();
         if wanted.is_none() && is_marked && follows_plan {
@@ -57,23 +64,25 @@ pub(crate) fn run(plan: &PlanFile, config: &Config, execute: bool) -> Result<Act
     }
     let Some(wanted) = wanted else {
         if config.controller {
-            return Err(failure(format!("controller {} is not a voter of this plan", config.node))
+            return Err(Mismatch
+                .error(format!("controller {} is not a voter of this plan", config.node))
                 .next("it is retired: wipe it, and add it later with `quorate quorum add`"));
         }
         if current.is_none() {
-            return Err(failure(format!("{} has no meta.properties", dir.display()))
-                .next("check --config; a newly formatted broker needs no plan")
-                .exit(Exit::Directory));
+            return Err(Directory
+                .error(format!("{} has no meta.properties", dir.display()))
+                .next("check --config; a newly formatted broker needs no plan"));
         }
         if execute {
             let start = manifest.start.into();
-            reseed::move_log_aside(&RealFs, dir, &manifest.id, start).map_err(unusable)?;
+            reseed::move_log_aside(fs, dir, &manifest.id, start).map_err(unusable)?;
         }
         return Ok(if is_marked && !has_log { Action::Nothing } else { Action::MoveLogAside });
     };
     // Every partition starts without a leader, so the first broker to start would lead them all.
     if config.enables_unclean_elections() {
-        return Err(failure(format!("{} sets {UNCLEAN_ELECTION}=true", config.file.display()))
+        return Err(Unsafe
+            .error(format!("{} sets {UNCLEAN_ELECTION}=true", config.file.display()))
             .next("remove that on every controller until all brokers are back"));
     }
     // This directory id may have voted since, on a disk that was lost again.
@@ -83,29 +92,27 @@ pub(crate) fn run(plan: &PlanFile, config: &Config, execute: bool) -> Result<Act
     let step = "stop the old quorum; if the new one is running, add this node as a replaced disk";
     probe::check_no_leader(endpoints, config.connector()?, step)?;
     if execute {
-        create_dirs(dir)?;
+        format::create_dirs(fs, dir)?;
         let version = KRaftVersion(manifest.kraft_version);
         let seed = Seed::new(wanted, manifest.start.into(), plan.snapshot.clone(), version);
-        reseed::install(&RealFs, dir, &manifest.id, &seed, clock::now_ms())
+        reseed::install(fs, dir, &manifest.id, &seed, clock::now_ms())
             .map_err(|error| unusable(error).next("correct the cause, and repeat this command"))?;
     }
     Ok(Action::InstallSnapshot)
 }
 
 /// The new meta.properties of a voter whose configuration fits the plan.
-fn identity(
-    manifest: &Manifest,
-    voter: &NewVoter,
-    config: &Config,
-) -> Result<MetaProperties, Failure> {
+fn identity(manifest: &Manifest, voter: &NewVoter, config: &Config) -> Result<MetaProperties> {
     let (file, node) = (config.file.display(), config.node);
     if !config.controller {
-        return Err(failure(format!("node {node} is a voter of this plan, but not a controller"))
+        return Err(Mismatch
+            .error(format!("node {node} is a voter of this plan, but not a controller"))
             .next(format!("check process.roles in {file}, or make a plan with other --voters")));
     }
     let (ours, planned) = (config.default_listener(), &manifest.listener);
     if manifest.kraft_version > 0 && ours.as_str() != planned {
-        return Err(failure(format!("{file} uses the listener {ours}, but the plan {planned}"))
+        return Err(Mismatch
+            .error(format!("{file} uses the listener {ours}, but the plan {planned}"))
             .next(format!("make a plan with --listener {ours}")));
     }
     let configured: BTreeSet<i32> = config.static_voters.iter().map(|(id, _)| id.0).collect();
@@ -113,37 +120,40 @@ fn identity(
     {
         let list = manifest.voters.iter().map(|it| format!("{}@{}", it.id, it.address));
         let list = list.collect::<Vec<_>>().join(",");
-        return Err(failure(format!("the quorum is static, and {file} lacks the planned voters"))
+        return Err(Mismatch
+            .error(format!("the quorum is static, and {file} lacks the planned voters"))
             .next(format!("set controller.quorum.voters={list} on all controllers and brokers")));
     }
     let directory = meta_properties::parse_uuid(&voter.directory_id);
     let directory = directory.and_then(DirectoryId::from_bytes);
-    let directory = directory.ok_or_else(|| failure("the plan has an invalid directory id"))?;
+    let directory =
+        directory.ok_or_else(|| Damaged.error("the plan has an invalid directory id"))?;
     Ok(MetaProperties { cluster: manifest.cluster_id.clone(), node, directory: Some(directory) })
 }
 
 /// Returns whether the directory has this plan's marker. Refuses if it has that of a plan which
 /// this one does not succeed.
-fn check_marker(manifest: &Manifest, config: &Config) -> Result<bool, Failure> {
+fn check_marker(fs: &impl FileSystem, manifest: &Manifest, config: &Config) -> Result<bool> {
     let dir = &config.metadata_dir;
-    let Some(marker) = reseed::marker(&RealFs, dir).map_err(unusable)? else { return Ok(false) };
+    let Some(marker) = reseed::marker(fs, dir).map_err(unusable)? else { return Ok(false) };
     let is_ours = marker.tag == manifest.id;
     if is_ours || Position::from(marker.start).generation() < manifest.start.generation() {
         return Ok(is_ours);
     }
     let (id, created) = (&manifest.id, clock::utc(manifest.created_ms));
     let (dir, other) = (dir.display(), marker.tag);
-    Err(failure(format!("{dir} has plan {other}, which plan {id} from {created} does not succeed"))
+    Err(Mismatch
+        .error(format!("{dir} has plan {other}, which plan {id} from {created} does not succeed"))
         .next("check --plan; to replace the installed plan, make a new one with new inventories"))
 }
 
 /// Refuses to move aside metadata that the plan has not considered.
-fn check_not_newer(manifest: &Manifest, config: &Config, end: Position) -> Result<(), Failure> {
+fn check_not_newer(manifest: &Manifest, config: &Config, end: Position) -> Result<()> {
     let dir = config.metadata_dir.display();
     // Even a restore, which goes back on purpose, must not reuse the offsets of another recovery.
     if end.generation() >= manifest.start.generation() {
         let (id, created) = (&manifest.id, clock::utc(manifest.created_ms));
-        return Err(failure(format!(
+        return Err(Mismatch.error(format!(
             "{dir} has metadata up to {end}, from a recovery that plan {id} from {created} does \
              not succeed"
         ))
@@ -162,7 +172,8 @@ fn check_not_newer(manifest: &Manifest, config: &Config, end: Position) -> Resul
              its data directories, and repeat this command; the newer changes are then lost"
         ),
     };
-    Err(failure(format!("{dir} has metadata up to {end}, which is newer than the plan's sources"))
+    Err(Unsafe
+        .error(format!("{dir} has metadata up to {end}, which is newer than the plan's sources"))
         .next(format!(
             "if the new quorum has never run, make a new plan with this directory as a --source \
              and with new inventories. If it has, {if_running}"

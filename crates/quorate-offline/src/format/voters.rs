@@ -7,25 +7,27 @@ use quorate_core::voters::{Voter, VoterSet};
 use quorate_core::{DirectoryId, Endpoint, Endpoints, ListenerName, NodeId};
 use quorate_storage::meta_properties;
 
-use crate::failure::Failure;
+use crate::ErrorKind::Invalid;
+use crate::Result;
 
 /// Reads `--initial-controllers`; the endpoints stand under the first controller listener.
-pub(crate) fn parse(list: &str, listener: &ListenerName) -> Result<VoterSet, Failure> {
+pub fn parse(list: &str, listener: &ListenerName) -> Result<VoterSet> {
     let mut voters: Vec<(NodeId, Voter)> = Vec::new();
     for entry in list.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         let (id, endpoint, directory) = parse_entry(entry).map_err(|what| {
-            Failure::new(what).next(format!(
+            Invalid.error(what).next(format!(
                 "in --initial-controllers, {entry} must have the form ID@HOST:PORT:DIRECTORY-ID; `quorate random-uuid` generates directory ids"
             ))
         })?;
         if voters.iter().any(|(other, _)| *other == id) {
-            return Err(Failure::new(format!("Node id {id} was specified more than once.")));
+            return Err(Invalid.error(format!("Node id {id} was specified more than once.")));
         }
         voters.push((id, voter(directory, listener, endpoint)));
     }
     match VoterSet::new(voters) {
         Some(set) if !set.is_empty() => Ok(set),
-        _ => Err(Failure::new("--initial-controllers names no voter")
+        _ => Err(Invalid
+            .error("--initial-controllers names no voter")
             .next("list each voter as ID@HOST:PORT:DIRECTORY-ID, separated by commas")),
     }
 }
