@@ -293,7 +293,8 @@ fn reason_out(reason: Unreachable) -> String {
     }
 }
 
-fn reason_in(reason: &str) -> Option<Unreachable> {
+/// Parses the code for a failed request.
+pub fn reason_in(reason: &str) -> Option<Unreachable> {
     Some(match reason {
         "connection-refused" => Unreachable::Refused,
         "reset" => Unreachable::Reset,

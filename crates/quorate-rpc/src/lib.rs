@@ -30,6 +30,8 @@ mod remove_voter;
 mod update_voter;
 mod vote;
 
+#[doc(hidden)]
+pub use describe_replica::reason_in;
 use quorate_core::message::Request;
 pub use quorate_wire::message::ApiKey;
 

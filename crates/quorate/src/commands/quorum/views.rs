@@ -4,7 +4,7 @@ use std::io::Write;
 
 use quorate_admin::{Finding, FindingKind, Survey};
 use quorate_core::Endpoint;
-use quorate_core::message::ErrorCode;
+use quorate_core::message::{ErrorCode, Unreachable};
 use quorate_wire::message::{DescribeReplicaResponse, DescribedAnswer, DescribedRound};
 
 use super::snapshots;
@@ -197,10 +197,12 @@ fn said(answer: &DescribedAnswer) -> String {
 
 /// Replaces `error-N` with the name of the error code.
 fn reason(reason: &str) -> String {
-    let code = reason.strip_prefix("error-").and_then(|code| code.parse().ok());
-    match code.map(ErrorCode) {
-        Some(quorate_rpc::sasl::SASL_AUTHENTICATION_FAILED) => "authentication failed".to_owned(),
-        code => code.map_or_else(|| reason.to_owned(), |code| code.to_string()),
+    match quorate_rpc::reason_in(reason) {
+        Some(Unreachable::TopLevel(quorate_rpc::sasl::SASL_AUTHENTICATION_FAILED)) => {
+            "authentication failed".to_owned()
+        }
+        Some(Unreachable::TopLevel(code)) => code.to_string(),
+        _ => reason.to_owned(),
     }
 }
 
