@@ -116,3 +116,6 @@ fn stopped_node(fs: &impl FileSystem, dir: &Path, if_unformatted: &str) -> Resul
     reseed::check_unlocked(fs, dir).map_err(unusable)?;
     Ok(meta)
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,7 +2,6 @@
 
 mod fixture;
 mod install;
-pub(crate) mod partitions;
 mod sources;
 
 use std::fs;

@@ -10,12 +10,11 @@ use quorate_wire::batch::{encode_control, encode_data};
 use quorate_wire::control::{ControlRecord, LeaderChangeMessage};
 use quorate_wire::message::RegisteredFeature;
 use quorate_wire::metadata::{
-    FeatureLevelRecord, MetadataRecord, RegisterBrokerRecord, TopicRecord,
+    ConfigRecord, FeatureLevelRecord, MetadataRecord, RegisterBrokerRecord, TopicRecord,
 };
 use serde_json::Value;
 
 use super::{Tree, all, broker_config, contents};
-use crate::recover::partitions::config as topic_config;
 use crate::support::{Home, quorate, text, wait_until};
 
 const ACTIVE: &str = "this node is the active controller";
@@ -81,6 +80,16 @@ fn check(home: &Home) -> (String, String) {
 
 fn topics(flag: &str, source: &str) -> usize {
     all(flag, source)["topics"].as_array().unwrap().len()
+}
+
+fn topic_config(topic: &str, name: &str, value: &str) -> MetadataRecord {
+    MetadataRecord::Config(ConfigRecord {
+        resource_type: 2,
+        resource_name: topic.to_owned(),
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+        ..Default::default()
+    })
 }
 
 #[test]

@@ -17,7 +17,7 @@ use super::json;
 pub(super) const ALL_RISKS: &str = "lost-metadata,damaged-log,newer-metadata,unchecked-replicas,\
     damaged-replicas,unclean-leader,rebuilt-topics,empty-partitions,stray-replicas,truncated-replicas";
 
-pub(super) fn uuid(byte: u8) -> Uuid {
+fn uuid(byte: u8) -> Uuid {
     Uuid([byte; 16])
 }
 
@@ -26,12 +26,12 @@ pub(super) fn topic(name: &str, id: u8) -> MetadataRecord {
     MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() })
 }
 
-pub(super) fn feature(name: &str, feature_level: i16) -> MetadataRecord {
+fn feature(name: &str, feature_level: i16) -> MetadataRecord {
     let name = name.to_owned();
     MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level, ..Default::default() })
 }
 
-pub(super) fn voters(ids: &[u8]) -> ControlRecord {
+fn voters(ids: &[u8]) -> ControlRecord {
     let voter = |id: &u8| VotersRecordVoter {
         voter_id: i32::from(*id),
         voter_directory_id: uuid(*id),
@@ -77,13 +77,12 @@ impl Site {
         dir
     }
 
-    /// Replaces a node's metadata log, and returns its segment.
-    pub(super) fn write_log(&self, id: u8, batches: &[Bytes]) -> PathBuf {
+    /// Replaces a node's metadata log.
+    pub(super) fn write_log(&self, id: u8, batches: &[Bytes]) {
         let dir = self.node(id).join(LOG_DIR);
         let state = r#"{"leaderId":-1,"leaderEpoch":9,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}"#;
-        let segment = write_segment(&dir, batches);
+        write_segment(&dir, batches);
         fs::write(dir.join("quorum-state"), state).unwrap();
-        segment
     }
 
     /// Gives a broker a replica with one message in each of these leader epochs.
@@ -149,11 +148,9 @@ impl Site {
     }
 }
 
-fn write_segment(dir: &Path, batches: &[Bytes]) -> PathBuf {
+fn write_segment(dir: &Path, batches: &[Bytes]) {
     fs::create_dir_all(dir).unwrap();
-    let path = dir.join("00000000000000000000.log");
-    fs::write(&path, batches.concat()).unwrap();
-    path
+    fs::write(dir.join("00000000000000000000.log"), batches.concat()).unwrap();
 }
 
 pub(super) fn next_producer_id(records: &[MetadataRecord]) -> i64 {
@@ -162,13 +159,4 @@ pub(super) fn next_producer_id(records: &[MetadataRecord]) -> i64 {
         _ => None,
     });
     found.unwrap()
-}
-
-/// The items of one kind of risk.
-pub(super) fn risk<'a>(report: &'a Value, kind: &str) -> Vec<&'a str> {
-    let found = report["risks"].as_array().unwrap().iter().filter(|risk| risk["kind"] == kind);
-    found
-        .flat_map(|risk| risk["items"].as_array().unwrap())
-        .map(|it| it.as_str().unwrap())
-        .collect()
 }

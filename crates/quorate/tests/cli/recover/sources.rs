@@ -1,4 +1,4 @@
-//! The choice among surviving logs.
+//! The command's inputs, report and exit codes. The planner's tests are in quorate-offline.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use quorate_storage::LOG_DIR;
 use quorate_wire::metadata::MetadataRecord;
 use serde_json::{Value, json};
 
-use super::fixture::{Site, log, risk, topic, voters};
+use super::fixture::{Site, log, topic};
 use super::{json, refused};
 
 fn states(report: &Value) -> Vec<(i64, &str)> {
@@ -38,33 +38,22 @@ fn a_later_epoch_wins_over_a_longer_log_even_on_a_broker() {
 }
 
 #[test]
-fn another_source_bridges_the_damage_in_the_longest_log() {
+fn an_inventory_file_stands_for_its_broker() {
     let site = Site::new();
-    let batches = log(&[1, 2, 3, 4].map(|id| (1, topic(&format!("t{id}"), id))));
-    let segment = site.write_log(1, &batches);
-    let mut bytes = batches.concat();
-    bytes[batches[..3].concat().len() - 3] ^= 1;
-    bytes.extend(&batches[5][..30]);
-    fs::write(&segment, &bytes).unwrap();
-    let alone = json(&site.recover(&[1], &[]));
-    assert_eq!(alone["base"], json!({"epoch": 1, "offset": 3}));
-    assert!(risk(&alone, "damaged-log")[0].ends_with("had reached offset 7 in epoch 1"));
+    site.write_log(1, &log(&[]));
+    site.write_replica(101, "t-0", 1, &[3]);
+    let file = site.path("101.json");
+    let take =
+        format!("recover inventory {} --output {}", site.node(101).display(), file.display());
+    assert_eq!(json(&take)["replicas"], 1);
+    let stored: Value = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
+    assert!(stored["directories"][0]["replicas"][0]["modifiedMs"].as_i64().unwrap() > 0);
 
-    site.write_log(101, &batches[..4]);
-    let report = json(&site.recover(&[1, 101], &[]));
-    assert_eq!(states(&report), [(101, "chosen"), (1, "continues")]);
-    assert_eq!((&report["topics"], risk(&report, "damaged-log").len()), (&json!(4), 0));
-    assert_eq!(fs::read(&segment).unwrap(), bytes);
-}
-
-#[test]
-fn a_voter_change_that_may_be_uncommitted_does_not_hide_a_loss() {
-    let (site, mut batches) = (Site::new(), log(&[]));
-    site.write_log(2, &batches);
-    batches.push(quorate_wire::batch::encode_control(3, 1, 0, &[voters(&[1, 2])]).unwrap());
-    site.write_log(1, &batches);
-    assert_eq!(risk(&json(&site.recover(&[1], &[])), "lost-metadata").len(), 1);
-    assert_eq!(json(&site.recover(&[1, 2], &[]))["accept"], "");
+    let report = json(&site.recover(&[1], &["101.json"]));
+    assert!(report["inventories"][0]["takenMs"].as_i64().unwrap() > 0);
+    assert_eq!(report["base"], json!({"epoch": 1, "offset": 3}));
+    assert_eq!(report["risks"][1]["kind"], "rebuilt-topics");
+    assert_eq!(report["risks"][1]["items"], json!(["topic t (1 partition)"]));
 }
 
 #[test]
@@ -78,20 +67,10 @@ fn an_open_transaction_is_discarded() {
 }
 
 #[test]
-fn sources_that_do_not_belong_together_are_refused() {
+fn invalid_input_and_an_unusable_directory_have_different_exit_codes() {
     let site = Site::new();
-    site.write_log(1, &log(&[(1, topic("a", 1))]));
-    site.write_log(2, &log(&[(1, topic("b", 2))]));
-    refused(&site.recover(&[1, 2], &[]), 1, "different histories at or below offset 3");
-    fs::write(site.path("2/meta.properties"), "version=1\nnode.id=2\ncluster.id=D\n").unwrap();
-    refused(&site.recover(&[1, 2], &[]), 1, "to cluster D");
+    site.write_log(1, &log(&[]));
     refused(&site.recover(&[3], &[]), 2, "has no meta.properties");
-    site.write_log(3, &[]);
-    refused(&site.recover(&[3], &[]), 1, "no source has usable cluster metadata");
+    refused(&site.recover(&[1], &["1", "1"]), 1, "given twice");
     refused(&format!("{} --voters 8@host", site.recover(&[1], &[])), 1, "not ID@HOST:PORT");
-
-    let state = site.path("1").join(LOG_DIR).join("quorum-state");
-    let text = fs::read_to_string(&state).unwrap().replace(":9,", ":2147000000,");
-    fs::write(state, text).unwrap();
-    refused(&site.recover(&[1], &[]), 1, "epoch 2147000000 is too high");
 }

@@ -1,0 +1,166 @@
+//! The planner, on directories of controllers and brokers in memory.
+
+mod histories;
+mod partitions;
+mod sources;
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use quorate_core::ListenerName;
+use quorate_metadata::{MetadataVersion, encode_record};
+use quorate_storage::mem_fs::MemFs;
+use quorate_storage::{LOG_DIR, checkpoint, format};
+use quorate_wire::control::{ControlRecord, KRaftVersionRecord, VotersRecord, VotersRecordVoter};
+use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord};
+use quorate_wire::{Uuid, batch};
+
+use super::inventory::{Directory, Inventory};
+use super::plan::{self, Margins, Plan, Wanted};
+use super::risks::Kind;
+use super::sources::{Comparison, compare};
+use crate::{ErrorKind, Result};
+
+const SEGMENT: &str = "00000000000000000000.log";
+
+fn uuid(byte: u8) -> Uuid {
+    Uuid([byte; 16])
+}
+
+fn topic(name: &str, id: u8) -> MetadataRecord {
+    let (name, topic_id) = (name.to_owned(), uuid(id));
+    MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() })
+}
+
+fn feature(name: &str, feature_level: i16) -> MetadataRecord {
+    let name = name.to_owned();
+    MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level, ..Default::default() })
+}
+
+fn voters(ids: &[u8]) -> ControlRecord {
+    let voter = |id: &u8| VotersRecordVoter {
+        voter_id: i32::from(*id),
+        voter_directory_id: uuid(*id),
+        ..Default::default()
+    };
+    let voters = ids.iter().map(voter).collect();
+    ControlRecord::Voters(VotersRecord { voters, ..Default::default() })
+}
+
+/// A log of voters 1, 2 and 3 in epoch 1, with one record in each batch from offset 3 on.
+fn log(records: &[MetadataRecord]) -> Vec<Bytes> {
+    let version = KRaftVersionRecord { kraft_version: 1, ..Default::default() };
+    let control = [ControlRecord::KRaftVersion(version), voters(&[1, 2, 3])];
+    let first = [feature("metadata.version", 25)];
+    let data = first.iter().chain(records).zip(2..).map(|(record, offset)| {
+        let value = encode_record(record, MetadataVersion::from_level(25).unwrap()).unwrap();
+        batch::encode_data(offset, 1, 0, &[value])
+    });
+    [batch::encode_control(0, 1, 0, &control).unwrap()].into_iter().chain(data).collect()
+}
+
+fn dir(node: u8) -> PathBuf {
+    Path::new("/data").join(node.to_string())
+}
+
+/// The disks of all nodes.
+struct Site(MemFs);
+
+impl Site {
+    /// Gives each of the `voters` a log with these records.
+    fn new(voters: &[u8], records: &[MetadataRecord]) -> Site {
+        let site = Site(MemFs::new(["/data"]));
+        voters.iter().for_each(|id| site.write_log(*id, &log(records)));
+        site
+    }
+
+    /// Writes a file in a node's directory, which is formatted if necessary.
+    fn write(&self, node: u8, subdirectory: &str, name: &str, content: &[u8]) -> PathBuf {
+        let (dir, id) = (dir(node), uuid(node));
+        format::create_dirs(&self.0, &dir.join(subdirectory)).unwrap();
+        let meta = format!("version=1\nnode.id={node}\ncluster.id=C\ndirectory.id={id}\n");
+        self.0.install(&dir.join("meta.properties"), meta.as_bytes());
+        let path = dir.join(subdirectory).join(name);
+        self.0.install(&path, content);
+        path
+    }
+
+    fn write_log(&self, node: u8, batches: &[Bytes]) {
+        let state = br#"{"leaderId":-1,"leaderEpoch":9,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}"#;
+        self.write(node, LOG_DIR, "quorum-state", state);
+        self.write(node, LOG_DIR, SEGMENT, &batches.concat());
+    }
+
+    /// Gives a broker a replica with one message in each of these epochs. Returns its segment.
+    fn write_replica(&self, broker: u8, name: &str, topic: u8, epochs: &[i32]) -> PathBuf {
+        let id = format!("version: 0\ntopic_id: {}", uuid(topic));
+        self.write(broker, name, "partition.metadata", id.as_bytes());
+        let message = [Bytes::from("message")];
+        let batches =
+            epochs.iter().zip(0..).map(|(it, at)| batch::encode_data(at, *it, 0, &message));
+        self.write(broker, name, SEGMENT, &batches.collect::<Vec<_>>().concat())
+    }
+
+    fn edit(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+        let mut content = self.0.content(path).unwrap();
+        change(&mut content);
+        self.0.install(path, &content);
+    }
+
+    /// Flips a bit in one of the `count` messages of a segment.
+    fn damage(&self, segment: &Path, index: usize, count: usize) {
+        let batch_len = self.0.content(segment).unwrap().len() / count;
+        self.0.damage(segment, (index + 1) * batch_len - 3, 0);
+    }
+
+    fn inventory(&self, brokers: &[u8]) -> Result<Vec<Directory>> {
+        let paths: Vec<_> = brokers.iter().map(|id| dir(*id)).collect();
+        Ok(Inventory::read(&self.0, &paths, &|_| ())?.directories)
+    }
+
+    fn recover(&self, sources: &[u8], brokers: &[u8]) -> Result<Outcome> {
+        self.recover_with(sources, &self.inventory(brokers)?)
+    }
+
+    fn recover_with(&self, sources: &[u8], directories: &[Directory]) -> Result<Outcome> {
+        let paths: Vec<_> = sources.iter().map(|id| dir(*id)).collect();
+        let (base, comparison) = compare(&self.0, &paths, &|_| ())?;
+        let voters = &plan::parse_voters(&["7@c7:9093".to_owned()])?;
+        let (listener, margins) = (ListenerName::new("CONTROLLER"), Margins::times(1));
+        let plan = plan::build(base, &Wanted { voters, listener, directories, margins })?;
+        let path = self.write(7, LOG_DIR, "plan.checkpoint", &plan.file.snapshot);
+        let values = checkpoint::read(&self.0, &path)?.unwrap().data;
+        let records = values.into_iter().map(|it| MetadataRecord::decode(it).unwrap().0).collect();
+        Ok(Outcome { plan, comparison, records })
+    }
+}
+
+struct Outcome {
+    plan: Plan,
+    comparison: Comparison,
+    /// The metadata of the new quorum.
+    records: Vec<MetadataRecord>,
+}
+
+impl Outcome {
+    fn risk(&self, kind: Kind) -> &[String] {
+        self.plan.risks.0.get(&kind).map_or(&[], Vec::as_slice)
+    }
+
+    fn partition(&self, topic: u8, index: i32) -> Option<&PartitionRecord> {
+        self.records.iter().find_map(|record| match record {
+            MetadataRecord::Partition(it)
+                if it.topic_id == uuid(topic) && it.partition_id == index =>
+            {
+                Some(it)
+            }
+            _ => None,
+        })
+    }
+}
+
+#[track_caller]
+fn assert_refused(result: Result<Outcome>, kind: ErrorKind, reason: &str) {
+    let error = result.err().expect("a refusal");
+    assert!(error.kind == kind && error.message.contains(reason), "{error:?}");
+}

@@ -1,0 +1,282 @@
+//! Random histories of a cluster, each ending in the loss of its quorum. The model follows Kafka's
+//! replication protocol, and shares only the file formats with the planner.
+
+use std::collections::BTreeMap;
+
+use quorate_wire::metadata::{MetadataRecord, PartitionRecord, RemoveTopicRecord};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
+
+use super::{Site, feature, log, topic, uuid};
+use crate::recovery::risks::Kind;
+
+const BROKERS: [u8; 4] = [101, 102, 103, 104];
+const SEEDS: u64 = 500;
+
+/// A topic's name and a partition index.
+type Key = (&'static str, i32);
+
+/// A message is identified by its offset and its leader epoch, so a log is a list of epochs.
+type Messages = Vec<i32>;
+
+#[derive(Default)]
+struct Partition {
+    topic: u8,
+    replicas: Vec<u8>,
+    isr: Vec<u8>,
+    leader: Option<u8>,
+    epoch: i32,
+    acknowledged: Messages,
+}
+
+#[derive(Default)]
+struct Replica {
+    topic: u8,
+    messages: Messages,
+    /// The epoch that this replica has last led, unless it has fetched since.
+    led: Option<i32>,
+}
+
+#[derive(Default)]
+struct Broker {
+    is_stopped: bool,
+    /// The number of metadata records that it has applied.
+    seen: usize,
+    replicas: BTreeMap<Key, Replica>,
+}
+
+struct Cluster {
+    random: Xoshiro256PlusPlus,
+    metadata: Vec<MetadataRecord>,
+    partitions: BTreeMap<Key, Partition>,
+    brokers: BTreeMap<u8, Broker>,
+    last_topic: u8,
+}
+
+impl Cluster {
+    fn below(&mut self, limit: usize) -> usize {
+        usize::try_from(self.random.next_u32()).unwrap() % limit
+    }
+
+    fn step(&mut self) {
+        let key = (["a", "b"][self.below(2)], [0, 1][self.below(2)]);
+        let (broker, action) = (BROKERS[self.below(4)], self.below(40));
+        let is_running = !self.brokers[&broker].is_stopped;
+        match self.partitions.get_mut(&key) {
+            _ if action < 4 => self.stop_or_start(broker),
+            None if is_running => self.create(key, broker),
+            None => {}
+            Some(it) if action == 4 => {
+                let record = RemoveTopicRecord { topic_id: uuid(it.topic), ..Default::default() };
+                self.metadata.push(MetadataRecord::RemoveTopic(record));
+                self.partitions.retain(|(name, _), _| *name != key.0);
+            }
+            Some(it) if it.leader.is_none() => {}
+            Some(it) if it.leader == Some(broker) || action >= 28 => self.produce(key),
+            Some(it) => {
+                let (is_replica, is_in_sync) =
+                    (it.replicas.contains(&broker), it.isr.contains(&broker));
+                match action {
+                    _ if !is_replica => it.replicas.push(broker),
+                    ..9 => {
+                        it.replicas.retain(|id| *id != broker);
+                        it.isr.retain(|id| *id != broker);
+                        it.epoch += 1;
+                    }
+                    9..12 => it.isr.retain(|id| *id != broker),
+                    _ if is_in_sync => (it.leader, it.epoch) = (Some(broker), it.epoch + 1),
+                    _ if is_running => {
+                        it.isr.push(broker);
+                        self.fetch(key, broker, usize::MAX);
+                    }
+                    _ => return,
+                }
+                self.record(key);
+            }
+        }
+    }
+
+    /// Creates a topic, or adds its second partition.
+    fn create(&mut self, (name, _): Key, broker: u8) {
+        let first = self.partitions.get(&(name, 0)).map(|it| it.topic);
+        let id = first.unwrap_or_else(|| {
+            // The order of the ids must not reveal the order of creation.
+            self.last_topic = self.last_topic.wrapping_add(101);
+            self.metadata.push(topic(name, self.last_topic));
+            self.last_topic
+        });
+        let (key, isr) = ((name, i32::from(first.is_some())), vec![broker]);
+        let (replicas, leader) = (isr.clone(), Some(broker));
+        self.partitions
+            .insert(key, Partition { topic: id, replicas, isr, leader, ..Default::default() });
+        self.record(key);
+    }
+
+    fn stop_or_start(&mut self, id: u8) {
+        let broker = self.brokers.get_mut(&id).unwrap();
+        broker.is_stopped = !broker.is_stopped;
+        let is_stopped = broker.is_stopped;
+        let affected = self.partitions.iter_mut().filter(|(_, it)| it.isr.contains(&id));
+        let changed = affected.map(|(key, it)| {
+            // The last member stays in the ISR, and leads when it returns.
+            if it.isr.len() > 1 {
+                it.isr.retain(|other| *other != id);
+            }
+            if it.leader.is_none_or(|leader| leader == id) {
+                it.leader = Some(it.isr[0]).filter(|next| *next != id || !is_stopped);
+                it.epoch += 1;
+            }
+            *key
+        });
+        changed.collect::<Vec<_>>().into_iter().for_each(|key| self.record(key));
+    }
+
+    /// Appends a message, which is acknowledged only if the whole ISR happens to fetch it.
+    fn produce(&mut self, key: Key) {
+        let Partition { leader, epoch, ref replicas, .. } = self.partitions[&key];
+        let (leader, replicas) = (leader.unwrap(), replicas.clone());
+        self.replica(key, leader).messages.push(epoch);
+        for id in replicas {
+            if id != leader && !self.brokers[&id].is_stopped && self.below(3) > 0 {
+                self.fetch(key, id, 2);
+            }
+        }
+        let messages = |id: &u8| &self.brokers[id].replicas[&key].messages;
+        let partition = self.partitions.get_mut(&key).unwrap();
+        if partition.isr.iter().all(|id| messages(id) == messages(&leader)) {
+            partition.acknowledged = messages(&leader).clone();
+        }
+    }
+
+    /// Truncates a follower where it diverges, and copies up to `limit` messages.
+    fn fetch(&mut self, key: Key, follower: u8, limit: usize) {
+        let mut messages =
+            self.replica(key, self.partitions[&key].leader.unwrap()).messages.clone();
+        let replica = self.replica(key, follower);
+        let common = messages.iter().zip(&replica.messages).take_while(|(a, b)| a == b).count();
+        messages.truncate(common.saturating_add(limit));
+        (replica.messages, replica.led) = (messages, None);
+    }
+
+    fn replica(&mut self, key: Key, broker: u8) -> &mut Replica {
+        self.brokers.get_mut(&broker).unwrap().replicas.get_mut(&key).unwrap()
+    }
+
+    fn record(&mut self, key: Key) {
+        let (it, ids) =
+            (&self.partitions[&key], |ids: &[u8]| ids.iter().map(|id| i32::from(*id)).collect());
+        self.metadata.push(MetadataRecord::Partition(PartitionRecord {
+            topic_id: uuid(it.topic),
+            partition_id: key.1,
+            replicas: ids(&it.replicas),
+            directories: it.replicas.iter().map(|id| uuid(*id)).collect(),
+            isr: ids(&it.isr),
+            leader: it.leader.map_or(-1, i32::from),
+            leader_epoch: it.epoch,
+            ..Default::default()
+        }));
+    }
+
+    /// Lets the running brokers apply the metadata. The disks of the others become stale.
+    fn publish(&mut self) {
+        for (id, broker) in self.brokers.iter_mut().filter(|(_, it)| !it.is_stopped) {
+            broker.seen = self.metadata.len();
+            let mut old = std::mem::take(&mut broker.replicas);
+            for (key, it) in self.partitions.iter().filter(|(_, it)| it.replicas.contains(id)) {
+                let kept = old.remove(key).filter(|replica| replica.topic == it.topic);
+                let replica = Replica { topic: it.topic, ..kept.unwrap_or_default() };
+                let led = if it.leader == Some(*id) { Some(it.epoch) } else { replica.led };
+                broker.replicas.insert(*key, Replica { led, ..replica });
+            }
+        }
+    }
+
+    /// Writes all disks. Returns the partitions with a damaged replica, whose messages after the
+    /// damage are dropped from the model.
+    fn write(&mut self, site: &Site) -> Vec<Key> {
+        let (batches, mut damaged) = (log(&self.metadata), Vec::new());
+        let (lagging, lag) = ([1, 2, 3][self.below(3)], self.below(self.metadata.len() + 1));
+        for id in 1..=3 {
+            site.write_log(id, &batches[..batches.len() - if id == lagging { lag } else { 0 }]);
+        }
+        for (id, broker) in &mut self.brokers {
+            site.write_log(*id, &batches[..2 + broker.seen]);
+            for (key, Replica { topic, messages, led }) in &mut broker.replicas {
+                let name = format!("{}-{}", key.0, key.1);
+                let segment = site.write_replica(*id, &name, *topic, messages);
+                let mut epochs = messages.clone();
+                epochs.extend(*led);
+                epochs.dedup();
+                let start = |epoch| messages.partition_point(|it| it < epoch);
+                let lines: String =
+                    epochs.iter().map(|it| format!("{it} {}\n", start(it))).collect();
+                let checkpoint = format!("0\n{}\n{lines}", epochs.len());
+                site.write(*id, &name, "leader-epoch-checkpoint", checkpoint.as_bytes());
+                let index = usize::try_from(self.random.next_u32() % 100).unwrap();
+                if index < messages.len() {
+                    site.damage(&segment, index, messages.len());
+                    messages.truncate(index);
+                    damaged.push(*key);
+                }
+            }
+        }
+        damaged
+    }
+}
+
+/// A plan may lose a message only to a damaged replica, or to a stale replica of a deleted topic of
+/// the same name if the metadata is incomplete. It must then name the partition.
+#[test]
+fn with_complete_inventories_a_plan_keeps_every_acknowledged_message_or_names_the_risk() {
+    let mut outcomes = BTreeMap::<Option<Kind>, usize>::new();
+    for seed in 0..SEEDS {
+        let mut cluster = Cluster {
+            random: Xoshiro256PlusPlus::seed_from_u64(seed),
+            metadata: vec![feature("eligible.leader.replicas.version", i16::from(seed % 2 == 0))],
+            partitions: BTreeMap::new(),
+            brokers: BROKERS.map(|id| (id, Broker::default())).into(),
+            last_topic: 0,
+        };
+        for _ in 0..cluster.below(200) {
+            cluster.step();
+            cluster.publish();
+        }
+        let site = Site::new(&[], &[]);
+        let damaged = cluster.write(&site);
+        let voters = [&[1][..], &[1, 2], &[]][cluster.below(3)];
+        let brokers = &BROKERS[..cluster.below(3) + usize::from(voters.is_empty())];
+        let outcome = site.recover(&[voters, brokers].concat(), &BROKERS);
+        let outcome = outcome.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        assert_eq!(outcome.risk(Kind::UncheckedReplicas), [""; 0], "seed {seed}");
+
+        for (key, old) in cluster.partitions.iter().filter(|(_, it)| !it.acknowledged.is_empty()) {
+            let has_all = |id: &i32| {
+                let replica = cluster.brokers[&u8::try_from(*id).unwrap()].replicas.get(key);
+                replica.is_some_and(|it| {
+                    it.topic == old.topic && it.messages.starts_with(&old.acknowledged)
+                })
+            };
+            let new = outcome.partition(old.topic, key.1);
+            let is_kept = new.is_some_and(|new| {
+                let eligible = new.eligible_leader_replicas.iter().chain(&new.last_known_elr);
+                let leaders: Vec<_> = eligible.flatten().chain(&new.isr).collect();
+                let is_safe = |id: &&i32| new.replicas.contains(id) && has_all(id);
+                let is_fenced = new.leader == -1 && new.leader_epoch > old.epoch;
+                is_fenced && !leaders.is_empty() && leaders.iter().all(is_safe)
+            });
+            let mut on_disk = cluster.brokers.values().flat_map(|it| &it.replicas);
+            let has_namesake = on_disk.any(|(at, it)| at.0 == key.0 && it.topic != old.topic);
+            let name = format!("{}-{} ", key.0, key.1);
+            let risk = match new {
+                _ if is_kept => None,
+                Some(_) if damaged.contains(key) => Some(Kind::DamagedReplicas),
+                None if has_namesake && voters.len() < 2 => Some(Kind::StrayReplicas),
+                _ => panic!("seed {seed}: {name}loses messages without need: {new:?}"),
+            };
+            let is_named = |kind| outcome.risk(kind).iter().any(|item| item.starts_with(&name));
+            assert!(risk.is_none_or(is_named), "seed {seed}: no {risk:?} names {name}");
+            *outcomes.entry(risk).or_default() += 1;
+        }
+    }
+    assert_eq!(outcomes.len(), 3, "the histories must reach every outcome: {outcomes:?}");
+}
