@@ -3,6 +3,8 @@
 //! Unlike the rest of the kit, this module is async and panics on failure. Its waits have no
 //! timeout of their own: [`run`] bounds the whole test.
 
+mod recorder;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,6 +20,7 @@ use quorate_storage::meta_properties::{self, MetaProperties};
 use quorate_storage::{FileSystem, Options, RealFs, RollLimits};
 use tempfile::TempDir;
 
+pub use self::recorder::{Behavior, Event, Recorder, Snapshots, Step};
 use crate::{TIMEOUT, free_port};
 
 /// The id of every local cluster.
@@ -58,7 +61,7 @@ pub fn static_voters(voters: impl IntoIterator<Item = (i32, u16)>) -> VoterSet {
 
 /// A static quorum of nodes 1, 2, ... that store their data in `F`.
 ///
-/// `M` is a state machine whose clones share their state, so that the test can inspect it. Leave it
+/// `M` is a state machine whose clones share their state, such as a [`Recorder`]. Leave it
 /// as `()` if nodes are started with [`LocalCluster::start_with`].
 pub struct LocalCluster<M = (), F = RealFs> {
     members: BTreeMap<i32, Member<M, F>>,

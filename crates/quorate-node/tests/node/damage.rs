@@ -2,44 +2,16 @@
 
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::{
-    CommittedBatch, Leadership, Node, Outcome, SnapshotReader, SnapshotRecords, StateMachine,
-    StopReason, StorageHealth,
-};
+use quorate_node::{Node, Outcome, StopReason, StorageHealth};
 use quorate_storage::{LOG_DIR, RealFs, repair};
-use quorate_testkit::local::{LocalCluster, run, until};
-
-#[derive(Clone, Default)]
-struct Machine {
-    values: Arc<Mutex<Vec<Bytes>>>,
-    has_snapshots: bool,
-}
-
-impl StateMachine for Machine {
-    fn apply(&mut self, batch: &CommittedBatch) {
-        let values = batch.records().map(|(_, value)| Bytes::copy_from_slice(value));
-        self.values.lock().unwrap().extend(values);
-    }
-
-    fn leader_changed(&mut self, _: &Leadership) {}
-
-    fn snapshot(&mut self) -> Option<SnapshotRecords> {
-        let values = self.has_snapshots.then(|| self.values.lock().unwrap().clone())?;
-        Some(Box::new(values.into_iter()))
-    }
-
-    fn load(&mut self, snapshot: &mut SnapshotReader<'_>) {
-        *self.values.lock().unwrap() = snapshot.collect();
-    }
-}
+use quorate_testkit::local::{LocalCluster, Recorder, Snapshots, run, until};
 
 struct Quorum {
     cluster: LocalCluster,
-    machines: [Machine; 4],
+    machines: [Recorder; 4],
     has_snapshots: bool,
     scrub_rate: u64,
     committed: Vec<Bytes>,
@@ -58,7 +30,9 @@ impl Quorum {
 
     fn start(&mut self, ids: &[i32]) {
         for id in ids {
-            let machine = Machine { has_snapshots: self.has_snapshots, ..Machine::default() };
+            let snapshots =
+                if self.has_snapshots { Snapshots::All } else { Snapshots::Unavailable };
+            let machine = Recorder::with_snapshots(snapshots);
             self.machines[usize::try_from(*id).unwrap()] = machine.clone();
             self.cluster.start_with(*id, |directory, config| {
                 let interval = Duration::from_millis(50);
@@ -87,9 +61,9 @@ impl Quorum {
     /// Waits until these nodes have applied every committed value, once and in order.
     async fn applied(&self, ids: &[i32]) {
         for id in ids {
-            let values = &self.machines[usize::try_from(*id).unwrap()].values;
-            until(|| values.lock().unwrap().len() >= self.committed.len()).await;
-            assert_eq!(*values.lock().unwrap(), self.committed, "node {id}");
+            let machine = &self.machines[usize::try_from(*id).unwrap()];
+            let values = machine.wait_for_values(self.committed.len()).await;
+            assert_eq!(values, self.committed, "node {id}");
         }
     }
 

@@ -2,19 +2,16 @@
 //! fails ends its node, and nothing that was promised is lost.
 
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Epoch, NodeId, Offset};
 use quorate_node::{
-    CommittedBatch, Directory, LeaderToken, Leadership, Node, NotAppended, Outcome, StateMachine,
-    StopReason,
+    CommittedBatch, Directory, LeaderToken, Node, NotAppended, Outcome, StopReason,
 };
 use quorate_storage::mem_fs::{Fault, MemFs, OperationKind};
 use quorate_storage::{LOG_DIR, Options, RollLimits, read_log};
-use quorate_testkit::local::{LocalCluster, run, until};
+use quorate_testkit::local::{Behavior, Event, LocalCluster, Recorder, Step, run, until};
 
 const DIR: &str = "/disk";
 const SEGMENT_BYTES: u64 = 64 << 10;
@@ -22,75 +19,26 @@ const SEGMENT_BYTES: u64 = 64 << 10;
 /// Leaders here resign, or have no peers; that a busy machine is slow should not make them lose their office.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// What a state machine was told, in order.
-#[derive(Clone, Debug, PartialEq)]
-enum Told {
-    Record { offset: Offset, epoch: Epoch, value: Bytes },
-    Leads(Epoch),
-}
-
-/// Keeps what it is told, and takes its time.
-#[derive(Clone, Default)]
-struct Machine {
-    told: Arc<Mutex<Vec<Told>>>,
-    /// How long a batch takes.
-    delay: Duration,
-    /// Nothing is applied before its sender is gone. Locked by whoever waits for that.
-    gate: Option<Arc<Mutex<Receiver<()>>>>,
-}
-
-impl StateMachine for Machine {
-    fn apply(&mut self, batch: &CommittedBatch) {
-        if let Some(gate) = self.gate.take() {
-            let _ = gate.lock().unwrap().recv();
-        }
-        std::thread::sleep(self.delay);
-        let epoch = batch.epoch();
-        let records = batch.records().map(|(offset, value)| {
-            let value = Bytes::copy_from_slice(value);
-            Told::Record { offset, epoch, value }
-        });
-        self.told.lock().unwrap().extend(records);
-    }
-
-    fn leader_changed(&mut self, leadership: &Leadership) {
-        if let Some(token) = &leadership.token {
-            self.told.lock().unwrap().push(Told::Leads(token.epoch()));
-        }
-    }
-}
-
-impl Machine {
-    fn values(&self) -> Vec<Bytes> {
-        let told = self.told.lock().unwrap();
-        told.iter()
-            .filter_map(|told| match told {
-                Told::Record { value, .. } => Some(value.clone()),
-                Told::Leads(_) => None,
-            })
-            .collect()
-    }
-
-    /// Offsets ascend, and no record comes after this node was told that it leads a later epoch.
-    fn assert_in_order(&self) {
-        let (mut next, mut leads) = (Offset(0), Epoch(0));
-        for told in self.told.lock().unwrap().iter() {
-            match told {
-                Told::Record { offset, epoch, .. } => {
-                    assert!(*offset >= next, "{offset} after {next}");
-                    assert!(*epoch >= leads, "{offset}@{epoch} after it was told to lead {leads}");
-                    next = offset.plus(1);
-                }
-                Told::Leads(epoch) => {
-                    assert!(*epoch > leads, "{epoch} after {leads}");
-                    leads = *epoch;
-                }
+/// Offsets ascend, and no record comes after this node was told that it leads a later epoch.
+fn assert_in_order(machine: &Recorder) {
+    let (mut next, mut leads) = (Offset(0), Epoch(0));
+    for event in machine.events() {
+        match event {
+            Event::Applied(offset, epoch) => {
+                assert!(offset >= next, "{offset} after {next}");
+                assert!(epoch >= leads, "{offset}@{epoch} after it was told to lead {leads}");
+                next = offset.plus(1);
             }
+            Event::Leads(epoch) => {
+                assert!(epoch > leads, "{epoch} after {leads}");
+                leads = epoch;
+            }
+            _ => {}
         }
     }
 }
 
-type Cluster = LocalCluster<Machine, MemFs>;
+type Cluster = LocalCluster<Recorder, MemFs>;
 
 fn limits(segment_bytes: u64) -> RollLimits {
     RollLimits { segment_bytes, ..RollLimits::default() }
@@ -102,11 +50,6 @@ fn cluster(count: i32) -> Cluster {
         config.core.election_timeout = Duration::from_millis(200);
         config.core.fetch_timeout = FETCH_TIMEOUT;
     })
-}
-
-/// Returns a state machine that takes `ms` milliseconds per batch.
-fn slow(ms: u64) -> Machine {
-    Machine { delay: Duration::from_millis(ms), ..Machine::default() }
 }
 
 /// Appends these values and waits until all are committed.
@@ -124,11 +67,9 @@ async fn commit(cluster: &Cluster, id: i32, token: &LeaderToken, values: &[Bytes
 
 async fn applied(cluster: &Cluster, id: i32, values: &[Bytes]) {
     let machine = cluster.machine(id);
-    while machine.values().len() < values.len() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    assert!(machine.values() == values, "node {id} applied all, once, in order");
-    machine.assert_in_order();
+    let applied = machine.wait_for_values(values.len()).await;
+    assert!(applied == values, "node {id} applied all, once, in order");
+    assert_in_order(machine);
 }
 
 fn value(i: usize) -> Bytes {
@@ -186,9 +127,8 @@ fn a_slow_state_machine_reads_from_disk_what_it_fell_behind_on() {
             let mut cluster = cluster(1)
                 .limits(limits(8 << 20))
                 .configure(move |config| config.tail_bytes = tail_bytes);
-            let (open_gate, gate) = std::sync::mpsc::channel();
-            let gate = Arc::new(Mutex::new(gate));
-            cluster.start_machine(1, Machine { gate: Some(gate.clone()), ..Machine::default() });
+            cluster.start(1);
+            cluster.machine(1).set(Step::Apply, Behavior::Stall);
             let (_, token) = cluster.leader().await;
             let (before, after) = values.split_at(24);
             // The first holds the state machine, others wait in memory for it, if any; then come more at once than a
@@ -196,9 +136,7 @@ fn a_slow_state_machine_reads_from_disk_what_it_fell_behind_on() {
             for value in &before[..waiting] {
                 commit(&cluster, 1, &token, std::slice::from_ref(value)).await;
                 // Before it is held it could take more at once, all of which memory would have.
-                while gate.try_lock().is_ok() {
-                    tokio::time::sleep(Duration::from_millis(1)).await;
-                }
+                cluster.machine(1).reached(Step::Apply).await;
             }
             commit(&cluster, 1, &token, &before[waiting..14]).await;
             for value in &before[14..] {
@@ -208,7 +146,7 @@ fn a_slow_state_machine_reads_from_disk_what_it_fell_behind_on() {
             // The driver is done with all of it. Whatever it is told next would have it hand over what memory still has.
             cluster.node(1).handle().describe().await.expect("it runs");
             cluster.fs(1).start_record();
-            drop(open_gate);
+            cluster.machine(1).set(Step::Apply, Behavior::Run);
             applied(&cluster, 1, before).await;
             assert!(reads(cluster.fs(1)) > 0, "more than waits in memory was read from disk");
             commit(&cluster, 1, &token, after).await;
@@ -222,24 +160,24 @@ fn a_state_machine_learns_that_it_leads_when_it_has_applied_all_that_is_older() 
     run(async {
         // A node that has to apply its whole log first.
         let mut cluster = cluster(1);
-        cluster.start_machine(1, slow(2));
+        cluster.start_machine(1, Recorder::slow(Duration::from_millis(2)));
         let (_, token) = cluster.leader().await;
         let values = values(100);
         for value in &values {
             commit(&cluster, 1, &token, std::slice::from_ref(value)).await;
         }
         cluster.stop(1).await;
-        cluster.start_machine(1, slow(2));
+        cluster.start_machine(1, Recorder::slow(Duration::from_millis(2)));
         let (_, token) = cluster.leader().await;
-        let told = cluster.machine(1).told.lock().unwrap().clone();
-        assert_eq!(told.len(), values.len() + 1);
-        assert_eq!(told.last(), Some(&Told::Leads(token.epoch())));
+        let events = cluster.machine(1).events();
+        assert_eq!(events.len(), values.len() + 1);
+        assert_eq!(events.last(), Some(&Event::Leads(token.epoch())));
         applied(&cluster, 1, &values).await;
     });
     run(async {
         // A follower that is far behind when its leader goes.
         let mut cluster = cluster(3);
-        (1..=3).for_each(|id| cluster.start_machine(id, slow(4)));
+        (1..=3).for_each(|id| cluster.start_machine(id, Recorder::slow(Duration::from_millis(4))));
         let (leader, token) = cluster.leader().await;
         let values = values(100);
         for value in &values {
@@ -248,9 +186,9 @@ fn a_state_machine_learns_that_it_leads_when_it_has_applied_all_that_is_older() 
         cluster.stop(leader).await;
         let (next, next_token) = cluster.leader().await;
         assert!(next_token.epoch() > token.epoch());
-        let told = cluster.machine(next).told.lock().unwrap().clone();
-        assert_eq!(told.len(), values.len() + 1);
-        assert_eq!(told.last(), Some(&Told::Leads(next_token.epoch())));
+        let events = cluster.machine(next).events();
+        assert_eq!(events.len(), values.len() + 1);
+        assert_eq!(events.last(), Some(&Event::Leads(next_token.epoch())));
         applied(&cluster, next, &values).await;
     });
 }
@@ -362,7 +300,7 @@ fn a_leader_whose_disk_fails_makes_way_and_the_others_have_what_it_committed() {
         let (next, next_token) = next.expect("it told the others");
         commit(&cluster, next, &next_token, &[Bytes::from_static(b"it goes on")]).await;
         assert_holds(log(cluster.fs(next)), &offsets, "the next leader");
-        cluster.machine(next).assert_in_order();
+        assert_in_order(cluster.machine(next));
     });
 }
 

@@ -11,10 +11,8 @@ use quorate_core::voters::VoterSet;
 use quorate_network::{Client, Limits};
 use quorate_node::{Node, Outcome, Resolver};
 use quorate_testkit::TIMEOUT;
-use quorate_testkit::local::{LocalCluster, run, until};
+use quorate_testkit::local::{LocalCluster, Recorder, run, until};
 use quorate_wire::message::ApiVersionsRequest;
-
-use crate::safeguards::Machine;
 
 /// Starts a node that knows all voters, and advertises itself, by a name that only `resolver` sees.
 fn start_named(cluster: &mut LocalCluster, id: i32, resolver: Resolver) {
@@ -29,7 +27,7 @@ fn start_named(cluster: &mut LocalCluster, id: i32, resolver: Resolver) {
         core.static_voters = VoterSet::new(voters).unwrap();
         core.endpoints.values_mut().for_each(rename);
         core.shutdown_timeout = Duration::from_millis(100);
-        Node::builder(directory, config).resolver(resolver).start(Machine::default())
+        Node::builder(directory, config).resolver(resolver).start(Recorder::default())
     });
 }
 
@@ -99,7 +97,7 @@ fn an_observer_keeps_the_bootstrap_address_if_the_advertised_one_fails() {
 #[test]
 fn a_voter_reaches_a_full_node_and_a_new_client_replaces_an_idle_one() {
     run(async {
-        let mut cluster = LocalCluster::<Machine>::new(2).configure(|config| {
+        let mut cluster = LocalCluster::<Recorder>::new(2).configure(|config| {
             // Node 2 has no slots at all.
             let slots = usize::from(config.core.node.0 == 1);
             config.limits = Limits::new(slots, 9, 1 << 20, 1 << 20);

@@ -1,31 +1,14 @@
 //! Three nodes in one process, on real sockets and real directories.
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::Offset;
-use quorate_node::{CommittedBatch, Leadership, NotAppended, Outcome, StateMachine, StopReason};
+use quorate_node::{NotAppended, Outcome, StopReason};
 use quorate_storage::RollLimits;
-use quorate_testkit::local::{LocalCluster, run, until};
+use quorate_testkit::local::{LocalCluster, Recorder, run};
 
-/// An offset, and the value of the record there.
-type Record = (Offset, Vec<u8>);
-
-/// Keeps what was applied.
-#[derive(Clone, Default)]
-struct Applied(Arc<Mutex<Vec<Record>>>);
-
-impl StateMachine for Applied {
-    fn apply(&mut self, batch: &CommittedBatch) {
-        let mut applied = self.0.lock().unwrap();
-        applied.extend(batch.records().map(|(offset, value)| (offset, value.to_vec())));
-    }
-
-    fn leader_changed(&mut self, _: &Leadership) {}
-}
-
-fn cluster(count: i32) -> LocalCluster<Applied> {
+fn cluster(count: i32) -> LocalCluster<Recorder> {
     let limits = RollLimits { segment_bytes: 64 << 10, ..RollLimits::default() };
     LocalCluster::new(count).limits(limits).configure(|config| {
         config.core.election_timeout = Duration::from_millis(200);
@@ -35,6 +18,12 @@ fn cluster(count: i32) -> LocalCluster<Applied> {
 
 fn record(i: usize) -> Bytes {
     Bytes::from(format!("record {i:06} {}", "x".repeat(100)))
+}
+
+/// Waits until a node has applied the first `count` records, and checks their order.
+async fn applied(cluster: &LocalCluster<Recorder>, id: i32, count: usize) {
+    let values = cluster.machine(id).wait_for_values(count).await;
+    assert!(values.into_iter().eq((0..count).map(record)), "node {id} applied all in order");
 }
 
 #[test]
@@ -57,18 +46,13 @@ fn appends_are_committed_and_applied_everywhere_in_order() {
             last = offset;
         }
         for id in 1..=3 {
-            let applied = cluster.machine(id);
-            until(|| applied.0.lock().unwrap().len() == 4000).await;
-            let applied = applied.0.lock().unwrap();
-            assert!((0..4000).all(|i| applied[i].1 == record(i)), "node {id} applied all in order");
+            applied(&cluster, id, 4000).await;
         }
         // A node that was away reads from its own disk, and from its leader's what the leader's memory has no more.
         let follower = (1..=3).find(|id| *id != leader).unwrap();
         assert!(matches!(cluster.node(follower).shutdown().await, StopReason::ShutDown));
         cluster.start(follower);
-        let applied = cluster.machine(follower);
-        until(|| applied.0.lock().unwrap().len() == 4000).await;
-        assert!((0..4000).all(|i| applied.0.lock().unwrap()[i].1 == record(i)));
+        applied(&cluster, follower, 4000).await;
     });
 }
 
@@ -96,8 +80,7 @@ fn a_clean_shutdown_of_the_leader_hands_over() {
         cluster.start(leader);
         let committed = cluster.node(next).handle().append(&next_token, vec![record(3)]).await;
         assert!(matches!(committed, Outcome::Committed { .. }));
-        let applied = cluster.machine(leader);
-        until(|| applied.0.lock().unwrap().len() == 2).await;
+        assert_eq!(cluster.machine(leader).wait_for_values(2).await, [record(1), record(3)]);
     });
 }
 
@@ -109,8 +92,7 @@ fn a_single_voter_leads_and_keeps_what_it_committed() {
             let (_, token) = cluster.leader().await;
             let outcome = cluster.node(1).handle().append(&token, vec![record(round)]).await;
             assert!(matches!(outcome, Outcome::Committed { .. }));
-            let applied = cluster.machine(1);
-            until(|| applied.0.lock().unwrap().len() == round + 1).await;
+            applied(&cluster, 1, round + 1).await;
             let node = cluster.take(1);
             assert!(matches!(node.shutdown().await, StopReason::ShutDown));
             cluster.start(1);
@@ -136,10 +118,7 @@ fn observers_get_what_only_the_disk_has_and_what_comes_next() {
             assert!(matches!(outcome, Outcome::Committed { .. }), "{i}: {outcome:?}");
         }
         for id in 2..=5 {
-            let applied = cluster.machine(id);
-            until(|| applied.0.lock().unwrap().len() == RECORDS).await;
-            let applied = applied.0.lock().unwrap();
-            assert!((0..RECORDS).all(|i| applied[i].1 == record(i)), "node {id} has all in order");
+            applied(&cluster, id, RECORDS).await;
         }
     });
 }

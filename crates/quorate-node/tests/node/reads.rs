@@ -1,43 +1,34 @@
 //! Linearizable reads on the leader, followers and observers.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::{CommittedBatch, Leadership, Outcome, ReadError, StateMachine};
-use quorate_testkit::local::{LocalCluster, run};
+use quorate_node::{Outcome, ReadError};
+use quorate_testkit::local::{LocalCluster, Recorder, run};
 
-/// Counts records, slowly enough that a read which skips the wait misses them.
-#[derive(Clone, Default)]
-pub(crate) struct Count(Arc<AtomicUsize>);
-
-impl StateMachine for Count {
-    fn apply(&mut self, batch: &CommittedBatch) {
-        std::thread::sleep(Duration::from_millis(1));
-        self.0.fetch_add(batch.records().count(), Ordering::SeqCst);
-    }
-
-    fn leader_changed(&mut self, _: &Leadership) {}
+/// Starts a node that applies slowly enough that a read which skips the wait misses a record.
+fn start_slow(cluster: &mut LocalCluster<Recorder>, id: i32) {
+    cluster.start_machine(id, Recorder::slow(Duration::from_millis(1)));
 }
 
-async fn write(cluster: &LocalCluster<Count>) {
+async fn write(cluster: &LocalCluster<Recorder>) {
     let (leader, token) = cluster.leader().await;
     let outcome = cluster.node(leader).handle().append(&token, vec![Bytes::from("x")]).await;
     assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
 }
 
-async fn read(cluster: &LocalCluster<Count>, id: i32) -> usize {
+async fn read(cluster: &LocalCluster<Recorder>, id: i32) -> usize {
     let handle = cluster.node(id).handle();
     let index = handle.read_barrier().await.unwrap();
     assert!(*handle.applied().borrow() >= index);
-    cluster.machine(id).0.load(Ordering::SeqCst)
+    cluster.machine(id).values().len()
 }
 
 #[test]
 fn a_read_on_any_node_sees_the_last_write_and_appends_nothing() {
     run(async {
-        let cluster = LocalCluster::<Count>::new(4).voters(3).started();
+        let mut cluster = LocalCluster::new(4).voters(3);
+        (1..=4).for_each(|id| start_slow(&mut cluster, id));
         for written in 1..=80 {
             write(&cluster).await;
             let id = i32::try_from(written % 4).unwrap() + 1;
@@ -59,9 +50,9 @@ fn a_read_on_any_node_sees_the_last_write_and_appends_nothing() {
 #[test]
 fn a_read_outlasts_its_leader_but_needs_a_majority() {
     run(async {
-        let mut cluster = LocalCluster::<Count>::new(3)
-            .configure(|config| config.core.shutdown_timeout = Duration::from_millis(1))
-            .started();
+        let mut cluster = LocalCluster::new(3)
+            .configure(|config| config.core.shutdown_timeout = Duration::from_millis(1));
+        (1..=3).for_each(|id| start_slow(&mut cluster, id));
         write(&cluster).await;
         let (old, _) = cluster.leader().await;
         cluster.stop(old).await;

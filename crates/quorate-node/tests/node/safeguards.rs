@@ -1,35 +1,14 @@
 //! Checks at startup, and the lifetime of the leader token.
 
-use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_node::{
-    CommittedBatch, Directory, Leadership, Node, NodeConfig, Outcome, StateMachine, StopReason,
-    random_directory_id,
-};
+use quorate_node::{Directory, Node, NodeConfig, Outcome, StopReason, random_directory_id};
 use quorate_storage::{Options, RealFs};
-use quorate_testkit::local::{LISTENER, LocalCluster, run, until};
-
-/// Panics at the record `panic`. With a gate, it applies nothing until the sender is dropped.
-#[derive(Clone, Default)]
-pub(crate) struct Machine {
-    gate: Option<Arc<Mutex<mpsc::Receiver<()>>>>,
-}
-
-impl StateMachine for Machine {
-    fn apply(&mut self, batch: &CommittedBatch) {
-        assert!(batch.records().all(|(_, value)| value != b"panic"), "as the test requested");
-        if let Some(gate) = &self.gate {
-            let _ = gate.lock().unwrap().recv();
-        }
-    }
-
-    fn leader_changed(&mut self, _: &Leadership) {}
-}
+use quorate_testkit::local::{Behavior, LISTENER, LocalCluster, Recorder, Step, run, until};
 
 fn refusal(change: impl FnOnce(&mut NodeConfig)) -> String {
-    let cluster = LocalCluster::<Machine>::new(1);
+    let cluster = LocalCluster::<Recorder>::new(1);
     let open = || {
         let dir = cluster.path(1).to_owned();
         Directory::open(RealFs, Options { dir, node: NodeId(1), limits: Default::default() })
@@ -38,7 +17,7 @@ fn refusal(change: impl FnOnce(&mut NodeConfig)) -> String {
     let mut config = NodeConfig::new(directory.id(), 1, LISTENER, "127.0.0.1", cluster.port(1));
     config.core.bootstrap_servers = vec![cluster.endpoint(1)];
     change(&mut config);
-    let error = Node::start(directory, config, Machine::default()).unwrap_err();
+    let error = Node::start(directory, config, Recorder::default()).unwrap_err();
     open().expect("the directory was released");
     error.to_string()
 }
@@ -59,16 +38,15 @@ fn a_batch_limit_that_followers_would_reject_is_refused() {
 #[test]
 fn the_token_is_withdrawn_while_the_state_machine_is_stuck() {
     run(async {
-        let mut cluster = LocalCluster::<Machine>::new(1);
-        let (open, gate) = mpsc::channel();
-        cluster.start_machine(1, Machine { gate: Some(Arc::new(Mutex::new(gate))) });
+        let cluster = LocalCluster::<Recorder>::new(1).started();
+        cluster.machine(1).set(Step::Apply, Behavior::Stall);
         let (_, token) = cluster.leader().await;
         let handle = cluster.node(1).handle();
         assert!(matches!(handle.append(&token, vec!["a".into()]).await, Outcome::Committed { .. }));
         handle.resign(&token).await;
         assert!(matches!(handle.append(&token, vec!["b".into()]).await, Outcome::NotAppended(_)));
         assert_eq!(handle.leadership().borrow().token, None);
-        drop(open);
+        cluster.machine(1).set(Step::Apply, Behavior::Run);
         assert!(cluster.leader().await.1.epoch() > token.epoch());
     });
 }
@@ -76,7 +54,7 @@ fn the_token_is_withdrawn_while_the_state_machine_is_stuck() {
 #[test]
 fn the_token_is_withdrawn_after_a_shutdown_or_a_panic() {
     run(async {
-        let mut cluster = LocalCluster::<Machine>::new(1).started();
+        let mut cluster = LocalCluster::<Recorder>::new(1).started();
         cluster.leader().await;
         let node = cluster.take(1);
         node.shutdown().await;
@@ -86,7 +64,8 @@ fn the_token_is_withdrawn_after_a_shutdown_or_a_panic() {
         cluster.start(1);
         let (_, token) = cluster.leader().await;
         let node = cluster.node(1);
-        node.handle().append(&token, vec!["panic".into()]).await;
+        cluster.machine(1).set(Step::Apply, Behavior::Panic);
+        node.handle().append(&token, vec!["a".into()]).await;
         until(|| node.handle().leadership().borrow().token.is_none()).await;
         assert!(matches!(node.stopped().await, StopReason::Died));
     });
@@ -95,7 +74,7 @@ fn the_token_is_withdrawn_after_a_shutdown_or_a_panic() {
 #[test]
 fn a_hand_over_that_times_out_is_reported() {
     run(async {
-        let cluster = LocalCluster::<Machine>::new(2).configure(|config| {
+        let cluster = LocalCluster::<Recorder>::new(2).configure(|config| {
             config.core.campaigns = config.core.node.0 == 1;
             config.core.shutdown_timeout = Duration::from_millis(100);
         });

@@ -1,34 +1,18 @@
 //! Replication over a link on which one response takes longer than the timeouts.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::{
-    CommittedBatch, Leadership, NodeConfig, Outcome, SnapshotReader, SnapshotRecords, StateMachine,
-};
+use quorate_node::{NodeConfig, Outcome};
 use quorate_testkit::SlowLink;
-use quorate_testkit::local::{LocalCluster, endpoints, run, static_voters};
+use quorate_testkit::local::{
+    Event, LocalCluster, Recorder, Snapshots, endpoints, run, static_voters,
+};
 
-/// A state of 300 KB, whatever is applied.
-#[derive(Clone, Default)]
-struct Machine {
-    loaded: Arc<AtomicUsize>,
-}
-
-impl StateMachine for Machine {
-    fn apply(&mut self, _: &CommittedBatch) {}
-
-    fn leader_changed(&mut self, _: &Leadership) {}
-
-    fn load(&mut self, snapshot: &mut SnapshotReader<'_>) {
-        self.loaded.store(snapshot.count(), Ordering::Relaxed);
-    }
-
-    fn snapshot(&mut self) -> Option<SnapshotRecords> {
-        Some(Box::new((0..300).map(|_| Bytes::from(vec![b'x'; 1000]))))
-    }
+/// Starts a node whose snapshots have 300 KB.
+fn start(cluster: &mut LocalCluster<Recorder>, id: i32) {
+    let records = vec![Bytes::from(vec![b'x'; 1000]); 300];
+    cluster.start_machine(id, Recorder::with_snapshots(Snapshots::Fixed(records)));
 }
 
 fn configure(config: &mut NodeConfig, ports: [u16; 3], slow_port: u16) {
@@ -50,13 +34,13 @@ fn configure(config: &mut NodeConfig, ports: [u16; 3], slow_port: u16) {
 #[test]
 fn a_slice_that_takes_longer_than_the_timeouts_is_asked_for_in_parts() {
     run(async {
-        let cluster = LocalCluster::<Machine>::new(3);
+        let cluster = LocalCluster::<Recorder>::new(3);
         let ports = [1, 2, 3].map(|id| cluster.port(id));
         let link = SlowLink::start(ports[0], 200_000).unwrap();
         let slow_port = link.port();
         let mut cluster = cluster.configure(move |config| configure(config, ports, slow_port));
-        cluster.start(1);
-        cluster.start(3);
+        start(&mut cluster, 1);
+        start(&mut cluster, 3);
         let (_, token) = cluster.leader().await;
         let leader = cluster.node(1).handle().clone();
         let append = || leader.append(&token, vec![Bytes::from("a record")]);
@@ -64,14 +48,14 @@ fn a_slice_that_takes_longer_than_the_timeouts_is_asked_for_in_parts() {
         let snapshot = leader.snapshot().await.unwrap();
         assert!(snapshot.size > 300_000, "{}", snapshot.size);
 
-        cluster.start(2);
+        start(&mut cluster, 2);
         let machine = cluster.machine(2);
-        while machine.loaded.load(Ordering::Relaxed) == 0 {
+        while machine.loaded().is_empty() {
             // Records are committed all the time.
             assert!(matches!(append().await, Outcome::Committed { .. }));
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        assert_eq!(machine.loaded.load(Ordering::Relaxed), 300);
+        assert_eq!(machine.events()[0], Event::Loaded(snapshot.id, 300));
         assert!(link.carried() > 300_000, "by the slow link");
         let description = cluster.describe(2).await;
         assert_eq!(description.epoch, token.epoch(), "no election");
@@ -85,15 +69,15 @@ fn a_slice_that_takes_longer_than_the_timeouts_is_asked_for_in_parts() {
 /// Commits batches of `size` bytes, and waits until node 2 has fetched them over a slow link with
 /// default timeouts. Returns the number of bytes that the link carried.
 async fn catch_up(batches: usize, size: usize, is_needed_for_majority: bool) -> usize {
-    let cluster = LocalCluster::<Machine>::new(3);
+    let cluster = LocalCluster::<Recorder>::new(3);
     let link = SlowLink::start(cluster.port(1), 250_000).unwrap();
     let ports = [link.port(), cluster.port(2), cluster.port(3)];
     let mut cluster = cluster.configure(|config| {
         config.core.campaigns = config.core.node.0 != 3;
         config.core.shutdown_timeout = Duration::ZERO;
     });
-    cluster.start(1);
-    cluster.start(3);
+    start(&mut cluster, 1);
+    start(&mut cluster, 3);
     let (_, token) = cluster.leader().await;
     for _ in 0..batches {
         let outcome = cluster.node(1).handle().append(&token, vec![vec![1; size].into()]).await;
@@ -109,7 +93,7 @@ async fn catch_up(batches: usize, size: usize, is_needed_for_majority: bool) -> 
             config.core.endpoints = endpoints(ports[0]);
         }
     });
-    (1..=if is_needed_for_majority { 2 } else { 3 }).for_each(|id| cluster.start(id));
+    (1..=if is_needed_for_majority { 2 } else { 3 }).for_each(|id| start(&mut cluster, id));
     while cluster.describe(2).await.log_end.offset < end {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -1,141 +1,44 @@
 //! Snapshots on real disks and sockets: a node starts from one, a follower without a log gets one, and the log stays small.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_network::Client;
-use quorate_node::{
-    CommittedBatch, LeaderToken, Leadership, NotTaken, Outcome, Retention, SnapshotReader,
-    SnapshotRecords, SnapshotTriggers, StateMachine, conformance,
-};
-use quorate_storage::{LOG_DIR, RealFs, RollLimits, SnapshotContent, Snapshots, checkpoint};
+use quorate_node::{LeaderToken, NotTaken, Outcome, Retention, SnapshotTriggers, conformance};
+use quorate_storage::{LOG_DIR, RealFs, RollLimits, SnapshotContent, checkpoint};
 use quorate_testkit::free_port;
-use quorate_testkit::local::{LocalCluster, run};
+use quorate_testkit::local::{
+    Behavior, Event, LocalCluster, Recorder, Snapshots, Step, run, until,
+};
 use quorate_wire::message::{
     FetchSnapshotId, FetchSnapshotRequest, FetchSnapshotRequestPartition, FetchSnapshotRequestTopic,
 };
 
 type Map = BTreeMap<Bytes, Bytes>;
 
-/// What a state machine was told, and what it has.
-#[derive(Default)]
-struct State {
-    map: Map,
-    loaded: Vec<OffsetAndEpoch>,
-    /// The first batch that was applied since the start or the last load.
-    applied_from: Option<Offset>,
-    bootstrap: Vec<Bytes>,
-    leads: bool,
-    /// How often a snapshot was asked for.
-    asked: usize,
-    /// The threads on which snapshots were given back.
-    given_back_on: Vec<Option<String>>,
-}
-
-/// Values by key. A record is `key=value`.
-#[derive(Clone, Default)]
-struct Table {
-    state: Arc<Mutex<State>>,
-    has_none: Arc<AtomicBool>,
-    /// Its snapshots have a record that no log takes.
-    is_bad: Arc<AtomicBool>,
-    /// While this is so, no snapshot begins.
-    is_held: Arc<AtomicBool>,
-    /// While this is so, its snapshots go on.
-    is_endless: Arc<AtomicBool>,
-}
-
-/// In the records of a snapshot.
-struct GivenBack(Arc<Mutex<State>>);
-
-impl Drop for GivenBack {
-    fn drop(&mut self) {
-        let thread = std::thread::current().name().map(str::to_owned);
-        self.0.lock().unwrap().given_back_on.push(thread);
-    }
-}
-
 fn split(record: &[u8]) -> (Bytes, Bytes) {
     let at = record.iter().position(|byte| *byte == b'=').expect("key=value");
     (Bytes::copy_from_slice(&record[..at]), Bytes::copy_from_slice(&record[at + 1..]))
 }
 
-impl StateMachine for Table {
-    fn apply(&mut self, batch: &CommittedBatch) {
-        let mut state = self.state.lock().unwrap();
-        state.applied_from.get_or_insert(batch.base_offset());
-        state.map.extend(batch.records().map(|(_, record)| split(record)));
-    }
-
-    fn leader_changed(&mut self, leadership: &Leadership) {
-        self.state.lock().unwrap().leads = leadership.token.is_some();
-    }
-
-    fn load(&mut self, snapshot: &mut SnapshotReader<'_>) {
-        let mut state = self.state.lock().unwrap();
-        assert!(!state.leads, "a leader loads nothing");
-        state.loaded.push(snapshot.id());
-        state.applied_from = None;
-        state.map = snapshot.map(|record| split(&record)).collect();
-    }
-
-    fn snapshot(&mut self) -> Option<SnapshotRecords> {
-        let mut state = self.state.lock().unwrap();
-        state.asked += 1;
-        let map = state.map.clone();
-        drop(state);
-        while self.is_held.load(Ordering::Relaxed) {
-            std::thread::sleep(Duration::from_millis(1));
-        }
-        let given_back = GivenBack(self.state.clone());
-        let records = map
-            .into_iter()
-            .inspect(move |_| _ = &given_back)
-            .map(|(key, value)| Bytes::from([&key[..], &b"="[..], &value[..]].concat()));
-        let bad = self.is_bad.load(Ordering::Relaxed).then(Bytes::new);
-        let is_endless = self.is_endless.clone();
-        let more = std::iter::from_fn(move || {
-            std::thread::sleep(Duration::from_millis(1));
-            is_endless.load(Ordering::Relaxed).then(|| Bytes::from(vec![b'='; 10_000]))
-        });
-        let more = self.is_endless.load(Ordering::Relaxed).then_some(more);
-        let records = records.chain(bad).chain(more.into_iter().flatten());
-        (!self.has_none.load(Ordering::Relaxed)).then(|| Box::new(records) as SnapshotRecords)
-    }
-
-    fn bootstrap(&mut self, records: &[Bytes]) {
-        let mut state = self.state.lock().unwrap();
-        assert!(state.applied_from.is_none() && state.bootstrap.is_empty(), "first, and once");
-        state.bootstrap = records.to_vec();
-    }
+/// Returns a state machine for `key=value` records.
+fn new_table() -> Recorder {
+    Recorder::with_snapshots(Snapshots::LatestByKey)
 }
 
-impl Table {
-    fn map(&self) -> Map {
-        self.state.lock().unwrap().map.clone()
-    }
-
-    fn loaded(&self) -> Vec<OffsetAndEpoch> {
-        self.state.lock().unwrap().loaded.clone()
-    }
-
-    async fn has(&self, what: &str, wanted: &Map) {
-        for _ in 0..4000 {
-            if self.map() == *wanted {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        let (found, wanted) = (self.map().len(), wanted.len());
-        panic!("{what}: {found} keys, or other values, where {wanted} are wanted");
-    }
+fn map_of(table: &Recorder) -> Map {
+    table.values().iter().map(|record| split(record)).collect()
 }
 
-type Cluster = LocalCluster<Table>;
+/// Waits until a state machine has exactly these values.
+async fn has(table: &Recorder, what: &str, wanted: &Map) {
+    let equal = tokio::time::timeout(Duration::from_secs(20), until(|| map_of(table) == *wanted));
+    assert!(equal.await.is_ok(), "{what}: {} keys, expected {}", map_of(table).len(), wanted.len());
+}
+
+type Cluster = LocalCluster<Recorder>;
 
 /// No snapshot comes of itself.
 const BY_HAND: SnapshotTriggers = SnapshotTriggers { bytes_between: u64::MAX, interval: None };
@@ -181,7 +84,7 @@ async fn leave_behind(cluster: &Cluster, on: &(i32, LeaderToken), map: &mut Map)
     let mut made = Vec::new();
     for round in 1..4 {
         commit(cluster, on, round * 1000..round * 1000 + 900, map).await;
-        cluster.machine(on.0).has("the leader", map).await;
+        has(cluster.machine(on.0), "the leader", map).await;
         made.push(cluster.node(on.0).handle().snapshot().await.unwrap().id);
     }
     while cluster.describe(on.0).await.log_start != made[1].offset {
@@ -214,18 +117,18 @@ fn record(i: usize) -> Bytes {
 fn the_table_of_these_tests_keeps_to_the_contract() {
     let batches: Vec<Vec<Bytes>> =
         (0..10).map(|batch| (0..30).map(|i| record(batch * 77 + i)).collect()).collect();
-    conformance::check(Table::default, Table::map, &batches).unwrap();
+    conformance::check(new_table, map_of, &batches).unwrap();
 }
 
 #[test]
 fn a_node_starts_from_its_snapshot_and_goes_on_from_there() {
     run(async {
         let mut cluster = cluster(1, BY_HAND, KEEP_ALL);
-        cluster.start(1);
+        cluster.start_machine(1, new_table());
         let leader = cluster.leader().await;
         let mut map = Map::new();
         commit(&cluster, &leader, 0..900, &mut map).await;
-        cluster.machine(1).has("before", &map).await;
+        has(cluster.machine(1), "before", &map).await;
         let handle = cluster.node(1).handle();
         let snapshot = handle.snapshot().await.unwrap();
         assert_eq!(snapshot.id.epoch, leader.1.epoch());
@@ -236,11 +139,11 @@ fn a_node_starts_from_its_snapshot_and_goes_on_from_there() {
         commit(&cluster, &leader, 900..1000, &mut map).await;
         cluster.stop(1).await;
         for _ in 0..2 {
-            cluster.start(1);
+            cluster.start_machine(1, new_table());
             let leader = cluster.leader().await;
             let table = cluster.machine(1);
-            assert_eq!((table.loaded(), table.map()), (vec![snapshot.id], map.clone()));
-            let first = table.state.lock().unwrap().applied_from;
+            assert_eq!((table.loaded(), map_of(table)), (vec![snapshot.id], map.clone()));
+            let first = table.offsets().first().copied();
             assert_eq!(first, Some(snapshot.id.offset), "what is below was not read again");
             commit(&cluster, &leader, 1000..1001, &mut map).await;
             cluster.stop(1).await;
@@ -252,28 +155,28 @@ fn a_node_starts_from_its_snapshot_and_goes_on_from_there() {
 fn a_follower_without_a_log_gets_the_leaders_snapshot_and_what_came_since() {
     run(async {
         let mut cluster = cluster(3, BY_HAND, KEEP_ALL);
-        (1..=3).for_each(|id| cluster.start(id));
+        (1..=3).for_each(|id| cluster.start_machine(id, new_table()));
         let leader = cluster.leader().await;
         let wiped = if leader.0 == 1 { 2 } else { 1 };
         let mut map = Map::new();
         commit(&cluster, &leader, 0..1000, &mut map).await;
         cluster.stop(wiped).await;
-        cluster.machine(leader.0).has("the leader", &map).await;
+        has(cluster.machine(leader.0), "the leader", &map).await;
         let snapshot = cluster.node(leader.0).handle().snapshot().await.unwrap();
         assert!(snapshot.size > 50_000, "ten slices and more: {}", snapshot.size);
         cluster.wipe(wiped);
-        cluster.start(wiped);
+        cluster.start_machine(wiped, new_table());
         // Records are committed meanwhile.
         for i in 0..200 {
             commit(&cluster, &leader, 1000 + i..1001 + i, &mut map).await;
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         for id in 1..=3 {
-            cluster.machine(id).has(&format!("node {id}"), &map).await;
+            has(cluster.machine(id), &format!("node {id}"), &map).await;
         }
         let table = cluster.machine(wiped);
         assert_eq!(table.loaded(), [snapshot.id], "once");
-        let first = table.state.lock().unwrap().applied_from;
+        let first = table.offsets().first().copied();
         assert!(first >= Some(snapshot.id.offset), "{first:?}");
         let description = cluster.describe(wiped).await;
         assert_eq!(description.log_start, snapshot.id.offset);
@@ -286,8 +189,8 @@ fn a_follower_without_a_log_gets_the_leaders_snapshot_and_what_came_since() {
         assert!(files(&cluster, wiped, "part").is_empty());
         // And it starts on what it got.
         cluster.stop(wiped).await;
-        cluster.start(wiped);
-        cluster.machine(wiped).has("again", &map).await;
+        cluster.start_machine(wiped, new_table());
+        has(cluster.machine(wiped), "again", &map).await;
         assert_eq!(cluster.machine(wiped).loaded(), [snapshot.id]);
         assert!(cluster.machine(leader.0).loaded().is_empty(), "a leader loads nothing");
     });
@@ -299,16 +202,16 @@ fn a_follower_whose_log_ends_below_the_leaders_start_loads_while_it_runs() {
         // Cleaned as far as can be, which is to the snapshot before the latest.
         let retention = Retention { bytes: Some(0), age: None };
         let mut cluster = cluster(3, BY_HAND, retention);
-        (1..=3).for_each(|id| cluster.start(id));
+        (1..=3).for_each(|id| cluster.start_machine(id, new_table()));
         let leader = cluster.leader().await;
         let away = if leader.0 == 1 { 2 } else { 1 };
         let mut map = Map::new();
         commit(&cluster, &leader, 0..100, &mut map).await;
-        cluster.machine(away).has("before it went", &map).await;
+        has(cluster.machine(away), "before it went", &map).await;
         cluster.stop(away).await;
         let last = leave_behind(&cluster, &leader, &mut map).await;
-        cluster.start(away);
-        cluster.machine(away).has("the one that was away", &map).await;
+        cluster.start_machine(away, new_table());
+        has(cluster.machine(away), "the one that was away", &map).await;
         assert_eq!(cluster.machine(away).loaded(), [last]);
         assert_eq!(cluster.describe(away).await.log_start, last.offset);
         assert_eq!(files(&cluster, away, "checkpoint").len(), 1);
@@ -318,39 +221,41 @@ fn a_follower_whose_log_ends_below_the_leaders_start_loads_while_it_runs() {
 /// A log is replaced by what the leader sends, while the state machine is about to begin a snapshot or in the middle of it.
 async fn overtake(is_begun: bool) {
     let mut cluster = cluster(2, BY_HAND, Retention { bytes: Some(0), age: None }).voters(1);
-    (1..=2).for_each(|id| cluster.start(id));
+    (1..=2).for_each(|id| cluster.start_machine(id, new_table()));
     let leader = cluster.leader().await;
     let mut map = Map::new();
     commit(&cluster, &leader, 0..100, &mut map).await;
     let table = cluster.machine(2).clone();
-    table.has("the observer", &map).await;
-    let goes_on = if is_begun { &table.is_endless } else { &table.is_held };
-    goes_on.store(true, Ordering::Relaxed);
+    has(&table, "the observer", &map).await;
+    let hold = |is_held| match (is_begun, is_held) {
+        (true, _) => table.set_endless(is_held),
+        (false, true) => table.set(Step::Freeze, Behavior::Stall),
+        (false, false) => table.set(Step::Freeze, Behavior::Run),
+    };
+    hold(true);
     let handle = cluster.node(2).handle().clone();
     let own = tokio::spawn(async move { handle.snapshot().await });
-    while table.state.lock().unwrap().asked == 0
-        || files(&cluster, 2, "part").is_empty() == is_begun
-    {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    table.reached(Step::Freeze).await;
+    until(|| files(&cluster, 2, "part").is_empty() != is_begun).await;
     // The leader is where the observer does not find it.
     let port = cluster.port(1);
     cluster.set_port(1, free_port().unwrap());
     cluster.stop(1).await;
-    cluster.start(1);
+    cluster.start_machine(1, new_table());
     let leader = cluster.leader().await;
     let last = leave_behind(&cluster, &leader, &mut map).await;
     cluster.stop(1).await;
     cluster.set_port(1, port);
-    cluster.start(1);
+    cluster.start_machine(1, new_table());
     while cluster.describe(2).await.latest_snapshot.is_none_or(|latest| latest.id != last) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(!own.is_finished());
-    goes_on.store(false, Ordering::Relaxed);
+    hold(false);
     assert_eq!(own.await.unwrap(), Err(NotTaken::Overtaken));
-    let thread = Some("quorate-snapshot".to_owned());
-    assert_eq!(table.state.lock().unwrap().given_back_on, [thread], "what that takes is its own");
+    let mut dropped = table.events();
+    dropped.retain(|event| matches!(event, Event::SnapshotDropped(_)));
+    assert_eq!(dropped, [Event::SnapshotDropped(Some("quorate-snapshot".to_owned()))]);
     let mut found = Vec::new();
     for _ in 0..1000 {
         found = files(&cluster, 2, "checkpoint").into_iter().map(|(name, _)| name).collect();
@@ -361,12 +266,12 @@ async fn overtake(is_begun: bool) {
     }
     assert_eq!(found, [checkpoint::file_name(last)]);
     assert!(files(&cluster, 2, "part").is_empty());
-    table.has("what the leader has sent", &map).await;
+    has(&table, "what the leader has sent", &map).await;
     assert_eq!(table.loaded(), [last]);
     // The next one is as good as if nothing had been.
     let leader = cluster.leader().await;
     commit(&cluster, &leader, 5000..5001, &mut map).await;
-    table.has("one more", &map).await;
+    has(&table, "one more", &map).await;
     let next = cluster.node(2).handle().snapshot().await.unwrap();
     assert!(next.id > last, "{next:?}");
 }
@@ -385,18 +290,18 @@ fn a_snapshot_that_is_overtaken_before_it_is_begun_is_given_back() {
 fn observers_get_a_snapshot_while_records_are_committed() {
     run(async {
         let mut cluster = cluster(4, BY_HAND, KEEP_ALL).voters(1);
-        cluster.start(1);
+        cluster.start_machine(1, new_table());
         let leader = cluster.leader().await;
         let mut map = Map::new();
         commit(&cluster, &leader, 0..1000, &mut map).await;
-        cluster.machine(1).has("the leader", &map).await;
+        has(cluster.machine(1), "the leader", &map).await;
         let snapshot = cluster.node(1).handle().snapshot().await.unwrap();
-        (2..=4).for_each(|id| cluster.start(id));
+        (2..=4).for_each(|id| cluster.start_machine(id, new_table()));
         for i in 0..300 {
             commit(&cluster, &leader, 1000 + i..1001 + i, &mut map).await;
         }
         for id in 2..=4 {
-            cluster.machine(id).has(&format!("observer {id}"), &map).await;
+            has(cluster.machine(id), &format!("observer {id}"), &map).await;
             assert_eq!(cluster.machine(id).loaded(), [snapshot.id]);
         }
     });
@@ -407,7 +312,7 @@ fn a_snapshot_that_is_being_fetched_outlasts_cleaning() {
     run(async {
         let retention = Retention { bytes: None, age: Some(Duration::ZERO) };
         let mut cluster = cluster(1, BY_HAND, retention);
-        cluster.start(1);
+        cluster.start_machine(1, new_table());
         let leader = cluster.leader().await;
         let endpoint = cluster.endpoint(1);
         let mut client = Client::connect(&endpoint, "test", Duration::from_secs(9)).await.unwrap();
@@ -415,7 +320,7 @@ fn a_snapshot_that_is_being_fetched_outlasts_cleaning() {
         let mut fetched = None;
         for round in 0..4 {
             commit(&cluster, &leader, round * 900..round * 900 + 900, &mut map).await;
-            cluster.machine(1).has("the leader", &map).await;
+            has(cluster.machine(1), "the leader", &map).await;
             let made = cluster.node(1).handle().snapshot().await.unwrap().id;
             let id = *fetched.get_or_insert(made);
             let partition = FetchSnapshotRequestPartition {
@@ -451,7 +356,7 @@ fn the_log_stays_small_and_nothing_is_lost() {
         let triggers = SnapshotTriggers { bytes_between: 100_000, interval: None };
         let retention = Retention { bytes: Some(400_000), age: None };
         let mut cluster = cluster(1, triggers, retention);
-        cluster.start(1);
+        cluster.start_machine(1, new_table());
         let leader = cluster.leader().await;
         let mut map = Map::new();
         let mut largest = 0;
@@ -468,14 +373,15 @@ fn the_log_stays_small_and_nothing_is_lost() {
         // 20,000 records are 2.5 MB. What comes while a snapshot is written and cleaned is beyond the bound.
         assert!(largest < 1_500_000, "{largest} bytes");
         assert!(last_start > Offset(10_000), "{last_start}");
-        cluster.machine(1).has("all", &map).await;
+        has(cluster.machine(1), "all", &map).await;
         cluster.stop(1).await;
         assert!(files(&cluster, 1, "part").is_empty());
-        cluster.start(1);
+        cluster.start_machine(1, new_table());
         cluster.leader().await;
         let table = cluster.machine(1);
-        assert_eq!(table.map(), map);
-        let list = Snapshots::new(RealFs, cluster.path(1).join(LOG_DIR)).list().unwrap();
+        assert_eq!(map_of(table), map);
+        let list =
+            quorate_storage::Snapshots::new(RealFs, cluster.path(1).join(LOG_DIR)).list().unwrap();
         let known: Vec<_> = list.snapshots.iter().map(|snapshot| snapshot.id).collect();
         assert!(known.contains(&table.loaded()[0]), "{:?} of {known:?}", table.loaded());
     });
@@ -486,17 +392,16 @@ fn who_has_no_snapshot_to_give_or_a_bad_one_says_so() {
     run(async {
         let triggers = SnapshotTriggers { bytes_between: 1, interval: None };
         let mut cluster = cluster(1, triggers, KEEP_ALL);
-        cluster.start(1);
+        cluster.start_machine(1, new_table());
         let table = cluster.machine(1).clone();
-        table.has_none.store(true, Ordering::Relaxed);
+        table.set_snapshots(Snapshots::Unavailable);
         let leader = cluster.leader().await;
         let mut map = Map::new();
         commit(&cluster, &leader, 0..50, &mut map).await;
-        table.has("all", &map).await;
+        has(&table, "all", &map).await;
         let handle = cluster.node(1).handle().clone();
         assert_eq!(handle.snapshot().await, Err(NotTaken::NotNow));
-        table.is_bad.store(true, Ordering::Relaxed);
-        table.has_none.store(false, Ordering::Relaxed);
+        table.set_snapshots(Snapshots::Fixed(vec![record(0), Bytes::new()]));
         let failed = handle.snapshot().await;
         assert!(
             matches!(&failed, Err(NotTaken::Failed(why)) if why.contains("empty")),
@@ -504,7 +409,7 @@ fn who_has_no_snapshot_to_give_or_a_bad_one_says_so() {
         );
         assert!(files(&cluster, 1, "part").is_empty());
         // The node lives, and the next one is as good as if nothing had been.
-        table.is_bad.store(false, Ordering::Relaxed);
+        table.set_snapshots(Snapshots::LatestByKey);
         let snapshot = handle.snapshot().await.unwrap();
         assert!(snapshot.id.offset > Offset(50));
         cluster.stop(1).await;
@@ -530,24 +435,21 @@ fn a_formatters_records_reach_the_state_machine_first_and_once_there_is_a_snapsh
         std::fs::write(&path, batches.concat()).unwrap();
         let mut map = Map::new();
         for _ in 0..2 {
-            cluster.start(1);
+            cluster.start_machine(1, new_table());
             let leader = cluster.leader().await;
-            assert_eq!(
-                cluster.machine(1).state.lock().unwrap().bootstrap,
-                std::slice::from_ref(&record)
-            );
+            assert_eq!(cluster.machine(1).events()[0], Event::Bootstrap(vec![record.clone()]));
             commit(&cluster, &leader, 0..10, &mut map).await;
-            cluster.machine(1).has("its own records alone", &map).await;
+            has(cluster.machine(1), "its own records alone", &map).await;
             assert!(cluster.machine(1).loaded().is_empty(), "it is no snapshot");
             cluster.stop(1).await;
         }
-        cluster.start(1);
+        cluster.start_machine(1, new_table());
         cluster.leader().await;
         cluster.node(1).handle().snapshot().await.unwrap();
         cluster.stop(1).await;
-        cluster.start(1);
+        cluster.start_machine(1, new_table());
         cluster.leader().await;
-        assert!(cluster.machine(1).state.lock().unwrap().bootstrap.is_empty());
-        assert_eq!(cluster.machine(1).map(), map);
+        assert!(matches!(cluster.machine(1).events()[0], Event::Loaded(..)));
+        assert_eq!(map_of(cluster.machine(1)), map);
     });
 }

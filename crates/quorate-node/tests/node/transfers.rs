@@ -5,14 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{Epoch, NodeId};
 use quorate_node::{NotAppended, Outcome, TransferError, Transferred};
-use quorate_testkit::local::{LocalCluster, run};
-
-use crate::reads::Count;
+use quorate_testkit::local::{LocalCluster, Recorder, run};
 
 #[test]
 fn any_node_transfers_in_one_epoch_and_no_outcome_is_unknown() {
     run(async {
-        let cluster = LocalCluster::<Count>::new(6).voters(5).started();
+        let mut cluster = LocalCluster::new(6).voters(5);
+        (1..=6).for_each(|id| cluster.start_machine(id, Recorder::slow(Duration::from_millis(1))));
         for caller in 1..=6 {
             let (leader, token) = cluster.leader().await;
             let (to, epoch) = (leader % 5 + 1, Epoch(token.epoch().0 + 1));
@@ -44,7 +43,7 @@ fn any_node_transfers_in_one_epoch_and_no_outcome_is_unknown() {
 #[test]
 fn the_leader_stays_if_the_target_cannot_take_over() {
     run(async {
-        let mut cluster = LocalCluster::<Count>::new(4)
+        let mut cluster = LocalCluster::<Recorder>::new(4)
             .voters(3)
             .configure(|config| config.core.request_timeout = Duration::from_millis(700))
             .started();
@@ -64,7 +63,7 @@ fn the_leader_stays_if_the_target_cannot_take_over() {
 #[test]
 fn the_winner_is_reported_if_the_target_does_not_campaign() {
     run(async {
-        let cluster = LocalCluster::<Count>::new(3)
+        let cluster = LocalCluster::<Recorder>::new(3)
             .configure(|config| {
                 config.core.campaigns = config.core.node != NodeId(3);
                 config.core.election_backoff_max = Duration::from_millis(100);

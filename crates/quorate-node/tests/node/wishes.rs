@@ -1,71 +1,29 @@
 //! Tools that want a snapshot, on a node that runs: they hear how far it is, there is one at a time, and what is kept is bounded.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::OffsetAndEpoch;
 use quorate_network::Client;
-use quorate_node::{
-    CommittedBatch, LeaderToken, Leadership, Outcome, Retention, SnapshotReader, SnapshotRecords,
-    SnapshotTriggers, StateMachine,
-};
+use quorate_node::{LeaderToken, Outcome, Retention, SnapshotTriggers};
 use quorate_rpc::create_snapshot::{
     SnapshotAnswer, SnapshotOutcome, SnapshotWish, answer_in, wish_out,
 };
 use quorate_storage::{LOG_DIR, checkpoint};
-use quorate_testkit::local::{LocalCluster, run};
+use quorate_testkit::local::{Behavior, LocalCluster, Recorder, Snapshots, Step, run};
 
 /// Longer than anything takes.
 const LONG: Duration = Duration::from_secs(20);
 
-/// A state of two records and one more, which is not handed over before the gate is open.
-#[derive(Clone, Default)]
-struct Gated {
-    is_open: Arc<(Mutex<bool>, Condvar)>,
-    has_none: Arc<AtomicBool>,
-    /// One of its records is none that a log takes.
-    is_bad: Arc<AtomicBool>,
-    /// It takes its time to begin one.
-    is_slow: Arc<AtomicBool>,
-}
-
-impl Gated {
-    fn set_open(&self, is_open: bool) {
-        *self.is_open.0.lock().unwrap() = is_open;
-        self.is_open.1.notify_all();
-    }
-}
-
-impl StateMachine for Gated {
-    fn apply(&mut self, _: &CommittedBatch) {}
-
-    fn leader_changed(&mut self, _: &Leadership) {}
-
-    fn load(&mut self, _: &mut SnapshotReader<'_>) {}
-
-    fn snapshot(&mut self) -> Option<SnapshotRecords> {
-        if self.is_slow.load(Ordering::Relaxed) {
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        let gate = self.is_open.clone();
-        let last = if self.is_bad.load(Ordering::Relaxed) { "" } else { "third" };
-        let third = std::iter::once_with(move || {
-            let open = gate.0.lock().unwrap();
-            drop(gate.1.wait_while(open, |open| !*open).unwrap());
-            Bytes::from_static(last.as_bytes())
-        });
-        let first = ["first", "second"].map(|record| Bytes::from_static(record.as_bytes()));
-        let records = Box::new(first.into_iter().chain(third));
-        (!self.has_none.load(Ordering::Relaxed)).then_some(records as SnapshotRecords)
-    }
+/// Returns snapshots of two records and `last`.
+fn ending_with(last: &'static str) -> Snapshots {
+    Snapshots::Fixed(["first", "second", last].map(Bytes::from).into())
 }
 
 struct Alone {
-    cluster: LocalCluster<Gated>,
+    cluster: LocalCluster<Recorder>,
     token: LeaderToken,
-    state: Gated,
+    state: Recorder,
 }
 
 impl Alone {
@@ -74,7 +32,7 @@ impl Alone {
             config.snapshots = SnapshotTriggers { bytes_between: u64::MAX, interval: None };
             config.retention = Retention { bytes: None, age: None };
         });
-        let state = Gated::default();
+        let state = Recorder::with_snapshots(ending_with("third"));
         cluster.start_machine(1, state.clone());
         let (_, token) = cluster.leader().await;
         Alone { cluster, token, state }
@@ -117,6 +75,7 @@ async fn ask_for_news(client: &mut Client) -> SnapshotAnswer {
 fn a_tool_hears_how_far_its_snapshot_is_and_others_wait_for_the_end() {
     run(async {
         let mut alone = Alone::start().await;
+        alone.state.set(Step::LastRecord, Behavior::Stall);
         alone.append().await;
         let (mut tool, mut other) = (alone.client().await, alone.client().await);
         // Two records come at once, and nothing more.
@@ -127,7 +86,7 @@ fn a_tool_hears_how_far_its_snapshot_is_and_others_wait_for_the_end() {
         assert_eq!((under_way.outcome, under_way.id), (SnapshotOutcome::UnderWay, writing.id));
         // Records commit meanwhile.
         alone.append().await;
-        alone.state.set_open(true);
+        alone.state.set(Step::LastRecord, Behavior::Run);
         let made = ask(&mut tool, writing.id, 20_000).await;
         assert_eq!((&made.outcome, made.id), (&SnapshotOutcome::Made, writing.id));
         assert_eq!((made.records, made.bytes), (Some(3), alone.size(made.id.unwrap())));
@@ -140,17 +99,15 @@ fn a_tool_hears_how_far_its_snapshot_is_and_others_wait_for_the_end() {
 fn a_tool_hears_why_there_is_none() {
     run(async {
         let mut alone = Alone::start().await;
-        alone.state.set_open(true);
         alone.append().await;
         let mut tool = alone.client().await;
-        alone.state.has_none.store(true, Ordering::Relaxed);
+        alone.state.set_snapshots(Snapshots::Unavailable);
         assert_eq!(ask(&mut tool, None, 20_000).await.outcome, SnapshotOutcome::NoneToGive);
-        alone.state.has_none.store(false, Ordering::Relaxed);
-        alone.state.is_bad.store(true, Ordering::Relaxed);
+        alone.state.set_snapshots(ending_with(""));
         let failed = ask(&mut tool, None, 20_000).await;
         let SnapshotOutcome::Failed(reason) = &failed.outcome else { panic!("{failed:?}") };
         assert!(reason.contains("is empty"), "{reason}");
-        alone.state.is_bad.store(false, Ordering::Relaxed);
+        alone.state.set_snapshots(ending_with("third"));
         let made = ask(&mut tool, None, 20_000).await;
         assert_eq!(made.outcome, SnapshotOutcome::Made);
         let nothing = ask(&mut tool, None, 20_000).await;
@@ -176,8 +133,7 @@ fn a_tool_hears_why_there_is_none() {
 fn tools_that_do_not_wait_fill_no_disk() {
     run(async {
         let mut alone = Alone::start().await;
-        alone.state.set_open(true);
-        alone.state.is_slow.store(true, Ordering::Relaxed);
+        alone.state.set(Step::Freeze, Behavior::Delay(Duration::from_millis(5)));
         let mut tool = alone.client().await;
         let mut outcomes = Vec::new();
         for _ in 0..30 {

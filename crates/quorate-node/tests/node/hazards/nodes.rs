@@ -5,18 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::message::ReplicaDescription;
 use quorate_core::{ListenerName, Offset};
-use quorate_node::{CommittedBatch, LeaderToken, Leadership, Node, Outcome, StateMachine};
-use quorate_testkit::local::{LISTENER, LocalCluster};
+use quorate_node::{LeaderToken, Node, Outcome};
+use quorate_testkit::local::{LISTENER, LocalCluster, Recorder};
 pub(crate) use quorate_testkit::local::{endpoints, run};
-
-/// Keeps nothing.
-struct Ignorant;
-
-impl StateMachine for Ignorant {
-    fn apply(&mut self, _: &CommittedBatch) {}
-
-    fn leader_changed(&mut self, _: &Leadership) {}
-}
 
 /// A running node.
 pub(crate) struct Running {
@@ -57,7 +48,7 @@ pub(crate) fn start_with(
     cluster.start_with(id, |directory, mut config| {
         config.core.request_timeout = Duration::from_millis(500);
         change(&mut config.core);
-        Node::start(directory, config, Ignorant)
+        Node::start(directory, config, Recorder::default())
     });
     Running { node: cluster.take(id), port: cluster.port(id), _cluster: cluster }
 }
