@@ -13,7 +13,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use quorate_testkit::stdout_of;
 
-use crate::interop::in_work_dir;
+use crate::case::Case;
 use crate::step::{cargo, root, step, succeed, target};
 
 /// The release whose interfaces and stored data every later release supports.
@@ -53,10 +53,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
             None => build(&source)?,
         };
-        in_work_dir("compat", |new, dir| {
-            fs::create_dir_all(dir)?;
-            check(&old, new, dir)
-        })
+        Case::new("compat", move |stage| check(&old, &stage.binary, &stage.dir)).run()
     };
     let mut results = Vec::new();
     for part in &options.parts {

@@ -27,8 +27,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_system_tests::{
-    binary, confine, demo, dirs, doctor, drills, embed, idle, interop, load, markdown, monitoring,
-    network, page, partitions, properties, secure, step, vectors, voters,
+    Group, binary, case, confine, demo, doctor, interop, load, markdown, network, secure, step,
 };
 
 /// The load generator decodes millions of records.
@@ -52,44 +51,16 @@ enum Check {
     Manual(manual::Options),
     /// Formats the tree and applies clippy's suggestions.
     Fix,
-    /// Checks the codec against bytes encoded by Kafka.
-    Vectors(vectors::Options),
-    /// Checks storage and the log tools against directories written by Kafka.
-    Dirs(dirs::Options),
-    /// Compares the properties parser with Java's, and the key table with Kafka's jars.
-    Properties(properties::Options),
     /// Kills voters under load, and checks that no acknowledged record is lost.
     KillLoop(kill_loop::Options),
     /// Checks with Porcupine that examples/kv is linearizable under partitions, pauses and kills.
     Linearizability(linearizability::Options),
-    /// Stages faults in real quorums, and checks that `quorate doctor` names each cause.
-    Doctor(doctor::Options),
-    /// Builds and runs the library guide's program in a new crate that depends on Quorate by git.
-    Embed(embed::Options),
-    /// Measures the CPU time, wake-ups and memory of an idle node.
-    Idle(idle::Options),
     /// Downloads Apache Kafka, and runs its controllers, brokers and tools.
     Kafka(kafka::Options),
     /// Runs Apache Kafka's own integration tests against Quorate controllers.
     KafkaTests(kafka_tests::Options),
-    /// Tests interoperability with Apache Kafka.
-    Interop(interop::Options),
     /// Sends the same requests to a Java controller and to Quorate, and compares the results.
     Oracle(oracle::Options),
-    /// Runs a Kafka broker on three Quorate controllers, and kills the active one.
-    Demo(demo::Options),
-    /// Checks the memory of three controllers that hold a million partitions.
-    Partitions(partitions::Options),
-    /// Has Prometheus scrape a quorum, and checks the alert rules and the dashboard.
-    Monitoring(monitoring::Options),
-    /// Watches the status page in headless Chromium through a failover.
-    Page(page::Options),
-    /// Adds and removes voters in real quorums under load.
-    Voters(voters::Options),
-    /// Stages disasters with real brokers, and runs the manual's recovery runbooks as written.
-    Drills(drills::Options),
-    /// Rotates certificates, moves a cluster to TLS and stalls handshakes, under load.
-    Secure(secure::Options),
     /// Simulates clusters with injected faults, checking invariants after every event.
     Sim(sim::Options),
     /// Runs benchmarks.
@@ -100,37 +71,33 @@ enum Check {
     Fuzz(fuzz::Options),
     /// Model-checks the Raft core within a bound.
     Explore(explore::Options),
+    #[command(flatten)]
+    System(Group),
 }
 
 fn main() -> ExitCode {
+    doctor::run_if_confined();
     let (name, result) = match Check::parse() {
+        Check::System(group) => {
+            let mut name: Vec<_> = std::env::args().skip(1).take(2).collect();
+            if !["interop", "voters"].contains(&name[0].as_str()) {
+                name.truncate(1);
+            }
+            (name.join(" "), case::run_all(&group.cases()))
+        }
         Check::Ci(options) => ("ci".to_owned(), ci::run(&options)),
         Check::Nightly(options) => ("nightly".to_owned(), nightly::run(&options)),
         Check::Dist(options) => ("dist".to_owned(), dist::run(&options)),
         Check::Compat(options) => ("compat".to_owned(), compat::run(&options)),
         Check::Manual(options) => ("manual".to_owned(), manual::run(&options)),
         Check::Fix => ("fix".to_owned(), fix::run()),
-        Check::Vectors(options) => ("vectors".to_owned(), vectors::run(&options)),
-        Check::Dirs(options) => ("dirs".to_owned(), dirs::run(&options)),
-        Check::Properties(options) => ("properties".to_owned(), properties::run(&options)),
         Check::KillLoop(options) => (options.name(), kill_loop::run(&options)),
         Check::Linearizability(options) => {
             ("linearizability".to_owned(), linearizability::run(&options))
         }
-        Check::Doctor(options) => ("doctor".to_owned(), doctor::run(&options)),
-        Check::Embed(options) => ("embed".to_owned(), embed::run(&options)),
-        Check::Idle(options) => ("idle".to_owned(), idle::run(&options)),
-        Check::Interop(options) => (options.name(), interop::run(&options)),
         Check::Oracle(options) => ("oracle".to_owned(), oracle::run(&options)),
-        Check::Demo(options) => ("demo".to_owned(), demo::run(&options)),
-        Check::Partitions(options) => ("partitions".to_owned(), partitions::run(&options)),
-        Check::Monitoring(options) => ("monitoring".to_owned(), monitoring::run(&options)),
-        Check::Page(options) => ("page".to_owned(), page::run(&options)),
         Check::Kafka(options) => ("kafka".to_owned(), kafka::run(&options)),
         Check::KafkaTests(options) => ("kafka-tests".to_owned(), kafka_tests::run(&options)),
-        Check::Voters(options) => (options.name(), voters::run(&options)),
-        Check::Drills(options) => ("drills".to_owned(), drills::run(&options)),
-        Check::Secure(options) => ("secure".to_owned(), secure::run(&options)),
         Check::Bench(options) => (options.name(), bench::run(&options)),
         Check::Planted(options) => ("planted".to_owned(), planted::run(&options)),
         Check::Fuzz(options) => ("fuzz".to_owned(), fuzz::run(&options)),

@@ -1,85 +1,13 @@
-//! The full forms of the checks that `.ci/run` shortens to stay within its time limit.
+//! `cargo xtask nightly`: runs the suite `nightly` of `tests/checks.txt` with cargo-nextest.
 
 use std::process::Command;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
+use quorate_system_tests::checks::{self, Check};
 
-use crate::step::{step, succeed};
-
-/// The arguments of each check, in the order in which they run.
-const CHECKS: &[&str] = &[
-    "sim --seeds 2000",
-    "sim --scenario membership --seeds 1000",
-    "sim --scenario controller --seeds 2000",
-    "sim --scenario corruption --seeds 2000",
-    "sim --scenario start-scripts --seeds 2000",
-    "sim --scenario silent-leader --seeds 1000",
-    "sim --scenario restarted-followers --seeds 1000",
-    "sim --scenario reads --seeds 1000",
-    "sim --scenario reads-deposed-leader --seeds 300",
-    "sim --scenario reads-removed-leader --seeds 300",
-    "sim --scenario transfers --seeds 300",
-    "sim --scenario reassignment --seeds 1000",
-    "sim --scenario changing-targets --seeds 1000",
-    "sim --scenario app --seeds 1000",
-    "explore",
-    "explore --bound membership",
-    "planted",
-    "kill-loop",
-    "kill-loop --power-cut",
-    "kill-loop --power-cut --snapshots",
-    "kill-loop --corrupt --rounds 100",
-    "voters grow",
-    "voters join",
-    "voters replace",
-    "voters transfer",
-    "linearizability",
-    "linearizability --plant",
-    "embed",
-    "partitions",
-    "monitoring",
-    "page",
-    "kafka get",
-    "demo",
-    "doctor",
-    "compat",
-    "properties --files 200000",
-    "manual --version 4.0.0",
-    "dist --check --cargo",
-    "kill-loop --corrupt --kafka 4.4.0 --rounds 12",
-    "kill-loop --corrupt --kafka 4.0.0 --rounds 12",
-    "kill-loop --delete-quorum-state --kafka 4.4.0 --rounds 50",
-    "kill-loop --delete-quorum-state --kafka 4.4.0 --rounds 50 --static",
-    "kill-loop --delete-quorum-state --kafka 4.4.0 --rounds 50 --sole-voter",
-    "interop brokers",
-    "interop tools",
-    "interop inherit",
-    "interop eligibility",
-    "interop follow",
-    "interop lead",
-    "interop snapshots",
-    "interop voters",
-    "interop target",
-    "interop mutations",
-    "interop slow-link",
-    "interop inspect --version 4.0.0",
-    "interop migrate",
-    "interop upgrade",
-    "interop security",
-    "secure",
-    "drills",
-    "drills --version 4.0.0",
-    "oracle",
-    "kafka-tests --full-baseline",
-    "fuzz",
-    "bench controller --rounds 1",
-    "bench sizing --rounds 1",
-    "bench soak",
-    "bench kv",
-    "bench failover --systems paused",
-];
+use crate::step::{cargo, output, succeed};
 
 /// Flags of `cargo xtask nightly`.
 #[derive(Args)]
@@ -95,29 +23,32 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<String> {
     let checks = select(&options.words)?;
     if options.list {
-        checks.iter().for_each(|check| println!("cargo xtask {check}"));
+        checks.iter().for_each(|check| println!("cargo xtask {}", check.command));
         return Ok(format!("{} checks listed", checks.len()));
     }
-    let (start, xtask) = (Instant::now(), std::env::current_exe()?);
-    let mut failed = Vec::new();
+    output(cargo().args(["nextest", "--version"]))
+        .context("install cargo-nextest: cargo install --locked cargo-nextest")?;
+    let start = Instant::now();
+    succeed(Command::new(std::env::current_exe()?).args(["kafka", "get"]))?;
+    let mut nextest = cargo();
+    nextest.args(["nextest", "run", "--locked", "--package", "xtask", "--test", "checks"]);
+    nextest.args(["--profile", "nightly", "--run-ignored", "only", "--", "--exact"]);
     for check in &checks {
-        let work = || succeed(Command::new(&xtask).args(check.split(' '))).map(|()| String::new());
-        if let Err(error) = step("nightly", check, work) {
-            println!("nightly: {error:#}");
-            failed.push(*check);
-        }
+        nextest.args(check.tests()?.into_iter().map(|(name, _)| name));
     }
-    ensure!(failed.is_empty(), "{}", failed.join("; "));
+    ensure!(nextest.status()?.success(), "the summary above names the tests that failed");
     Ok(format!("{} checks in {} s", checks.len(), start.elapsed().as_secs()))
 }
 
-fn select(words: &[String]) -> Result<Vec<&'static str>> {
+fn select(words: &[String]) -> Result<Vec<Check>> {
+    let nightly = || checks::all().filter(|check| check.suite == "nightly");
     for word in words {
-        let is_known = CHECKS.iter().any(|check| check.contains(word));
+        let is_known = nightly().any(|check| check.command.contains(word));
         ensure!(is_known, "no check contains {word:?}; --list names them");
     }
-    let is_selected = |check: &&str| words.is_empty() || words.iter().any(|it| check.contains(it));
-    Ok(CHECKS.iter().copied().filter(is_selected).collect())
+    let is_selected =
+        |check: &Check| words.is_empty() || words.iter().any(|it| check.command.contains(it));
+    Ok(nightly().filter(is_selected).collect())
 }
 
 #[cfg(test)]
@@ -128,16 +59,16 @@ mod tests {
 
     #[test]
     fn every_check_is_a_valid_command() {
-        for check in select(&[]).unwrap() {
-            let parsed =
-                crate::Check::try_parse_from(["xtask"].into_iter().chain(check.split(' ')));
-            assert!(parsed.is_ok(), "{check}");
+        for Check { command, .. } in checks::all() {
+            let words = ["xtask"].into_iter().chain(command.split(' '));
+            assert!(crate::Check::try_parse_from(words).is_ok(), "{command}");
         }
     }
 
     #[test]
     fn words_select_checks_and_a_misspelled_one_is_an_error() {
-        assert_eq!(select(&["brokers".into()]).unwrap(), ["interop brokers"]);
+        let selected = select(&["brokers".into()]).unwrap();
+        assert!(selected.iter().map(|check| check.command).eq(["interop brokers"]));
         assert!(select(&["brokers".into(), "borkers".into()]).is_err());
     }
 }

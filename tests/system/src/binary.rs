@@ -12,6 +12,9 @@ pub const OVERRIDE: &str = "QUORATE_BIN";
 /// The environment variable that seeds a power-cut build. Other builds do not contain its name.
 pub const POWER_CUT_SEED: &str = "QUORATE_POWER_CUT_SEED";
 
+/// The environment variable that replaces the power-cut build. It takes precedence over [`OVERRIDE`].
+const POWER_CUT_OVERRIDE: &str = "QUORATE_POWER_CUT_BIN";
+
 const POWER_CUT: &[&str] = &["--features", "power-cut"];
 
 /// Returns the release binary.
@@ -44,13 +47,15 @@ pub fn debug(check: &str) -> Result<PathBuf> {
 /// Returns the test build that keeps unsynced writes in memory. It has its own target directory, so
 /// that it never replaces the release binary.
 pub fn power_cut(check: &str) -> Result<PathBuf> {
-    let Some(path) = overridden(check)? else {
+    let is_set = std::env::var_os(POWER_CUT_OVERRIDE).is_some();
+    let variable = if is_set { POWER_CUT_OVERRIDE } else { OVERRIDE };
+    let Some(path) = named_by(variable, check)? else {
         return build(check, None, &target().join("power-cut"), POWER_CUT);
     };
     // An ordinary build would pass the check without ever losing a write.
     ensure!(
         String::from_utf8_lossy(&std::fs::read(&path)?).contains(POWER_CUT_SEED),
-        "{OVERRIDE}={} cannot simulate power cuts: build it with --features power-cut",
+        "{variable}={} cannot simulate power cuts: build it with --features power-cut",
         path.display()
     );
     Ok(path)
@@ -68,10 +73,14 @@ pub fn power_cut_of(check: &str, source: &Path, target: &Path) -> Result<PathBuf
 }
 
 fn overridden(check: &str) -> Result<Option<PathBuf>> {
-    let Some(value) = std::env::var_os(OVERRIDE) else { return Ok(None) };
+    named_by(OVERRIDE, check)
+}
+
+fn named_by(variable: &str, check: &str) -> Result<Option<PathBuf>> {
+    let Some(value) = std::env::var_os(variable) else { return Ok(None) };
     let path = Path::new(&value).canonicalize();
-    let path = path.with_context(|| format!("{OVERRIDE}={}", value.display()))?;
-    println!("{check}: using {OVERRIDE}={}", path.display());
+    let path = path.with_context(|| format!("{variable}={}", value.display()))?;
+    println!("{check}: using {variable}={}", path.display());
     Ok(Some(path))
 }
 

@@ -1,31 +1,27 @@
 //! `cargo xtask demo`: a Kafka broker on three Quorate controllers, through a controller failure.
 
-use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use quorate_testkit::kafka::VERSIONS;
-use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, Tools};
+use quorate_testkit::{End, NodeSpec, Release, Tools};
 
-use crate::interop::in_work_dir;
+use crate::case::{Case, Stage};
 
 /// Flags of `cargo xtask demo`.
 #[derive(clap::Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// The release of Apache Kafka.
     #[arg(long, default_value = VERSIONS[0])]
     version: String,
 }
 
-/// Runs the demo and stops all its processes.
-pub fn run(options: &Options) -> Result<String> {
-    println!("Fetching Apache Kafka {}, unless it is already in kafka/.", options.version);
-    let release = Release::install(&options.version)?;
-    in_work_dir("demo", |binary, dir| demo(&release, binary, dir))
+pub(crate) fn case(options: &Options) -> Case {
+    Case::with_kafka("demo", &options.version, demo)
 }
 
-fn demo(release: &Release, binary: &Path, dir: &Path) -> Result<String> {
-    let builder = ProcessCluster::builder(binary, dir).release(release);
+fn demo(stage: &Stage, release: &Release) -> Result<String> {
+    let builder = stage.builder().release(release);
     let mut cluster = builder.controllers(vec![NodeSpec::quorate(); 3]).format()?;
     cluster.start_controllers()?;
     let leader = cluster.wait_for_leader(0)?.leader;

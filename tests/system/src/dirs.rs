@@ -10,6 +10,7 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde_json::{Map, Value};
 
+use crate::case::Case;
 use crate::step::{root, target};
 
 mod dumps;
@@ -17,20 +18,23 @@ mod opened;
 
 /// Flags of `cargo xtask dirs`.
 #[derive(clap::Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// The directory of fixtures [default: testdata/dirs].
     #[arg(long, value_name = "DIR")]
     golden: Option<PathBuf>,
 }
 
+pub(crate) fn case(options: Options) -> Case {
+    Case::new("dirs", move |stage| run(&options, &stage.binary)).built_by(crate::binary::debug)
+}
+
 /// Checks all trees, a line each.
-pub fn run(options: &Options) -> Result<String> {
+fn run(options: &Options, quorate: &Path) -> Result<String> {
     let golden = options.golden.clone().unwrap_or_else(|| root().join("testdata/dirs"));
-    let quorate = crate::binary::debug("dirs")?;
     let (mut count, mut failed) = (0, 0);
     for dir in subdirectories(&golden)? {
         let name = name_of(&dir);
-        let verdict = Tree::load(&dir).and_then(|tree| tree.check(&quorate));
+        let verdict = Tree::load(&dir).and_then(|tree| tree.check(quorate));
         match verdict {
             Ok(verdict) => println!("{name}: {verdict}"),
             Err(error) => {

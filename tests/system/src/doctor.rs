@@ -1,6 +1,6 @@
 //! `cargo xtask doctor`: stages each cause with real processes, and checks the diagnosis.
 //!
-//! The cases run concurrently, in namespaces in which only their own addresses can be reached and
+//! Each case runs in namespaces in which only its own addresses can be reached and
 //! only `localhost` resolves.
 
 mod logs;
@@ -10,26 +10,28 @@ mod quorum;
 mod registrations;
 mod security;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{self, Command, Stdio};
 use std::time::Duration;
-use std::{fs, thread};
+use std::{env, fs};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
-use quorate_testkit::{Process, Release, stdout_of};
+use quorate_testkit::{Process, stdout_of};
 
-use self::quorum::Stage;
-use crate::step::{step, target};
+use crate::case::{Case, Stage};
 use crate::{binary, confine};
 
-const CHECK: &str = "doctor";
+/// The environment variables that give a confined copy of this process its case and directory.
+const CASE: &str = "QUORATE_DOCTOR_CASE";
+const DIR: &str = "QUORATE_DOCTOR_DIR";
+
 const KAFKA: &str = "4.4.0";
 const JAVA: &str = "java";
 
-type Case = (&'static str, fn(&Stage) -> Result<()>);
+type Cause = (&'static str, fn(&Stage) -> Result<()>);
 
-const CASES: &[Case] = &[
+const CASES: &[Cause] = &[
     ("healthy", logs::healthy_under_load),
     ("logs-differ", logs::differ),
     ("voters-down", nodes::voters_down),
@@ -53,67 +55,58 @@ const CASES: &[Case] = &[
 
 /// Flags of `cargo xtask doctor`.
 #[derive(Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// Run only these cases.
     #[arg(value_parser = CASES.iter().map(|(name, _)| *name).collect::<Vec<_>>())]
     cases: Vec<String>,
     /// Leave out the case with a Java controller.
     #[arg(long, conflicts_with = "cases")]
     quick: bool,
-    /// The directory of the run, for the confined copy of this process.
-    #[arg(long, hide = true)]
-    confined: Option<PathBuf>,
 }
 
-pub fn run(options: &Options) -> Result<String> {
-    let is_selected = |name: &str| match options.cases.is_empty() {
-        true => !options.quick || name != JAVA,
+pub(crate) fn cases(options: &Options) -> Vec<Case> {
+    let is_selected = |name: &&str| match options.cases.is_empty() {
+        true => !options.quick || *name != JAVA,
         false => options.cases.iter().any(|case| case == name),
     };
-    let cases: Vec<Case> = CASES.iter().copied().filter(|(name, _)| is_selected(name)).collect();
-    if let Some(dir) = &options.confined {
-        let result = run_cases(dir, &cases).inspect_err(|error| println!("{CHECK}: {error:#}"));
-        // The parent prints the verdict.
-        process::exit(result.is_err().into());
-    }
-    stdout_of(Command::new("strace").arg("-V")).context("install strace")?;
-    if is_selected(JAVA) {
-        Release::install(KAFKA)?;
-    }
-    let binary = binary::debug(CHECK)?;
-    let dir = target().join(CHECK).join(process::id().to_string());
-    let tmp = dir.join("tmp");
-    fs::create_dir_all(&tmp).with_context(|| dir.display().to_string())?;
-    confine::check(&tmp)?;
-    // Nodes restart throughout the run, and a rebuild must not change what they run.
-    fs::copy(&binary, dir.join("quorate")).with_context(|| binary.display().to_string())?;
-    let xtask = std::env::current_exe()?;
-    let mut command = confine::command(xtask.to_str().context("xtask's path is not UTF-8")?, &tmp);
-    command.arg(CHECK).args(cases.iter().map(|(name, _)| name)).arg("--confined").arg(&dir);
-    let mut confined = Process::spawn(CHECK, command.stdin(Stdio::null()))?;
-    let status = confined.wait(Duration::from_secs(1800))?;
-    ensure!(status.success(), "the confined process ended with {status}; see {}", dir.display());
-    fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    Ok(format!("{} cases", cases.len()))
+    let cases = CASES.iter().map(|(name, _)| *name).filter(is_selected).map(|name| match name {
+        JAVA => Case::with_kafka("doctor::java", KAFKA, |stage, _| confined(JAVA, stage)),
+        _ => Case::new(format!("doctor::{name}"), move |stage| confined(name, stage)),
+    });
+    cases.map(|case| case.built_by(binary::debug)).collect()
 }
 
-fn run_cases(dir: &Path, cases: &[Case]) -> Result<()> {
-    crate::network::create()?;
-    let run_case = |(name, case): Case| {
-        let stage = Stage { name, binary: dir.join("quorate"), dir: dir.join("tmp").join(name) };
+fn confined(name: &str, stage: &Stage) -> Result<String> {
+    stdout_of(Command::new("strace").arg("-V")).context("install strace")?;
+    let tmp = stage.dir.join("tmp");
+    fs::create_dir(&tmp)?;
+    confine::check(&tmp)?;
+    // Nodes restart throughout the case, and a rebuild must not change what they run.
+    fs::copy(&stage.binary, stage.dir.join("quorate"))?;
+    let program = env::current_exe()?;
+    let mut command = confine::command(program.to_str().context("a path is not UTF-8")?, &tmp);
+    command.env(CASE, name).env(DIR, &stage.dir).stdin(Stdio::null());
+    let status = Process::spawn(name, &mut command)?.wait(Duration::from_secs(1800))?;
+    let error = fs::read_to_string(stage.dir.join("error.txt")).unwrap_or_default();
+    ensure!(status.success(), "the confined process ended with {status}: {error}");
+    Ok("diagnosed correctly".to_owned())
+}
+
+/// Runs a case and exits, if this process is the confined copy. Call it first in `main`.
+pub fn run_if_confined() {
+    let (Ok(name), Some(dir)) = (env::var(CASE), env::var_os(DIR)) else { return };
+    let dir = PathBuf::from(dir);
+    let stage = Stage { name, binary: dir.join("quorate"), dir: dir.join("tmp/case") };
+    let run = || {
+        let (_, case) =
+            CASES.iter().find(|(name, _)| *name == stage.name).context("no such case")?;
+        crate::network::create()?;
         fs::create_dir_all(&stage.dir)?;
-        step(CHECK, name, || case(&stage).map(|()| String::new())).inspect_err(|error| {
-            println!("{CHECK}: {error:#}");
-            // The temporary files disappear with this process.
-            let _ = stdout_of(Command::new("cp").arg("-r").arg(&stage.dir).arg(dir));
-        })
+        case(&stage)
     };
-    let failed = thread::scope(|scope| {
-        let threads: Vec<_> =
-            cases.iter().map(|it| (it.0, scope.spawn(|| run_case(*it)))).collect();
-        let results = threads.into_iter().map(|(name, thread)| (name, thread.join()));
-        let failed = results.filter(|(_, result)| !matches!(result, Ok(Ok(()))));
-        failed.map(|(name, _)| name).collect::<Vec<_>>()
-    });
-    failed.is_empty().then_some(()).ok_or_else(|| anyhow!("failed: {}", failed.join(", ")))
+    let Err(error) = run() else { process::exit(0) };
+    // The temporary files disappear with this process.
+    let _ = stdout_of(Command::new("cp").arg("-r").arg(&stage.dir).arg(&dir));
+    let _ = fs::write(dir.join("error.txt"), format!("{error:#}"));
+    process::exit(1);
 }

@@ -10,7 +10,6 @@ mod topics;
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;
@@ -18,11 +17,11 @@ use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::{NodeSpec, Release, stdout_of};
 
 use self::restore::BrokerLogs;
-use crate::interop::in_work_dir;
+use crate::case::{Case, Stage, name_of};
 
 /// Flags of `cargo xtask drills`.
 #[derive(clap::Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// The drills to run [default: all]
     #[arg(value_enum)]
     drills: Vec<Drill>,
@@ -57,43 +56,38 @@ enum Drill {
 /// The inputs of one drill.
 struct Setting<'a> {
     /// The prefix of its output.
-    check: String,
+    check: &'a str,
     binary: &'a Path,
     dir: &'a Path,
     release: &'a Release,
 }
 
-pub fn run(options: &Options) -> Result<String> {
-    stdout_of(Command::new("kcat").arg("-V")).context("install kcat: apt-get install kcat")?;
-    let release = &Release::installed(&options.version)?;
+pub(crate) fn cases(options: &Options) -> Vec<Case> {
     let drills = match &options.drills[..] {
         [] if options.quick => &[Drill::OldVoters, Drill::DamagedBackup],
         [] => Drill::value_variants(),
         named => named,
     };
-    in_work_dir("drills", |binary, dir| {
-        let mut names = Vec::new();
-        for (index, drill) in drills.iter().enumerate() {
-            let name = drill.to_possible_value().context("a hidden drill")?.get_name().to_owned();
-            let (dir, start) = (&dir.join(format!("{index}-{name}")), Instant::now());
-            let setting = &Setting { check: format!("drills {name}"), binary, dir, release };
-            let (quorate, java) = (NodeSpec::quorate(), NodeSpec::java(release));
-            let result = match drill {
-                Drill::LostMajority => majority::lose_disks(setting, quorate),
-                Drill::LostJavaMajority => majority::lose_disks(setting, java),
-                Drill::OldVoters => majority::old_voters_return(setting, quorate),
-                Drill::OldJavaVoters => majority::old_voters_return(setting, java),
-                Drill::Restore => {
-                    restore::after_changes(setting, vec![quorate; 3], BrokerLogs::Lost)
-                }
-                Drill::RestoreJava => restore::after_changes(setting, vec![java], BrokerLogs::Kept),
-                Drill::Addresses => addresses::change_all(setting),
-                Drill::DamagedBackup => restore::damaged(setting),
-            };
-            result.context(name.clone())?;
-            println!("{}: passed in {} s", setting.check, start.elapsed().as_secs());
-            names.push(name);
-        }
-        Ok(format!("{} with Kafka {}", names.join(", "), release.version()))
-    })
+    let cases = drills.iter().map(|&drill| {
+        let name = format!("drills::{}", name_of(&drill));
+        Case::with_kafka(&name, &options.version, move |stage, release| run(drill, stage, release))
+    });
+    cases.collect()
+}
+
+fn run(drill: Drill, stage: &Stage, release: &Release) -> Result<String> {
+    stdout_of(Command::new("kcat").arg("-V")).context("install kcat: apt-get install kcat")?;
+    let setting = &Setting { check: &stage.name, binary: &stage.binary, dir: &stage.dir, release };
+    let (quorate, java) = (NodeSpec::quorate(), NodeSpec::java(release));
+    match drill {
+        Drill::LostMajority => majority::lose_disks(setting, quorate),
+        Drill::LostJavaMajority => majority::lose_disks(setting, java),
+        Drill::OldVoters => majority::old_voters_return(setting, quorate),
+        Drill::OldJavaVoters => majority::old_voters_return(setting, java),
+        Drill::Restore => restore::after_changes(setting, vec![quorate; 3], BrokerLogs::Lost),
+        Drill::RestoreJava => restore::after_changes(setting, vec![java], BrokerLogs::Kept),
+        Drill::Addresses => addresses::change_all(setting),
+        Drill::DamagedBackup => restore::damaged(setting),
+    }?;
+    Ok("the runbook works as written".to_owned())
 }

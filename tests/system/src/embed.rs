@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use quorate_testkit::stdout_of;
 
+use crate::case::Case;
 use crate::confine;
 use crate::step::{cargo, output, root, step, succeed, target};
 
@@ -43,14 +44,18 @@ const FORBIDDEN: [&str; 14] = [
 
 /// Flags of `cargo xtask embed`.
 #[derive(Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// Resolve the newest versions of third-party crates, instead of those in Cargo.lock.
     #[arg(long)]
     latest: bool,
 }
 
+pub(crate) fn case(options: Options) -> Case {
+    Case::new(CHECK, move |_| run(&options)).without_binary()
+}
+
 /// Checks the commit at HEAD, because that is what a git dependency gets.
-pub fn run(options: &Options) -> Result<String> {
+fn run(options: &Options) -> Result<String> {
     let commit = git(&["rev-parse", "HEAD"])?.trim().to_owned();
     let committed = |path: &str| git(&["show", &format!("{commit}:{path}")]);
     let guide = committed(GUIDE)?;

@@ -3,22 +3,19 @@
 //! A wake-up is a voluntary context switch of any of its threads. The bounds are those of the issue that asked for
 //! them: they are far from what is measured, so that a busy machine does not decide.
 
-use std::fs;
-use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::Args;
 use quorate_testkit::usage::Usage;
 use quorate_testkit::{NO_IDLE_WRITES, NodeSpec, ProcessCluster};
 
-use crate::binary;
-use crate::step::target;
+use crate::case::{Case, Stage};
 
 /// Flags of `cargo xtask idle`.
 #[derive(Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// The duration of the measurement.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
@@ -34,23 +31,20 @@ const MAX_WAKE_UPS_WITH_NO_OPS: f64 = MAX_WAKE_UPS_PER_SECOND + 2.0 * 10.0;
 const SETTLING: Duration = Duration::from_secs(3);
 
 /// Runs three voters without a workload and watches them, with and without idle writes.
-pub fn run(options: &Options) -> Result<String> {
-    let binary = binary::release("idle")?;
-    println!("idle: default settings");
-    let default = measure(options, &binary, "", MAX_WAKE_UPS_WITH_NO_OPS)?;
-    println!("idle: {}", NO_IDLE_WRITES.trim_end());
-    let silent = measure(options, &binary, NO_IDLE_WRITES, MAX_WAKE_UPS_PER_SECOND)?;
-    Ok(format!("{default}; without idle writes {silent}"))
+pub(crate) fn cases(options: &Options) -> Vec<Case> {
+    let seconds = options.seconds;
+    let case = |name, properties, max_wake_ups| {
+        Case::new(name, move |stage| measure(stage, seconds, properties, max_wake_ups))
+    };
+    vec![
+        case("idle::default", "", MAX_WAKE_UPS_WITH_NO_OPS),
+        case("idle::no-idle-writes", NO_IDLE_WRITES, MAX_WAKE_UPS_PER_SECOND),
+    ]
 }
 
-fn measure(
-    options: &Options,
-    binary: &Path,
-    properties: &str,
-    max_wake_ups: f64,
-) -> Result<String> {
-    let dir = target().join("idle").join(std::process::id().to_string());
-    let mut cluster = ProcessCluster::builder(binary, &dir)
+fn measure(stage: &Stage, seconds: u64, properties: &str, max_wake_ups: f64) -> Result<String> {
+    let mut cluster = stage
+        .builder()
         .controllers(vec![NodeSpec::quorate(); 3])
         .properties(properties)
         .format()?;
@@ -59,7 +53,7 @@ fn measure(
     thread::sleep(SETTLING);
     let before = readings(&cluster)?;
     let start = Instant::now();
-    thread::sleep(Duration::from_secs(options.seconds));
+    thread::sleep(Duration::from_secs(seconds));
     let seconds = start.elapsed().as_secs_f64();
     let after = readings(&cluster)?;
     let mut worst = (0.0_f64, 0.0_f64, 0_u64);
@@ -73,8 +67,6 @@ fn measure(
         );
         worst = (worst.0.max(cpu), worst.1.max(wake_ups), worst.2.max(after.resident_kib));
     }
-    drop(cluster);
-    fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
     let figures = format!(
         "cpu_percent={:.2} wake_ups_per_second={:.1} resident_mib={:.1} (the most of any node)",
         worst.0,

@@ -1,23 +1,6 @@
-//! One quorum with Apache Kafka: real Java controllers and brokers beside a Quorate voter.
+//! Quorate with Apache Kafka's controllers, brokers and tools.
 //!
-//! - [`brokers`]: brokers and clients keep working while controllers and brokers fail;
-//! - [`tools`]: Kafka's tools, and bad input, against a Quorate leader;
-//! - [`eligibility`]: the right replica leads after a lost log directory and a power failure;
-//! - [`inherit`]: Quorate takes over a cluster from a Java controller, and hands it back;
-//! - [`inspect`]: `metadata` and `migrate check` read a running Java controller;
-//! - [`migrate`]: the migration runbook, from Java controllers to Quorate and back;
-//! - [`follow`]: Quorate votes and follows, and either side opens what the other wrote;
-//! - [`lead`]: Quorate leads Java followers, and leadership goes to and fro;
-//! - [`mutations`]: a quorum of Quorate alone, and frames that are almost right;
-//! - [`security`]: mutual TLS and each SASL mechanism, with the same settings on both sides;
-//! - [`slow_link`]: a Quorate voter catches up from a Java leader over a slow link;
-//! - [`snapshots`]: logs that begin later than at 0, and snapshots from either side for the other;
-//! - [`target`](mod@target): Java follows a log with a reassignment target, and cancels it as leader;
-//! - [`voters`]: nodes of either side become voters of the other's quorum, and leave it;
-//! - [`admin`]: one admin client that makes and deletes topics;
-//! - [`logs`] and [`checkpoints`]: what the directories must have in common.
-//!
-//! Whatever stops that was not told to fails the check, whatever the check was about.
+//! A process that stops without being told to fails the case, whatever the case is about.
 
 mod admin;
 pub mod audit;
@@ -40,29 +23,22 @@ mod tools;
 mod voters;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::path::Path;
 
 use anyhow::{Context, Result};
-use clap::{Args, Subcommand};
-use quorate_testkit::ProcessCluster;
+use clap::Subcommand;
 use quorate_testkit::kafka::VERSIONS;
+use quorate_testkit::{ProcessCluster, Release};
 
-use crate::binary;
-use crate::step::target;
+use crate::case::{Case, Stage};
 
 /// The newest and the oldest supported release.
 const BROKER_VERSIONS: [&str; 2] = [VERSIONS[0], VERSIONS[VERSIONS.len() - 1]];
 
 /// Flags of `cargo xtask interop`.
-#[derive(Args)]
-pub struct Options {
-    #[command(subcommand)]
-    what: What,
-}
-
 #[derive(Subcommand)]
-enum What {
+#[allow(private_interfaces, reason = "only clap creates the options")]
+pub(crate) enum Options {
     /// Three brokers under load, while they are rolled and the active controller is killed.
     Brokers(brokers::Options),
     /// Kafka's command-line tools, and bad input, against a Quorate leader.
@@ -95,71 +71,38 @@ enum What {
     SlowLink(slow_link::Options),
 }
 
-impl Options {
-    /// The check's name in its last line.
-    pub fn name(&self) -> String {
-        match &self.what {
-            What::Brokers(_) => "interop brokers".to_owned(),
-            What::Tools(_) => "interop tools".to_owned(),
-            What::Eligibility(_) => "interop eligibility".to_owned(),
-            What::Inherit(_) => "interop inherit".to_owned(),
-            What::Inspect(_) => "interop inspect".to_owned(),
-            What::Migrate(_) => "interop migrate".to_owned(),
-            What::Upgrade => "interop upgrade".to_owned(),
-            What::Follow(_) => "interop follow".to_owned(),
-            What::Lead(_) => "interop lead".to_owned(),
-            What::Security(_) => "interop security".to_owned(),
-            What::Snapshots(_) => "interop snapshots".to_owned(),
-            What::Target(_) => "interop target".to_owned(),
-            What::Voters(_) => "interop voters".to_owned(),
-            What::Mutations(_) => "interop mutations".to_owned(),
-            What::SlowLink(_) => "interop slow-link".to_owned(),
-        }
+pub(crate) fn cases(options: Options) -> Vec<Case> {
+    match options {
+        Options::Brokers(options) => brokers::cases(&options),
+        Options::Tools(options) => tools::cases(&options),
+        Options::Inherit(options) => inherit::cases(&options),
+        Options::Inspect(options) => inspect::cases(&options),
+        Options::Migrate(options) => migrate::cases(&options),
+        Options::Follow(options) => follow::cases(&options),
+        Options::Lead(options) => lead::cases(&options),
+        Options::Security(options) => security::cases(&options),
+        Options::Snapshots(options) => snapshots::cases(&options),
+        Options::Target(options) => target::cases(&options),
+        Options::Voters(options) => voters::cases(&options),
+        Options::SlowLink(options) => slow_link::cases(&options),
+        Options::Eligibility(options) => vec![eligibility::case(options)],
+        Options::Upgrade => vec![brokers::upgrade::case()],
+        Options::Mutations(options) => vec![mutations::case(options)],
     }
 }
 
-/// Builds, runs and cleans up if all is well.
-pub fn run(options: &Options) -> Result<String> {
-    in_work_dir(&options.name(), |binary, dir| match &options.what {
-        What::Brokers(options) => brokers::run(options, binary, dir),
-        What::Tools(options) => tools::run(options, binary, dir),
-        What::Eligibility(options) => eligibility::run(options, binary, dir),
-        What::Inherit(options) => inherit::run(options, binary, dir),
-        What::Inspect(options) => inspect::run(options, binary, dir),
-        What::Migrate(options) => migrate::run(options, binary, dir),
-        What::Upgrade => brokers::upgrade::run(binary, dir),
-        What::Follow(options) => follow::run(options, binary, dir),
-        What::Lead(options) => lead::run(options, binary, dir),
-        What::Security(options) => security::run(options, binary, dir),
-        What::Snapshots(options) => snapshots::run(options, binary, dir),
-        What::Target(options) => target::run(options, binary, dir),
-        What::Voters(options) => voters::run(options, binary, dir),
-        What::Mutations(options) => mutations::run(options, binary, dir),
-        What::SlowLink(options) => slow_link::run(options, binary, dir),
-    })
+/// Returns one case for each Kafka release.
+fn per_release(
+    name: &str,
+    versions: &[String],
+    work: impl Fn(&Stage, &Release) -> Result<String> + Copy + Send + 'static,
+) -> Vec<Case> {
+    versions.iter().map(|version| Case::with_kafka(name, version, work)).collect()
 }
 
-/// Builds the binary and calls `work` with it and a new directory, which is kept only on failure.
-pub fn in_work_dir(
-    check: &str,
-    work: impl FnOnce(&Path, &Path) -> Result<String>,
-) -> Result<String> {
-    let binary = binary::release(check)?;
-    let dir = work_dir();
-    println!("{check}: directories and logs in {}", dir.display());
-    match work(&binary, &dir) {
-        Ok(figures) => {
-            std::fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
-            Ok(figures)
-        }
-        Err(error) => Err(error.context(format!("see {}", dir.display()))),
-    }
-}
-
-/// A folder for the directories and logs of one run.
-pub fn work_dir() -> PathBuf {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    target().join("interop").join(format!("{}-{}", std::process::id(), now.as_secs()))
+/// The kind of quorum, as the name of a case has it.
+fn quorum_kind(is_static: bool) -> &'static str {
+    if is_static { "static" } else { "dynamic" }
 }
 
 /// Copies a directory with all that is in it, to where nothing is.

@@ -1,24 +1,89 @@
 //! Quorate's system tests, and the fixtures that they share with `cargo xtask`.
+//!
+//! Each [`Group`] turns its flags into [`Case`]s. `tests/checks.txt` lists the flags with which CI
+//! runs them; see [`checks`].
 
 #![allow(missing_docs, reason = "only xtask uses these items")]
 
 pub mod binary;
+pub mod case;
+pub mod checks;
 pub mod confine;
 pub mod demo;
-pub mod dirs;
+mod dirs;
 pub mod doctor;
-pub mod drills;
-pub mod embed;
-pub mod idle;
+mod drills;
+mod embed;
+mod idle;
 pub mod interop;
 pub mod load;
 pub mod markdown;
-pub mod monitoring;
+mod monitoring;
 pub mod network;
-pub mod page;
-pub mod partitions;
-pub mod properties;
+mod page;
+mod partitions;
+mod properties;
 pub mod secure;
 pub mod step;
-pub mod vectors;
-pub mod voters;
+mod vectors;
+mod voters;
+
+use case::Case;
+
+/// A command of `cargo xtask` that runs system tests.
+#[derive(clap::Parser)]
+#[allow(private_interfaces, reason = "only clap creates the options")]
+pub enum Group {
+    /// Checks the codec against bytes encoded by Kafka.
+    Vectors(vectors::Options),
+    /// Checks storage and the log tools against directories written by Kafka.
+    Dirs(dirs::Options),
+    /// Compares the properties parser with Java's, and the key table with Kafka's jars.
+    Properties(properties::Options),
+    /// Stages faults in real quorums, and checks that `quorate doctor` names each cause.
+    Doctor(doctor::Options),
+    /// Builds and runs the library guide's program in a new crate that depends on Quorate by git.
+    Embed(embed::Options),
+    /// Measures the CPU time, wake-ups and memory of an idle node.
+    Idle(idle::Options),
+    /// Tests interoperability with Apache Kafka.
+    #[command(subcommand)]
+    Interop(interop::Options),
+    /// Runs a Kafka broker on three Quorate controllers, and kills the active one.
+    Demo(demo::Options),
+    /// Checks the memory of three controllers that hold a million partitions.
+    Partitions(partitions::Options),
+    /// Has Prometheus scrape a quorum, and checks the alert rules and the dashboard.
+    Monitoring(monitoring::Options),
+    /// Watches the status page in headless Chromium through a failover.
+    Page(page::Options),
+    /// Adds and removes voters in real quorums under load.
+    #[command(subcommand)]
+    Voters(voters::Options),
+    /// Stages disasters with real brokers, and runs the manual's recovery runbooks as written.
+    Drills(drills::Options),
+    /// Rotates certificates, moves a cluster to TLS and stalls handshakes, under load.
+    Secure(secure::Options),
+}
+
+impl Group {
+    /// Returns the cases that the flags select.
+    pub fn cases(self) -> Vec<Case> {
+        match self {
+            Group::Vectors(options) => vec![vectors::case(options)],
+            Group::Dirs(options) => vec![dirs::case(options)],
+            Group::Properties(options) => vec![properties::case(options)],
+            Group::Doctor(options) => doctor::cases(&options),
+            Group::Embed(options) => vec![embed::case(options)],
+            Group::Idle(options) => idle::cases(&options),
+            Group::Interop(options) => interop::cases(options),
+            Group::Demo(options) => vec![demo::case(&options)],
+            Group::Partitions(options) => vec![partitions::case(options)],
+            Group::Monitoring(options) => monitoring::cases(options),
+            Group::Page(options) => vec![page::case(options)],
+            Group::Voters(options) => voters::cases(&options),
+            Group::Drills(options) => drills::cases(&options),
+            Group::Secure(options) => secure::cases(&options),
+        }
+    }
+}

@@ -1,7 +1,7 @@
 //! `cargo xtask monitoring`: Prometheus scrapes a quorum, with the shipped rules and dashboard.
 
 mod prometheus;
-pub mod quorum;
+pub(crate) mod quorum;
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use self::prometheus::{JOB, Prometheus, promtool, shipped};
 use self::quorum::{Listeners, create_topic};
+use crate::case::{Case, Stage};
 use crate::secure::pki;
 use crate::step::{root, step};
 
@@ -20,21 +21,23 @@ const NO_QUORUM: &str = r#"ALERTS{alertname="QuorateNoQuorum",alertstate="firing
 
 /// Flags of `cargo xtask monitoring`.
 #[derive(clap::Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// Skip the second outage, in which a leader loses its followers without a closed connection.
     #[arg(long)]
     quick: bool,
 }
 
-pub fn run(options: &Options) -> Result<String> {
-    let binary = crate::binary::debug(CHECK)?;
-    promtool(|tool| tool.args(["check", "rules", "--lint-fatal"]).arg(shipped("alerts.yml")))?;
-    step(CHECK, "promtool test rules", test_rules)?;
-    let (temporary, listeners) = (tempfile::tempdir()?, Listeners::reserve()?);
-    let dir = temporary.path();
+pub(crate) fn cases(options: Options) -> Vec<Case> {
+    let quorum = Case::new("monitoring::quorum", move |stage| run(&options, stage));
+    let rules = Case::new("monitoring::rules", |_| test_rules());
+    vec![rules.without_binary(), quorum.built_by(crate::binary::debug)]
+}
+
+fn run(options: &Options, stage: &Stage) -> Result<String> {
+    let (dir, listeners) = (&stage.dir, Listeners::reserve()?);
     // With TLS, the certificate panel has data.
     let specs = listeners.specs(&NodeSpec::quorate().properties("quorate.scrub.interval.ms=500"));
-    let (mut cluster, _) = pki::format(ProcessCluster::builder(&binary, dir), dir, specs)?;
+    let (mut cluster, _) = pki::format(stage.builder(), dir, specs)?;
     cluster.start_controllers()?;
     cluster.wait_for_clean_start()?;
     let mut prometheus = Prometheus::start(dir, &listeners)?;
@@ -67,6 +70,7 @@ pub fn run(options: &Options) -> Result<String> {
 
 /// Makes each alert fire on made-up series.
 fn test_rules() -> Result<String> {
+    promtool(|tool| tool.args(["check", "rules", "--lint-fatal"]).arg(shipped("alerts.yml")))?;
     let file = root().join("tests/system/src/monitoring/alert-tests.yml");
     let (rules, tests) = (fs::read_to_string(shipped("alerts.yml"))?, fs::read_to_string(&file)?);
     let names: Vec<_> =

@@ -10,6 +10,7 @@ use anyhow::{Result, ensure};
 use quorate_testkit::{End, FakeBroker, NodeSpec, ProcessCluster};
 
 use self::browser::Browser;
+use crate::case::{Case, Stage};
 use crate::monitoring::quorum::{Listeners, create_topic};
 use crate::step::{root, step};
 
@@ -20,7 +21,7 @@ const SCREENSHOT: &str = "docs/images/status.png";
 
 /// Flags of `cargo xtask page`.
 #[derive(clap::Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// Skip the loss of the majority, and the page's recovery after a restart.
     #[arg(long)]
     quick: bool,
@@ -37,11 +38,15 @@ struct Scene {
     watched: i32,
 }
 
-pub fn run(options: &Options) -> Result<String> {
-    let binary = crate::binary::debug(CHECK)?;
+pub(crate) fn case(options: Options) -> Case {
+    Case::new(CHECK, move |stage| run(&options, stage)).built_by(crate::binary::debug)
+}
+
+fn run(options: &Options, stage: &Stage) -> Result<String> {
+    // Chromium's socket paths are limited in length, so its directory is not the stage's.
     let (dir, listeners) = (tempfile::tempdir()?, Listeners::reserve()?);
     let specs = listeners.specs(&NodeSpec::quorate().args(&["--workload", "size=64,rate=20"]));
-    let mut cluster = ProcessCluster::builder(&binary, dir.path()).controllers(specs).format()?;
+    let mut cluster = stage.builder().controllers(specs).format()?;
     cluster.start_controllers()?;
     cluster.wait_for_clean_start()?;
     let browser = Browser::start(dir.path())?;

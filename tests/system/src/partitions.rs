@@ -2,28 +2,29 @@
 
 mod files;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quorate_testkit::{End, NodeSpec, ProcessCluster, TIMEOUT, wait_for};
+use quorate_testkit::{End, NodeSpec, TIMEOUT, wait_for};
 
 use self::files::Fencings;
-use crate::interop::in_work_dir;
+use crate::case::{Case, LONG_FETCH_TIMEOUT, Stage};
 use crate::load::{FIRST_BROKER, Load};
 use crate::step::step;
 
 const CHECK: &str = "partitions";
+const FULL_COUNT: i32 = 1_000_000;
 const LIMIT_MIB: u64 = 500;
 /// The one of the ten brokers that stops sending heartbeats.
 const FENCED: i32 = FIRST_BROKER + 9;
 
 /// Flags of `cargo xtask partitions`.
 #[derive(clap::Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// The number of partitions, each with three replicas.
-    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(i32).range(1..))]
+    #[arg(long, default_value_t = FULL_COUNT, value_parser = clap::value_parser!(i32).range(1..))]
     count: i32,
     /// The number of partitions in each topic.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(i32).range(1..))]
@@ -31,12 +32,14 @@ pub struct Options {
 }
 
 /// Creates the partitions, fences a broker, takes snapshots and restarts a controller.
-pub fn run(options: &Options) -> Result<String> {
-    in_work_dir(CHECK, |binary, dir| measure(options, binary, dir))
+pub(crate) fn case(options: Options) -> Case {
+    Case::new(CHECK, move |stage| measure(&options, stage))
 }
 
-fn measure(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
-    let builder = ProcessCluster::builder(binary, dir);
+fn measure(options: &Options, stage: &Stage) -> Result<String> {
+    // Only the full form has the machine to itself, and can rely on the default timeout.
+    let timeout = if options.count < FULL_COUNT { LONG_FETCH_TIMEOUT } else { "" };
+    let builder = stage.builder().properties(timeout);
     let mut load = Load::start(builder.controllers(vec![NodeSpec::quorate(); 3]).format()?, 10)?;
     let leader = load.leader()?;
     let log_dir = load.cluster.node(leader)?.log_dir();

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -13,11 +14,12 @@ use quorate_testkit::kafka::VERSIONS;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 
-use crate::step::{output, root, succeed, target};
+use crate::case::Case;
+use crate::step::{output, root, succeed};
 
 /// Flags of `cargo xtask properties`.
 #[derive(clap::Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// The number of files to generate.
     #[arg(long, default_value_t = 10_000)]
     files: usize,
@@ -51,20 +53,23 @@ fn hex(bytes: impl AsRef<[u8]>) -> String {
     bytes.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-pub fn run(options: &Options) -> Result<String> {
+pub(crate) fn case(options: Options) -> Case {
+    Case::new("properties::kafka", move |stage| run(&options, &stage.dir)).without_binary()
+}
+
+fn run(options: &Options, dir: &Path) -> Result<String> {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(options.seed);
     let files: Vec<_> = (0..options.files).map(|_| generate(&mut random)).collect();
-    let dir = target().join("properties");
     let mut javac = Command::new("javac");
-    javac.args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-d"]).arg(&dir);
+    javac.args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-d"]).arg(dir);
     succeed(javac.arg(root().join("tests/system/src/properties/Reference.java")))?;
     let input = dir.join("files.hex");
     fs::write(&input, files.iter().map(|file| hex(file) + "\n").collect::<String>())?;
     let mut java = Command::new("java");
     java.arg("-XX:TieredStopAtLevel=1");
-    java.arg("-cp").arg(&dir).arg("Reference").arg(&input);
+    java.arg("-cp").arg(dir).arg("Reference").arg(&input);
     for version in VERSIONS {
-        java.arg(Release::installed(version)?.libs());
+        java.arg(Release::install(version)?.libs());
     }
     let output = String::from_utf8(output(&mut java)?)?;
 

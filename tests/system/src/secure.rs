@@ -5,28 +5,25 @@ pub mod pki;
 mod rotate;
 mod stall;
 
-use std::fs;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::{Args, ValueEnum};
+use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::{
     ClusterBuilder, Description, NO_SNAPSHOTS, NodeSpec, ProcessCluster, TIMEOUT, matching_lines,
     wait_for,
 };
 
-use crate::binary;
+use crate::case::{Case, Stage};
 use crate::interop::logs;
-use crate::step::{step, target};
-
-const CHECK: &str = "secure";
 
 /// The leader's workload.
 const WORKLOAD: [&str; 2] = ["--workload", "inflight=16,size=100,rate=500"];
 
 /// Flags of `cargo xtask secure`.
 #[derive(Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// The scenarios to run.
     #[arg(value_enum, default_values = ["rotate", "migrate", "stall"])]
     scenarios: Vec<Scenario>,
@@ -45,45 +42,31 @@ enum Scenario {
     Stall,
 }
 
-pub fn run(options: &Options) -> Result<String> {
-    let binary = binary::release(CHECK)?;
-    let dir = target().join(CHECK).join(std::process::id().to_string());
-    println!("{CHECK}: directories and logs in {}", dir.display());
-    let mut passed = Vec::new();
-    let mut case = |name: &'static str, run: &dyn Fn(&Case) -> Result<String>| {
-        let case = Case { binary: binary.clone(), dir: dir.join(name), quick: options.quick };
-        fs::create_dir_all(&case.dir).with_context(|| case.dir.display().to_string())?;
-        passed.push(name);
-        step(CHECK, name, || run(&case))
+pub(crate) fn cases(options: &Options) -> Vec<Case> {
+    let is_quick = options.quick;
+    let migrate = |name, is_static| match is_quick {
+        true => Case::new(name, move |stage| migrate::run(stage, None, is_static)),
+        false => Case::with_kafka(name, VERSIONS[0], move |stage, release| {
+            migrate::run(stage, Some(release.clone()), is_static)
+        }),
     };
-    for scenario in &options.scenarios {
-        match scenario {
-            Scenario::Rotate => case("rotate", &rotate::run)?,
-            Scenario::Migrate => {
-                case("migrate-dynamic", &|case| migrate::run(case, false))?;
-                case("migrate-static", &|case| migrate::run(case, true))?;
-            }
-            Scenario::Stall => {
-                case("stall-held", &|case| stall::run(case, true))?;
-                case("stall-evicted", &|case| stall::run(case, false))?;
-            }
+    let stall =
+        |name, holds_all| Case::new(name, move |stage| stall::run(stage, holds_all, is_quick));
+    let cases = options.scenarios.iter().flat_map(|scenario| match scenario {
+        Scenario::Rotate => vec![Case::new("secure::rotate", rotate::run)],
+        Scenario::Migrate => vec![
+            migrate("secure::migrate::dynamic", false),
+            migrate("secure::migrate::static", true),
+        ],
+        Scenario::Stall => {
+            vec![stall("secure::stall::held", true), stall("secure::stall::evicted", false)]
         }
-    }
-    fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    Ok(passed.join(", "))
+    });
+    cases.collect()
 }
 
-/// One run of a scenario.
-struct Case {
-    binary: PathBuf,
-    dir: PathBuf,
-    quick: bool,
-}
-
-impl Case {
-    fn cluster(&self) -> ClusterBuilder {
-        ProcessCluster::builder(&self.binary, &self.dir).properties(NO_SNAPSHOTS)
-    }
+fn builder(stage: &Stage) -> ClusterBuilder {
+    stage.builder().properties(NO_SNAPSHOTS)
 }
 
 fn loaded_voter() -> NodeSpec {

@@ -27,6 +27,13 @@ pub fn step(check: &str, name: &str, work: impl FnOnce() -> Result<String>) -> R
 pub fn cargo() -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
+    // Cargo sets these for this program. Build scripts that read them would run again.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
     command.current_dir(root()).stdin(Stdio::null());
     command
 }

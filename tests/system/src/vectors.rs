@@ -7,17 +7,22 @@ use quorate_storage::{FileSystem as _, RealFs, quorum_state};
 use quorate_wire::vectors::{Report, check_file};
 use serde_json::Value;
 
+use crate::case::Case;
 use crate::step::{root, target};
 
 /// Flags of `cargo xtask vectors`.
 #[derive(clap::Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// Vector files with one JSON object per line [default: those in testdata/wire].
     files: Vec<PathBuf>,
 }
 
+pub(crate) fn case(options: Options) -> Case {
+    Case::new("vectors", move |_| run(&options)).without_binary()
+}
+
 /// Checks all files, and names every line that is not as it should be.
-pub fn run(options: &Options) -> Result<String> {
+fn run(options: &Options) -> Result<String> {
     let files = if options.files.is_empty() { own_files()? } else { options.files.clone() };
     let mut total = Report::default();
     for file in files {

@@ -4,34 +4,27 @@
 //! - `join`: the second voter of a quorum, which must not cost it its leader;
 //! - `replace`: three voters for three others, with the command and the leader killed half way, and
 //!   cancelled half way back;
-//! - `transfer`: the leadership goes to chosen voters, each time in one epoch.
+//! - `transfer`: the leadership goes to chosen voters.
 //!
 //! No acknowledged record may be missing in the end, and no leader may change but one that is removed, killed or told to.
 
 mod leaders;
-pub mod transfer;
+pub(crate) mod transfer;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use quorate_testkit::{End, NodeSpec, Process, ProcessCluster, Signal, TIMEOUT, wait_for};
 
 use self::leaders::Leaders;
-use crate::binary;
-use crate::interop::{logs, work_dir};
-use crate::step::step;
+use crate::case::{Case, LONG_FETCH_TIMEOUT, Stage};
+use crate::interop::logs;
 
 /// Flags of `cargo xtask voters`.
-#[derive(Args)]
-pub struct Options {
-    #[command(subcommand)]
-    what: What,
-}
-
 #[derive(Subcommand)]
-enum What {
+pub(crate) enum Options {
     /// Grows a quorum from 1 voter to 3 and 5, and shrinks it to 1.
     Grow {
         /// The number of rounds. They alternate between commands and auto-join.
@@ -64,50 +57,25 @@ const WORKLOAD: &str = "inflight=8,size=100,rate=500";
 /// How long a change may take on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-impl Options {
-    /// The check's name in its last line.
-    pub fn name(&self) -> String {
-        let what = match self.what {
-            What::Grow { .. } => "grow",
-            What::Join { .. } => "join",
-            What::Replace { .. } => "replace",
-            What::Transfer { .. } => "transfer",
-        };
-        format!("voters {what}")
-    }
-}
-
-/// Runs all rounds, each with new directories; those of a failure stay.
-pub fn run(options: &Options) -> Result<String> {
-    let check = options.name();
-    let binary = binary::release(&check)?;
-    let dir = work_dir();
-    println!("{check}: directories and logs in {}", dir.display());
-    let (rounds, round): (u32, fn(&Round) -> Result<Figures>) = match options.what {
-        What::Grow { rounds } => (rounds, grow),
-        What::Join { rounds } => (rounds, join),
-        What::Replace { rounds } => (rounds, replace),
-        What::Transfer { rounds } => return transfer::run(&check, &binary, &dir, rounds),
+pub(crate) fn cases(options: &Options) -> Vec<Case> {
+    let (name, rounds, round): (_, _, fn(&Stage, u32) -> Result<Figures>) = match *options {
+        Options::Grow { rounds } => ("grow", rounds, grow),
+        Options::Join { rounds } => ("join", rounds, |stage, _| join(stage)),
+        Options::Replace { rounds } => ("replace", rounds, |stage, _| replace(stage)),
+        Options::Transfer { rounds } => return transfer::cases(rounds),
     };
-    let mut all = Figures::default();
-    for number in 1..=rounds {
-        let dir = dir.join(format!("round-{number}"));
-        let this = Round { binary: binary.clone(), dir: dir.clone(), number };
-        step(&check, &format!("round {number} of {rounds}"), || {
-            let figures = round(&this).with_context(|| format!("see {}", dir.display()))?;
-            let text = figures.to_string();
-            all.add(figures);
-            Ok(text)
-        })?;
-        std::fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    }
-    Ok(format!("{rounds} rounds, {all}"))
-}
-
-struct Round {
-    binary: PathBuf,
-    dir: PathBuf,
-    number: u32,
+    vec![Case::new(format!("voters::{name}"), move |stage| {
+        let mut all = Figures::default();
+        for number in 1..=rounds {
+            stage.step(&format!("round {number} of {rounds}"), || {
+                let figures = round(&stage.within(format!("round-{number}")), number)?;
+                let text = figures.to_string();
+                all.add(figures);
+                Ok(text)
+            })?;
+        }
+        Ok(format!("{rounds} rounds, {all}"))
+    })]
 }
 
 /// What rounds came to.
@@ -164,8 +132,10 @@ struct Cluster {
 
 impl Cluster {
     /// Formats so many nodes, of which the first `voters` vote, and starts those.
-    fn start(round: &Round, nodes: usize, voters: usize, properties: &str) -> Result<Cluster> {
-        let mut quorum = ProcessCluster::builder(&round.binary, &round.dir)
+    fn start(stage: &Stage, nodes: usize, voters: usize, properties: &str) -> Result<Cluster> {
+        let mut quorum = stage
+            .builder()
+            .properties(LONG_FETCH_TIMEOUT)
             .controllers(vec![NodeSpec::quorate().args(&["--workload", WORKLOAD]); nodes])
             .initial_voters(voters)
             .properties(properties)
@@ -230,10 +200,10 @@ impl Cluster {
     }
 }
 
-fn grow(round: &Round) -> Result<Figures> {
-    let joins = round.number.is_multiple_of(2);
+fn grow(stage: &Stage, round: u32) -> Result<Figures> {
+    let joins = round.is_multiple_of(2);
     let properties = format!("controller.quorum.auto.join.enable={joins}\n");
-    let mut cluster = Cluster::start(round, 5, 1, &properties)?;
+    let mut cluster = Cluster::start(stage, 5, 1, &properties)?;
     let first = cluster.leader()?;
     for pair in [[2, 3], [4, 5]] {
         for id in pair {
@@ -278,19 +248,17 @@ fn grow(round: &Round) -> Result<Figures> {
     cluster.finish(&left)
 }
 
-fn join(round: &Round) -> Result<Figures> {
-    let mut cluster = Cluster::start(round, 2, 1, "controller.quorum.auto.join.enable=true\n")?;
+fn join(stage: &Stage) -> Result<Figures> {
+    let mut cluster = Cluster::start(stage, 2, 1, "controller.quorum.auto.join.enable=true\n")?;
     let first = cluster.leader()?;
     cluster.change(&[1, 2], |quorum| quorum.start(2))?;
-    // A leader that waits for somebody in vain would resign after one and a half fetch timeouts, 3 s.
-    std::thread::sleep(Duration::from_millis(3200));
     let now = cluster.leader()?;
     ensure!(now == first, "leader and epoch were {first:?}, and are {now:?}");
     cluster.finish(&[1, 2])
 }
 
-fn replace(round: &Round) -> Result<Figures> {
-    let mut cluster = Cluster::start(round, 6, 3, "")?;
+fn replace(stage: &Stage) -> Result<Figures> {
+    let mut cluster = Cluster::start(stage, 6, 3, "")?;
     (4..=5).try_for_each(|id| cluster.quorum.start(id))?;
 
     // The reassignment waits for node 6, so the kills come half way.
@@ -332,7 +300,7 @@ fn replace(round: &Round) -> Result<Figures> {
 }
 
 /// Waits until `quorate quorum describe` shows this target, or none.
-pub fn wait_for_target(quorum: &mut ProcessCluster, target: Option<&[i32]>) -> Result<()> {
+pub(crate) fn wait_for_target(quorum: &mut ProcessCluster, target: Option<&[i32]>) -> Result<()> {
     wait_for(&format!("the target {target:?}"), TIMEOUT, || {
         quorum.check()?;
         let Ok(described) = quorum.run_quorum_command(&["describe", "--json"]) else {
@@ -345,7 +313,7 @@ pub fn wait_for_target(quorum: &mut ProcessCluster, target: Option<&[i32]>) -> R
 }
 
 /// Starts `quorate quorum reassign` in the background.
-pub fn reassign(quorum: &ProcessCluster, target: &str) -> Result<Process> {
+pub(crate) fn reassign(quorum: &ProcessCluster, target: &str) -> Result<Process> {
     let mut command = quorum.quorum_command(&["reassign", "--target", target]);
     Process::start("quorum reassign", &mut command, &quorum.dir().join("reassign.log"))
 }

@@ -47,7 +47,7 @@ start_dev() {
 
 cargo() {
     case "${QUORATE_BIN:+substitute}:$*" in
-        *:test*) grep -qxF "step cargo $*" .ci/run || { echo ".ci/run lacks cargo $*" >&2; exit 1; } ;;
+        *:test*) grep -qxE " *step cargo $*( --no-fail-fast)?" .ci/run || { echo ".ci/run lacks cargo $*" >&2; exit 1; } ;;
         ':run --release -- dev'*) start_dev command "$CARGO" "$@" ;;
         :build* | :install*) command "$CARGO" "$@" ;;
         'substitute:run --release -- dev'*) start_dev "$QUORATE_BIN" "${@:4}" ;;

@@ -1,4 +1,5 @@
 //! Operator mistakes and stuck voters, as the log and `quorate quorum describe` report them.
+//! The system tests of `quorate doctor` check `describe` for the faults that they stage.
 
 use std::fs;
 use std::process::Command;
@@ -26,13 +27,9 @@ struct Quorum {
 
 impl Quorum {
     fn start() -> Quorum {
-        Quorum::of(3)
-    }
-
-    fn of(voters: usize) -> Quorum {
         let dir = tempfile::tempdir().unwrap();
         let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path());
-        let builder = builder.controllers(vec![NodeSpec::quorate(); voters]);
+        let builder = builder.controllers(vec![NodeSpec::quorate(); 3]);
         let mut cluster = builder.cluster_id("cluster").format().unwrap();
         cluster.start_controllers().unwrap();
         let leader = cluster.wait_for_voters().unwrap().leader;
@@ -205,35 +202,6 @@ fn a_voter_that_never_campaigns_is_named_when_it_blocks_the_election() {
 }
 
 #[test]
-fn a_voter_under_repair_is_shown_and_does_not_count() {
-    let mut quorum = Quorum::of(5);
-    let [damaged, absent] = quorum.followers;
-    let all = quorum.cluster.bootstrap();
-    quorum.kill(damaged);
-    fs::write(quorum.cluster.node(damaged).unwrap().log_dir().join("quorum-state"), "").unwrap();
-    // The repair of a lost election state cannot finish while a voter is down.
-    quorum.kill(absent);
-    quorum.restart(damaged, "");
-    let repair = format!("node {damaged} is under repair");
-    shows(&all, &[&repair, "every voter must report", "Tolerated:      0: 3 of 5"]);
-    quorum.restart(absent, "");
-    shows(&all, &["Tolerated:      2"]);
-    assert_eq!(report(&all)["findings"], json!([]));
-}
-
-#[test]
-fn two_replaced_disks_are_a_lost_majority() {
-    let mut quorum = Quorum::start();
-    for id in quorum.followers {
-        quorum.kill(id);
-        quorum.cluster.lose_disk(id).unwrap();
-        quorum.restart(id, "");
-    }
-    let cause = "2 of 3 voters run with other directories, so the majority is lost";
-    assert_eq!(shows(&quorum.cluster.bootstrap(), &[cause]), 1);
-}
-
-#[test]
 fn a_reformatted_voter_warns_when_it_votes() {
     let mut quorum = Quorum::start();
     let id = quorum.followers[0];
@@ -268,21 +236,6 @@ fn exchanged_addresses_are_listed_and_the_advice_works() {
 /// Formats a node for another cluster.
 fn format_foreign(home: &Home, flag: &str) {
     assert!(quorate(["format", "-t", "other", "-c", &home.config(), flag]).status.success());
-}
-
-#[test]
-fn a_node_of_another_cluster_is_named_on_both_sides() {
-    let mut quorum = Quorum::start();
-    let id = quorum.followers[0];
-    quorum.kill(id);
-    let address = quorum.address(id);
-    let mut foreign = quorum.outsider(id, &format!("listeners=CONTROLLER://{address}"));
-    format_foreign(&foreign, "-N");
-    foreign.start(&[]);
-    foreign.wait_for("differ (INCONSISTENT_CLUSTER_ID)");
-    quorum.wait_for_log(quorum.leader, &format!("and the node at {address} differ"));
-    assert_eq!(shows(&quorum.cluster.bootstrap(), &["belongs to cluster other, not cluster"]), 0);
-    assert_eq!(shows(&address, &["because the cluster ids differ"]), 1);
 }
 
 #[test]
@@ -364,14 +317,4 @@ fn a_second_quorum_is_reported_and_its_nodes_do_not_join_the_first() {
         shows(&both, &[evidence, "separate quorums wrote two histories"]);
         three.kill();
     }
-}
-
-#[test]
-fn two_standalone_leaders_fail_describe() {
-    let mut homes = ["node.id=1", "node.id=2"].map(Home::formatted);
-    for home in &mut homes {
-        home.start(&[]);
-    }
-    let both = format!("{},{}", homes[0].endpoint(), homes[1].endpoint());
-    assert_eq!(shows(&both, &["two leaders with one cluster id"]), 1);
 }

@@ -11,7 +11,8 @@ use quorate_testkit::{End, NO_SNAPSHOTS, NodeSpec, ProcessCluster, TIMEOUT, wait
 use quorate_wire::batch;
 use quorate_wire::crc::crc32c;
 
-use super::quorum::{Stage, TRANSIENT, start};
+use super::quorum::{TRANSIENT, start};
+use crate::case::Stage;
 
 const CLEAN_RUNS: usize = 10;
 const PAYLOAD_BYTES: usize = 1000;

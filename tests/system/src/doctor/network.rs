@@ -5,7 +5,8 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use quorate_testkit::{End, NodeSpec, TIMEOUT, free_port, run, wait_for};
 
-use super::quorum::{Stage, followers, restart, start, start_within};
+use super::quorum::{followers, restart, start, start_within};
+use crate::case::Stage;
 use crate::network::{self, Cut};
 
 /// Each node has a network namespace, and the command reaches all of them.

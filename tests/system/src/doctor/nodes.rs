@@ -10,7 +10,8 @@ use quorate_testkit::{
 };
 
 use super::KAFKA;
-use super::quorum::{Stage, followers, start};
+use super::quorum::{followers, start};
+use crate::case::Stage;
 
 pub(super) fn voters_down(stage: &Stage) -> Result<()> {
     let mut cluster = start(stage.voters(3))?;
@@ -39,6 +40,11 @@ pub(super) fn wrong_cluster_id(stage: &Stage) -> Result<()> {
     cluster.start(3)?;
     let texts = ["belongs to cluster other, not ours", "quorate info"];
     stage.doctor(&cluster).names(&[("cluster-id-mismatch", 3)], &texts)?;
+    stage.doctor(&cluster).describe_shows(0, &texts[..1])?;
+    let foreign = cluster.node(3)?.endpoint();
+    stage.doctor_at(&foreign).describe_shows(1, &["because the cluster ids differ"])?;
+    wait_for_log(&cluster, &[3], "differ (INCONSISTENT_CLUSTER_ID)")?;
+    wait_for_log(&cluster, &[1, 2], &format!("and the node at {foreign} differ"))?;
     // One node of each cluster is left, and the order of the addresses must not matter.
     cluster.end(2, End::Kill)?;
     let mut addresses: Vec<_> = cluster.controllers().map(|node| node.endpoint()).collect();
@@ -50,6 +56,14 @@ pub(super) fn wrong_cluster_id(stage: &Stage) -> Result<()> {
         addresses.reverse();
     }
     Ok(())
+}
+
+/// Waits until one of the nodes has logged a text.
+fn wait_for_log(cluster: &ProcessCluster, ids: &[i32], text: &str) -> Result<()> {
+    wait_for(text, TIMEOUT, || {
+        let logs = ids.iter().map(|id| Ok(fs::read_to_string(cluster.node(*id)?.log())?));
+        Ok(logs.collect::<Result<String>>()?.contains(text).then_some(()))
+    })
 }
 
 pub(super) fn replaced_disk(stage: &Stage) -> Result<()> {
@@ -71,7 +85,8 @@ pub(super) fn replaced_disk(stage: &Stage) -> Result<()> {
     replace(&mut cluster, 2)?;
     replace(&mut cluster, 3)?;
     let expected = [("replaced-directory", 2), ("replaced-directory", 3), ("majority-down", -1)];
-    doctor.passing(&twins).names(&expected, &["original directory", "quorate recover"]).map(drop)
+    doctor.passing(&twins).names(&expected, &["original directory", "quorate recover"])?;
+    doctor.describe_shows(1, &["2 of 3 voters run with other directories, so the majority is lost"])
 }
 
 pub(super) fn two_clusters(stage: &Stage) -> Result<()> {
@@ -102,6 +117,7 @@ fn two_quorums(stage: &Stage, plan: impl Fn(ClusterBuilder) -> ClusterBuilder) -
     // During an election in one quorum, its nodes look like strays of the other.
     doctor.passing(&["duplicate-node-id", "replaced-directory"]);
     doctor.names(&[("two-histories", -1)], &texts)?;
+    doctor.describe_shows(1, &texts[..1])?;
     let (_, out, _) = doctor.with("--timeout=0").run()?;
     ensure!(!(out.contains("two-histories") && out.contains("leads epoch")), "one side: {out}");
     Ok(())
@@ -150,10 +166,13 @@ pub(super) fn under_repair(stage: &Stage) -> Result<()> {
     fs::write(cluster.node(4)?.log_dir().join("quorum-state"), "")?;
     cluster.start(4)?;
     doctor.names(&[("under-repair", 4), ("voter-down", 5)], &["Keep this node running"])?;
+    let texts = ["node 4 is under repair", "every voter must report", "Tolerated:      0: 3 of 5"];
+    doctor.describe_shows(0, &texts)?;
     cluster.end(3, End::Kill)?;
     let expected = [("no-leader", -1), ("under-repair", 4), ("voter-down", 3), ("voter-down", 5)];
     doctor.names(&expected, &["a voter under repair cannot vote"])?;
     cluster.start_controllers()?;
+    doctor.describe_shows(0, &["Tolerated:      2"])?;
     doctor.finds_nothing().map(drop)
 }
 

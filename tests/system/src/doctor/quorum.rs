@@ -1,6 +1,5 @@
 //! The quorum of a case, and assertions on the output of `quorate doctor`.
 
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -9,6 +8,8 @@ use quorate_testkit::{
     ClusterBuilder, End, NodeSpec, Process, ProcessCluster, TIMEOUT, run, wait_for,
 };
 use serde_json::Value;
+
+use crate::case::Stage;
 
 /// The kinds that a start, an election or an overloaded machine can cause for a while. Any other
 /// unexpected kind fails a case at once.
@@ -25,18 +26,7 @@ pub(super) const TRANSIENT: [&str; 10] = [
     "network-partition",
 ];
 
-/// The place where a case runs.
-pub(super) struct Stage {
-    pub(super) name: &'static str,
-    pub(super) binary: PathBuf,
-    pub(super) dir: PathBuf,
-}
-
 impl Stage {
-    pub(super) fn builder(&self) -> ClusterBuilder {
-        ProcessCluster::builder(&self.binary, &self.dir)
-    }
-
     /// Plans a quorum of Quorate voters.
     pub(super) fn voters(&self, count: usize) -> ClusterBuilder {
         self.builder().controllers(vec![NodeSpec::quorate(); count])
@@ -104,15 +94,6 @@ impl Doctor<'_> {
         self
     }
 
-    /// Runs one round of the command, and returns the kind and the node of each finding.
-    pub(super) fn findings(&self) -> Result<Vec<(String, i64)>> {
-        let (_, out, err) = self.with("--timeout=0").with("--json").run()?;
-        let report: Value = serde_json::from_str(&out).context(err)?;
-        let findings = report["findings"].as_array().context("no findings")?.iter();
-        let subject = |it: &Value| Some((it["kind"].as_str()?.to_owned(), it["nodeId"].as_i64()?));
-        findings.map(|it| subject(it).context("a finding has no kind or node")).collect()
-    }
-
     /// Repeats the command until it exits with 1 and prints all texts, on stdout or stderr.
     pub(super) fn fails_with(&self, texts: &[&str]) -> Result<()> {
         let mut last = String::new();
@@ -172,6 +153,20 @@ impl Doctor<'_> {
         }
         self.before = expected.iter().map(|(kind, _)| *kind).collect();
         Ok(report)
+    }
+
+    /// Waits until `quorate quorum describe` has this exit code and prints all texts.
+    pub(super) fn describe_shows(&self, code: i32, texts: &[&str]) -> Result<()> {
+        let mut last = String::new();
+        let found = wait_for(&format!("exit code {code} and {texts:?}"), TIMEOUT, || {
+            let mut command = Command::new(&self.stage.binary);
+            command.arg("quorum").args(&self.args).args(["describe", "--timeout=0", "--status"]);
+            let output = run(&mut command, TIMEOUT)?;
+            last = String::from_utf8(output.stdout)?;
+            let has_texts = texts.iter().all(|text| last.contains(text));
+            Ok((output.status.code() == Some(code) && has_texts).then_some(()))
+        });
+        found.with_context(|| format!("describe printed {last}"))
     }
 
     pub(super) fn finds_nothing(&mut self) -> Result<Value> {

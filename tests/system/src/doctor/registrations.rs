@@ -10,7 +10,8 @@ use quorate_wire::message::{
     RegisteredListener, UnregisterBrokerRequest,
 };
 
-use super::quorum::{Stage, start};
+use super::quorum::start;
+use crate::case::Stage;
 
 /// Returns the current features, with a lower limit for one.
 fn features(limited: &str, limit: i16) -> Vec<RegisteredFeature> {

@@ -9,7 +9,8 @@ use quorate_testkit::pki::Authority;
 use quorate_testkit::{NodeSpec, ProcessCluster};
 use quorate_wire::message::{AclCreation, CreateAclsRequest};
 
-use super::quorum::{Stage, restart};
+use super::quorum::restart;
+use crate::case::Stage;
 
 const SECURED: &str = "listener.security.protocol.map=CONTROLLER:SSL\nssl.client.auth=required\n\
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\

@@ -107,7 +107,7 @@ pub(super) fn damaged(setting: &Setting<'_>) -> Result<()> {
         flipped[at] ^= 1;
         copies.extend([flipped, intact[..at].to_vec()]);
     }
-    step(&setting.check, "restore damaged copies", || {
+    step(setting.check, "restore damaged copies", || {
         for (index, copy) in copies.iter().enumerate() {
             fs::write(&file, copy)?;
             let before = contents(setting.dir)?;
@@ -120,7 +120,7 @@ pub(super) fn damaged(setting: &Setting<'_>) -> Result<()> {
         }
         Ok(format!("{} refused", copies.len()))
     })?;
-    step(&setting.check, "restore the intact file", || {
+    step(setting.check, "restore the intact file", || {
         fs::write(&file, &intact)?;
         runbook.run("Write the plan", &variables)?;
         ensure!(setting.dir.join(PLAN).exists(), "no plan was written");

@@ -50,7 +50,7 @@ impl<'a> Site<'a> {
         work: impl FnOnce(&mut Self) -> Result<String>,
     ) -> Result<()> {
         let setting = self.setting;
-        step(&setting.check, name, || work(self))
+        step(setting.check, name, || work(self))
     }
 
     fn broker_spec(&self) -> NodeSpec {

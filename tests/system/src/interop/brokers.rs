@@ -10,14 +10,15 @@ pub(super) mod upgrade;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, Signal, TIMEOUT, wait_for};
 
 use self::clients::Clients;
 use super::history::{BrokerEvent, History};
 use super::{BROKER_VERSIONS, audit};
+use crate::case::{Case, Stage, name_of};
 use crate::step::step;
 
 const BROKERS: [i32; 3] = [11, 12, 13];
@@ -53,34 +54,36 @@ enum Quorum {
     QuorateMajority = 2,
 }
 
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
+pub(super) fn cases(options: &Options) -> Vec<Case> {
+    let (kills, is_quick) = (options.kills, options.quick);
+    let cases = options.quorum.iter().flat_map(|&quorum| {
+        let name = format!("interop::brokers::{}", name_of(&quorum));
+        super::per_release(&name, &options.version, move |stage, release| {
+            run(stage, release, quorum, kills, is_quick)
+        })
+    });
+    cases.collect()
+}
+
+fn run(
+    stage: &Stage,
+    release: &Release,
+    quorum: Quorum,
+    kills: u32,
+    is_quick: bool,
+) -> Result<String> {
     clients::require_kcat()?;
-    let releases = options.version.iter().map(|version| Release::installed(version));
-    let (mut names, mut messages, mut topics, mut kills) = (Vec::new(), 0, 0, 0);
-    for release in releases.collect::<Result<Vec<_>>>()? {
-        for &quorum in &options.quorum {
-            let ours = quorum as i32;
-            let name = format!("{} {ours}+{}", release.version(), 3 - ours);
-            let (check, start) = (format!("interop brokers {name}"), Instant::now());
-            println!("{check}: start the cluster ...");
-            let dir = dir.join(format!("run-{}", names.len() + 1));
-            let mut run = Run::start(&release, ours, binary, &dir).context(name.clone())?;
-            run.disrupt(&check, options).context(name.clone())?;
-            run.verify(&check).context(name.clone())?;
-            messages += run.clients.ledger.acknowledged.len();
-            topics += run.clients.ledger.created.len();
-            kills += run.kills;
-            drop(run.clients);
-            step(&check, "logs", || audit::finish(&check, &mut run.cluster, &release))
-                .context(name.clone())?;
-            println!("{check}: passed in {} s", start.elapsed().as_secs());
-            names.push(name);
-        }
-    }
+    let mut run = Run::start(release, quorum as i32, &stage.binary, &stage.dir)?;
+    run.disrupt(&stage.name, kills, is_quick)?;
+    run.verify(&stage.name)?;
+    let (messages, topics) =
+        (run.clients.ledger.acknowledged.len(), run.clients.ledger.created.len());
+    drop(run.clients);
+    stage.step("logs", || audit::finish(&stage.name, &mut run.cluster, release))?;
     Ok(format!(
-        "{}: {kills} controller kills, {messages} messages and {topics} topics, \
-         none lost or duplicated, no live broker fenced",
-        names.join(", ")
+        "{} controller kills, {messages} messages and {topics} topics, none lost or duplicated, \
+         no live broker fenced",
+        run.kills
     ))
 }
 
@@ -107,11 +110,11 @@ impl Run {
         Ok(Run { cluster, clients, history: History::default(), ours, stops: Vec::new(), kills: 0 })
     }
 
-    fn disrupt(&mut self, check: &str, options: &Options) -> Result<()> {
-        let rolled = if options.quick { &BROKERS[..1] } else { &BROKERS[..] };
+    fn disrupt(&mut self, check: &str, kills: u32, is_quick: bool) -> Result<()> {
+        let rolled = if is_quick { &BROKERS[..1] } else { &BROKERS[..] };
         // Each broker restart has two phases, and each phase gets its share of the kills.
         let phases = 2 * (u32::try_from(rolled.len())? + 1);
-        let share = |phase| options.kills / phases + u32::from(phase < options.kills % phases);
+        let share = |phase| kills / phases + u32::from(phase < kills % phases);
         for (phase, &id) in (0..).step_by(2).zip(rolled) {
             step(check, &format!("roll broker {id}"), || {
                 self.shut_down_broker(id, share(phase))?;

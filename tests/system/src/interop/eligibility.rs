@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use quorate_wire::metadata::PartitionRecord;
 
 use super::history::History;
 use super::{BROKER_VERSIONS, audit, copy_dir};
+use crate::case::{Case, Stage};
 use crate::step::step;
 
 const CONTROLLER: i32 = 1;
@@ -45,10 +46,15 @@ struct Run {
     filter: RequestFilter,
 }
 
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
-    let check = "interop eligibility";
-    let release = Release::installed(BROKER_VERSIONS[0])?;
-    let builder = ProcessCluster::builder(binary, dir).release(&release).static_voters(true);
+pub(super) fn case(options: Options) -> Case {
+    Case::with_kafka("interop::eligibility", BROKER_VERSIONS[0], move |stage, release| {
+        run(&options, stage, release.clone())
+    })
+}
+
+fn run(options: &Options, stage: &Stage, release: Release) -> Result<String> {
+    let check = &stage.name;
+    let builder = stage.builder().release(&release).static_voters(true);
     let cluster = builder.properties(NO_SNAPSHOTS).controllers([NodeSpec::quorate()]).format()?;
     let filter = RequestFilter::start(cluster.port(CONTROLLER)?)?;
     let brokers = if options.quick { &BROKERS[..2] } else { &BROKERS };

@@ -10,6 +10,7 @@ use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, SMALL_JVM};
 use super::admin::{Admin, BROKER};
 use super::logs::{self, Compared};
 use super::{copy_dir, say_errors};
+use crate::case::Case;
 use crate::step::step;
 
 /// Flags of `cargo xtask interop follow`.
@@ -29,36 +30,26 @@ const QUORATE: i32 = 3;
 const OTHER: i32 = 2;
 
 /// Runs each version with voters in the log, and the first of them with static voters too.
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
-    let mut scenarios: Vec<(String, bool)> =
-        options.versions.iter().map(|version| (version.clone(), false)).collect();
-    scenarios.extend(options.versions.first().map(|version| (version.clone(), true)));
+pub(super) fn cases(options: &Options) -> Vec<Case> {
     let topics = if options.quick { 40 } else { 200 };
-    let (mut total, mut elections) = (Compared::default(), 0);
-    for (version, is_static) in &scenarios {
-        let name = format!("{version}{}", if *is_static { "-static" } else { "" });
-        let scenario = Scenario::format(&name, version, *is_static, binary, &dir.join(&name));
-        let figures =
-            scenario.and_then(|scenario| scenario.run(topics)).with_context(|| name.clone())?;
-        total.bytes += figures.bytes;
-        total.records += figures.records;
-        elections += 1;
-    }
-    Ok(format!(
-        "{} quorums ({}), {} topics each, {} records and {} bytes identical below the high watermark, {elections} \
-         elections decided by Quorate's vote, directories exchanged both ways",
-        scenarios.len(),
-        scenarios
-            .iter()
-            .map(|(version, is_static)| {
-                format!("{version}{}", if *is_static { " static" } else { "" })
-            })
-            .collect::<Vec<_>>()
-            .join(", "),
-        topics + topics / 2 + 2 * LATER_TOPICS,
-        total.records,
-        total.bytes
-    ))
+    let dynamic = options.versions.iter().map(|version| (version, false));
+    let runs = dynamic.chain(options.versions.first().map(|version| (version, true)));
+    let cases = runs.map(|(version, is_static)| {
+        let name = format!("interop::follow::{}", super::quorum_kind(is_static));
+        Case::with_kafka(&name, version, move |stage, release| {
+            let (name, version) = (&stage.name, release.version());
+            let scenario = Scenario::format(name, version, is_static, &stage.binary, &stage.dir)?;
+            let compared = scenario.run(topics)?;
+            Ok(format!(
+                "{} topics, {} records and {} bytes identical below the high watermark, an \
+                 election decided by Quorate's vote, directories exchanged both ways",
+                topics + topics / 2 + 2 * LATER_TOPICS,
+                compared.records,
+                compared.bytes
+            ))
+        })
+    });
+    cases.collect()
 }
 
 /// Topics made with one controller down, and after the exchange of directories.

@@ -19,6 +19,7 @@ use quorate_wire::metadata::MetadataRecord;
 
 use super::history::History;
 use super::{BROKER_VERSIONS, audit, checkpoints};
+use crate::case::Case;
 use crate::step::step;
 
 const JAVA: i32 = 1;
@@ -37,21 +38,19 @@ pub(super) struct Options {
     metadata_version: Vec<String>,
 }
 
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
-    let release = Release::installed(&options.version)?;
-    let mut summaries = Vec::new();
-    for version in &options.metadata_version {
-        let check = format!("interop inherit {version}");
-        let controllers = [NodeSpec::java(&release), NodeSpec::quorate(), NodeSpec::quorate()];
-        // Clusters older than 3.9 have static voters.
-        let builder = ProcessCluster::builder(binary, &dir.join(version))
-            .static_voters(version.as_str() < "3.9");
-        let cluster = builder.controllers(controllers).metadata_version(version).format()?;
-        let mut run = Run { release: release.clone(), cluster, history: History::default() };
-        let steps = run.steps(&check).with_context(|| format!("metadata.version {version}"))?;
-        summaries.push(format!("{version} ({steps})"));
-    }
-    Ok(format!("Kafka {} at metadata.version {}", options.version, summaries.join(", ")))
+pub(super) fn cases(options: &Options) -> Vec<Case> {
+    let cases = options.metadata_version.iter().cloned().map(|version| {
+        let name = format!("interop::inherit::metadata-{version}");
+        Case::with_kafka(&name, &options.version, move |stage, release| {
+            let controllers = [NodeSpec::java(release), NodeSpec::quorate(), NodeSpec::quorate()];
+            // Clusters older than 3.9 have static voters.
+            let builder = stage.builder().static_voters(version.as_str() < "3.9");
+            let cluster = builder.controllers(controllers).metadata_version(&version).format()?;
+            Run { release: release.clone(), cluster, history: History::default() }
+                .steps(&stage.name)
+        })
+    });
+    cases.collect()
 }
 
 struct Run {

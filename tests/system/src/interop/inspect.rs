@@ -1,7 +1,6 @@
 //! `cargo xtask interop inspect`: `quorate metadata` and `quorate migrate check` against a running
 //! Java controller, with and without a snapshot.
 
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
@@ -12,6 +11,7 @@ use quorate_testkit::{
 use serde_json::Value;
 
 use super::BROKER_VERSIONS;
+use crate::case::{Case, Stage};
 
 /// Flags of `cargo xtask interop inspect`.
 #[derive(clap::Args)]
@@ -21,12 +21,15 @@ pub(super) struct Options {
     version: String,
 }
 
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
-    let release = Release::installed(&options.version)?;
+pub(super) fn cases(options: &Options) -> Vec<Case> {
+    vec![Case::with_kafka("interop::inspect", &options.version, run)]
+}
+
+fn run(Stage { binary, dir, .. }: &Stage, release: &Release) -> Result<String> {
     let frequent = "metadata.log.max.record.bytes.between.snapshots=100\n";
     for (source, properties) in [("log", NO_SNAPSHOTS), ("snapshot", frequent)] {
         let builder = ProcessCluster::builder(binary, &dir.join(source));
-        let spec = NodeSpec::java(&release).properties(properties);
+        let spec = NodeSpec::java(release).properties(properties);
         let mut cluster = builder.controllers([spec]).format()?;
         cluster.start_controllers()?;
         cluster.wait_for_leader(0)?;
@@ -53,5 +56,5 @@ pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String
         ensure!(errors.is_empty(), "Kafka logged errors: {errors:?}");
         cluster.end_all()?;
     }
-    Ok(format!("Kafka {}: log and snapshot match the directory; ready to migrate", options.version))
+    Ok("log and snapshot match the directory; ready to migrate".to_owned())
 }

@@ -8,12 +8,13 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::{Description, End, NodeSpec, ProcessCluster, Release, TIMEOUT, wait_for};
 
 use super::logs;
 use super::say_errors;
+use crate::case::{Case, Stage};
 use crate::step::step;
 
 /// Flags of `cargo xtask interop lead`.
@@ -35,37 +36,24 @@ const QUORATE: i32 = 1;
 const WORKLOAD: &str = "inflight=8,size=100,rate=200";
 
 /// Runs each version with voters in the log, and the first of them with static voters too.
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
-    let mut figures = Vec::new();
-    for (at, version) in options.versions.iter().enumerate() {
-        let is_quick = options.quick || at > 0;
-        figures.push(run_one(version, false, is_quick, binary, dir)?);
-        if at == 0 {
-            figures.push(run_one(version, true, true, binary, dir)?);
-        }
-    }
-    Ok(format!("no Java controller stopped; {}", figures.join("; ")))
+pub(super) fn cases(options: &Options) -> Vec<Case> {
+    let case = |version: &String, is_static, is_quick| {
+        let name = format!("interop::lead::{}", super::quorum_kind(is_static));
+        Case::with_kafka(&name, version, move |stage, release| {
+            run(stage, release, is_static, is_quick)
+        })
+    };
+    let versions = options.versions.iter().enumerate();
+    let dynamic = versions.map(|(at, version)| case(version, false, options.quick || at > 0));
+    dynamic.chain(options.versions.first().map(|version| case(version, true, true))).collect()
 }
 
-fn run_one(
-    version: &str,
-    is_static: bool,
-    is_quick: bool,
-    binary: &Path,
-    dir: &Path,
-) -> Result<String> {
+fn run(stage: &Stage, release: &Release, is_static: bool, is_quick: bool) -> Result<String> {
     let (seconds, rounds) = if is_quick { (10, 2) } else { (60, 10) };
-    let name = format!("{version}{}", if is_static { "-static" } else { "" });
-    let check = format!("interop lead {name}");
-    let release = Release::installed(version)?;
-    let mut lead = None;
-    step(&check, "format", || {
-        lead = Some(Lead::format(&release, is_static, binary, &dir.join(&name))?);
-        Ok(String::new())
-    })?;
-    let mut lead = lead.context("formatted")?;
-    step(&check, "Quorate wins an election", || lead.win())?;
-    step(&check, &format!("Quorate leads for {seconds} s"), || lead.lead(seconds))?;
+    let check = &stage.name;
+    let mut lead = Lead::format(release, is_static, &stage.binary, &stage.dir)?;
+    step(check, "Quorate wins an election", || lead.win())?;
+    step(check, &format!("Quorate leads for {seconds} s"), || lead.lead(seconds))?;
     let mut takeovers = 0;
     for round in 0..rounds {
         // In turn, so that each side ends in both ways.
@@ -73,20 +61,20 @@ fn run_one(
         let (ours, theirs) = (how[round % 2], how[(round / 2 + round) % 2]);
         let step_name =
             format!("takeover {} of {rounds}, Quorate by {ours:?}, Java by {theirs:?}", round + 1);
-        step(&check, &step_name, || {
+        step(check, &step_name, || {
             let (more, figures) = lead.there_and_back(ours, theirs)?;
             takeovers += more;
             Ok(figures)
         })?;
     }
     let mut figures = String::new();
-    step(&check, "promises kept", || {
+    step(check, "promises kept", || {
         figures = lead.finish()?;
         Ok(figures.clone())
     })?;
-    say_errors(&check, &lead.quorum)?;
+    say_errors(check, &lead.quorum)?;
     Ok(format!(
-        "{name}: Quorate led for {seconds} s, {rounds} times there and back in {takeovers} elections, {figures}"
+        "Quorate led for {seconds} s, {rounds} times there and back in {takeovers} elections, {figures}"
     ))
 }
 

@@ -10,10 +10,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use quorate_testkit::kafka::VERSIONS;
-use quorate_testkit::{Node, ProcessCluster, Release, TIMEOUT, wait_for};
+use quorate_testkit::{Node, ProcessCluster, TIMEOUT, wait_for};
 use serde_json::Value;
 
 use super::{audit, logs};
+use crate::case::{Case, name_of};
 
 const AUTHORIZER: &str = "super.users=User:ANONYMOUS\n\
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
@@ -47,32 +48,29 @@ enum Quorum {
     Combined,
 }
 
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
+pub(super) fn cases(options: &Options) -> Vec<Case> {
     let runs = match (options.version.as_deref(), options.quorum, options.quick) {
         (None, None, false) => ALL_RUNS.to_vec(),
         (version, quorum, _) => {
             vec![(version.unwrap_or(VERSIONS[0]), quorum.unwrap_or(Quorum::Dynamic))]
         }
     };
-    let brokers: &[i32] = if options.quick { &[11] } else { &[11, 12, 13] };
-    let (mut names, mut messages) = (Vec::new(), 0);
-    for (version, quorum) in runs {
-        let release = Release::installed(version)?;
-        let name = format!("{version} {quorum:?}").to_lowercase();
-        let (check, dir) = (format!("interop migrate {name}"), dir.join(name.replace(' ', "-")));
-        println!("{check}: start the cluster ...");
-        let result = match quorum {
-            Quorum::Combined => combined::run(&check, &release, binary, &dir),
-            _ => in_place::run(&check, &release, quorum, brokers, binary, &dir),
-        };
-        messages += result.context(name.clone())?;
-        names.push(name);
-    }
-    Ok(format!(
-        "{}: to Quorate and back with equal metadata, {messages} messages, none lost or \
-         duplicated, no live broker fenced",
-        names.join(", ")
-    ))
+    let brokers: &'static [i32] = if options.quick { &[11] } else { &[11, 12, 13] };
+    let cases = runs.into_iter().map(|(version, quorum)| {
+        let name = format!("interop::migrate::{}", name_of(&quorum));
+        Case::with_kafka(&name, version, move |stage, release| {
+            let (check, binary, dir) = (&stage.name, &stage.binary, &stage.dir);
+            let messages = match quorum {
+                Quorum::Combined => combined::run(check, release, binary, dir)?,
+                _ => in_place::run(check, release, quorum, brokers, binary, dir)?,
+            };
+            Ok(format!(
+                "to Quorate and back with equal metadata, {messages} messages, none lost or \
+                 duplicated, no live broker fenced"
+            ))
+        })
+    });
+    cases.collect()
 }
 
 /// Returns whether `quorate migrate check` succeeded, and its report.

@@ -20,6 +20,7 @@ use quorate_testkit::{NodeSpec, ProcessCluster};
 use quorate_wire::message::ApiKey;
 
 use super::logs;
+use crate::case::Case;
 use crate::step::step;
 
 /// Flags of `cargo xtask interop mutations`.
@@ -45,7 +46,11 @@ const LONGEST_GAP: Duration = Duration::from_secs(60);
 /// What a node may use: its bounds on frames and answers are larger, but nobody sends so much here.
 const MOST_MEMORY_KIB: u64 = 256 << 10;
 
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
+pub(super) fn case(options: Options) -> Case {
+    Case::new("interop::mutations", move |stage| run(&options, &stage.binary, &stage.dir))
+}
+
+fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
     let mut quorum = None;
     step(CHECK, "start", || {
         let args =

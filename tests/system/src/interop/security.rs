@@ -30,7 +30,7 @@ use quorate_wire::message::{
 use self::settings::{SESSION, Setup};
 use super::{audit, logs, say_errors};
 use crate::binary;
-use crate::step::step;
+use crate::case::{self, name_of};
 
 const CHECK: &str = "interop security";
 const JAVA: i32 = 3;
@@ -74,22 +74,20 @@ enum Case {
     Gssapi,
 }
 
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
-    let release = Release::install(&options.version)?;
+pub(super) fn cases(options: &Options) -> Vec<case::Case> {
     let cases = match &options.cases[..] {
         _ if options.quick => &[Case::ScramSha512],
         [] => Case::value_variants(),
         chosen => chosen,
     };
-    for &case in cases {
-        let value = case.to_possible_value().context("a hidden case")?;
-        let binary = if case == Case::Gssapi { binary::gssapi(CHECK)? } else { binary.to_owned() };
-        step(CHECK, value.get_name(), || {
-            let dir = dir.join(value.get_name());
-            Run::start(Setup::new(case, &dir)?, &release, &binary, &dir)?.check()
-        })?;
-    }
-    Ok(format!("{} cases with Kafka {}", cases.len(), release.version()))
+    let cases = cases.iter().map(|&case| {
+        let name = format!("interop::security::{}", name_of(&case));
+        let test = case::Case::with_kafka(&name, &options.version, move |stage, release| {
+            Run::start(Setup::new(case, &stage.dir)?, release, &stage.binary, &stage.dir)?.check()
+        });
+        if case == Case::Gssapi { test.built_by(binary::gssapi) } else { test }
+    });
+    cases.collect()
 }
 
 struct Run<'a> {

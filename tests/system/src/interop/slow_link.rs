@@ -1,16 +1,16 @@
 //! `cargo xtask interop slow-link`: a voter with default settings catches up from a Java leader,
 //! although one Fetch response takes longer than every timeout.
 
-use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use quorate_testkit::{
-    NO_IDLE_WRITES, NO_SNAPSHOTS, NodeSpec, Probe, ProcessCluster, Release, SMALL_JVM, SlowLink,
-    TIMEOUT, matching_lines, wait_for,
+    NO_IDLE_WRITES, NO_SNAPSHOTS, NodeSpec, Probe, Release, SMALL_JVM, SlowLink, TIMEOUT,
+    matching_lines, wait_for,
 };
 
 use super::BROKER_VERSIONS;
+use crate::case::{Case, Stage};
 
 const BYTES_PER_SECOND: u32 = 250_000;
 
@@ -22,18 +22,18 @@ pub(super) struct Options {
     versions: Vec<String>,
 }
 
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
-    let runs = options.versions.iter().map(|version| run_one(version, binary, &dir.join(version)));
-    Ok(runs.collect::<Result<Vec<_>>>()?.join("; "))
+pub(super) fn cases(options: &Options) -> Vec<Case> {
+    super::per_release("interop::slow-link", &options.versions, run)
 }
 
-fn run_one(version: &str, binary: &Path, dir: &Path) -> Result<String> {
-    let release = Release::installed(version)?;
+fn run(stage: &Stage, release: &Release) -> Result<String> {
+    let version = release.version();
     let writer = NodeSpec::quorate().args(&["--workload", "inflight=8,size=10000,rate=100"]);
     let follower = NodeSpec::quorate().properties("quorate.campaign=never");
-    let mut cluster = ProcessCluster::builder(binary, dir)
+    let mut cluster = stage
+        .builder()
         .controllers([writer, follower, NodeSpec::quorate()])
-        .release(&release)
+        .release(release)
         .static_voters(true)
         .properties(NO_SNAPSHOTS)
         .properties(NO_IDLE_WRITES)
@@ -49,7 +49,7 @@ fn run_one(version: &str, binary: &Path, dir: &Path) -> Result<String> {
     let link = SlowLink::start(cluster.port(1)?, BYTES_PER_SECOND)?;
     let slow = format!("127.0.0.1:{}", link.port());
     let voters = cluster.quorum_property().replace(&cluster.node(1)?.endpoint(), &slow);
-    let java = NodeSpec::java(&release).properties(SMALL_JVM).properties(&voters);
+    let java = NodeSpec::java(release).properties(SMALL_JVM).properties(&voters);
     cluster.replace(1, java.properties(&format!("advertised.listeners=CONTROLLER://{slow}")))?;
     cluster.replace(3, NodeSpec::quorate().properties(&voters))?;
     cluster.start(1)?;

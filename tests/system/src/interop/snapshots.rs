@@ -19,6 +19,7 @@ use super::admin::{Admin, BROKER};
 use super::checkpoints::{self, Parties, Received};
 use super::logs::{self, Compared};
 use super::say_errors;
+use crate::case::Case;
 use crate::step::step;
 
 /// Flags of `cargo xtask interop snapshots`.
@@ -64,15 +65,12 @@ const EXPECTED_ERRORS: [&[&str]; 4] = [
     &["Exceptionally slow controller event"],
 ];
 
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
-    let mut figures = Vec::new();
-    for version in &options.versions {
-        let dir = dir.join(version);
-        let scenario = Scenario::format(version, options.is_static, binary, &dir);
-        let scenario = scenario.and_then(Scenario::run);
-        figures.push(format!("{version}: {}", scenario.with_context(|| version.clone())?));
-    }
-    Ok(figures.join("; "))
+pub(super) fn cases(options: &Options) -> Vec<Case> {
+    let is_static = options.is_static;
+    let name = format!("interop::snapshots::{}", super::quorum_kind(is_static));
+    super::per_release(&name, &options.versions, move |stage, release| {
+        Scenario::format(release.version(), is_static, &stage.binary, &stage.dir)?.run()
+    })
 }
 
 /// The limits of a controller; none is Quorate.

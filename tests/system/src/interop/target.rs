@@ -12,6 +12,7 @@ use quorate_storage::{RealFs, SnapshotFile, checkpoint};
 use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, TIMEOUT, stdout_of, wait_for};
 
 use super::{BROKER_VERSIONS, checkpoints, logs, say_errors};
+use crate::case::Case;
 use crate::step::step;
 use crate::voters::{reassign, transfer, wait_for_target};
 
@@ -32,13 +33,12 @@ const JAVA: i32 = 3;
 const LATE: i32 = 4;
 const TARGET: [i32; 4] = [1, 2, JAVA, LATE];
 
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
+pub(super) fn cases(options: &Options) -> Vec<Case> {
     let count = if options.quick { 1 } else { options.versions.len() };
-    let versions = &options.versions[..count];
-    for version in versions {
-        check_release(version, binary, &dir.join(version)).with_context(|| version.clone())?;
-    }
-    Ok(format!("{} loaded, followed and cancelled a target", versions.join(" and ")))
+    super::per_release("interop::target", &options.versions[..count], |stage, release| {
+        check_release(release.version(), &stage.binary, &stage.dir)?;
+        Ok("Java loaded, followed and cancelled a target".to_owned())
+    })
 }
 
 fn check_release(version: &str, binary: &Path, dir: &Path) -> Result<()> {
@@ -69,13 +69,13 @@ fn check_release(version: &str, binary: &Path, dir: &Path) -> Result<()> {
     step(&check, "Java follows a leader that restates the target", || {
         let leader = quorum.wait_for_leader(0)?.leader;
         let next = QUORATE.into_iter().find(|id| *id != leader).context("another voter")?;
-        transfer::in_one_epoch(quorum, next)?;
+        transfer::to_voter(quorum, next)?;
         wait_for_target(quorum, Some(&TARGET))?;
         Ok(format!("{} equal bytes", logs::compare_committed(quorum)?.bytes))
     })?;
     step(&check, "a Java leader cancels the target", || {
         quorum.wait_for_voters()?;
-        let (_, epoch) = transfer::in_one_epoch(quorum, JAVA)?;
+        let epoch = transfer::to_voter(quorum, JAVA)?;
         logs::compare_committed(quorum)?;
         quorum.end(JAVA, End::Terminate)?;
         quorum.wait_for_leader(epoch)?;

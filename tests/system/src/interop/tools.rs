@@ -2,13 +2,12 @@
 
 mod bad_input;
 
-use std::path::Path;
-
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::{NodeSpec, ProcessCluster, Release, Tools};
 
 use super::history::History;
 use super::{BROKER_VERSIONS, audit};
+use crate::case::{Case, LONG_FETCH_TIMEOUT, Stage};
 use crate::step::step;
 
 /// The controller that is added to the voters and removed again.
@@ -23,20 +22,13 @@ pub(super) struct Options {
     version: Vec<String>,
 }
 
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
-    for version in &options.version {
-        let release = Release::installed(version)?;
-        run_release(&release, binary, &dir.join(version)).context(version.clone())?;
-    }
-    Ok(format!(
-        "{}: topics, metadata-quorum, features and cluster work, bad input is rejected, no election",
-        options.version.join(", ")
-    ))
+pub(super) fn cases(options: &Options) -> Vec<Case> {
+    super::per_release("interop::tools", &options.version, run)
 }
 
-fn run_release(release: &Release, binary: &Path, dir: &Path) -> Result<()> {
-    let check = &format!("interop tools {}", release.version());
-    let builder = ProcessCluster::builder(binary, dir).release(release).initial_voters(3);
+fn run(stage: &Stage, release: &Release) -> Result<String> {
+    let check = &stage.name;
+    let builder = stage.builder().properties(LONG_FETCH_TIMEOUT).release(release).initial_voters(3);
     let cluster = &mut builder.controllers(vec![NodeSpec::quorate(); 4]).format()?;
     cluster.start_controllers()?;
     cluster.launch_brokers(&[BROKER], &NodeSpec::broker(release, 1))?;
@@ -58,7 +50,8 @@ fn run_release(release: &Release, binary: &Path, dir: &Path) -> Result<()> {
     let epoch = cluster.wait_for_leader(0)?.epoch;
     ensure!(epoch == before.epoch, "an election moved the epoch from {} to {epoch}", before.epoch);
     History::default().update(cluster)?.check_fencings(&[])?;
-    step(check, "logs", || audit::finish(check, cluster, release))
+    step(check, "logs", || audit::finish(check, cluster, release))?;
+    Ok("the tools work, and bad input is rejected without an election".to_owned())
 }
 
 fn topics(cluster: &mut ProcessCluster, tools: &Tools) -> Result<String> {

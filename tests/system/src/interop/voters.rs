@@ -4,13 +4,13 @@
 //! themselves (KIP-1186), are removed, and lose their disks. The leader changes only at the end, when
 //! Quorate transfers its leadership to a Java voter. A Java leader cannot do that.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_testkit::{End, NodeSpec, Probe, ProcessCluster, Release, stdout_of, wait_for};
 
 use super::{logs, say_errors};
+use crate::case::{Case, LONG_FETCH_TIMEOUT, Stage};
 use crate::step::step;
 use crate::voters::transfer;
 
@@ -35,15 +35,16 @@ const JOINS: i32 = 3;
 /// How long a change may take: Java's nodes join at the pace of their fetch timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-pub(super) fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
-    let release = Release::installed(&options.version)?;
-    let mut changes = Vec::new();
-    for leads in [Side::Java, Side::Quorate] {
-        let mut voters = Voters::start(leads, &release, binary, &dir.join(leads.name()))?;
-        voters.run()?;
-        changes.push(format!("{} led through {} changes", leads.name(), voters.changes));
-    }
-    Ok(format!("{}: {}, no election unasked", options.version, changes.join(", ")))
+pub(super) fn cases(options: &Options) -> Vec<Case> {
+    let cases = [Side::Java, Side::Quorate].map(|leads| {
+        let name = format!("interop::voters::{}-leads", leads.name().to_lowercase());
+        Case::with_kafka(&name, &options.version, move |stage, release| {
+            let mut voters = Voters::start(leads, release, stage)?;
+            voters.run()?;
+            Ok(format!("{} voter changes under one leader", voters.changes))
+        })
+    });
+    cases.into()
 }
 
 /// Who leads; the others are of the other make.
@@ -76,9 +77,13 @@ impl Side {
             }
             Side::Quorate => NodeSpec::quorate(),
         };
-        // A leader resigns without a majority, and a JVM on a busy machine can stall for seconds.
-        spec.properties("controller.quorum.fetch.timeout.ms=4000")
-            .properties(&format!("controller.quorum.auto.join.enable={joins}"))
+        // The node that joins needs a short timeout. The other two reject its pre-votes.
+        spec.properties(if joins {
+            "controller.quorum.fetch.timeout.ms=4000"
+        } else {
+            LONG_FETCH_TIMEOUT
+        })
+        .properties(&format!("controller.quorum.auto.join.enable={joins}"))
     }
 }
 
@@ -92,24 +97,16 @@ struct Voters {
 }
 
 impl Voters {
-    fn start(leads: Side, release: &Release, binary: &Path, dir: &Path) -> Result<Voters> {
-        let check = format!("interop voters, {} leads", leads.name());
-        let other = leads.other();
-        let mut quorum = None;
-        step(&check, "start", || {
-            let plans = vec![
-                leads.plan(release, true, false),
-                other.plan(release, false, false),
-                other.plan(release, false, true),
-            ];
-            let builder = ProcessCluster::builder(binary, dir).controllers(plans);
-            let made = quorum.insert(builder.initial_voters(1).format()?);
-            made.start(LEADER)?;
-            made.start(ADDED)?;
-            let now = made.wait_for_leader(0)?;
-            Ok(format!("epoch {}", now.epoch))
-        })?;
-        let mut quorum = quorum.context("started")?;
+    fn start(leads: Side, release: &Release, stage: &Stage) -> Result<Voters> {
+        let (check, other) = (stage.name.clone(), leads.other());
+        let plans = [
+            leads.plan(release, true, false),
+            other.plan(release, false, false),
+            other.plan(release, false, true),
+        ];
+        let mut quorum = stage.builder().controllers(plans).initial_voters(1).format()?;
+        quorum.start(LEADER)?;
+        quorum.start(ADDED)?;
         let epoch = quorum.wait_for_leader(0)?.epoch;
         Ok(Voters { check, release: release.clone(), leads, quorum, epoch, changes: 0 })
     }
@@ -133,7 +130,7 @@ impl Voters {
         if self.leads == Side::Quorate {
             step(&check, "quorate quorum transfer, to a Java voter", || {
                 self.quorum.wait_for_voters()?;
-                let (_, epoch) = transfer::in_one_epoch(&mut self.quorum, ADDED)?;
+                let epoch = transfer::to_voter(&mut self.quorum, ADDED)?;
                 Ok(format!("epoch {epoch}"))
             })?;
         }

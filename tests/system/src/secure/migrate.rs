@@ -7,30 +7,30 @@ use std::net::TcpStream;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_admin::{Admin, Endpoint, block_on};
-use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::pki::Authority;
 use quorate_testkit::{
     End, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, Tools, free_port, wait_for,
 };
 
 use super::pki::{Stores, connector};
-use super::{Case, audit, loaded_voter, wait_for_progress};
+use super::{audit, loaded_voter, wait_for_progress};
+use crate::case::Stage;
 use crate::step::root;
 
 const PAGE: &str = "docs/operating/enable-tls.md";
 const BROKER: i32 = 10;
 
-pub(super) fn run(case: &Case, is_static: bool) -> Result<String> {
+pub(super) fn run(stage: &Stage, release: Option<Release>, is_static: bool) -> Result<String> {
     let page = fs::read_to_string(root().join(PAGE)).context(PAGE)?;
     let blocks = page.split("```properties\n").skip(1).filter_map(|rest| rest.split("```").next());
     let [add, switch, brokers, remove] = blocks.collect::<Vec<_>>()[..] else {
         bail!("{PAGE} must have four blocks of properties");
     };
-    let release = (!case.quick).then(|| Release::installed(VERSIONS[0])).transpose()?;
     let third =
         release.as_ref().map_or_else(loaded_voter, |it| NodeSpec::java(it).properties(SMALL_JVM));
     let mut specs = BTreeMap::from([(1, loaded_voter()), (2, loaded_voter()), (3, third)]);
-    let builder = case.cluster().static_voters(is_static).controllers(specs.values().cloned());
+    let builder =
+        super::builder(stage).static_voters(is_static).controllers(specs.values().cloned());
     let mut cluster = builder.format()?;
     cluster.start_controllers()?;
     let first = wait_for_progress(&mut cluster)?;
@@ -40,7 +40,7 @@ pub(super) fn run(case: &Case, is_static: bool) -> Result<String> {
         specs.insert(BROKER, spec);
     }
     let ca = Authority::new("ca")?;
-    specs.keys().try_for_each(|&id| Stores::create(&case.dir, id, &ca).map(drop))?;
+    specs.keys().try_for_each(|&id| Stores::create(&stage.dir, id, &ca).map(drop))?;
     let ports = (1..=3).map(|id| Ok((id, [cluster.port(id)?, free_port()?])));
     let ports = ports.collect::<Result<_>>()?;
     let mut moving = Move { cluster, specs, ports, is_static, release, topics: Vec::new() };

@@ -10,18 +10,20 @@ use quorate_testkit::pki::{Authority, replace_file};
 use quorate_testkit::{TIMEOUT, wait_for};
 
 use super::pki::{self, Stores, connector};
-use super::{Case, audit, failed_appends, loaded_voter, wait_for_log, wait_for_progress};
+use super::{audit, failed_appends, loaded_voter, wait_for_log, wait_for_progress};
+use crate::case::{LONG_FETCH_TIMEOUT, Stage};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn run(case: &Case) -> Result<String> {
-    let (mut cluster, old) = pki::format(case.cluster(), &case.dir, vec![loaded_voter(); 3])?;
+pub(super) fn run(stage: &Stage) -> Result<String> {
+    let builder = super::builder(stage).properties(LONG_FETCH_TIMEOUT);
+    let (mut cluster, old) = pki::format(builder, &stage.dir, vec![loaded_voter(); 3])?;
     let new = Authority::new("new-ca")?;
     let both = format!("{}{}", old.pem(), new.pem());
     let old_client = connector(&old.issue("admin")?, &both)?;
     let new_client = connector(&new.issue("admin")?, &both)?;
     let strict_client = connector(&new.issue("admin")?, new.pem())?;
-    let stores = [1, 2, 3].map(|id| Stores::of(&case.dir, id));
+    let stores = [1, 2, 3].map(|id| Stores::of(&stage.dir, id));
     let endpoints: Vec<_> =
         cluster.nodes().map(|node| Endpoint::new("127.0.0.1", node.port())).collect();
     let wait_until = |what, connector: &Connector, accepted: bool| {

@@ -12,7 +12,8 @@ use quorate_security::tls::ClientTls;
 use quorate_testkit::{Description, End, Probe, TIMEOUT, wait_for};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::{Case, audit, failed_appends, loaded_voter, pki, wait_for_log, wait_for_progress};
+use super::{audit, failed_appends, loaded_voter, pki, wait_for_log, wait_for_progress};
+use crate::case::{LONG_FETCH_TIMEOUT, Stage};
 
 const STALLED: usize = 2000;
 
@@ -22,13 +23,15 @@ const HALVES: [usize; 10] = [0, 1, 0, 1, 0, 1, 0, 1, 0, 2];
 
 /// With `room`, the nodes hold all stalled connections until their deadline. Without, the share for
 /// handshakes is always full, and each new connection displaces another.
-pub(super) fn run(case: &Case, room: bool) -> Result<String> {
+pub(super) fn run(stage: &Stage, room: bool, is_quick: bool) -> Result<String> {
     let limit = getrlimit(Resource::Nofile).maximum;
     ensure!(limit.is_none_or(|files| files >= 10_000), "`ulimit -Hn` must be at least 10000");
     setrlimit(Resource::Nofile, Rlimit { current: limit, maximum: limit })?;
-    let builder =
-        case.cluster().properties(&format!("max.connections={}", if room { 6000 } else { 1000 }));
-    let (mut cluster, ca) = pki::format(builder, &case.dir, vec![loaded_voter(); 3])?;
+    // Only the full form has the machine to itself, and can rely on the default timeout.
+    let builder = super::builder(stage)
+        .properties(if is_quick { LONG_FETCH_TIMEOUT } else { "" })
+        .properties(&format!("max.connections={}", if room { 6000 } else { 1000 }));
+    let (mut cluster, ca) = pki::format(builder, &stage.dir, vec![loaded_voter(); 3])?;
     cluster.start_controllers()?;
     let before = wait_for_progress(&mut cluster)?;
     let failed_before = failed_appends(&cluster)?;
@@ -49,9 +52,10 @@ pub(super) fn run(case: &Case, room: bool) -> Result<String> {
     if !room {
         wait_for_log(&cluster, "WARN", "too many unfinished handshakes")?;
     }
-    // Longer than the fetch timeout; in a full run, also than the deadline for a handshake.
-    thread::sleep(Duration::from_secs(if case.quick { 3 } else { 25 }));
+    // The full form outlasts the fetch timeout and the deadline for a handshake.
+    thread::sleep(Duration::from_secs(if is_quick { 3 } else { 25 }));
 
+    wait_until_fetching(&mut probes)?;
     cluster.end(follower, End::Kill)?;
     let start = Instant::now();
     cluster.start(follower)?;

@@ -7,12 +7,20 @@ use anyhow::{Result, ensure};
 use quorate_testkit::{NodeSpec, Release, Tools};
 
 use super::{BROKERS, Run, clients};
+use crate::case::Case;
 use crate::interop::{BROKER_VERSIONS, audit};
 use crate::step::step;
 
 const CHECK: &str = "interop upgrade";
 
-pub(in crate::interop) fn run(binary: &Path, dir: &Path) -> Result<String> {
+pub(in crate::interop) fn case() -> Case {
+    let [new, old] = BROKER_VERSIONS;
+    Case::new(format!("interop::upgrade::kafka-{old}-to-{new}"), |stage| {
+        run(&stage.binary, &stage.dir)
+    })
+}
+
+fn run(binary: &Path, dir: &Path) -> Result<String> {
     clients::require_kcat()?;
     let [new, old] = BROKER_VERSIONS.map(Release::installed);
     let (new, old) = (new?, old?);
