@@ -1,5 +1,6 @@
 //! Rereads the latest snapshot and the log in small steps, to find damage before the data is needed.
 
+use bytes::Bytes;
 use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_wire::batch::BatchHeader;
 
@@ -7,6 +8,10 @@ use crate::error::StorageError;
 use crate::fs::FileSystem;
 use crate::reader::LogReader;
 use crate::snapshot::{CheckedSnapshot, Snapshots};
+
+/// A step continues in the next segment, so that small segments do not cost a step each. This
+/// limit bounds the files that one step opens.
+const MAX_SEGMENTS_PER_STEP: usize = 32;
 
 /// A scrub of an open store. It has no clock: the caller sets the rate. Steps block on the disk.
 #[derive(Debug)]
@@ -114,24 +119,36 @@ impl<F: FileSystem> Scrubber<F> {
         log_start: Offset,
         max_bytes: usize,
     ) -> Result<ScrubStep, StorageError> {
-        let rest = self.log.rest_of_segment(cursor.next.max(log_start));
-        let Some(rest) = rest.filter(|rest| rest.start < cursor.end) else {
-            self.cursor = None;
-            return Ok(ScrubStep::PassComplete);
-        };
-        let is_cached = rest.start >= cursor.uncached_to;
-        (cursor.next, cursor.uncached_to) = (rest.end, rest.end);
-        let step = match self.log.read_batches(rest.start, rest.end, max_bytes, is_cached) {
-            Ok(batches) => {
-                if let Some(Ok(last)) = batches.last().map(|batch| BatchHeader::parse(batch)) {
-                    cursor.next = Offset(last.end_offset());
+        let mut bytes = 0;
+        for _ in 0..MAX_SEGMENTS_PER_STEP {
+            let rest = self.log.rest_of_segment(cursor.next.max(log_start));
+            let Some(rest) = rest.filter(|rest| rest.start < cursor.end) else {
+                if bytes > 0 {
+                    break;
                 }
-                ScrubStep::Checked { bytes: batches.iter().map(|batch| batch.len() as u64).sum() }
+                self.cursor = None;
+                return Ok(ScrubStep::PassComplete);
+            };
+            let is_cached = rest.start >= cursor.uncached_to;
+            (cursor.next, cursor.uncached_to) = (rest.end, rest.end);
+            let read = self.log.read_batches(rest.start, rest.end, max_bytes - bytes, is_cached);
+            let batches = match read {
+                Ok(batches) => batches,
+                Err(error) if error.is_damage() => {
+                    self.cursor = Some(cursor);
+                    return Ok(ScrubStep::DamagedLog { offset: rest.start, error });
+                }
+                Err(error) => return Err(error),
+            };
+            if let Some(Ok(last)) = batches.last().map(|batch| BatchHeader::parse(batch)) {
+                cursor.next = Offset(last.end_offset());
             }
-            Err(error) if error.is_damage() => ScrubStep::DamagedLog { offset: rest.start, error },
-            Err(error) => return Err(error),
-        };
-        self.cursor = Some(cursor);
-        Ok(step)
+            self.cursor = Some(cursor);
+            bytes += batches.iter().map(Bytes::len).sum::<usize>();
+            if cursor.next < rest.end || bytes >= max_bytes {
+                break;
+            }
+        }
+        Ok(ScrubStep::Checked { bytes: bytes as u64 })
     }
 }

@@ -52,6 +52,21 @@ fn the_scrub_finds_every_damaged_byte_above_the_log_start() {
 }
 
 #[test]
+fn one_scrub_step_reads_several_small_segments() {
+    let fs = small_log();
+    let store = open_mem(&fs).unwrap().store;
+    let sizes = segments(&fs).into_iter().map(|name| fs.content(&log_file(&name)).unwrap().len());
+    assert!(sizes.len() > 1);
+    let size = sizes.sum::<usize>() as u64;
+    let mut scrubber = Scrubber::new(store.reader(), store.snapshots());
+    let steps = [(); 2].map(|()| scrubber.step(Offset::ZERO, None, 1 << 20).unwrap());
+    let [ScrubStep::Checked { bytes }, ScrubStep::PassComplete] = steps else {
+        panic!("{steps:?}")
+    };
+    assert_eq!(bytes, size);
+}
+
+#[test]
 fn a_damaged_snapshot_is_neither_served_nor_passed_by_the_scrub() {
     let fs = small_log();
     let store = open_mem(&fs).unwrap().store;
