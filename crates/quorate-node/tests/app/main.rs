@@ -2,6 +2,7 @@
 
 mod disk;
 mod lifecycle;
+mod old_releases;
 mod writes;
 
 use std::time::Duration;

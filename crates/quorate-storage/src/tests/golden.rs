@@ -48,13 +48,13 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// A copy of a node's directory.
-fn copy_of(tree_name: &str, node: &str) -> TempDir {
+pub(super) fn copy_of(tree_name: &str, node: &str) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     copy(&tree(tree_name).join(node), dir.path());
     dir
 }
 
-fn open(dir: &Path) -> Result<Opened<RealFs>, StorageError> {
+pub(super) fn open(dir: &Path) -> Result<Opened<RealFs>, StorageError> {
     let node = crate::meta_properties::read(&RealFs, dir).unwrap().unwrap().node;
     Store::open(RealFs, Options { dir: dir.to_owned(), node, limits: RollLimits::default() })
 }

@@ -1,18 +1,20 @@
-//! Directories that older Kafka releases wrote are sound, and an altered epoch in them is found.
+//! Directories of older Kafka and Quorate releases are sound, and damage in them is found.
 
+use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_core::Offset;
+use quorate_core::{Epoch, NodeId, Offset};
+use tempfile::TempDir;
 
 use super::damage::{segments, small_log};
 use super::{
-    DIR, appends, batches, data, election, formatted, freeze, id, in_tens, log_file, open_mem,
-    opening, run, snapshot_file, synced_file, untracked,
+    DIR, appends, batches, data, election, formatted, freeze, golden, id, in_tens, log_file,
+    open_mem, opening, run, snapshot_file, synced_file, untracked,
 };
 use crate::mem_fs::MemFs;
 use crate::verify::{Verified, verify};
-use crate::{EncodedBatch, FileSystem, StoreWrite};
+use crate::{EncodedBatch, FileSystem, LOG_DIR, RealFs, StoreWrite, repair};
 
 const CHECKPOINT: &str = "leader-epoch-checkpoint";
 
@@ -232,4 +234,54 @@ fn verify_and_later_starts_agree_with_a_start_on_several_altered_epochs() {
         let again = open_mem(&fs.crash(round)).unwrap();
         assert_eq!(again.log_end, end, "round {round}");
     }
+}
+
+fn written_by_db4b96c(name: &str) -> TempDir {
+    golden::copy_of("../db4b96c", name)
+}
+
+#[test]
+fn directories_of_db4b96c_open_whole() {
+    const RECOVERED: i64 = 281_478_121_737_644;
+    for (name, snapshot, end) in [
+        ("controller", id(41, 1), id(63, 1)),
+        ("recovered", id(RECOVERED, 1_000_001), id(RECOVERED + 9, 1_000_002)),
+    ] {
+        let dir = written_by_db4b96c(name);
+        let before = batches(&RealFs, dir.path());
+        assert_eq!(verify(&RealFs, dir.path(), &mut |_| ()).unwrap().damage, [], "{name}");
+        let opened = golden::open(dir.path()).unwrap();
+        assert_eq!((opened.notes, opened.store.repair()), (Vec::new(), None), "{name}");
+        assert_eq!(opened.snapshots.last().unwrap().id, snapshot);
+        assert_eq!(opened.log_end, end.offset);
+        let election = opened.election.unwrap();
+        assert_eq!((election.epoch, election.leader), (end.epoch, Some(NodeId(1))));
+        assert_eq!(batches(&RealFs, dir.path()), before);
+    }
+}
+
+#[test]
+fn the_synced_position_of_db4b96c_reveals_a_lost_batch() {
+    let dir = written_by_db4b96c("controller");
+    let mut log = batches(&RealFs, dir.path());
+    log.pop();
+    fs::write(dir.path().join(LOG_DIR).join("00000000000000000000.log"), log.concat()).unwrap();
+    let store = golden::open(dir.path()).unwrap().store;
+    assert_eq!(store.repair().unwrap().synced, Some(id(63, 1)));
+}
+
+#[test]
+fn repairs_that_db4b96c_began_continue() {
+    let dir = written_by_db4b96c("damaged");
+    let opened = golden::open(dir.path()).unwrap();
+    let damage = opened.store.repair().unwrap();
+    assert!(damage.is_damage() && damage.reason.contains("position 4313"), "{damage:?}");
+    assert_eq!((damage.synced, damage.is_vote_unknown), (Some(id(63, 1)), false));
+    assert_eq!((opened.log_end, opened.election.unwrap().epoch), (Offset(57), Epoch(2)));
+    assert_eq!(repair::quarantined(&RealFs, dir.path()).unwrap().len(), 1);
+
+    let dir = written_by_db4b96c("replaced");
+    let store = golden::open(dir.path()).unwrap().store;
+    let replacement = store.repair().unwrap();
+    assert!(replacement.is_vote_unknown && !replacement.is_damage(), "{replacement:?}");
 }

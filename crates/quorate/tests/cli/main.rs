@@ -16,6 +16,7 @@ mod host;
 mod log;
 mod metadata;
 mod names;
+mod old_releases;
 mod recover;
 mod repair;
 mod run;

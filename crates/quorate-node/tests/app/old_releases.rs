@@ -1,0 +1,25 @@
+//! A store that an older release wrote. `testdata/db4b96c/README.md` lists its writes.
+
+use std::process::Command;
+
+use quorate_node::app::{Replicated, SessionId};
+use quorate_testkit::stdout_of;
+
+use crate::{LONG, List, list, write};
+
+#[tokio::test]
+async fn a_store_of_db4b96c_keeps_its_state_and_sessions() {
+    let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testdata/db4b96c/typed/.");
+    let dir = tempfile::tempdir().unwrap();
+    stdout_of(Command::new("cp").args(["-R", stored]).arg(dir.path())).unwrap();
+    let builder = Replicated::builder(dir.path()).listen("127.0.0.1:0").timeout(LONG);
+    let node = builder.start(List::default()).await.unwrap();
+    // The first session is in the snapshot, and the second is in the log.
+    for (session, sequence, reply) in [(4, 1, 2), (7, 2, 5)] {
+        let retried = node.write_once(SessionId(session), sequence, "again".to_owned()).await;
+        assert_eq!(retried.unwrap().reply, reply);
+    }
+    write(&node, "f").await;
+    assert_eq!(list(&node).await, ["a", "b", "c", "d", "e", "f"]);
+    node.shutdown().await.unwrap();
+}

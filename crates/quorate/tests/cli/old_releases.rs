@@ -1,0 +1,103 @@
+//! Files that an older release wrote. `testdata/db4b96c/README.md` describes them.
+
+use std::fs;
+use std::process::Command;
+
+use quorate_testkit::stdout_of;
+use serde_json::{Value, json};
+
+use crate::support::{Home, LEADER, quorate, text};
+
+const VOTER: &str = "1@127.0.0.1:22193";
+
+fn stored(name: &str) -> String {
+    format!("{}/../../testdata/db4b96c/{name}", env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The output of the older release.
+fn expected(name: &str) -> Value {
+    serde_json::from_slice(&fs::read(stored(name)).unwrap()).unwrap()
+}
+
+#[track_caller]
+fn report(args: &[&str]) -> Value {
+    let output = quorate([args, &["--json"]].concat());
+    assert!(output.status.success(), "{args:?}: {}", text(&output.stderr));
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+/// Compares two values, but allows additional fields in `actual`.
+#[track_caller]
+fn assert_includes(actual: &Value, expected: &Value) {
+    match (actual, expected) {
+        (Value::Object(_), Value::Object(fields)) => {
+            fields.iter().for_each(|(key, value)| assert_includes(&actual[key], value));
+        }
+        (Value::Array(actual), Value::Array(expected)) if actual.len() == expected.len() => {
+            actual.iter().zip(expected).for_each(|(a, b)| assert_includes(a, b));
+        }
+        _ => assert_eq!(actual, expected),
+    }
+}
+
+fn home_with(name: &str) -> Home {
+    let home = Home::new("");
+    stdout_of(Command::new("cp").args(["-R", &stored(&format!("{name}/."))]).arg(home.data()))
+        .unwrap();
+    home
+}
+
+fn metadata(home: &Home) -> Value {
+    report(&["metadata", "--all", "--directory", home.data().to_str().unwrap()])
+}
+
+fn install(home: &Home, plan: &str) -> Value {
+    report(&["recover", "install", "--execute", "--plan", plan, "--config", &home.config()])
+}
+
+#[test]
+fn a_controller_serves_the_metadata_of_db4b96c() {
+    for name in ["controller", "recovered"] {
+        let (mut home, expected) = (home_with(name), expected(&format!("{name}.json")));
+        assert_includes(&metadata(&home), &expected);
+        home.start(&[]);
+        home.wait_for(LEADER);
+        let served = report(&["metadata", "--all", "--bootstrap-controller", &home.endpoint()]);
+        for section in ["features", "brokers", "topics", "partitions", "configs", "users"] {
+            assert_includes(&served[section], &expected[section]);
+        }
+    }
+}
+
+#[test]
+fn a_plan_of_db4b96c_is_installed_once() {
+    let (plan, home) = (stored("recovery.plan"), home_with("controller"));
+    assert_eq!(install(&home, &plan)["action"], "install-snapshot");
+    let (installed, expected) = (metadata(&home), expected("recovered.json"));
+    for section in ["features", "brokers", "topics", "partitions", "configs", "users"] {
+        assert_includes(&installed[section], &expected[section]);
+    }
+    assert_eq!(install(&home_with("recovered"), &plan)["action"], "nothing");
+}
+
+#[test]
+fn a_backup_and_an_inventory_of_db4b96c_are_restored() {
+    let (backup, mut summary) = (stored("metadata.backup"), expected("backup.json"));
+    summary["file"] = json!(backup);
+    assert_includes(&report(&["backup", "--verify", &backup]), &summary);
+
+    let home = Home::new("");
+    let plan = home.data().with_file_name("plan").display().to_string();
+    let sources = ["restore", "--backup", &backup, "--broker-data", &stored("broker-4.json")];
+    let risks = "lost-metadata,newer-metadata,rebuilt-topics";
+    let output = ["--voters", VOTER, "--output", &plan, "--accept", risks];
+    assert_eq!(report(&[&sources[..], &output].concat())["accept"], risks);
+    install(&home, &plan);
+    // Only the inventory has the topic `payments`.
+    let (restored, expected) = (metadata(&home), expected("recovered.json"));
+    for section in ["features", "topics", "users"] {
+        assert_includes(&restored[section], &expected[section]);
+    }
+    let retention = &expected["configs"][0];
+    assert_includes(&restored["configs"][0], retention);
+}
