@@ -179,7 +179,9 @@ fn repeated_damage_does_not_overwrite_the_quarantine() {
         run(&mut start(&fs).store, 1, appends(&[opening(0, 1), batch.clone()])).unwrap();
         fs = edited(&fs, &log_file(FIRST_SEGMENT), |content| content[30] ^= 1);
     }
-    assert_eq!(start(&fs).log_end, Offset(0));
+    let opened = start(&fs);
+    assert!(opened.notes.iter().any(|note| note.is_damage()));
+    assert_eq!(opened.log_end, Offset(0));
     assert!(kept.iter().all(|batch| contains(&fs, &batch.bytes)));
 }
 
@@ -198,6 +200,7 @@ fn damage_that_a_snapshot_covers_costs_only_the_prefix() {
         for (at, mask) in [(7, 1), (7, 2), (9, 1), (15, 2), (16, 1), (68, 1)] {
             let damaged = edited(&fs, &found.path, |content| content[position + at] ^= mask);
             if at == 68 && [2, 9].contains(&found.batch.base().0) {
+                assert!(start(&damaged.kill()).notes.iter().any(|note| note.is_damage()));
                 crash_everywhere(&damaged, |fs| open_mem(fs).is_ok(), check);
             }
             check(&untracked(damaged.kill()));

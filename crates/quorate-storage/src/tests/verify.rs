@@ -281,3 +281,12 @@ fn what_stops_kafkas_reader_is_said_though_a_start_takes_it() {
         assert_eq!(open_mem(&fs).unwrap().log_end, Offset(4));
     }
 }
+
+#[test]
+fn advice_is_removed_after_the_path() {
+    let path = PathBuf::from("a; b/1.log");
+    let mut text =
+        crate::StorageError::MissingSnapshot { path: path.clone(), start: 1 }.to_string();
+    crate::error::remove_advice(&mut text, &path);
+    assert!(text.ends_with("no snapshot covers the earlier records"), "{text}");
+}
