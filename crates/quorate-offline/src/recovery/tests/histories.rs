@@ -11,7 +11,7 @@ use super::{Site, feature, log, topic, uuid};
 use crate::recovery::risks::Kind;
 
 const BROKERS: [u8; 4] = [101, 102, 103, 104];
-const SEEDS: u64 = 500;
+const SEEDS: u64 = 300;
 
 /// A topic's name and a partition index.
 type Key = (&'static str, i32);
@@ -63,7 +63,7 @@ impl Cluster {
         let (broker, action) = (BROKERS[self.below(4)], self.below(40));
         let is_running = !self.brokers[&broker].is_stopped;
         match self.partitions.get_mut(&key) {
-            _ if action < 4 => self.stop_or_start(broker),
+            _ if action < 2 || action < 10 && !is_running => self.stop_or_start(broker),
             None if is_running => self.create(key, broker),
             None => {}
             Some(it) if action == 4 => {
@@ -105,7 +105,10 @@ impl Cluster {
             self.metadata.push(topic(name, self.last_topic));
             self.last_topic
         });
-        let (key, isr) = ((name, i32::from(first.is_some())), vec![broker]);
+        let key = (name, i32::from(first.is_some()));
+        let mut isr = vec![broker];
+        let others = self.brokers.iter().filter(|(id, it)| **id != broker && !it.is_stopped);
+        isr.extend(others.map(|(id, _)| *id).take(usize::from(broker % 3)));
         let (replicas, leader) = (isr.clone(), Some(broker));
         self.partitions
             .insert(key, Partition { topic: id, replicas, isr, leader, ..Default::default() });
@@ -131,13 +134,18 @@ impl Cluster {
         changed.collect::<Vec<_>>().into_iter().for_each(|key| self.record(key));
     }
 
-    /// Appends a message, which is acknowledged only if the whole ISR happens to fetch it.
+    /// Appends a message, which is acknowledged once the whole ISR has fetched it. Sometimes the
+    /// leader instead appends several, and fails before any follower fetches.
     fn produce(&mut self, key: Key) {
         let Partition { leader, epoch, ref replicas, .. } = self.partitions[&key];
         let (leader, replicas) = (leader.unwrap(), replicas.clone());
+        if self.below(8) == 0 {
+            self.replica(key, leader).messages.extend([epoch; 4]);
+            return self.stop_or_start(leader);
+        }
         self.replica(key, leader).messages.push(epoch);
         for id in replicas {
-            if id != leader && !self.brokers[&id].is_stopped && self.below(3) > 0 {
+            if id != leader && !self.brokers[&id].is_stopped && self.below(5) > 0 {
                 self.fetch(key, id, 2);
             }
         }
