@@ -5,6 +5,8 @@
 //! behind reads batches from disk. [`Applier::next_task`] is quick and needs the queue;
 //! [`Applier::run`] can be slow and does not.
 
+#[doc(hidden)]
+pub mod alarms;
 mod queue;
 #[cfg(test)]
 pub(crate) mod tests;

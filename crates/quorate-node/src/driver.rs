@@ -8,6 +8,7 @@ use quorate_core::Instant;
 use quorate_core::io::{CorrelationId, Snapshot};
 use quorate_core::message::Response;
 use quorate_driver::apply::Report;
+use quorate_driver::apply::alarms::ApplyState;
 use quorate_driver::driver::{Driver, NotTaken, Replies, StopReason};
 use quorate_driver::snapshot_worker::SnapshotEvent;
 use quorate_driver::{NotAppended, Outcome};
@@ -18,7 +19,6 @@ use quorate_rpc::server::{ServerContext, describe_replica};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::apply::ApplyThread;
-use crate::apply_alarms::ApplyState;
 use crate::clock::{Clock, wall_ms};
 use crate::cold::FinishedRead;
 use crate::diagnosis::Diagnosis;

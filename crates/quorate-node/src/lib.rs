@@ -24,7 +24,6 @@
 
 pub mod app;
 mod apply;
-mod apply_alarms;
 mod checksum;
 mod clock;
 mod cold;

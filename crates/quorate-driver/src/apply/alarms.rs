@@ -12,15 +12,18 @@ const STALLED_AFTER: Duration = Duration::from_secs(5);
 const LOAD_STALLED_AFTER: Duration = Duration::from_secs(600);
 
 /// The condition of the apply thread.
-pub(crate) struct ApplyState {
-    pub(crate) task_age: Option<Duration>,
-    pub(crate) is_loading: bool,
-    pub(crate) has_replay_failed: bool,
+pub struct ApplyState {
+    /// The time since the thread last made progress, if it has work.
+    pub task_age: Option<Duration>,
+    /// Whether it is loading a snapshot.
+    pub is_loading: bool,
+    /// Whether the service cannot replay the log.
+    pub has_replay_failed: bool,
 }
 
 impl ApplyState {
     /// Adds the alarms to the diagnostics of a DescribeReplica response.
-    pub(crate) fn add_alarms(&self, encoded: &mut [Bytes], node: NodeId) {
+    pub fn add_alarms(&self, encoded: &mut [Bytes], node: NodeId) {
         let [encoded] = encoded else { return };
         let limit = if self.is_loading { LOAD_STALLED_AFTER } else { STALLED_AFTER };
         if let Some(age) = self.task_age.filter(|age| *age >= limit) {
