@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use quorate_core::{Instant, Offset};
+use quorate_core::{Instant, Offset, RateLimit};
 use quorate_driver::service::Ticket;
 use quorate_metadata::{Broker, Metadata};
 use quorate_wire::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
@@ -29,7 +29,6 @@ use self::sessions::Sessions;
 use crate::error::{ApiError, code};
 use crate::partitions::{PendingAlteration, PendingElection, Replaced, Sweeps};
 use crate::turn::Turn;
-use crate::warnings::RateLimit;
 
 /// The pause after a step whose records could not be appended.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -49,7 +48,7 @@ pub(crate) struct Brokers {
     rotation: [Work; 4],
     paused_until: Instant,
     /// Limits the warnings about rejected registrations, by error code.
-    rejections: BTreeMap<i16, RateLimit>,
+    rejections: RateLimit<i16>,
 }
 
 #[derive(Clone, Copy)]
@@ -74,7 +73,7 @@ impl Brokers {
             elections: VecDeque::new(),
             rotation: [Work::Removal, Work::Sweep, Work::Alteration, Work::Election],
             paused_until: Instant::default(),
-            rejections: BTreeMap::new(),
+            rejections: RateLimit::default(),
         }
     }
 

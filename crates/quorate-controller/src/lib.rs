@@ -40,7 +40,6 @@ mod scram;
 mod tokens;
 mod topics;
 mod turn;
-mod warnings;
 
 pub use apis::unimplemented_apis;
 pub use config::{ConfigError, ControllerConfig};

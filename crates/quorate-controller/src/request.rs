@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::Instant;
+use quorate_core::{Instant, RateLimit};
 use quorate_driver::service::{CallId, Context, ReplyId, ResponseFormat, ServiceRequest};
 use quorate_wire::codec::Reader;
 use quorate_wire::message::{ApiKey, Request};
@@ -17,7 +17,6 @@ use crate::authorizer::{Access, StandardAuthorizer};
 use crate::error::{ApiError, code};
 use crate::quotas::{Buckets, MutationQuota};
 use crate::turn::Turn;
-use crate::warnings::RateLimit;
 use crate::{ControllerConfig, Loggers, envelope};
 
 /// A request type of the controller's listener.
@@ -101,7 +100,7 @@ impl Reply {
 
     /// Closes the client's connection, and warns about it.
     pub(crate) fn reject_malformed(&self, turn: &mut Turn<'_, '_>, error: &dyn Display) {
-        if turn.requests.malformed_warning.allow(turn.cx.now()) {
+        if turn.requests.malformed_warning.admit(turn.cx.now(), ()).is_some() {
             let client = self.request.context().address;
             warn!(api = self.request.api().name(), %client, %error, "rejected a malformed request");
         }

@@ -26,6 +26,7 @@ mod log;
 pub mod message;
 mod outbox;
 mod quorum;
+mod rate_limit;
 pub mod read;
 #[doc(hidden)]
 pub mod reasons;
@@ -46,4 +47,6 @@ pub use ids::{
     DirectoryId, Endpoint, Endpoints, Epoch, Instant, ListenerName, NodeId, Offset, OffsetAndEpoch,
     ReplicaKey,
 };
+#[doc(hidden)]
+pub use rate_limit::RateLimit;
 pub use replica::{Replica, StartError};

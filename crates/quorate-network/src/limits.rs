@@ -13,7 +13,7 @@ use tracing::{debug, warn};
 
 use crate::admission::{Exceeded, Rate, Table};
 use crate::frame::Budget;
-use crate::warn::Complaints;
+use crate::warn::Warnings;
 
 /// How often a waiting connection checks for a free slot.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -39,8 +39,8 @@ struct Shared {
     requests: Budget,
     answers: Budget,
     table: Mutex<Table>,
-    complaints: Complaints,
-    limit_warnings: Complaints,
+    complaints: Warnings,
+    limit_warnings: Warnings,
 }
 
 impl Limits {
@@ -57,8 +57,8 @@ impl Limits {
             requests: Budget::new(request_bytes),
             answers: Budget::new(answer_bytes),
             table: Mutex::new(Table::new(max_connections, max_connections_per_ip)),
-            limit_warnings: Complaints::default(),
-            complaints: Complaints::default(),
+            limit_warnings: Warnings::default(),
+            complaints: Warnings::default(),
         }))
     }
 
@@ -145,7 +145,7 @@ impl Limits {
         let (address, (close, evicted)) = (peer.ip().to_canonical(), oneshot::channel());
         let (id, victim) = self.table().open_pending(address, close)?;
         if let Some(address) = victim
-            && self.0.limit_warnings.admit(IpAddr::from([0; 16]), Instant::now()).is_some()
+            && self.0.limit_warnings.admit(IpAddr::from([0; 16])).is_some()
         {
             warn!(%listener, %address, "too many unfinished handshakes; the oldest are closed");
         }
@@ -155,7 +155,7 @@ impl Limits {
 
     fn warn_exceeded(&self, listener: &ListenerName, peer: SocketAddr, limit: Exceeded) {
         let key = if let Exceeded::Address(_) = limit { peer.ip() } else { IpAddr::from([0; 4]) };
-        if self.0.limit_warnings.admit(key, Instant::now()).is_some() {
+        if self.0.limit_warnings.admit(key).is_some() {
             warn!(%listener, %peer, "{limit}; clients are delayed or disconnected");
         }
     }
@@ -166,13 +166,13 @@ impl Limits {
             self.table().close_idlest(Instant::now());
         }
         // No peer is at fault, so the unspecified address is the rate limit's key.
-        if self.0.complaints.admit(IpAddr::from([0; 4]), Instant::now()).is_some() {
+        if self.0.complaints.admit(IpAddr::from([0; 4])).is_some() {
             warn!(%listener, %error, "cannot accept connections; check `ulimit -n`");
         }
     }
 
     pub(crate) fn complain(&self, listener: &ListenerName, peer: SocketAddr, reason: &str) {
-        match self.0.complaints.admit(peer.ip(), Instant::now()) {
+        match self.0.complaints.admit(peer.ip()) {
             Some(0) => warn!(%listener, %peer, "connection closed: {reason}"),
             Some(suppressed) => {
                 warn!(%listener, %peer, suppressed, "connection closed: {reason}");

@@ -24,16 +24,23 @@ use crate::peers::{Denials, PeerEvent, PeersConfig};
 use crate::resolver::Resolver;
 use crate::rotation::{FoundVoters, Recipient, Rotation};
 use crate::transfer::Transfer;
+use crate::warn::Warnings;
 
 /// How long the answer to a request that nobody waits for any more may take before the connection is
 /// given up. A Fetch may be held on purpose; everything else is answered at once, and a new connection
 /// costs three round trips.
 const FETCH_GRACE: Duration = Duration::from_millis(20);
 const GRACE: Duration = Duration::from_millis(250);
-/// How often a peer that stays in trouble is named in the log.
-const WARN_PERIOD: Duration = Duration::from_secs(60);
 /// How long a replica's connection stays in place after no other address of its name was usable.
 const SWITCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// The warnings about a peer. Each has its own rate limit.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Warning {
+    Failing,
+    Slow,
+    Denied,
+}
 
 /// A request on its way to one destination.
 #[derive(Clone, Debug)]
@@ -69,9 +76,7 @@ pub(crate) struct Peer {
     /// The last connection that was proven is gone, and no new one has failed yet.
     may_reconnect: bool,
     trouble: Option<Trouble>,
-    warned: Option<Instant>,
-    warned_slow: Option<Instant>,
-    warned_denied: Option<Instant>,
+    warnings: Warnings<Warning>,
     chance: u64,
 }
 
@@ -156,9 +161,7 @@ impl Peer {
             link: None,
             may_reconnect: false,
             trouble: None,
-            warned: None,
-            warned_slow: None,
-            warned_denied: None,
+            warnings: Warnings::default(),
             chance,
         }
     }
@@ -374,7 +377,7 @@ impl Peer {
         let timed_out = |_| Failure::timed_out(api.name(), request_timeout);
         let on_progress = |received_bytes: usize, elapsed: Duration| {
             self.progress.send_replace(Some(outgoing.id));
-            if elapsed > request_timeout && may_warn(&mut self.warned_slow) {
+            if elapsed > request_timeout && self.warnings.admit(Warning::Slow).is_some() {
                 warn!(
                     peer = %self.to, endpoint = %outgoing.endpoint, received_bytes, ?elapsed,
                     "slow link: a Fetch response is taking longer than the request timeout",
@@ -437,7 +440,7 @@ impl Peer {
             info!(peer = %self.to, endpoint = %outgoing.endpoint, ?after, "peer is reachable again");
         }
         if let Err(Unreachable::TopLevel(error)) = response
-            && may_warn(&mut self.warned)
+            && self.warnings.admit(Warning::Failing).is_some()
         {
             let endpoint = &outgoing.endpoint;
             warn!(peer = %self.to, %endpoint, api = api.name(), %error, "peer rejected a request");
@@ -456,7 +459,10 @@ impl Peer {
             self.found.forget(self.to, link.address);
         }
         debug!(peer = %self.to, %endpoint, reason = %failure, proven, "connection failed");
-        if proven && failure.kind == Unreachable::TimedOut && may_warn(&mut self.warned_slow) {
+        if proven
+            && failure.kind == Unreachable::TimedOut
+            && self.warnings.admit(Warning::Slow).is_some()
+        {
             warn!(peer = %self.to, %endpoint, reason = %failure, "request to peer timed out");
         }
         let is_reset = failure.kind == Unreachable::Reset;
@@ -484,7 +490,7 @@ impl Peer {
         let unreachable_for = trouble.since.elapsed();
         if failure.is_denial() {
             self.note_denial(endpoint, failure);
-        } else if may_warn(&mut self.warned) {
+        } else if self.warnings.admit(Warning::Failing).is_some() {
             warn!(
                 peer = %self.to, %endpoint, reason = %failure, ?unreachable_for,
                 "cannot reach peer",
@@ -494,19 +500,10 @@ impl Peer {
 
     fn note_denial(&mut self, endpoint: &Endpoint, failure: &Failure) {
         self.denials.record(self.to, format!("{endpoint}: {failure}"));
-        if may_warn(&mut self.warned_denied) {
+        if self.warnings.admit(Warning::Denied).is_some() {
             warn!(peer = %self.to, %endpoint, reason = %failure, "cannot authenticate with peer");
         }
     }
-}
-
-/// Allows one warning per period.
-fn may_warn(last: &mut Option<Instant>) -> bool {
-    let due = last.is_none_or(|last| last.elapsed() >= WARN_PERIOD);
-    if due {
-        *last = Some(Instant::now());
-    }
-    due
 }
 
 /// The newest request, once it is newer than this one; none when the sender is gone.

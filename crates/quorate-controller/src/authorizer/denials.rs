@@ -1,21 +1,19 @@
 //! The log of denied operations: one line per principal, address and API in a minute.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use quorate_core::RateLimit;
 use quorate_wire::message::ApiKey;
 use tracing::warn;
 
 use super::{Client, Operation, Resource};
-use crate::warnings::RateLimit;
 
 const MAX_LINES_PER_MINUTE: usize = 100;
 const MAX_NAME_BYTES: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Denials {
-    minute: RateLimit,
-    logged: BTreeSet<(String, IpAddr, ApiKey)>,
+    limit: RateLimit<(String, IpAddr, ApiKey), 60, MAX_LINES_PER_MINUTE>,
     /// The number of denials since the last line.
     suppressed: u64,
 }
@@ -27,13 +25,9 @@ impl Denials {
         action: Option<(Operation, Resource<'_>)>,
         reason: &str,
     ) {
-        if self.minute.allow(client.context.arrival) {
-            self.logged.clear();
-        }
         let (principal, address) = (shorten(&client.principal), client.context.address);
-        if self.logged.len() == MAX_LINES_PER_MINUTE
-            || !self.logged.insert((principal.to_owned(), address, client.api))
-        {
+        let subject = (principal.to_owned(), address, client.api);
+        if self.limit.admit(client.context.arrival, subject).is_none() {
             self.suppressed += 1;
             return;
         }

@@ -30,7 +30,7 @@ pub(crate) fn register(
     let (brokers, request) = (&mut active.brokers, responder.request());
     if let Err(error) = brokers.check_registration(turn, request) {
         // The response has no message field, so only the log can give the reason.
-        if brokers.rejections.entry(error.code).or_default().allow(turn.now()) {
+        if brokers.rejections.admit(turn.now(), error.code).is_some() {
             let reason = error.message.as_deref().unwrap_or_default();
             warn!(broker = request.broker_id, ?reason, "rejected a broker registration");
         }

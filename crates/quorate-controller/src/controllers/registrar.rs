@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{Instant, NodeId};
+use quorate_core::{Instant, NodeId, RateLimit};
 use quorate_driver::service::{CallError, CallId};
 use quorate_metadata::Metadata;
 use quorate_wire::Uuid;
@@ -16,7 +16,6 @@ use crate::error::code;
 use crate::features::supported;
 use crate::quorum::decode_response;
 use crate::turn::Turn;
-use crate::warnings::RateLimit;
 
 const VERSION: i16 = 0;
 const PLAINTEXT: i16 = 0;
@@ -89,7 +88,7 @@ impl Registrar {
             Ok(()) => self.next_attempt = now + self.backoff.max(REPLICATION_DELAY),
             Err(error) => {
                 self.next_attempt = now + self.backoff;
-                if self.backoff >= WARNING_BACKOFF && self.warning.allow(now) {
+                if self.backoff >= WARNING_BACKOFF && self.warning.admit(now, ()).is_some() {
                     warn!(?error, "cannot register with the active controller; retrying");
                 }
             }

@@ -6,24 +6,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::io::Event;
-use quorate_core::{Epoch, Instant, NodeId, Offset, Replica};
+use quorate_core::{Epoch, Instant, NodeId, Offset, RateLimit, Replica};
 use quorate_storage::StoreWrite;
 
 use super::logging::TARGET;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The time between two log lines about the same thing.
-const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
-/// The most subjects that a [`RateLimit`] admits per interval.
-const MAX_SUBJECTS: usize = 64;
+const REPEAT_SECONDS: u64 = 30;
 /// The number of epochs whose leader is remembered.
 const MAX_LEADERS: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Alarms {
     next_check: Instant,
-    alarms: RateLimit<(&'static str, i32)>,
-    rejections: RateLimit<String>,
+    alarms: RateLimit<(&'static str, i32), REPEAT_SECONDS>,
+    rejections: RateLimit<String, REPEAT_SECONDS>,
     has_logged_setting: bool,
     /// Tools compare this across nodes to find two histories.
     leaders: BTreeMap<Epoch, NodeId>,
@@ -101,43 +99,5 @@ impl Alarms {
 
     pub(super) fn diagnostics(&self, now: Instant, replica: &Replica) -> Option<Bytes> {
         quorate_rpc::diagnostics::encode(self.active(now, replica), self.leaders.clone())
-    }
-}
-
-/// For each subject, the time of its next log line and the number of lines suppressed so far.
-#[derive(Default)]
-struct RateLimit<K>(BTreeMap<K, (Instant, u64)>);
-
-impl<K: Ord> RateLimit<K> {
-    /// Returns the number of suppressed lines, if a line may be logged now.
-    fn admit(&mut self, now: Instant, subject: K) -> Option<u64> {
-        if self.0.len() >= MAX_SUBJECTS && !self.0.contains_key(&subject) {
-            self.0.retain(|_, (next, _)| now < *next);
-            if self.0.len() >= MAX_SUBJECTS {
-                return None;
-            }
-        }
-        let (next, suppressed) = self.0.entry(subject).or_default();
-        if now < *next {
-            *suppressed += 1;
-            return None;
-        }
-        *next = now + REPEAT_INTERVAL;
-        Some(std::mem::take(suppressed))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn repeats_are_counted_and_subjects_are_bounded() {
-        let (mut limit, start) = (RateLimit::default(), Instant::default());
-        assert_eq!([0; 3].map(|subject| limit.admit(start, subject)), [Some(0), None, None]);
-        let others = (1..1000).filter_map(|subject| limit.admit(start, subject));
-        assert_eq!(others.count(), MAX_SUBJECTS - 1);
-        assert_eq!(limit.admit(start + REPEAT_INTERVAL, 0), Some(2));
-        assert_eq!(limit.admit(start + REPEAT_INTERVAL, 999), Some(0));
     }
 }

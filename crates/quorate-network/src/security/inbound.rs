@@ -25,7 +25,7 @@ use super::reload::Reloader;
 use crate::caller::Caller;
 use crate::frame::{FrameError, FrameReader, write_all};
 use crate::stream::Stream;
-use crate::warn::Complaints;
+use crate::warn::Warnings;
 use crate::{ListenerSecurity, SecurityProtocol};
 
 /// Enough for a Kerberos ticket with group data. Differs from Kafka, whose default is 512 KiB.
@@ -48,7 +48,7 @@ pub(crate) struct Inbound {
     max_token_bytes: usize,
     failure_delay: Duration,
     /// TLS and SASL failures are limited separately, so that a port scan hides no failed login.
-    failures: [Complaints; 2],
+    failures: [Warnings; 2],
 }
 
 /// A SASL login that expires (KIP-368).
@@ -330,13 +330,13 @@ impl Inbound {
     /// The fields are escaped, because the client chooses part of their text.
     fn log_failure(
         &self,
-        limit: &Complaints,
+        limit: &Warnings,
         peer: SocketAddr,
         principal: Option<&str>,
         reason: &str,
     ) {
         let listener = &self.listener;
-        match limit.admit(peer.ip(), Instant::now()) {
+        match limit.admit(peer.ip()) {
             Some(suppressed) => {
                 warn!(%listener, %peer, principal, reason, suppressed, "authentication failed");
             }
