@@ -12,11 +12,14 @@ use bytes::{Bytes, BytesMut};
 
 use crate::error::{DecodeError, DecodeErrorKind, EncodeError};
 
+mod pre_encoded;
 mod reader;
 mod tags;
 mod values;
 mod writer;
 
+#[doc(hidden)]
+pub use pre_encoded::PreEncoded;
 pub use reader::Reader;
 pub use tags::UnknownTags;
 pub use values::{Records, Uuid};

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::codec::{Ctx, Message, Records, UnknownTags, Uuid};
+use crate::codec::{Ctx, Message, PreEncoded, Records, UnknownTags, Uuid, Wire};
 
 pub use serde_json::{Map, Value};
 
@@ -159,6 +159,16 @@ impl Json for String {
 
     fn from_json(_: Ctx, value: &Value) -> Result<String, JsonError> {
         text(value).map(str::to_owned)
+    }
+}
+
+impl<T: Json + Wire> Json for PreEncoded<T> {
+    fn to_json(&self, ctx: Ctx) -> Value {
+        self.value().to_json(ctx)
+    }
+
+    fn from_json(ctx: Ctx, value: &Value) -> Result<Self, JsonError> {
+        T::from_json(ctx, value).map(Self::from)
     }
 }
 

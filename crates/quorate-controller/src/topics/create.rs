@@ -3,14 +3,14 @@
 use quorate_metadata::TOPIC_RESOURCE;
 use quorate_wire::Uuid;
 use quorate_wire::message::{
-    CreatableTopic, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
-    CreateTopicsResponse,
+    CreatableTopic, CreatableTopicConfigs, CreateTopicsRequest, SharedCreateTopicsResponse,
+    SharedTopicResult,
 };
 use quorate_wire::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord, TopicRecord};
 use tracing::info;
 
 use super::assignment::{Assigner, Layout, requested_partitions};
-use super::defaults::{INHERITED, Response, config_entry};
+use super::defaults::{TopicDefaults, config_entry};
 use super::{check_batch_size, check_new_name, check_partition_count, deduplicate};
 use crate::active::Active;
 use crate::authorizer::{Operation, Resource};
@@ -41,7 +41,7 @@ pub(crate) fn create(
     let mut result = create_all(active, turn, &responder, &mut quota);
     let throttle_time_ms = quota.finish(turn);
     if let Ok(created) = &mut result {
-        created.response.throttle_time_ms = throttle_time_ms;
+        created.throttle_time_ms = throttle_time_ms;
     }
     responder.respond_as(turn, result);
 }
@@ -51,7 +51,7 @@ fn create_all(
     turn: &mut Turn<'_, '_>,
     responder: &Responder<CreateTopicsRequest>,
     quota: &mut MutationQuota,
-) -> Result<Response, ApiError> {
+) -> Result<SharedCreateTopicsResponse, ApiError> {
     let (request, access) = (responder.request(), responder.access(turn));
     check_partition_count([request.topics.len()], "partitions")?;
     let may_create_all = access.allows_quietly(Operation::Create, Resource::Cluster);
@@ -100,24 +100,22 @@ fn create_all(
 
     let results = outcomes.into_iter().chain(refused).map(|(name, outcome)| match outcome {
         Ok(topic) if access.allows_quietly(Operation::DescribeConfigs, Resource::Topic(name)) => {
-            topic.result(defaults.entries())
+            topic.result(defaults)
         }
-        Ok(topic) => CreatableTopicResult {
+        Ok(topic) => SharedTopicResult {
             name: name.clone(),
             topic_id: topic.id,
-            error_message: None,
             topic_config_error_code: code::TOPIC_AUTHORIZATION_FAILED,
             ..Default::default()
         },
-        Err(error) => CreatableTopicResult {
+        Err(error) => SharedTopicResult {
             name: name.clone(),
             error_code: error.code,
             error_message: error.message,
             ..Default::default()
         },
     });
-    let response = CreateTopicsResponse { topics: results.collect(), ..Default::default() };
-    Ok(Response { response, inherited: defaults.encoded() })
+    Ok(SharedCreateTopicsResponse { topics: results.collect(), ..Default::default() })
 }
 
 fn validate<'a>(
@@ -189,20 +187,22 @@ impl NewTopic<'_> {
     }
 
     /// Describes the topic with all its effective configs (KIP-525).
-    fn result(&self, defaults: &[CreatableTopicConfigs]) -> CreatableTopicResult {
-        let configs = TOPIC_CONFIGS.iter().zip(defaults).filter_map(|(definition, default)| {
-            match self.configs.get(definition.name) {
+    fn result(&self, defaults: &TopicDefaults) -> SharedTopicResult {
+        let entries = TOPIC_CONFIGS.iter().zip(defaults.entries());
+        let configs =
+            entries.filter_map(|(definition, default)| match self.configs.get(definition.name) {
                 Some(value) => Some(config_entry(definition.name, value, Source::Topic)),
                 None => (!definition.is_internal()).then(|| default.clone()),
-            }
-        });
-        CreatableTopicResult {
+            });
+        SharedTopicResult {
             name: self.name.to_owned(),
             topic_id: self.id,
-            error_message: None,
             num_partitions: self.layout.partitions.try_into().unwrap_or(i32::MAX),
             replication_factor: self.layout.replication_factor.try_into().unwrap_or(i16::MAX),
-            configs: if self.configs.is_empty() { INHERITED } else { Some(configs.collect()) },
+            configs: match self.configs.is_empty() {
+                true => defaults.encoded(),
+                false => Vec::from_iter(configs).into(),
+            },
             ..Default::default()
         }
     }

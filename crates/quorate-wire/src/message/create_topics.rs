@@ -1,6 +1,6 @@
 //! CreateTopics, key 19 (KIP-4; v5 KIP-525; v7 KIP-516).
 
-use crate::codec::{UnknownTags, Uuid, Wire};
+use crate::codec::{PreEncoded, UnknownTags, Uuid, Wire};
 
 /// Creates topics.
 #[derive(Clone, Debug, PartialEq, Wire)]
@@ -125,4 +125,68 @@ pub struct CreatableTopicConfigs {
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
+}
+
+/// A [`CreateTopicsResponse`] whose topics can share their configs. Copying and encoding the
+/// configs for each topic would take longer than creating it.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Wire)]
+#[wire(key = 19, versions = 2..=7, flexible = 5..)]
+pub struct SharedCreateTopicsResponse {
+    pub throttle_time_ms: i32,
+    pub topics: Vec<SharedTopicResult>,
+}
+
+/// A [`CreatableTopicResult`] with pre-encoded configs.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Wire)]
+pub struct SharedTopicResult {
+    pub name: String,
+    #[wire(since = 7, ignorable)]
+    pub topic_id: Uuid,
+    pub error_code: i16,
+    pub error_message: Option<String>,
+    #[wire(since = 5, tag = 0, ignorable)]
+    pub topic_config_error_code: i16,
+    #[wire(since = 5, default = -1, ignorable)]
+    pub num_partitions: i32,
+    #[wire(since = 5, default = -1, ignorable)]
+    pub replication_factor: i16,
+    #[wire(since = 5, ignorable)]
+    pub configs: PreEncoded<Vec<CreatableTopicConfigs>>,
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+
+    use super::*;
+    use crate::Message;
+
+    #[test]
+    fn shared_configs_are_encoded_like_a_list_at_every_version() {
+        let config = CreatableTopicConfigs { name: "a".to_owned(), ..Default::default() };
+        let topic = CreatableTopicResult {
+            name: "orders".to_owned(),
+            topic_id: Uuid([7; 16]),
+            topic_config_error_code: 29,
+            num_partitions: 6,
+            replication_factor: 3,
+            configs: Some(vec![config.clone()]),
+            ..Default::default()
+        };
+        let plain = CreateTopicsResponse { topics: vec![topic; 2], ..Default::default() };
+        assert_eq!(SharedCreateTopicsResponse::VERSIONS, CreateTopicsResponse::VERSIONS);
+        for version in CreateTopicsResponse::VERSIONS {
+            let (mut actual, mut expected) = (BytesMut::new(), BytesMut::new());
+            plain.encode(version, &mut expected).unwrap();
+            let expected = expected.freeze();
+            let mut shared =
+                SharedCreateTopicsResponse::decode_exact(version, expected.clone()).unwrap();
+            shared.topics[0].configs =
+                PreEncoded::new::<CreateTopicsResponse>(vec![config.clone()]);
+            shared.encode(version, &mut actual).unwrap();
+            assert_eq!(actual, expected, "version {version}");
+        }
+    }
 }
