@@ -108,9 +108,9 @@ impl Connection {
         let response = self.send(&DescribeQuorumRequest { topics, ..Default::default() }).await?;
         if response.error_code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0 {
             let (endpoint, error) = (self.0.endpoint(), ErrorCode(response.error_code));
-            return Err(
-                ErrorKind::Denied.error(format!("{endpoint}: DescribeQuorum failed with {error}"))
-            );
+            return Err(Error::unauthorized(format!(
+                "{endpoint}: DescribeQuorum failed with {error}"
+            )));
         }
         let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.filter(|p| response.error_code == 0 && p.error_code == 0);

@@ -43,6 +43,16 @@ pub struct Error {
     next_step: Option<String>,
     snapshot: Option<Box<SnapshotAnswer>>,
     may_be_running: bool,
+    pub(crate) detail: Option<Detail>,
+}
+
+/// A cause that needs other advice than the rest of its [`ErrorKind`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Detail {
+    /// The host name did not resolve.
+    Unresolved,
+    /// The client has authenticated, but the authorizer denied the request.
+    Unauthorized,
 }
 
 impl Error {
@@ -72,6 +82,10 @@ impl Error {
         self.may_be_running || matches!(self.kind, ErrorKind::Denied | ErrorKind::Protocol)
     }
 
+    pub(crate) fn unauthorized(message: String) -> Error {
+        Error { detail: Some(Detail::Unauthorized), ..ErrorKind::Denied.error(message) }
+    }
+
     pub(crate) fn of_running_node(self) -> Error {
         Error { may_be_running: true, ..self }
     }
@@ -97,6 +111,7 @@ impl ErrorKind {
             next_step: None,
             snapshot: None,
             may_be_running: false,
+            detail: None,
         }
     }
 }
@@ -121,11 +136,12 @@ impl From<ClientError> for Error {
 impl From<ConnectError> for Error {
     fn from(error: ConnectError) -> Error {
         let may_be_running = error.may_be_running();
+        let detail = error.is_unresolved().then_some(Detail::Unresolved);
         let error = match error.is_authentication() {
             true => ErrorKind::Denied.error(error.to_string()),
             false => ClientError::from(error).into(),
         };
-        Error { may_be_running, ..error }
+        Error { may_be_running, detail, ..error }
     }
 }
 

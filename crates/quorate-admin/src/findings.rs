@@ -10,6 +10,7 @@ mod registrations;
 #[cfg(test)]
 mod tests;
 
+use quorate_core::alarms::Alarm;
 pub use quorate_core::alarms::AlarmKind as FindingKind;
 use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedVoter};
@@ -24,6 +25,7 @@ use crate::{Endpoint, QuorumDescription, Survey};
 /// The age at which an unfinished write counts as stalled. With the default timeouts, a leader has
 /// resigned by then.
 const STALLED_MS: i64 = 5000;
+const SEE_LOG: &str = "See that node's log, and docs/operating/troubleshooting.md";
 
 /// A problem with a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,9 +77,9 @@ impl Finding {
         Finding { kind, node, message: format!("{cause}. {step}"), cause, step }
     }
 
-    /// Converts a node's alarm. The sentences after the first are its advice.
+    /// Converts a node's alarm.
     fn reported(kind: FindingKind, node: i32, message: &str) -> Finding {
-        let (cause, step) = match (kind, message.split_once(". ")) {
+        let (cause, step) = match (kind, Alarm::split(message)) {
             (FindingKind::UnderRepair, _) => (
                 message,
                 "Keep this node running, and start any voter that is stopped. See \
@@ -89,7 +91,7 @@ impl Finding {
                  `quorate log dump`",
             ),
             (_, Some(parts)) => parts,
-            (_, None) => (message, "See that node's log, and docs/operating/troubleshooting.md"),
+            (_, None) => (message, SEE_LOG),
         };
         Finding { message: printable(message), ..Finding::new(kind, node, cause, step) }
     }
@@ -113,7 +115,8 @@ impl Survey {
         let mut findings = self.faults(&links);
         for (node, reason) in &self.refusing {
             let cause = format!("node {node} has refused this client: {reason}");
-            findings.push(Finding::reported(FindingKind::AuthenticationFailed, *node, &cause));
+            let finding = Finding::new(FindingKind::AuthenticationFailed, *node, &cause, SEE_LOG);
+            findings.push(Finding { message: printable(&cause), ..finding });
         }
         availability::add(&links, &mut findings);
         findings.retain(|finding| finding.kind != FindingKind::VoterDown);

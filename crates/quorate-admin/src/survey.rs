@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 
 use crate::addresses::{self, Addresses};
 use crate::connection::{READ_TIMEOUT, send_with};
-use crate::error::printable;
+use crate::error::{Detail, printable};
 use crate::findings::{shares_a_voter, wrong_address};
 use crate::{Connection, Connector, Endpoint, Error, ErrorKind, QuorumDescription};
 
@@ -69,6 +69,7 @@ pub struct UnreachableNode {
     /// The error, without the address.
     pub reason: String,
     pub(crate) absence: Absence,
+    pub(crate) detail: Option<Detail>,
 }
 
 /// A node of another cluster.
@@ -95,8 +96,9 @@ pub(crate) enum Absence {
 fn accepted(view: DescribeReplicaResponse) -> Result<DescribeReplicaResponse, Error> {
     match ErrorCode(view.error_code) {
         ErrorCode::NONE => Ok(view),
-        error @ ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(ErrorKind::Denied
-            .error(format!("DescribeReplica failed with {error}; see the node's log"))),
+        error @ ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Err(Error::unauthorized(format!(
+            "DescribeReplica failed with {error}; see the node's log"
+        ))),
         error => Err(ErrorKind::Rejected
             .error(format!("DescribeReplica failed with {error}; see the node's log"))),
     }
@@ -127,7 +129,7 @@ impl Survey {
 
     /// Records a node that did not respond.
     pub fn add_unreachable(&mut self, node: Option<i32>, endpoint: Endpoint, reason: &str) {
-        self.add_absent(node, endpoint, reason, Absence::Silent);
+        self.add_absent(node, endpoint, reason, Absence::Silent, None);
     }
 
     fn add_absent(
@@ -136,9 +138,10 @@ impl Survey {
         endpoint: Endpoint,
         reason: &str,
         absence: Absence,
+        detail: Option<Detail>,
     ) {
         let reason = reason.trim_start_matches(&format!("{endpoint}: ")).to_owned();
-        self.unreachable.push(UnreachableNode { node, endpoint, reason, absence });
+        self.unreachable.push(UnreachableNode { node, endpoint, reason, absence, detail });
     }
 
     /// Contacts the bootstrap nodes, the nodes that they report, and then the leader.
@@ -279,14 +282,14 @@ impl Survey {
                          not {ours}",
                         view.cluster_id
                     ));
-                    self.add_absent(node, endpoint.clone(), &reason, Absence::Foreign);
+                    self.add_absent(node, endpoint.clone(), &reason, Absence::Foreign, None);
                     let (node, cluster_id) = (node.unwrap_or(view.node_id), view.cluster_id);
                     self.foreign.push(ForeignNode { node, endpoint, cluster_id, reason });
                 }
                 Err(error) if error.kind() != ErrorKind::Unsupported => {
                     let is_denied = error.kind() == ErrorKind::Denied;
                     let absence = if is_denied { Absence::Denied } else { Absence::Silent };
-                    self.add_absent(node, endpoint, error.message(), absence);
+                    self.add_absent(node, endpoint, error.message(), absence, error.detail);
                     if is_denied {
                         self.refusing.extend(node.map(|id| (id, error.message().to_owned())));
                         self.denial.get_or_insert(error);
@@ -377,7 +380,8 @@ impl Survey {
                     // This is the first request that a Java node gets.
                     Err(error) if error.kind() == ErrorKind::Denied => {
                         self.nodes.retain(|node| node.endpoint != endpoint);
-                        self.add_absent(None, endpoint.clone(), error.message(), Absence::Denied);
+                        let (reason, detail) = (error.message(), error.detail);
+                        self.add_absent(None, endpoint.clone(), reason, Absence::Denied, detail);
                         self.denial.get_or_insert(error);
                     }
                     _ => {}

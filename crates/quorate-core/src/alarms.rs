@@ -25,8 +25,17 @@ pub struct Alarm {
     pub kind: AlarmKind,
     /// The affected node, which need not be the reporting one.
     pub node: NodeId,
-    /// The evidence and the next step.
+    /// The evidence, in one sentence. Any further sentences give the next step.
     pub message: String,
+}
+
+impl Alarm {
+    /// Splits a [`message`](Alarm::message) into the evidence and the next step, if it has one.
+    /// DescribeReplica carries both in one string, so every release must keep this layout.
+    #[doc(hidden)]
+    pub fn split(message: &str) -> Option<(&str, &str)> {
+        message.split_once(". ")
+    }
 }
 
 macro_rules! kinds {

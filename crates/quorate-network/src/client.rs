@@ -103,6 +103,7 @@ impl Client {
             // A refusal at this point comes from a second connection: the node has stopped.
             may_be_running: failure.is_denial()
                 || (in_handshake && failure.kind != Unreachable::Refused),
+            is_unresolved: failure.is_unresolved,
             reason: failure.reason,
         };
         let tcp = dialer.connect().await.map_err(|failure| error(failure, false))?;

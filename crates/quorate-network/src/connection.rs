@@ -31,11 +31,13 @@ pub(crate) struct Failure {
     pub(crate) kind: Unreachable,
     /// For people.
     pub(crate) reason: String,
+    /// Whether the host name did not resolve. The core sees that as a timeout.
+    pub(crate) is_unresolved: bool,
 }
 
 impl Failure {
     pub(crate) fn new(kind: Unreachable, reason: impl fmt::Display) -> Failure {
-        Failure { kind, reason: reason.to_string() }
+        Failure { kind, reason: reason.to_string(), is_unresolved: false }
     }
 
     pub(crate) fn timed_out(request: &str, after: Duration) -> Failure {
@@ -47,7 +49,7 @@ impl Failure {
         let escape =
             |c: char| if c.is_control() { c.escape_default().to_string() } else { c.into() };
         let reason = reason.as_ref().chars().take(MAX_REASON_CHARS).map(escape).collect();
-        Failure { kind: DENIED, reason }
+        Failure { kind: DENIED, reason, is_unresolved: false }
     }
 
     pub(crate) fn is_denial(&self) -> bool {

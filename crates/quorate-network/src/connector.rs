@@ -62,6 +62,7 @@ pub struct ConnectError {
     pub(crate) reason: String,
     pub(crate) is_authentication: bool,
     pub(crate) may_be_running: bool,
+    pub(crate) is_unresolved: bool,
 }
 
 impl ConnectError {
@@ -75,6 +76,12 @@ impl ConnectError {
     /// temporary one such as an outage of the identity provider. Do not treat the node as absent.
     pub fn may_be_running(&self) -> bool {
         self.may_be_running
+    }
+
+    /// Whether the host name did not resolve.
+    #[doc(hidden)]
+    pub fn is_unresolved(&self) -> bool {
+        self.is_unresolved
     }
 }
 

@@ -17,9 +17,6 @@ use crate::resolver::Resolver;
 use crate::rotation::Rotation;
 use crate::stream::{Stream, configure};
 
-/// The start of the reason for a failed lookup.
-pub(crate) const UNRESOLVED: &str = "cannot resolve";
-
 /// Everything that is needed to open a connection.
 #[derive(Clone, Copy)]
 pub(crate) struct Dialer<'a> {
@@ -165,7 +162,8 @@ impl Dialer<'_> {
 }
 
 fn unresolved(endpoint: &Endpoint, reason: &str) -> Failure {
-    Failure::new(Unreachable::TimedOut, format!("{UNRESOLVED} {}: {reason}", endpoint.host))
+    let reason = format!("cannot resolve {}: {reason}", endpoint.host);
+    Failure { kind: Unreachable::TimedOut, reason, is_unresolved: true }
 }
 
 fn refusal(address: SocketAddr, error: &io::Error) -> Failure {

@@ -9,7 +9,6 @@ use quorate_core::{Endpoint, NodeId};
 use quorate_wire::message::DescribedLink;
 
 use crate::connection::Failure;
-use crate::dial::UNRESOLVED;
 use crate::peers::MAX_PEERS;
 
 /// A replica stops contacting a peer when its role changes, so old results are forgotten.
@@ -108,7 +107,7 @@ pub(crate) fn describe(
 ) -> DescribedLink {
     let outcome = failure.map_or(DescribedLink::OK, |failure| match failure.kind {
         _ if failure.is_denial() => DescribedLink::UNAUTHENTICATED,
-        _ if failure.reason.starts_with(UNRESOLVED) => DescribedLink::UNRESOLVED,
+        _ if failure.is_unresolved => DescribedLink::UNRESOLVED,
         Unreachable::TopLevel(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             DescribedLink::UNAUTHORIZED
         }

@@ -24,6 +24,12 @@ impl SecurityError {
             next_step: next_step.to_string(),
         }
     }
+
+    /// Returns the subject, the cause and the next step.
+    #[doc(hidden)]
+    pub fn parts(&self) -> (&str, &str, &str) {
+        (&self.subject, &self.cause, &self.next_step)
+    }
 }
 
 impl fmt::Display for SecurityError {

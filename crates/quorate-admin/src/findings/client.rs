@@ -2,6 +2,7 @@
 
 use super::links::Links;
 use super::{Finding, FindingKind, is_at};
+use crate::error::Detail;
 use crate::survey::{Absence, UnreachableNode};
 
 /// Returns one finding for each way in which nodes have refused this client. A node that fails
@@ -15,7 +16,7 @@ pub(super) fn refusals(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> 
     let denied = links.survey.unreachable.iter().filter(|node| node.absence == Absence::Denied);
     let denied = denied.filter(|node| !is_explained(node));
     let (unauthorized, unauthenticated): (Vec<_>, Vec<_>) =
-        denied.partition(|node| node.reason.contains("CLUSTER_AUTHORIZATION_FAILED"));
+        denied.partition(|node| node.detail == Some(Detail::Unauthorized));
     let findings = [
         summarize(
             FindingKind::AuthorizationFailed,
@@ -85,7 +86,7 @@ pub(super) fn silences(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> 
 }
 
 fn is_unresolved(node: &UnreachableNode) -> bool {
-    node.reason.starts_with("cannot resolve")
+    node.detail == Some(Detail::Unresolved)
 }
 
 /// Names all addresses, and the reason for the first.

@@ -107,10 +107,8 @@ impl Properties {
     }
 
     fn security_error(&self, error: &SecurityError) -> Error {
-        match error.to_string().split_once("; ") {
-            Some((cause, next_step)) => self.failure(cause).next(next_step),
-            None => self.failure(error),
-        }
+        let (subject, cause, next_step) = error.parts();
+        self.failure(format!("{subject}: {cause}")).next(next_step)
     }
 }
 
