@@ -12,7 +12,6 @@ use quorate_wire::message::{AddRaftVoterRequest, Listener, RemoveRaftVoterReques
 
 use self::checks::Verdict;
 use crate::connection::{CLIENT_ID, WRITE_TIMEOUT};
-use crate::controller::NOT_CONTROLLER;
 use crate::error::printable;
 use crate::quorum::Quorum;
 use crate::watch::{CommitCheck, Watch, pause};
@@ -211,7 +210,7 @@ impl Proposal {
             ErrorCode::REQUEST_TIMED_OUT
             | ErrorCode::NOT_LEADER_OR_FOLLOWER
             | ErrorCode::BROKER_NOT_AVAILABLE
-            | NOT_CONTROLLER
+            | ErrorCode::NOT_CONTROLLER
             // The next poll shows whether an earlier attempt succeeded.
             | ErrorCode::DUPLICATE_VOTER
             | ErrorCode::VOTER_NOT_FOUND => return Ok(Some(message)),

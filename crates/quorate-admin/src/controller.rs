@@ -7,7 +7,6 @@ use crate::connection::WRITE_TIMEOUT;
 use crate::watch::Watch;
 use crate::{Admin, Connection, ErrorKind, Result};
 
-pub(crate) const NOT_CONTROLLER: ErrorCode = ErrorCode(41);
 /// The most consecutive responses that one node may fail to deliver. More suggest that the request
 /// itself is the cause, for example because it or its response is too large.
 const MAX_LOST_RESPONSES: usize = 3;
@@ -96,7 +95,7 @@ macro_rules! top_level_error_code {
     ($($response:ident),*) => {$(
         impl ControllerResponse for message::$response {
             fn is_not_controller(&self) -> bool {
-                self.error_code == NOT_CONTROLLER.0
+                self.error_code == ErrorCode::NOT_CONTROLLER.0
             }
         }
     )*};
@@ -119,12 +118,12 @@ top_level_error_code!(
 
 impl ControllerResponse for message::CreateTopicsResponse {
     fn is_not_controller(&self) -> bool {
-        self.topics.iter().any(|topic| topic.error_code == NOT_CONTROLLER.0)
+        self.topics.iter().any(|topic| topic.error_code == ErrorCode::NOT_CONTROLLER.0)
     }
 }
 
 impl ControllerResponse for message::DeleteTopicsResponse {
     fn is_not_controller(&self) -> bool {
-        self.responses.iter().any(|topic| topic.error_code == NOT_CONTROLLER.0)
+        self.responses.iter().any(|topic| topic.error_code == ErrorCode::NOT_CONTROLLER.0)
     }
 }

@@ -4,7 +4,6 @@ use quorate_core::message::{Changed, ErrorCode, KRaftVersion, UpdateKRaftVersion
 use quorate_rpc::update_features::{request_out, response_in};
 
 use crate::connection::WRITE_TIMEOUT;
-use crate::controller::NOT_CONTROLLER;
 use crate::error::printable;
 use crate::watch::{CommitCheck, Watch, pause};
 use crate::{Admin, Connection, Connector, Endpoint, Error, ErrorKind, QuorumDescription, Result};
@@ -105,7 +104,9 @@ fn obstacles(outcome: &Changed) -> Error {
     let lines = printable(reasons).replace("; ", "\n  ");
     let message = format!("cannot upgrade kraft.version: {lines}");
     match outcome.error {
-        ErrorCode::REQUEST_TIMED_OUT | ErrorCode::NOT_LEADER_OR_FOLLOWER | NOT_CONTROLLER => {
+        ErrorCode::REQUEST_TIMED_OUT
+        | ErrorCode::NOT_LEADER_OR_FOLLOWER
+        | ErrorCode::NOT_CONTROLLER => {
             ErrorKind::OutcomeUnknown.error(message).next("it is safe to retry")
         }
         _ => ErrorKind::Rejected

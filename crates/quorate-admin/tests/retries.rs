@@ -1,6 +1,7 @@
 //! Requests and retries against a fake leader.
 
 use quorate_admin::{Admin, Endpoint, ErrorKind};
+use quorate_core::message::code::*;
 use quorate_wire::Message as _;
 use quorate_wire::frame::encode_response;
 use quorate_wire::message::{
@@ -47,7 +48,7 @@ async fn serve(listener: TcpListener, mut edit: impl FnMut(&mut Vec<u8>)) {
                     // The rejection echoes the request's cluster id.
                     let request = AlterQuorumRequest::decode_exact(version, request).unwrap();
                     let response = AlterQuorumResponse {
-                        error_code: 104,
+                        error_code: INCONSISTENT_CLUSTER_ID,
                         error_message: request.cluster_id,
                         ..Default::default()
                     };

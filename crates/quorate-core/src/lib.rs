@@ -17,6 +17,7 @@ mod append;
 mod chance;
 pub mod config;
 mod discovery;
+mod error_code;
 mod hints;
 mod identity;
 pub mod ids;

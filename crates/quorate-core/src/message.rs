@@ -13,63 +13,12 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
+pub use crate::error_code::{ErrorCode, code};
 use crate::ids::{
     Endpoint, Endpoints, Epoch, ListenerName, NodeId, Offset, OffsetAndEpoch, ReplicaKey,
 };
 use crate::io::Snapshot;
 use crate::voters::VoterSet;
-
-/// The Kafka error codes that the Raft RPCs use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ErrorCode(pub i16);
-
-macro_rules! error_codes {
-    ($($name:ident = $code:literal,)*) => {
-        #[allow(missing_docs)] // The names are the documentation: Kafka's own.
-        impl ErrorCode {
-            $(pub const $name: ErrorCode = ErrorCode($code);)*
-
-            /// Returns Kafka's name for the code, if the Raft RPCs use it.
-            pub fn name(self) -> Option<&'static str> {
-                match self.0 {
-                    $($code => Some(stringify!($name)),)*
-                    _ => None,
-                }
-            }
-        }
-    };
-}
-
-error_codes! {
-    UNKNOWN_SERVER_ERROR = -1,
-    NONE = 0,
-    UNKNOWN_TOPIC_OR_PARTITION = 3,
-    NOT_LEADER_OR_FOLLOWER = 6,
-    REQUEST_TIMED_OUT = 7,
-    BROKER_NOT_AVAILABLE = 8,
-    NETWORK_EXCEPTION = 13,
-    CLUSTER_AUTHORIZATION_FAILED = 31,
-    UNSUPPORTED_VERSION = 35,
-    INVALID_REQUEST = 42,
-    FENCED_LEADER_EPOCH = 74,
-    UNKNOWN_LEADER_EPOCH = 75,
-    INVALID_UPDATE_VERSION = 95,
-    SNAPSHOT_NOT_FOUND = 98,
-    POSITION_OUT_OF_RANGE = 99,
-    INCONSISTENT_CLUSTER_ID = 104,
-    INVALID_VOTER_KEY = 125,
-    DUPLICATE_VOTER = 126,
-    VOTER_NOT_FOUND = 127,
-}
-
-impl core::fmt::Display for ErrorCode {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        match self.name() {
-            Some(name) => f.write_str(name),
-            None => write!(f, "error code {}", self.0),
-        }
-    }
-}
 
 /// A request to a replica from a peer or a tool.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

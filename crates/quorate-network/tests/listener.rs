@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::*;
 use quorate_core::ids::{Endpoint, Endpoints, Epoch, ListenerName, NodeId};
+use quorate_core::message::code::*;
 use quorate_core::message::*;
 use quorate_network::{Client, Incoming, Limits, Listener, ListenerConfig, SnapshotWanted};
 use quorate_rpc::ApiKey;
@@ -396,7 +397,7 @@ async fn what_needs_no_state_is_answered_without_the_driver() {
     assert_eq!(client.versions().choose(ApiKey::DescribeReplica), Some(0));
     let (answer, version) = client.call(&ApiVersionsRequest::default()).await.unwrap();
     // It lacks the client's name, which version 5 wants.
-    assert_eq!((answer.error_code, version), (42, 5));
+    assert_eq!((answer.error_code, version), (INVALID_REQUEST, 5));
 
     let mut stream = served.connect().await;
     let stranger = quorate_rpc::client::Origin { client_id: "test", cluster_id: "other" };
@@ -423,7 +424,7 @@ async fn a_tool_gets_its_answers_or_an_error_that_names_the_node() {
     });
     let mut client = Client::connect(&endpoint, "tool", LONG).await.unwrap();
     let (answer, _) = client.call(&DescribeReplicaRequest::default()).await.unwrap();
-    assert_eq!(answer.error_code, 8);
+    assert_eq!(answer.error_code, BROKER_NOT_AVAILABLE);
     drop(client);
     driver.abort();
     let _ = driver.await;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use common::*;
 use quorate_core::ids::{Endpoint, ListenerName, NodeId};
 use quorate_core::io::{CorrelationId, Destination};
+use quorate_core::message::code::*;
 use quorate_core::message::*;
 use quorate_network::{Limits, Listener, ListenerConfig, PeerEvent, Peers, PeersConfig, Resolver};
 use quorate_rpc::server::{Decoded, decode_request, encode_response};
@@ -215,7 +216,7 @@ impl Fake {
         let api_versions = entry(ApiKey::ApiVersions, (0, self.api_versions_max));
         let known = header.request_api_version <= self.api_versions_max;
         let answer = ApiVersionsResponse {
-            error_code: if known { 0 } else { 35 },
+            error_code: if known { 0 } else { UNSUPPORTED_VERSION },
             api_keys: match known {
                 true => vec![
                     entry(ApiKey::Vote, self.vote_versions),
@@ -246,9 +247,10 @@ impl Fake {
                 bytes.extend_from_slice(&[0, 0xff, 0xff]);
                 Some(bytes)
             }
-            Manner::Refuse => {
-                Some(vote(id, &VoteResponse { error_code: 104, ..Default::default() }))
-            }
+            Manner::Refuse => Some(vote(
+                id,
+                &VoteResponse { error_code: INCONSISTENT_CLUSTER_ID, ..Default::default() },
+            )),
             _ => {
                 let decoded = decode_request(whole, &context()).unwrap();
                 let Decoded::Request(Request::Vote(vote), format) = decoded else {

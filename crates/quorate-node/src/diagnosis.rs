@@ -13,7 +13,6 @@ use tokio::sync::{Semaphore, oneshot};
 use crate::cold::{ReadJob, Reads};
 
 const MAX_PROBES: usize = 4;
-const KAFKA_STORAGE_ERROR: ErrorCode = ErrorCode(56);
 
 type Reply = oneshot::Sender<ExtensionResponse>;
 
@@ -78,7 +77,7 @@ impl Diagnosis {
                 }
                 Ok(Err(error)) => {
                     tracing::warn!(%error, "cannot compute a checksum of the log");
-                    Err(KAFKA_STORAGE_ERROR)
+                    Err(ErrorCode::KAFKA_STORAGE_ERROR)
                 }
                 Err(_) => return,
             };

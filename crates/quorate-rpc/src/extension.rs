@@ -27,12 +27,6 @@ pub const MAX_TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);
 /// The longest time that a leader waits for the election after a transfer, before it responds.
 pub const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
-// Kafka's error codes that TransferLeader uses, beside those of the core.
-const LEADER_NOT_AVAILABLE: ErrorCode = ErrorCode(5);
-const REPLICA_NOT_AVAILABLE: ErrorCode = ErrorCode(9);
-const REASSIGNMENT_IN_PROGRESS: ErrorCode = ErrorCode(60);
-const PREFERRED_LEADER_NOT_AVAILABLE: ErrorCode = ErrorCode(80);
-
 /// A request of an extension API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -282,7 +276,7 @@ fn transfer_out(result: &Result<Transferred, TransferError>) -> TransferLeaderRe
         }
         Err(TransferError::OtherLeader { leader, epoch }) => {
             (body.leader_id, body.leader_epoch) = (leader.0, epoch.0);
-            PREFERRED_LEADER_NOT_AVAILABLE
+            ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE
         }
         Err(TransferError::NotCaughtUp { lag }) => {
             body.lag = i64::try_from(lag).unwrap_or(i64::MAX);
@@ -290,10 +284,10 @@ fn transfer_out(result: &Result<Transferred, TransferError>) -> TransferLeaderRe
         }
         Err(TransferError::NoLeader) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         Err(TransferError::NotAVoter) => ErrorCode::VOTER_NOT_FOUND,
-        Err(TransferError::Busy) => REASSIGNMENT_IN_PROGRESS,
-        Err(TransferError::NotResponding) => REPLICA_NOT_AVAILABLE,
+        Err(TransferError::Busy) => ErrorCode::REASSIGNMENT_IN_PROGRESS,
+        Err(TransferError::NotResponding) => ErrorCode::REPLICA_NOT_AVAILABLE,
         Err(TransferError::Rejected(error)) => error,
-        Err(_) => LEADER_NOT_AVAILABLE,
+        Err(_) => ErrorCode::LEADER_NOT_AVAILABLE,
     };
     body.error_code = error.0;
     body
@@ -303,15 +297,15 @@ fn transfer_in(body: &TransferLeaderResponse) -> Result<Transferred, TransferErr
     let (leader, epoch) = (NodeId(body.leader_id), Epoch(body.leader_epoch));
     Err(match ErrorCode(body.error_code) {
         ErrorCode::NONE => return Ok(Transferred::new(leader, epoch)),
-        PREFERRED_LEADER_NOT_AVAILABLE => TransferError::OtherLeader { leader, epoch },
+        ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE => TransferError::OtherLeader { leader, epoch },
         ErrorCode::REQUEST_TIMED_OUT => {
             TransferError::NotCaughtUp { lag: u64::try_from(body.lag).unwrap_or(0) }
         }
         ErrorCode::NOT_LEADER_OR_FOLLOWER => TransferError::NoLeader,
         ErrorCode::VOTER_NOT_FOUND => TransferError::NotAVoter,
-        REASSIGNMENT_IN_PROGRESS => TransferError::Busy,
-        REPLICA_NOT_AVAILABLE => TransferError::NotResponding,
-        LEADER_NOT_AVAILABLE => TransferError::Unknown,
+        ErrorCode::REASSIGNMENT_IN_PROGRESS => TransferError::Busy,
+        ErrorCode::REPLICA_NOT_AVAILABLE => TransferError::NotResponding,
+        ErrorCode::LEADER_NOT_AVAILABLE => TransferError::Unknown,
         error => TransferError::Rejected(error),
     })
 }

@@ -18,11 +18,11 @@ use crate::server::encode_rejection;
 use crate::service::{Principal, ResponseFormat};
 
 /// The listener does not offer the mechanism.
-pub const UNSUPPORTED_SASL_MECHANISM: ErrorCode = ErrorCode(33);
+pub const UNSUPPORTED_SASL_MECHANISM: ErrorCode = ErrorCode::UNSUPPORTED_SASL_MECHANISM;
 /// The request is not valid at this point, or the listener does not use SASL.
-pub const ILLEGAL_SASL_STATE: ErrorCode = ErrorCode(34);
+pub const ILLEGAL_SASL_STATE: ErrorCode = ErrorCode::ILLEGAL_SASL_STATE;
 /// The credentials were rejected. A replica also reports this for a peer with which TLS failed.
-pub const SASL_AUTHENTICATION_FAILED: ErrorCode = ErrorCode(58);
+pub const SASL_AUTHENTICATION_FAILED: ErrorCode = ErrorCode::SASL_AUTHENTICATION_FAILED;
 
 /// The size limit of the frames before the mechanism's tokens.
 const MAX_PREAMBLE_BYTES: usize = 4 << 10;

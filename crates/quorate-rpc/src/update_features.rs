@@ -94,7 +94,8 @@ mod tests {
     fn only_an_upgrade_request_raises_the_level() {
         let upgrade = UpdateKRaftVersionRequest { version: KRaftVersion(1), validate_only: false };
         let mut request = request_out(&upgrade);
-        for (upgrade_type, error) in [(0, Some(95)), (1, None), (2, Some(95)), (3, Some(95))] {
+        let invalid = Some(ErrorCode::INVALID_UPDATE_VERSION.0);
+        for (upgrade_type, error) in [(0, invalid), (1, None), (2, invalid), (3, invalid)] {
             request.feature_updates[0].upgrade_type = upgrade_type;
             assert_eq!(request_in(&request, 2).err().map(|response| response.error_code), error);
         }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use quorate_core::ids::Endpoints;
+use quorate_core::message::code::*;
 use quorate_core::message::{Changed, ErrorCode, KRaftVersion, Response, Unreachable};
 use quorate_rpc::ApiKey;
 use quorate_rpc::api_versions::{self, Answer, SOFTWARE_NAME, Versions};
@@ -94,7 +95,7 @@ fn fetch_names_the_topic_by_its_id() {
     };
     for version in 13..=18 {
         let other = refused(version, &fetch(Uuid([9; 16])));
-        assert_eq!((other.error_code, other.responses.len()), (42, 0));
+        assert_eq!((other.error_code, other.responses.len()), (INVALID_REQUEST, 0));
         assert!(matches!(ask(version, &fetch(Uuid::METADATA_TOPIC)), Ok(Decoded::Request(..))));
     }
     // By name nobody can ask for it: an error at the top level, which versions below 7 have no field for.
@@ -102,7 +103,7 @@ fn fetch_names_the_topic_by_its_id() {
         let mut request = fetch(Uuid::ZERO);
         request.topics[0].topic = METADATA.to_owned();
         let refusal = refused(version, &request);
-        assert_eq!(refusal.error_code, if version < 7 { 0 } else { 42 });
+        assert_eq!(refusal.error_code, if version < 7 { 0 } else { INVALID_REQUEST });
         assert!(refusal.responses.is_empty());
     }
 }
@@ -121,11 +122,11 @@ fn fetch_snapshot_and_describe_quorum_answer_for_the_partition_that_was_asked() 
     let answer = refused(1, &request);
     assert_eq!((answer.error_code, answer.topics[0].name.as_str()), (0, "other"));
     assert_eq!(answer.topics[0].partitions[0].index, 3);
-    assert_eq!(answer.topics[0].partitions[0].error_code, 3);
-    assert_eq!(refused(1, &FetchSnapshotRequest::default()).error_code, 42);
+    assert_eq!(answer.topics[0].partitions[0].error_code, UNKNOWN_TOPIC_OR_PARTITION);
+    assert_eq!(refused(1, &FetchSnapshotRequest::default()).error_code, INVALID_REQUEST);
     let mut two = request;
     two.topics[0].partitions.push(partition);
-    assert_eq!(refused(1, &two).error_code, 42);
+    assert_eq!(refused(1, &two).error_code, INVALID_REQUEST);
 
     let request = DescribeQuorumRequest {
         topics: vec![DescribeQuorumRequestTopic {
@@ -142,7 +143,10 @@ fn fetch_snapshot_and_describe_quorum_answer_for_the_partition_that_was_asked() 
     };
     let answer = refused(2, &request);
     let codes: Vec<_> = answer.topics[0].partitions.iter().map(|p| p.error_code).collect();
-    assert_eq!((answer.error_code, codes), (0, vec![3, 3]));
+    assert_eq!(
+        (answer.error_code, codes),
+        (0, vec![UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_OR_PARTITION])
+    );
 }
 
 #[test]
@@ -254,7 +258,7 @@ fn clients_must_introduce_themselves_properly() {
         ("é", false),
     ] {
         let error = refused(3, &introduction(name)).error_code;
-        assert_eq!(error, if fine { 0 } else { 42 }, "{name}");
+        assert_eq!(error, if fine { 0 } else { INVALID_REQUEST }, "{name}");
     }
     for (cluster_id, node_id, fine) in
         [(None, -1, true), (Some("any"), 3, true), (Some("any"), -1, false), (None, 3, false)]
@@ -264,7 +268,7 @@ fn clients_must_introduce_themselves_properly() {
             node_id,
             ..introduction("a")
         };
-        assert_eq!(refused(5, &request).error_code, if fine { 0 } else { 42 });
+        assert_eq!(refused(5, &request).error_code, if fine { 0 } else { INVALID_REQUEST });
     }
 }
 
@@ -279,7 +283,7 @@ fn an_unknown_version_of_api_versions_gets_an_answer_that_anybody_can_read() {
     let frame = unframed(slices);
     let answer = decode_answer::<ApiVersionsResponse>(ApiKey::ApiVersions, 0, frame.clone());
     let answer = answer.unwrap();
-    assert_eq!((answer.error_code, listed(&answer)), (35, vec![(18, 0, 5)]));
+    assert_eq!((answer.error_code, listed(&answer)), (UNSUPPORTED_VERSION, vec![(18, 0, 5)]));
     assert_eq!(api_versions::decode_response(9, frame), Ok(Answer::AskAgain(5)));
 }
 
@@ -358,7 +362,10 @@ fn a_peer_without_a_common_version_of_api_versions_is_named_so() {
     assert_eq!(decode(5, &answer(35, only(6, 9))), none);
     assert_eq!(decode(0, &answer(35, only(0, 4))), none);
     assert_eq!(decode(0, &answer(35, Vec::new())), none);
-    assert_eq!(decode(0, &answer(42, Vec::new())), Err(Unreachable::TopLevel(ErrorCode(42))));
+    assert_eq!(
+        decode(0, &answer(INVALID_REQUEST, Vec::new())),
+        Err(Unreachable::TopLevel(ErrorCode::INVALID_REQUEST))
+    );
     assert_eq!(ApiVersionsResponse::VERSIONS, 0..=5);
 }
 

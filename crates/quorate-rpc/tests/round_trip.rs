@@ -499,7 +499,7 @@ proptest! {
         let reasons = [
             Unreachable::Refused, Unreachable::Reset, Unreachable::TimedOut,
             Unreachable::UnsupportedVersion, Unreachable::Malformed,
-            Unreachable::TopLevel(ErrorCode(104)),
+            Unreachable::TopLevel(ErrorCode::INCONSISTENT_CLUSTER_ID),
         ];
         let description = ReplicaDescription {
             key,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_controller::Controller;
 use quorate_core::Epoch;
+use quorate_core::message::code::*;
 use quorate_driver::service::ServiceAction;
 use quorate_driver::{StateMachine, conformance};
 use quorate_metadata::bootstrap::feature_level;
@@ -41,7 +42,7 @@ fn the_first_leader_bootstraps_once_and_is_active_after_the_commit() {
     h.run();
     let bootstrap = "BeginTransaction FeatureLevel FeatureLevel Config EndTransaction";
     assert_eq!(take_types(&mut h), [bootstrap]);
-    assert_eq!(h.response(&early).unwrap().topics[0].error_code, 41);
+    assert_eq!(h.response(&early).unwrap().topics[0].error_code, NOT_CONTROLLER);
     assert!(epochs.try_recv().is_err() && !h.controller().statistics().is_active);
 
     h.settle();
@@ -148,7 +149,10 @@ fn responses_statistics_and_snapshots_wait_for_the_commit() {
     assert_eq!(h.host.snapshot().unwrap().collect::<Vec<_>>(), before);
     assert_eq!(counts.try_iter().max(), Some(0));
     h.commit();
-    assert_eq!(sent.map(|sent| h.response(&sent).unwrap().topics[0].error_code), [0, 36]);
+    assert_eq!(
+        sent.map(|sent| h.response(&sent).unwrap().topics[0].error_code),
+        [0, TOPIC_ALREADY_EXISTS]
+    );
     assert_eq!(counts.try_iter().collect::<Vec<_>>(), [2]);
 }
 
@@ -161,11 +165,11 @@ fn failover_fails_held_and_queued_requests_and_rolls_back() {
         h.run();
         let queued = h.send(&deletion(&[(Some("a"), Uuid::ZERO)]));
         h.depose();
-        assert_eq!(h.response(&held).unwrap().topics[0].error_code, 41);
+        assert_eq!(h.response(&held).unwrap().topics[0].error_code, NOT_CONTROLLER);
         let forwarded = h.response(&forwarded).unwrap();
-        assert_eq!((forwarded.error_code, forwarded.response_data), (41, None));
+        assert_eq!((forwarded.error_code, forwarded.response_data), (NOT_CONTROLLER, None));
         let queued = h.response(&queued).unwrap().responses.remove(0);
-        assert_eq!(queued.error_code, 41);
+        assert_eq!(queued.error_code, NOT_CONTROLLER);
         assert_eq!(queued.error_message.unwrap(), "The active controller appears to be node 3001.");
 
         if survives {
@@ -173,7 +177,10 @@ fn failover_fails_held_and_queued_requests_and_rolls_back() {
             h.replicate(&records);
         }
         h.elect();
-        assert_eq!(create(&mut h, topic("a", 1, 1)).error_code, if survives { 36 } else { 0 });
+        assert_eq!(
+            create(&mut h, topic("a", 1, 1)).error_code,
+            if survives { TOPIC_ALREADY_EXISTS } else { 0 }
+        );
     }
 }
 
@@ -191,7 +198,7 @@ fn a_leader_that_cannot_replay_fails_requests_and_resigns_with_backoff() {
 
     for delay in [1, 4, 16, 64, 256, 300, 300] {
         let result = create(&mut h, topic("t", 1, 1));
-        assert_eq!(result.error_code, -1);
+        assert_eq!(result.error_code, UNKNOWN_SERVER_ERROR);
         assert!(result.error_message.unwrap().contains("cannot replay record"));
         h.advance(SECOND * delay - Duration::from_millis(1));
         assert_eq!(take_resignations(&mut h), 0);

@@ -1,6 +1,7 @@
 //! Oversized and mutated requests. The harness fails a test if the leader resigns.
 
 use bytes::Bytes;
+use quorate_core::message::code::*;
 use quorate_driver::service::ServiceAction;
 use quorate_wire::Uuid;
 use quorate_wire::message::*;
@@ -19,7 +20,7 @@ fn assert_too_large(h: &mut Harness, request: &CreateTopicsRequest, ending: &str
     let memory = allocation_counter::measure(|| h.settle()).bytes_max;
     assert!(memory < 2 * bytes + (48 << 20), "{memory} bytes for a request of {bytes}");
     let results = h.response(&sent).unwrap().topics;
-    let expected = request.topics.iter().map(|topic| (&topic.name, 44));
+    let expected = request.topics.iter().map(|topic| (&topic.name, POLICY_VIOLATION));
     assert!(results.iter().map(|result| (&result.name, result.error_code)).eq(expected));
     assert!(results[0].error_message.as_ref().unwrap().ends_with(ending), "{:?}", results[0]);
     assert_eq!(h.take_records(), []);
@@ -40,7 +41,7 @@ fn limits_are_checked_before_records_are_generated() {
     assert_eq!(create(&mut h, topic("a", 9999, 1)).error_code, 0);
     assert_eq!(h.take_batches().iter().map(Vec::len).collect::<Vec<_>>(), [10_000]);
     let results = h.call(&deletion(&vec![(Some("a"), Uuid::ZERO); 10_001])).responses;
-    assert_eq!((results[10_000].error_code, h.take_records()), (44, vec![]));
+    assert_eq!((results[10_000].error_code, h.take_records()), (POLICY_VIOLATION, vec![]));
 }
 
 #[test]
@@ -71,11 +72,11 @@ fn oversized_partition_changes_write_nothing() {
     h.take_batches();
     for (count, limit) in [(i32::MAX, "partitions per request."), (10_001, "8388547 bytes.")] {
         let result = h.call(&growth("wide", count, None)).results.remove(0);
-        assert_eq!(result.error_code, 44);
+        assert_eq!(result.error_code, POLICY_VIOLATION);
         assert!(result.error_message.unwrap().ends_with(limit));
     }
     let moves: Vec<_> = (0..10_001).map(|index| (index, Some(&[1, 2][..]))).collect();
-    assert_eq!(h.call(&reassignment("long", &moves)).error_code, 44);
+    assert_eq!(h.call(&reassignment("long", &moves)).error_code, POLICY_VIOLATION);
     assert_eq!(h.take_records(), []);
 }
 
@@ -84,10 +85,10 @@ fn a_long_topic_name_is_not_quoted_for_every_partition() {
     let (mut h, name) = (cluster(), "x".repeat(2000));
     let mut elected = h.call(&election(0, &[(&name, &vec![0; 20_001])])).replica_election_results;
     let last = elected[0].partition_result.pop().unwrap();
-    assert_eq!((last.error_code, last.error_message), (3, None));
+    assert_eq!((last.error_code, last.error_message), (UNKNOWN_TOPIC_OR_PARTITION, None));
     let mut moved = h.call(&reassignment(&name, &vec![(0, None); 20_001])).responses;
     let last = moved[0].partitions.pop().unwrap();
-    assert_eq!((last.error_code, last.error_message), (3, None));
+    assert_eq!((last.error_code, last.error_message), (UNKNOWN_TOPIC_OR_PARTITION, None));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Topic configs, compared with the results of Kafka 4.4.0, and the controller's own settings.
 
+use quorate_core::message::code::*;
 use quorate_wire::message::*;
 
 use crate::fixtures::*;
@@ -44,7 +45,7 @@ fn validation_equals_kafkas() {
                 configs.split(';').filter_map(|pair| pair.split_once('=')).collect();
             let result = validate(&mut h, &pairs);
             assert_eq!(result.error_message.as_deref().unwrap_or("ok"), expected, "{configs}");
-            assert_eq!(result.error_code, if expected == "ok" { 0 } else { 40 });
+            assert_eq!(result.error_code, if expected == "ok" { 0 } else { INVALID_CONFIG });
         }
     }
 }

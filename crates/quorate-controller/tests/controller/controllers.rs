@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
+use quorate_core::message::code::*;
 use quorate_driver::service::{CallError, CallId, Service, ServiceAction, ServiceInput};
 use quorate_metadata::bootstrap::feature_level;
 use quorate_wire::Message;
@@ -47,7 +48,12 @@ fn a_standby_registers_with_backoff_until_it_sees_its_record() {
     assert_eq!((first.controller_id, first.listeners[0].port), (NODE, 9093));
     assert!(first.features.iter().any(|feature| feature.name == "kraft.version"));
 
-    for (code, delay) in [(None, 100), (Some(41), 200), (Some(-1), 400), (Some(0), 5000)] {
+    for (code, delay) in [
+        (None, 100),
+        (Some(NOT_CONTROLLER), 200),
+        (Some(UNKNOWN_SERVER_ERROR), 400),
+        (Some(0), 5000),
+    ] {
         let response = code.ok_or(CallError::NoLeader).map(|error_code| {
             let mut frame = BytesMut::zeroed(5);
             let body = ControllerRegistrationResponse { error_code, ..Default::default() };
@@ -96,13 +102,13 @@ fn invalid_registrations_write_nothing() {
     let mut unknown_protocol = registration(1, "CONTROLLER");
     unknown_protocol.listeners[0].security_protocol = 4;
     for request in [registration(-1, "CONTROLLER"), registration(1, ""), unknown_protocol] {
-        assert_eq!(h.call(&request).error_code, 119);
+        assert_eq!(h.call(&request).error_code, INVALID_REGISTRATION);
     }
     h.depose();
-    assert_eq!(h.call(&registration(1, "CONTROLLER")).error_code, 41);
+    assert_eq!(h.call(&registration(1, "CONTROLLER")).error_code, NOT_CONTROLLER);
     assert_eq!(h.take_records(), []);
     let mut old = Harness::with(&[("metadata.version", 14)], |_| {});
-    assert_eq!(old.call(&registration(1, "CONTROLLER")).error_code, 35);
+    assert_eq!(old.call(&registration(1, "CONTROLLER")).error_code, UNSUPPORTED_VERSION);
 }
 
 #[test]
@@ -127,12 +133,17 @@ fn every_node_describes_the_committed_controllers_of_the_listener() {
 #[test]
 fn describe_cluster_checks_the_endpoint_type_and_the_metadata_version() {
     let mut h = Harness::new();
-    for (version, endpoint_type, code) in [(0, 1, 42), (1, 1, 114), (2, 3, 115), (1, 2, 0)] {
+    for (version, endpoint_type, code) in [
+        (0, 1, INVALID_REQUEST),
+        (1, 1, MISMATCHED_ENDPOINT_TYPE),
+        (2, 3, UNSUPPORTED_ENDPOINT_TYPE),
+        (1, 2, 0),
+    ] {
         assert_eq!(h.call_at(version, &describe(endpoint_type)).error_code, code);
     }
     let empty = Harness::start(formatted(FEATURES, config()), 8 << 20);
     for mut h in [empty, Harness::with(&[("metadata.version", 14)], |_| {})] {
-        assert_eq!(h.call(&describe(2)).error_code, 35);
+        assert_eq!(h.call(&describe(2)).error_code, UNSUPPORTED_VERSION);
     }
 }
 

@@ -1,5 +1,6 @@
 //! CreatePartitions.
 
+use quorate_core::message::code::*;
 use quorate_wire::message::CreatePartitionsRequest;
 use quorate_wire::metadata::RegisterBrokerRecord;
 
@@ -33,14 +34,14 @@ fn invalid_entries_get_kafkas_errors_and_write_nothing() {
     twice.topics.extend_from_within(..);
     for (request, code, message) in [
         (growth("unknown", i32::MAX, None), 3, ""),
-        (twice, 42, "Duplicate topic name."),
-        (growth("t", 2, None), 37, "Topic already has 2 partition(s)."),
-        (growth("t", i32::MIN, None), 37, "would not be an increase."),
-        (growth("t", 3, Some(&[])), 39, "but only 0 assignment(s)"),
-        (growth("t", 3, Some(&[&[1, 2]])), 39, "which have 1 replica(s)."),
-        (growth("t", 4, Some(&[&[1], &[2]])), 39, "partition 3 are fenced"),
-        (growth("t", 3, Some(&[&[3]])), 39, "directories are cordoned."),
-        (growth("wide", 2, None), 38, "only 2 broker(s)"),
+        (twice, INVALID_REQUEST, "Duplicate topic name."),
+        (growth("t", 2, None), INVALID_PARTITIONS, "Topic already has 2 partition(s)."),
+        (growth("t", i32::MIN, None), INVALID_PARTITIONS, "would not be an increase."),
+        (growth("t", 3, Some(&[])), INVALID_REPLICA_ASSIGNMENT, "but only 0 assignment(s)"),
+        (growth("t", 3, Some(&[&[1, 2]])), INVALID_REPLICA_ASSIGNMENT, "which have 1 replica(s)."),
+        (growth("t", 4, Some(&[&[1], &[2]])), INVALID_REPLICA_ASSIGNMENT, "partition 3 are fenced"),
+        (growth("t", 3, Some(&[&[3]])), INVALID_REPLICA_ASSIGNMENT, "directories are cordoned."),
+        (growth("wide", 2, None), INVALID_REPLICATION_FACTOR, "only 2 broker(s)"),
     ] {
         let [result] = h.call(&request).results.try_into().unwrap();
         assert_eq!(result.error_code, code, "{result:?}");

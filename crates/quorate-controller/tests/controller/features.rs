@@ -2,6 +2,7 @@
 
 use quorate_core::NodeId;
 use quorate_core::message::KRaftVersion;
+use quorate_core::message::code::*;
 use quorate_driver::service::{CallError, Service, ServiceInput};
 use quorate_wire::message::*;
 use quorate_wire::metadata::RegisterBrokerRecord;
@@ -41,7 +42,7 @@ fn accepts(h: &mut Harness, upgrade_type: i8, levels: &[(&str, i16)]) {
 fn refuses(h: &mut Harness, upgrade_type: i8, levels: &[(&str, i16)], ending: &str) {
     h.take_batches();
     let response = h.call(&feature_update(upgrade_type, levels));
-    assert_eq!((response.error_code, h.take_records()), (95, vec![]));
+    assert_eq!((response.error_code, h.take_records()), (INVALID_UPDATE_VERSION, vec![]));
     assert!(response.error_message.as_ref().unwrap().ends_with(ending), "{response:?}");
 }
 
@@ -114,11 +115,14 @@ fn a_stale_controller_registration_is_named_and_can_be_replaced_or_removed() {
     let mut h = at(20);
     register_other(&mut h, 20);
     refuses(&mut h, 1, &[(METADATA, 21)], "Controller 3001 only supports versions 0-20");
-    assert_eq!(unregister(&mut h, OTHER_NODE), 35);
+    assert_eq!(unregister(&mut h, OTHER_NODE), UNSUPPORTED_VERSION);
     register_other(&mut h, 33);
     accepts(&mut h, 1, &[(METADATA, 33)]);
     refuses(&mut h, 1, &[(GROUP, 1)], "Controller 3001 does not support this feature.");
-    assert_eq!([NODE, OTHER_NODE, OTHER_NODE].map(|id| unregister(&mut h, id)), [42, 0, 136]);
+    assert_eq!(
+        [NODE, OTHER_NODE, OTHER_NODE].map(|id| unregister(&mut h, id)),
+        [INVALID_REQUEST, 0, CONTROLLER_ID_NOT_REGISTERED]
+    );
     accepts(&mut h, 1, &[(GROUP, 1)]);
 }
 
@@ -128,7 +132,7 @@ fn a_voter_cannot_be_unregistered() {
     let mut h = at(33);
     register_other(&mut h, 33);
     let request = UnregisterControllerRequest { controller_id: OTHER_NODE, ..Default::default() };
-    for (voters, code) in [(&[NODE, OTHER_NODE][..], 42), (&[NODE], 0)] {
+    for (voters, code) in [(&[NODE, OTHER_NODE][..], INVALID_REQUEST), (&[NODE], 0)] {
         h.host.push(ServiceInput::Voters(voters.iter().copied().map(NodeId).collect()));
         assert_eq!(forward(&mut h, 0, &request).error_code, code);
         assert_eq!(h.state().controller(OTHER_NODE).is_none(), code == 0);
@@ -175,8 +179,13 @@ fn other_features_are_written_only_after_the_raft_layer_has_upgraded() {
     let interrupted = h.send(&request);
     h.settle();
     h.failover();
-    assert_eq!(h.response(&interrupted).unwrap().error_code, 41);
-    for (raft, code) in [(Err(CallError::NoLeader), 41), (Ok(6), 41), (Ok(95), 95), (Ok(0), 0)] {
+    assert_eq!(h.response(&interrupted).unwrap().error_code, NOT_CONTROLLER);
+    for (raft, code) in [
+        (Err(CallError::NoLeader), NOT_CONTROLLER),
+        (Ok(NOT_LEADER_OR_FOLLOWER), NOT_CONTROLLER),
+        (Ok(INVALID_UPDATE_VERSION), INVALID_UPDATE_VERSION),
+        (Ok(0), 0),
+    ] {
         assert_eq!(h.take_records(), []);
         let raft =
             raft.map(|error_code| UpdateFeaturesResponse { error_code, ..Default::default() });

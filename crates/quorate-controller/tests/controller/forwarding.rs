@@ -1,6 +1,7 @@
 //! Envelope, and the requests that are passed to the Raft layer.
 
 use bytes::Bytes;
+use quorate_core::message::code::*;
 use quorate_driver::service::{CallError, ServiceAction, ServiceInput};
 use quorate_wire::Message;
 use quorate_wire::message::*;
@@ -50,16 +51,19 @@ fn invalid_envelopes_get_kafkas_error_codes() {
     };
     let mut h = cluster();
     for (request, code) in [
-        (principal(None), 97),
-        (principal(Some(b"\0")), 97),
-        (principal(Some(b"\0\x01\x05User\x02A\0\0")), 97),
-        (EnvelopeRequest { client_host_address: vec![0; 5].into(), ..valid.clone() }, 42),
-        (envelope_of(frame.slice(..3)), 35),
-        (envelope_of(frame.slice(..frame.len() - 3)), 35),
-        (envelope_of([&[0, 19, 0, 99], &frame[4..]].concat().into()), 35),
-        (envelope(&valid), 42),
-        (envelope(&VoteRequest::default()), 42),
-        (envelope(&BrokerHeartbeatRequest::default()), 42),
+        (principal(None), PRINCIPAL_DESERIALIZATION_FAILURE),
+        (principal(Some(b"\0")), PRINCIPAL_DESERIALIZATION_FAILURE),
+        (principal(Some(b"\0\x01\x05User\x02A\0\0")), PRINCIPAL_DESERIALIZATION_FAILURE),
+        (
+            EnvelopeRequest { client_host_address: vec![0; 5].into(), ..valid.clone() },
+            INVALID_REQUEST,
+        ),
+        (envelope_of(frame.slice(..3)), UNSUPPORTED_VERSION),
+        (envelope_of(frame.slice(..frame.len() - 3)), UNSUPPORTED_VERSION),
+        (envelope_of([&[0, 19, 0, 99], &frame[4..]].concat().into()), UNSUPPORTED_VERSION),
+        (envelope(&valid), INVALID_REQUEST),
+        (envelope(&VoteRequest::default()), INVALID_REQUEST),
+        (envelope(&BrokerHeartbeatRequest::default()), INVALID_REQUEST),
     ] {
         let response = h.call(&request);
         assert_eq!((response.error_code, response.response_data), (code, None), "{request:?}");
@@ -80,8 +84,12 @@ fn raft_responses_are_relayed_unless_the_broker_must_find_the_leader() {
             let data = relay(&mut h, &request, Ok(response(code))).response_data.unwrap();
             assert_eq!(decode_response::<R>(*R::VERSIONS.end(), data), response(code));
         }
-        for result in [Ok(response(6)), Ok(response(8)), Err(CallError::NoLeader)] {
-            assert_eq!(relay(&mut h, &request, result).error_code, 41);
+        for result in [
+            Ok(response(NOT_LEADER_OR_FOLLOWER)),
+            Ok(response(BROKER_NOT_AVAILABLE)),
+            Err(CallError::NoLeader),
+        ] {
+            assert_eq!(relay(&mut h, &request, result).error_code, NOT_CONTROLLER);
         }
     }
     check(AddRaftVoterRequest::default(), |error_code| AddRaftVoterResponse {

@@ -1,6 +1,7 @@
 //! The table of APIs, and the reference page that lists them.
 
 use quorate_controller::{Controller, ControllerConfig};
+use quorate_core::message::code::*;
 use quorate_driver::service::{ApiSpec, Service};
 use quorate_rpc::api_versions::SERVED;
 use quorate_wire::message::*;
@@ -13,10 +14,13 @@ const REFERENCE: &str = include_str!("../../../../docs/reference/controller.md")
 #[test]
 fn the_apis_that_a_java_controller_only_advertises_fail_in_the_same_way() {
     let mut h = Harness::new();
-    assert_eq!(h.call(&SaslHandshakeRequest::default()).error_code, 34);
-    assert_eq!(h.call(&SaslAuthenticateRequest::default()).error_code, 34);
-    assert_eq!(h.call(&DescribeDelegationTokenRequest::default()).error_code, -1);
-    assert_eq!(h.call(&DescribeUserScramCredentialsRequest::default()).error_code, -1);
+    assert_eq!(h.call(&SaslHandshakeRequest::default()).error_code, ILLEGAL_SASL_STATE);
+    assert_eq!(h.call(&SaslAuthenticateRequest::default()).error_code, ILLEGAL_SASL_STATE);
+    assert_eq!(h.call(&DescribeDelegationTokenRequest::default()).error_code, UNKNOWN_SERVER_ERROR);
+    assert_eq!(
+        h.call(&DescribeUserScramCredentialsRequest::default()).error_code,
+        UNKNOWN_SERVER_ERROR
+    );
 }
 
 /// Sends a header without a body. An Envelope has INVALID_REQUEST only if it refuses the API.

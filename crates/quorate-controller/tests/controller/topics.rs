@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::message::code::*;
 use quorate_driver::service::ServiceAction;
 use quorate_wire::Uuid;
 use quorate_wire::message::*;
@@ -31,7 +32,7 @@ fn the_valid_topics_of_a_request_are_written_in_one_batch() {
     {
         let results = h.call(&request).topics;
         let shapes = results.iter().map(|t| (t.error_code, t.num_partitions, t.replication_factor));
-        assert_eq!(shapes.collect::<Vec<_>>(), [(0, 1, 1), (0, 2, 3), (42, -1, -1)]);
+        assert_eq!(shapes.collect::<Vec<_>>(), [(0, 1, 1), (0, 2, 3), (INVALID_REQUEST, -1, -1)]);
         assert_eq!(take_types(&mut h), expected);
         assert_eq!(h.state().topic(results[1].topic_id).is_none(), request.validate_only);
         request.validate_only = false;
@@ -47,38 +48,69 @@ fn invalid_topics_get_kafkas_codes_and_messages() {
     let mut null = configured("t", &[("retention.ms", "")]);
     null.configs[0].value = None;
     let long = "é".repeat(16_383);
-    for (topic, code, message) in [
-        (topic("", 1, 1), 17, "Topic name is invalid: the empty string is not allowed"),
-        (topic("..", 1, 1), 17, "Topic name is invalid: '..' is not allowed"),
-        (topic("a b", 1, 1), 17, "'a b' contains one or more characters other than ASCII"),
-        (topic(&"x".repeat(250), 1, 1), 17, "is longer than the max allowed length 249"),
-        (topic(&long, 1, 1), 17, "is longer than the max allowed length 249"),
-        (topic("a_b", 1, 1), 17, "Topic 'a_b' collides with existing topic: a.b"),
-        (topic("a.b", 1, 1), 36, "Topic 'a.b' already exists."),
-        (topic("__cluster_metadata", 1, 1), 42, "internal topic __cluster_metadata is prohibited."),
-        (null, 40, "Null value not supported for topic configs: retention.ms"),
-        (configured("t", &[(&long, "")]), 40, "Unknown topic config name: é"),
-        (configured("t", &[("flush.ms", &long)]), 40, "flush.ms: Not a number of type LONG"),
-        (topic("t", 0, 0), 38, "Replication factor must be larger than 0, or -1"),
-        (topic("t", 1, -2), 38, "Replication factor must be larger than 0, or -1"),
-        (topic("t", 0, 1), 37, "Number of partitions was set to an invalid non-positive value."),
-        (topic("t", i32::MIN, 1), 37, "invalid non-positive value"),
-        (topic("t", 1, 5), 38, "factor of 5 cannot be reached because only 4 broker(s) are"),
-        (CreatableTopic { replication_factor: 1, ..manual.clone() }, 42, "but replication factor"),
-        (CreatableTopic { num_partitions: 1, ..manual }, 42, "numPartitions was not set to -1."),
-        (assigned("t", &[(0, &[1]), (0, &[2])]), 39, "Found multiple manual partition assignments"),
-        (assigned("t", &[(0, &[])]), 39, "assignment includes an empty replica list."),
-        (assigned("t", &[(0, &[9, 8])]), 39, "broker 8, but no such broker is registered."),
-        (assigned("t", &[(0, &[5])]), 39, "broker 5, but all its log directories are cordoned."),
-        (assigned("t", &[(0, &[1, 2, 1])]), 39, "includes the broker 1 more than once."),
-        (assigned("t", &[(0, &[1]), (1, &[1, 2])]), 39, "2 replica(s), but this is not consistent"),
-        (assigned("t", &[(0, &[4])]), 39, "for partition 0 are fenced or in controlled shutdown."),
-        (assigned("t", &[(1, &[1])]), 39, "should be a consecutive 0-based integer sequence"),
-    ] {
-        let result = create(&mut h, topic);
-        let actual = result.error_message.unwrap_or_default();
-        assert!(result.error_code == code && actual.contains(message), "{message}: {actual}");
-    }
+    let mut refuses = |code, cases: Vec<(CreatableTopic, &str)>| {
+        for (topic, message) in cases {
+            let result = create(&mut h, topic);
+            let actual = result.error_message.unwrap_or_default();
+            assert!(result.error_code == code && actual.contains(message), "{message}: {actual}");
+        }
+    };
+    refuses(
+        INVALID_TOPIC_EXCEPTION,
+        vec![
+            (topic("", 1, 1), "Topic name is invalid: the empty string is not allowed"),
+            (topic("..", 1, 1), "Topic name is invalid: '..' is not allowed"),
+            (topic("a b", 1, 1), "'a b' contains one or more characters other than ASCII"),
+            (topic(&"x".repeat(250), 1, 1), "is longer than the max allowed length 249"),
+            (topic(&long, 1, 1), "is longer than the max allowed length 249"),
+            (topic("a_b", 1, 1), "Topic 'a_b' collides with existing topic: a.b"),
+        ],
+    );
+    refuses(TOPIC_ALREADY_EXISTS, vec![(topic("a.b", 1, 1), "Topic 'a.b' already exists.")]);
+    refuses(
+        INVALID_REQUEST,
+        vec![
+            (topic("__cluster_metadata", 1, 1), "internal topic __cluster_metadata is prohibited."),
+            (CreatableTopic { replication_factor: 1, ..manual.clone() }, "but replication factor"),
+            (CreatableTopic { num_partitions: 1, ..manual }, "numPartitions was not set to -1."),
+        ],
+    );
+    refuses(
+        INVALID_CONFIG,
+        vec![
+            (null, "Null value not supported for topic configs: retention.ms"),
+            (configured("t", &[(&long, "")]), "Unknown topic config name: é"),
+            (configured("t", &[("flush.ms", &long)]), "flush.ms: Not a number of type LONG"),
+        ],
+    );
+    refuses(
+        INVALID_REPLICATION_FACTOR,
+        vec![
+            (topic("t", 0, 0), "Replication factor must be larger than 0, or -1"),
+            (topic("t", 1, -2), "Replication factor must be larger than 0, or -1"),
+            (topic("t", 1, 5), "factor of 5 cannot be reached because only 4 broker(s) are"),
+        ],
+    );
+    refuses(
+        INVALID_PARTITIONS,
+        vec![
+            (topic("t", 0, 1), "Number of partitions was set to an invalid non-positive value."),
+            (topic("t", i32::MIN, 1), "invalid non-positive value"),
+        ],
+    );
+    refuses(
+        INVALID_REPLICA_ASSIGNMENT,
+        vec![
+            (assigned("t", &[(0, &[1]), (0, &[2])]), "Found multiple manual partition assignments"),
+            (assigned("t", &[(0, &[])]), "assignment includes an empty replica list."),
+            (assigned("t", &[(0, &[9, 8])]), "broker 8, but no such broker is registered."),
+            (assigned("t", &[(0, &[5])]), "broker 5, but all its log directories are cordoned."),
+            (assigned("t", &[(0, &[1, 2, 1])]), "includes the broker 1 more than once."),
+            (assigned("t", &[(0, &[1]), (1, &[1, 2])]), "2 replica(s), but this is not consistent"),
+            (assigned("t", &[(0, &[4])]), "for partition 0 are fenced or in controlled shutdown."),
+            (assigned("t", &[(1, &[1])]), "should be a consecutive 0-based integer sequence"),
+        ],
+    );
     assert_eq!(h.take_records(), []);
     assert_eq!(create(&mut h, topic(&"x".repeat(249), 1, 1)).error_code, 0);
 
@@ -148,8 +180,11 @@ fn the_timeout_covers_the_queue_but_not_the_commit() {
     h.run();
     h.jump(Duration::from_secs(1));
     h.settle();
-    assert_eq!(sent.map(|sent| h.response(&sent).unwrap().topics[0].error_code), [7, 7, 0]);
-    assert_eq!(h.response(&delete).unwrap().responses[0].error_code, 7);
+    assert_eq!(
+        sent.map(|sent| h.response(&sent).unwrap().topics[0].error_code),
+        [REQUEST_TIMED_OUT, REQUEST_TIMED_OUT, 0]
+    );
+    assert_eq!(h.response(&delete).unwrap().responses[0].error_code, REQUEST_TIMED_OUT);
     assert_eq!(take_types(&mut h), ["Topic Partition"]);
 }
 
@@ -161,13 +196,13 @@ fn topics_are_deleted_by_name_or_id_with_their_configs() {
     h.take_batches();
     let name = |name| (Some(name), Uuid::ZERO);
     for (targets, code) in [
-        (&[(None, Uuid::ZERO)][..], 42),
-        (&[(Some("c"), c)], 42),
-        (&[name("c"), name("c")], 42),
-        (&[(None, c), (None, c)], 42),
-        (&[name("c"), (None, c)], 42),
+        (&[(None, Uuid::ZERO)][..], INVALID_REQUEST),
+        (&[(Some("c"), c)], INVALID_REQUEST),
+        (&[name("c"), name("c")], INVALID_REQUEST),
+        (&[(None, c), (None, c)], INVALID_REQUEST),
+        (&[name("c"), (None, c)], INVALID_REQUEST),
         (&[name("unknown")], 3),
-        (&[(None, Uuid([9; 16]))], 100),
+        (&[(None, Uuid([9; 16]))], UNKNOWN_TOPIC_ID),
     ] {
         let [result] = h.call(&deletion(targets)).responses.try_into().unwrap();
         assert_eq!(result.error_code, code, "{targets:?}");
@@ -184,7 +219,9 @@ fn topics_are_deleted_by_name_or_id_with_their_configs() {
 fn deletion_can_be_disabled() {
     let mut h = Harness::with(FEATURES, |config| config.delete_topic_enable = false);
     let request = DeleteTopicsRequest { topic_names: vec!["t".into()], ..deletion(&[]) };
-    for (version, code) in [(2, 42), (3, 73), (5, 73)] {
+    for (version, code) in
+        [(2, INVALID_REQUEST), (3, TOPIC_DELETION_DISABLED), (5, TOPIC_DELETION_DISABLED)]
+    {
         let [result] = h.call_at(version, &request).responses.try_into().unwrap();
         assert_eq!((result.name.as_deref(), result.error_code), (Some("t"), code));
     }

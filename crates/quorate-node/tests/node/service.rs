@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use quorate_core::message::code::{NOT_CONTROLLER, NOT_LEADER_OR_FOLLOWER};
 use quorate_network::Client;
 use quorate_node::service::{ApiSpec, CallId, Context, ReplyId, Service, ServiceEvent};
 use quorate_node::{CommittedBatch, Leadership, Node, StateMachine};
@@ -11,7 +12,6 @@ use quorate_testkit::TIMEOUT;
 use quorate_testkit::local::{LocalCluster, run, until};
 use quorate_wire::message::{ApiKey, EnvelopeRequest, EnvelopeResponse, RemoveRaftVoterRequest};
 
-const NOT_CONTROLLER: i16 = 41;
 const CHUNK: usize = 100_000;
 
 type Applied = Arc<Mutex<Vec<u8>>>;
@@ -121,7 +121,7 @@ fn a_service_calls_the_leader_and_the_replica_and_fails_held_responses() {
             ..Default::default()
         };
         let (response, _) = connect(&cluster, follower).await.call(&request).await.unwrap();
-        assert_eq!(response.error_code, 6, "NOT_LEADER_OR_FOLLOWER");
+        assert_eq!(response.error_code, NOT_LEADER_OR_FOLLOWER);
 
         cluster.stop(follower).await;
         let end = cluster.describe(leader).await.log_end;

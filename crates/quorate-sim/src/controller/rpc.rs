@@ -1,31 +1,10 @@
 //! The requests of brokers and admin clients, and their encoding.
 
 use bytes::{Bytes, BytesMut};
+pub(super) use quorate_core::message::code;
 use quorate_wire::Message;
 use quorate_wire::frame::{SIZE_LEN, encode_request};
 use quorate_wire::message::{self as wire, ResponseHeader, response_header_version};
-
-/// Kafka's error codes.
-pub(super) mod code {
-    pub(crate) const NONE: i16 = 0;
-    pub(crate) const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
-    pub(crate) const NOT_LEADER_OR_FOLLOWER: i16 = 6;
-    pub(crate) const REQUEST_TIMED_OUT: i16 = 7;
-    pub(crate) const TOPIC_ALREADY_EXISTS: i16 = 36;
-    pub(crate) const INVALID_REPLICATION_FACTOR: i16 = 38;
-    pub(crate) const INVALID_REPLICA_ASSIGNMENT: i16 = 39;
-    pub(crate) const NOT_CONTROLLER: i16 = 41;
-    pub(crate) const FENCED_LEADER_EPOCH: i16 = 74;
-    pub(crate) const STALE_BROKER_EPOCH: i16 = 77;
-    pub(crate) const PREFERRED_LEADER_NOT_AVAILABLE: i16 = 80;
-    pub(crate) const ELECTION_NOT_NEEDED: i16 = 84;
-    pub(crate) const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
-    pub(crate) const INVALID_UPDATE_VERSION: i16 = 95;
-    pub(crate) const UNKNOWN_TOPIC_ID: i16 = 100;
-    pub(crate) const DUPLICATE_BROKER_REGISTRATION: i16 = 101;
-    pub(crate) const INELIGIBLE_REPLICA: i16 = 107;
-    pub(crate) const NEW_LEADER_ELECTED: i16 = 108;
-}
 
 macro_rules! apis {
     ($($api:ident($request:ty),)*) => {

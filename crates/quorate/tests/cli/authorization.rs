@@ -3,6 +3,7 @@
 use quorate_admin::{BlockingConnection, Connection, Endpoint, block_on};
 use quorate_core::NodeId;
 use quorate_core::message::ErrorCode;
+use quorate_core::message::code::{CLUSTER_AUTHORIZATION_FAILED, UNKNOWN_SERVER_ERROR};
 use quorate_rpc::api_versions::SERVED;
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 use quorate_wire::message::*;
@@ -12,8 +13,6 @@ use crate::support::{Home, TIMEOUT, quorate, text, wait_until};
 const PROPERTIES: &str = "allow.everyone.if.no.acl.found=true\n\
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
 
-const UNKNOWN_SERVER_ERROR: i16 = -1;
-const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
 const ALTER: i8 = 7;
 const CLUSTER_ACTION: i8 = 9;
 const IDEMPOTENT_WRITE: i8 = 12;

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 use quorate_admin::{Admin, BlockingConnection, Endpoint, block_on};
+use quorate_core::message::code::TOPIC_ALREADY_EXISTS;
 use quorate_rpc::create_snapshot::{SnapshotOutcome, SnapshotWish, answer_in, wish_out};
 use quorate_testkit::{End, Process};
 use quorate_wire::Uuid;
@@ -69,7 +70,6 @@ fn endpoint(address: &str) -> Endpoint {
 
 #[test]
 fn topics_get_the_configured_defaults_and_survive_an_upgrade_and_a_failover() {
-    const TOPIC_ALREADY_EXISTS: i16 = 36;
     let dir = tempfile::tempdir().unwrap();
     let properties = "num.partitions=3\nlog.retention.hours=2\nbroker.session.timeout.ms=600000\n";
     let cluster = three_controllers(&dir).static_voters(true).metadata_version("4.0");

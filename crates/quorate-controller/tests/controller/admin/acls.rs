@@ -3,6 +3,8 @@
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
+use quorate_core::message::code::*;
+
 use super::*;
 
 /// Parses resource type, name, pattern type, principal, host, operation and permission type.
@@ -82,7 +84,10 @@ fn invalid_acls_write_nothing() {
     ] {
         assert_starts(&add(&mut h, [text])[0], expected);
     }
-    assert_eq!(h.call(&envelope(&addition(["0 t 3 User:a * 3 3"]))).error_code, 35);
+    assert_eq!(
+        h.call(&envelope(&addition(["0 t 3 User:a * 3 3"]))).error_code,
+        UNSUPPORTED_VERSION
+    );
     assert_eq!(h.take_records(), []);
 
     let mut old = Harness::with(&[("metadata.version", 31)], |c| *c = secured_config(&[]));
@@ -97,7 +102,7 @@ fn an_acl_is_written_and_removed_once() {
     assert_eq!(add(&mut h, [VALID]), ["0"]);
     let other_host = DeleteAclsFilter { host_filter: Some("::1".into()), ..filter(1, None) };
     let filters = vec![filter(1, None), filter(3, Some("t")), other_host, filter(9, None)];
-    assert_eq!(remove(&mut h, filters), [(0, 1), (0, 1), (0, 0), (42, 0)]);
+    assert_eq!(remove(&mut h, filters), [(0, 1), (0, 1), (0, 0), (INVALID_REQUEST, 0)]);
     assert_eq!(take_types(&mut h), ["AccessControlEntry", "RemoveAccessControlEntry"]);
     assert_eq!(h.state().check_indexes(), Ok(()));
 }
@@ -135,7 +140,7 @@ fn oversized_requests_write_nothing() {
     add(&mut h, acls(10_000));
     add(&mut h, [format!("2 long 3 User:{} * 3 3", "a".repeat(30_000))]);
     assert_eq!(h.take_records().len(), 10_001);
-    assert_eq!(remove(&mut h, vec![filter(1, None)]), [(42, 0)]);
-    assert_eq!(remove(&mut h, vec![filter(3, Some("long")); 2000])[0], (44, 0));
+    assert_eq!(remove(&mut h, vec![filter(1, None)]), [(INVALID_REQUEST, 0)]);
+    assert_eq!(remove(&mut h, vec![filter(3, Some("long")); 2000])[0], (POLICY_VIOLATION, 0));
     assert_eq!(h.take_records(), []);
 }

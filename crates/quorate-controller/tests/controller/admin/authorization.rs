@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_core::ListenerName;
+use quorate_core::message::code::*;
 use quorate_driver::StateMachine;
 use quorate_driver::service::{Principal, RequestContext, Service};
 use quorate_metadata::bootstrap;
@@ -58,13 +59,26 @@ fn a_client_without_permissions_changes_nothing() {
         h.settle();
         assert_eq!((h.take_records(), h.actions.len()), (vec![], 0));
     }
-    assert_eq!(create(&mut h, topic("t", 1, 1)).error_code, 29);
-    assert_eq!(h.call(&deletion(&[(Some("t"), Uuid::ZERO)])).responses[0].error_code, 29);
+    assert_eq!(create(&mut h, topic("t", 1, 1)).error_code, TOPIC_AUTHORIZATION_FAILED);
+    assert_eq!(
+        h.call(&deletion(&[(Some("t"), Uuid::ZERO)])).responses[0].error_code,
+        TOPIC_AUTHORIZATION_FAILED
+    );
     // A standby denies a request before it reports NOT_CONTROLLER.
     h.depose();
-    assert_eq!(h.call(&envelope(&DescribeQuorumRequest::default())).error_code, 31);
-    assert_eq!(h.call(&BrokerHeartbeatRequest::default()).error_code, 31);
-    for (kind, code) in [(2, 29), (4, 31), (8, 31), (16, 31), (32, 30)] {
+    assert_eq!(
+        h.call(&envelope(&DescribeQuorumRequest::default())).error_code,
+        CLUSTER_AUTHORIZATION_FAILED
+    );
+    assert_eq!(h.call(&BrokerHeartbeatRequest::default()).error_code, CLUSTER_AUTHORIZATION_FAILED);
+    let cluster = CLUSTER_AUTHORIZATION_FAILED;
+    for (kind, code) in [
+        (2, TOPIC_AUTHORIZATION_FAILED),
+        (4, cluster),
+        (8, cluster),
+        (16, cluster),
+        (32, GROUP_AUTHORIZATION_FAILED),
+    ] {
         assert_eq!(h.call(&edits(kind, "3000", &[])).responses[0].error_code, code);
         assert_eq!(h.call(&query(&[(kind, "3000")])).results[0].error_code, code);
     }
@@ -98,7 +112,10 @@ fn forwarded_requests_are_decided_for_the_clients_principal_and_address() {
         assert_eq!(allowed, expected, "{acls:?}");
     }
     let mut h = secured(&[]);
-    assert_eq!(user("app").call(&mut h, &RemoveRaftVoterRequest::default()).error_code, 31);
+    assert_eq!(
+        user("app").call(&mut h, &RemoveRaftVoterRequest::default()).error_code,
+        CLUSTER_AUTHORIZATION_FAILED
+    );
 }
 
 #[test]
@@ -111,13 +128,13 @@ fn only_committed_acls_count_and_a_denial_implies_no_other() {
     h.send(&addition(acls));
     h.run();
     h.commit_first(1);
-    assert_eq!(codes(&h), [31, 31]);
+    assert_eq!(codes(&h), [CLUSTER_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED]);
     h.failover();
-    assert_eq!(codes(&h), [31, 31]);
+    assert_eq!(codes(&h), [CLUSTER_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED]);
     add(&mut h, acls);
-    assert_eq!(codes(&h), [0, 31]);
+    assert_eq!(codes(&h), [0, CLUSTER_AUTHORIZATION_FAILED]);
     remove(&mut h, vec![filter(1, None)]);
-    assert_eq!(codes(&h), [31, 31]);
+    assert_eq!(codes(&h), [CLUSTER_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED]);
 }
 
 #[test]
@@ -127,13 +144,13 @@ fn only_super_users_are_allowed_while_the_acls_are_unknown() {
     h.depose();
     h.append(&[bootstrap::feature_level("metadata.version", 33).unwrap()]);
     h.commit();
-    assert_eq!(codes(&h), [0, -1]);
+    assert_eq!(codes(&h), [0, UNKNOWN_SERVER_ERROR]);
     assert!(logs::take().contains("super.users"));
     h.host.caught_up();
     assert_eq!(codes(&h), [0, 0]);
     h.append(&[Bytes::from_static(b"not a record")]);
     h.commit();
-    assert_eq!(codes(&h), [0, -1]);
+    assert_eq!(codes(&h), [0, UNKNOWN_SERVER_ERROR]);
 }
 
 #[test]
@@ -201,7 +218,10 @@ fn topic_apis_are_authorized_per_topic() {
 
     let created = app.call(&mut h, &creation(names.map(|name| topic(name, 1, 1)))).topics;
     let codes = created.iter().map(|result| (result.error_code, result.topic_config_error_code));
-    assert_eq!(codes.collect::<Vec<_>>(), [(0, 29), (29, 0)]);
+    assert_eq!(
+        codes.collect::<Vec<_>>(),
+        [(0, TOPIC_AUTHORIZATION_FAILED), (TOPIC_AUTHORIZATION_FAILED, 0)]
+    );
 
     let topics = names.map(|name| CreatePartitionsTopic {
         name: name.into(),
@@ -213,12 +233,14 @@ fn topic_apis_are_authorized_per_topic() {
         CreatePartitionsRequest { topics: topics.into(), timeout_ms: 1000, ..Default::default() };
     let results = app.call(&mut h, &request).results;
     let code = |name| results.iter().find(|result| result.name == name).unwrap().error_code;
-    assert_eq!(names.map(code), [0, 29]);
+    assert_eq!(names.map(code), [0, TOPIC_AUTHORIZATION_FAILED]);
 
     // The response reveals neither the name of a topic nor whether it exists.
-    for (name, id, code) in
-        [(None, hidden, 29), (Some("none"), Uuid::ZERO, 29), (Some("app-1"), Uuid::ZERO, 0)]
-    {
+    for (name, id, code) in [
+        (None, hidden, TOPIC_AUTHORIZATION_FAILED),
+        (Some("none"), Uuid::ZERO, TOPIC_AUTHORIZATION_FAILED),
+        (Some("app-1"), Uuid::ZERO, 0),
+    ] {
         let result = app.call(&mut h, &deletion(&[(name, id)])).responses.remove(0);
         assert_eq!((result.name.as_deref(), result.error_code), (name, code));
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::message::code::*;
 use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
 use super::*;
@@ -113,7 +114,7 @@ fn invalid_changes_write_nothing() {
     request.validate_only = true;
     assert_eq!(h.call(&request).responses[0].error_code, 0);
     request.resources.extend_from_within(..);
-    assert_eq!(h.call(&request).responses[0].error_code, 42);
+    assert_eq!(h.call(&request).responses[0].error_code, INVALID_REQUEST);
     assert_eq!(h.take_records(), []);
 
     forward(&mut h, 1, &edits(4, "1", &["cordoned.log.dirs=/a,/b"]));
@@ -196,7 +197,16 @@ fn a_standby_describes_values_with_their_sources_and_hides_secrets() {
         assert_eq!(describe(&mut h, kind, name, key).as_deref(), expected, "{key}");
     }
     let results = h.call(&query(&[(2, "u"), (2, ""), (4, "1"), (8, ""), (32, "")])).results;
-    assert_eq!(results.iter().map(|r| r.error_code).collect::<Vec<_>>(), [3, 17, 42, 42, 42]);
+    assert_eq!(
+        results.iter().map(|r| r.error_code).collect::<Vec<_>>(),
+        [
+            UNKNOWN_TOPIC_OR_PARTITION,
+            INVALID_TOPIC_EXCEPTION,
+            INVALID_REQUEST,
+            INVALID_REQUEST,
+            INVALID_REQUEST
+        ]
+    );
 }
 
 #[test]
@@ -207,7 +217,7 @@ fn a_small_request_cannot_take_much_memory() {
     alter(&mut h, 16, "m", &[&format!("metrics={}", "x".repeat(30_000))]);
     let memory = allocation_counter::measure(|| {
         assert_starts(&alter(&mut h, 4, &format!("{:030000}", 1), &keys), "44");
-        assert_eq!(h.call(&query(&[(16, "m"); 9000])).results[0].error_code, 44);
+        assert_eq!(h.call(&query(&[(16, "m"); 9000])).results[0].error_code, POLICY_VIOLATION);
     });
     assert!(memory.bytes_max < 48 << 20, "{memory:?}");
 }
@@ -217,7 +227,7 @@ fn a_long_value_counts_against_the_limit_even_if_its_description_is_short() {
     let mut h = with_topic();
     assert_eq!(alter(&mut h, 2, "t", &[&format!("flush.ms={:032767}", 5)]), "0");
     assert_starts(&describe(&mut h, 2, "t", "flush.ms").unwrap(), "5 ");
-    assert_eq!(h.call(&query(&[(2, "t"); 1100])).results[0].error_code, 44);
+    assert_eq!(h.call(&query(&[(2, "t"); 1100])).results[0].error_code, POLICY_VIOLATION);
 }
 
 #[test]
@@ -228,7 +238,10 @@ fn long_defaults_are_not_copied_for_thousands_of_new_topics() {
     let request = creation((0..2000).map(|n| topic(&n.to_string(), 1, 1)));
     let memory = allocation_counter::measure(|| _ = h.call(&request));
     assert!(memory.bytes_max < 48 << 20, "{memory:?}");
-    assert_eq!((h.call(&request).topics[0].error_code, h.take_records()), (44, vec![]));
+    assert_eq!(
+        (h.call(&request).topics[0].error_code, h.take_records()),
+        (POLICY_VIOLATION, vec![])
+    );
     assert_eq!(create(&mut h, topic("u", 1, 1)).error_code, 0);
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::message::code::*;
 use quorate_wire::metadata::{DelegationTokenRecord, MetadataRecord};
 
 use super::*;
@@ -62,7 +63,17 @@ fn scram_credentials_are_checked_and_stored_as_derived_keys() {
         h.call(&request).results.iter().map(|result| result.error_code).collect()
     };
     let new = [("", 1, 4096), ("a", 1, 4096), ("b", 2, 16384), ("c", 3, 4096), ("d", 1, 4095)];
-    assert_eq!(codes(&mut h, scram(&[("e", 1)], &new)), [93, 0, 0, 33, 93, 91]);
+    assert_eq!(
+        codes(&mut h, scram(&[("e", 1)], &new)),
+        [
+            UNACCEPTABLE_CREDENTIAL,
+            0,
+            0,
+            UNSUPPORTED_SASL_MECHANISM,
+            UNACCEPTABLE_CREDENTIAL,
+            RESOURCE_NOT_FOUND
+        ]
+    );
     let state = h.state();
     let keys = state.scram_credentials().map(|record| {
         format!("{:x}:{:x}", record.stored_key.slice(..8), record.server_key.slice(..8))
@@ -72,22 +83,34 @@ fn scram_credentials_are_checked_and_stored_as_derived_keys() {
         keys.collect::<Vec<_>>(),
         ["a4324f74d5b895be:fee09732de6d5652", "f3d0ea46a8c05660:f9273a3772446947"]
     );
-    assert_eq!(codes(&mut h, scram(&[("a", 1), ("b", 2)], &[("a", 2, 4096)])), [92, 0]);
+    assert_eq!(
+        codes(&mut h, scram(&[("a", 1), ("b", 2)], &[("a", 2, 4096)])),
+        [DUPLICATE_RESOURCE, 0]
+    );
     assert_eq!(h.state().scram_credentials().count(), 1);
     let mut old = Harness::with(&[("metadata.version", 10)], |_| {});
-    assert_eq!(codes(&mut old, scram(&[], &[("a", 1, 4096)])), [35]);
+    assert_eq!(codes(&mut old, scram(&[], &[("a", 1, 4096)])), [UNSUPPORTED_VERSION]);
 }
 
 #[test]
 fn creating_a_token_needs_authentication_and_a_permission_for_other_owners() {
     let (mut h, own, other) = (secured(&[]), token_for(""), token_for("other"));
-    assert_eq!(h.call_at(2, &CreateDelegationTokenRequest::default()).error_code, 64);
-    assert_eq!(Client { has_token: true, ..user("app") }.call(&mut h, &own).error_code, 64);
-    assert_eq!(user("app").call(&mut h, &other).error_code, 65);
-    assert_eq!(user("root").call(&mut h, &token_for(&"x".repeat(32_767))).error_code, 42);
-    assert_eq!(user("app").call(&mut cluster(), &own).error_code, 61);
+    assert_eq!(
+        h.call_at(2, &CreateDelegationTokenRequest::default()).error_code,
+        DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
+    );
+    assert_eq!(
+        Client { has_token: true, ..user("app") }.call(&mut h, &own).error_code,
+        DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
+    );
+    assert_eq!(user("app").call(&mut h, &other).error_code, DELEGATION_TOKEN_AUTHORIZATION_FAILED);
+    assert_eq!(
+        user("root").call(&mut h, &token_for(&"x".repeat(32_767))).error_code,
+        INVALID_REQUEST
+    );
+    assert_eq!(user("app").call(&mut cluster(), &own).error_code, DELEGATION_TOKEN_AUTH_DISABLED);
     let mut old = Harness::with(&[("metadata.version", 13)], |c| *c = secured_config(&[]));
-    assert_eq!(user("app").call(&mut old, &own).error_code, 35);
+    assert_eq!(user("app").call(&mut old, &own).error_code, UNSUPPORTED_VERSION);
     assert_eq!(h.take_records(), []);
 
     acls::add(&mut h, ["7 User:other 3 User:app * 13 3"]);
@@ -99,20 +122,26 @@ fn creating_a_token_needs_authentication_and_a_permission_for_other_owners() {
 #[test]
 fn owners_and_renewers_change_a_tokens_expiry() {
     let mut h = secured(&[]);
-    assert_eq!(renew(&mut h, "app", &Bytes::new(), 1), (62, 0));
+    assert_eq!(renew(&mut h, "app", &Bytes::new(), 1), (DELEGATION_TOKEN_NOT_FOUND, 0));
     let token = user("app").call(&mut h, &token_for(""));
     assert_eq!((token.expiry_timestamp_ms, token.max_timestamp_ms), (DAY, 7 * DAY));
     let hmac = &token.hmac;
     h.advance(Duration::from_millis(10));
     assert_eq!(renew(&mut h, "renewer", hmac, i64::MAX), (0, DAY + 10));
     h.failover();
-    assert_eq!([renew(&mut h, "root", hmac, 1), expire(&mut h, "root", hmac, -1)], [(63, 0); 2]);
+    assert_eq!(
+        [renew(&mut h, "root", hmac, 1), expire(&mut h, "root", hmac, -1)],
+        [(DELEGATION_TOKEN_OWNER_MISMATCH, 0); 2]
+    );
     assert_eq!(expire(&mut h, "app", hmac, i64::MAX), (0, 7 * DAY));
     assert_eq!(renew(&mut h, "app", hmac, 5), (0, 15));
     h.advance(Duration::from_millis(10));
-    assert_eq!([renew(&mut h, "app", hmac, 1), expire(&mut h, "app", hmac, 1)], [(66, 0); 2]);
+    assert_eq!(
+        [renew(&mut h, "app", hmac, 1), expire(&mut h, "app", hmac, 1)],
+        [(DELEGATION_TOKEN_EXPIRED, 0); 2]
+    );
     assert_eq!(expire(&mut h, "app", hmac, -1), (0, 20));
-    assert_eq!(renew(&mut h, "app", hmac, 1), (62, 0));
+    assert_eq!(renew(&mut h, "app", hmac, 1), (DELEGATION_TOKEN_NOT_FOUND, 0));
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_core::message::code::*;
+
 use super::*;
 
 type Entity<'a> = [(&'a str, Option<&'a str>)];
@@ -73,7 +75,7 @@ fn mutations_are_throttled_per_client() {
     };
     // A bucket holds 22 partitions, and takes 4 seconds to repay the other 8.
     let results = ["a", "a", "b", "big", "big"].map(|name| attempt(&mut h, name));
-    assert_eq!(results, [(0, 0), (89, 4000), (0, 0), (0, 0), (0, 0)]);
+    assert_eq!(results, [(0, 0), (THROTTLING_QUOTA_EXCEEDED, 4000), (0, 0), (0, 0), (0, 0)]);
     h.advance(Duration::from_secs(4));
     assert_eq!(attempt(&mut h, "a"), (0, 0));
 

@@ -1,3 +1,4 @@
+use quorate_core::message::code::*;
 use quorate_wire::Uuid;
 use quorate_wire::message::{AlterPartitionRequest, AlterPartitionRequestPartition};
 
@@ -13,20 +14,20 @@ fn invalid_changes_get_kafkas_codes_in_order_and_write_nothing() {
     type Edit = fn(&mut AlterPartitionRequestPartition);
     let cases: [(i16, i32, &[i32], Edit); 16] = [
         (3, 1, &[1], |it| it.partition_index = -1),
-        (41, 2, &[1], |it| it.leader_epoch += 1),
-        (41, 1, &[1], |it| (it.leader_epoch, it.partition_epoch) = (4, 11)),
-        (74, 2, &[1], |it| it.leader_epoch -= 1),
-        (42, 2, &[1], |it| it.partition_epoch -= 1),
-        (95, 1, &[], |it| it.partition_epoch -= 1),
-        (42, 1, &[1, 4], |_| {}),
-        (42, 1, &[1; 10_000], |_| {}),
-        (42, 1, &[2, 3], |_| {}),
-        (42, 1, &[], |_| {}),
-        (42, 1, &[1], |it| it.leader_recovery_state = 1),
-        (42, 1, &[1], |it| it.leader_recovery_state = 2),
-        (107, 1, &[1, 3], |_| {}),
-        (107, 1, &[1, 9], |_| {}),
-        (107, 1, &[1, 2], |it| it.new_isr_with_epochs[1].broker_epoch -= 1),
+        (NOT_CONTROLLER, 2, &[1], |it| it.leader_epoch += 1),
+        (NOT_CONTROLLER, 1, &[1], |it| (it.leader_epoch, it.partition_epoch) = (4, 11)),
+        (FENCED_LEADER_EPOCH, 2, &[1], |it| it.leader_epoch -= 1),
+        (INVALID_REQUEST, 2, &[1], |it| it.partition_epoch -= 1),
+        (INVALID_UPDATE_VERSION, 1, &[], |it| it.partition_epoch -= 1),
+        (INVALID_REQUEST, 1, &[1, 4], |_| {}),
+        (INVALID_REQUEST, 1, &[1; 10_000], |_| {}),
+        (INVALID_REQUEST, 1, &[2, 3], |_| {}),
+        (INVALID_REQUEST, 1, &[], |_| {}),
+        (INVALID_REQUEST, 1, &[1], |it| it.leader_recovery_state = 1),
+        (INVALID_REQUEST, 1, &[1], |it| it.leader_recovery_state = 2),
+        (INELIGIBLE_REPLICA, 1, &[1, 3], |_| {}),
+        (INELIGIBLE_REPLICA, 1, &[1, 9], |_| {}),
+        (INELIGIBLE_REPLICA, 1, &[1, 2], |it| it.new_isr_with_epochs[1].broker_epoch -= 1),
         (0, 1, &[1, 2], |it| it.new_isr_with_epochs[1].broker_epoch = -1),
     ];
     let mut cluster = Cluster::new();
@@ -40,9 +41,9 @@ fn invalid_changes_get_kafkas_codes_in_order_and_write_nothing() {
     }
     let mut request = cluster.alteration(0, &[1]);
     request.topics[0].topic_id = Uuid::ZERO;
-    assert_eq!(codes(&mut cluster, &request), [100]);
+    assert_eq!(codes(&mut cluster, &request), [UNKNOWN_TOPIC_ID]);
     request.broker_epoch += 1;
-    assert_eq!(cluster.call(&request).error_code, 77);
+    assert_eq!(cluster.call(&request).error_code, STALE_BROKER_EPOCH);
     assert_eq!(cluster.take_records(), []);
 }
 
@@ -72,7 +73,8 @@ fn a_repeated_partition_changes_once_at_any_step_size() {
             request.topics[0].partitions.extend(entry);
         }
         request.topics.extend([Default::default(), request.topics[0].clone()]);
-        assert_eq!(codes(&mut cluster, &request), [0, 95, 0, 0, 95, 95, 95, 95]);
+        let stale = INVALID_UPDATE_VERSION;
+        assert_eq!(codes(&mut cluster, &request), [0, stale, 0, 0, stale, stale, stale, stale]);
         let batches = cluster.take_batches();
         assert!(batches.iter().all(|batch| batch.len() <= step));
         assert_eq!(batches.concat().len(), 3);
@@ -103,7 +105,7 @@ fn a_recovering_leader_stays_alone_until_it_has_recovered() {
     let mut recovering = partition(&[1, 2], &[1]);
     recovering.leader_recovery_state = 1;
     cluster.create(1, vec![recovering]);
-    for (isr, code) in [(&[1, 2][..], 42), (&[1], 0)] {
+    for (isr, code) in [(&[1, 2][..], INVALID_REQUEST), (&[1], 0)] {
         let mut request = cluster.alteration(0, isr);
         request.topics[0].partitions[0].leader_recovery_state = 1;
         assert_eq!(codes(&mut cluster, &request), [code]);

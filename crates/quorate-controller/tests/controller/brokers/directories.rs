@@ -1,3 +1,4 @@
+use quorate_core::message::code::*;
 use quorate_wire::Uuid;
 use quorate_wire::message::*;
 
@@ -28,11 +29,17 @@ fn invalid_assignments_write_nothing() {
     cluster.create(1, vec![partition(&[1], &[1]), partition(&[2], &[2])]);
     let to = directory(1, 1);
     let invalid = [(Uuid::ZERO, 0, to), (TOPIC, 2, to), (TOPIC, 1, to)];
-    assert_eq!(assign(&mut cluster, &invalid), [0, 100, 3, 6]);
-    assert_eq!(assign(&mut cluster, &vec![(TOPIC, 0, to); 10_001]), [44]);
-    assert_eq!(cluster.call(&AssignReplicasToDirsRequest::default()).error_code, 77);
+    assert_eq!(
+        assign(&mut cluster, &invalid),
+        [0, UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER]
+    );
+    assert_eq!(assign(&mut cluster, &vec![(TOPIC, 0, to); 10_001]), [POLICY_VIOLATION]);
+    assert_eq!(
+        cluster.call(&AssignReplicasToDirsRequest::default()).error_code,
+        STALE_BROKER_EPOCH
+    );
     assert_eq!(cluster.take_records(), []);
-    assert_eq!(assign(&mut Cluster::with(16, false, |_| {}), &[]), [35]);
+    assert_eq!(assign(&mut Cluster::with(16, false, |_| {}), &[]), [UNSUPPORTED_VERSION]);
 }
 
 #[test]

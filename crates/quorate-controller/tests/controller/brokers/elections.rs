@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use quorate_core::message::code::*;
 use quorate_wire::message::ElectLeadersRequest;
 use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord};
 
@@ -178,9 +179,18 @@ fn preferred_elections_have_the_same_results_at_every_step_size() {
         let isrs: [&[i32]; 4] = [&[2, 1], &[1, 2], &[2], &[2, 1]];
         cluster.create(1, isrs.map(|isr| partition(&[1, 2], isr)).into());
         let listed = election(0, &[("t", &[0, 1, 2, 9]), ("empty", &[]), ("unknown", &[0])]);
-        assert_eq!(elect(&mut cluster, &listed), [(0, 0), (1, 84), (2, 80), (9, 3), (0, 3)]);
+        assert_eq!(
+            elect(&mut cluster, &listed),
+            [
+                (0, 0),
+                (1, ELECTION_NOT_NEEDED),
+                (2, PREFERRED_LEADER_NOT_AVAILABLE),
+                (9, UNKNOWN_TOPIC_OR_PARTITION),
+                (0, UNKNOWN_TOPIC_OR_PARTITION)
+            ]
+        );
         let all = ElectLeadersRequest { topic_partitions: None, ..listed };
-        assert_eq!(elect(&mut cluster, &all), [(2, 80), (3, 0)]);
+        assert_eq!(elect(&mut cluster, &all), [(2, PREFERRED_LEADER_NOT_AVAILABLE), (3, 0)]);
         assert_eq!([0, 1, 2, 3].map(|index| cluster.partition(index).leader), [1, 1, 2, 1]);
     }
 }
@@ -190,12 +200,12 @@ fn a_requested_unclean_election_overrides_the_topic_config() {
     let mut cluster = leaderless();
     let request = |election_type| election(election_type, &[("t", &[0, 0])]);
     cluster.take_records();
-    assert_eq!(cluster.call(&request(2)).error_code, 42);
-    assert_eq!(elect(&mut cluster, &request(0)), [(0, 80); 2]);
+    assert_eq!(cluster.call(&request(2)).error_code, INVALID_REQUEST);
+    assert_eq!(elect(&mut cluster, &request(0)), [(0, PREFERRED_LEADER_NOT_AVAILABLE); 2]);
     assert_eq!(elect(&mut cluster, &request(1)), [(0, 0); 2]);
     assert_eq!(cluster.show(0), "leader 3 isr [3] recovering");
     assert_eq!(cluster.take_records().len(), 1);
-    assert_eq!(elect(&mut cluster, &request(1)), [(0, 84); 2]);
+    assert_eq!(elect(&mut cluster, &request(1)), [(0, ELECTION_NOT_NEEDED); 2]);
     cluster.fence(3);
-    assert_eq!(elect(&mut cluster, &request(1)), [(0, 83); 2]);
+    assert_eq!(elect(&mut cluster, &request(1)), [(0, ELIGIBLE_LEADERS_NOT_AVAILABLE); 2]);
 }

@@ -1,5 +1,6 @@
 //! Which replicas stay candidates when copies are lost, brokers fail together or settings change.
 
+use quorate_core::message::code::*;
 use quorate_wire::Uuid;
 use quorate_wire::message::UnregisterBrokerRequest;
 use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord};
@@ -169,7 +170,7 @@ fn a_replica_joins_the_isr_only_after_it_has_reported_its_new_directory() {
     stop(&mut cluster, 1);
     register_without_directory(&mut cluster);
     cluster.beat(1, |_| {});
-    assert_eq!(cluster.alter(0, &[2, 1]).error_code, 107);
+    assert_eq!(cluster.alter(0, &[2, 1]).error_code, INELIGIBLE_REPLICA);
     move_replica(&mut cluster, directory(1, 1));
     assert_eq!(cluster.alter(0, &[2, 1]).isr, [2, 1]);
 }

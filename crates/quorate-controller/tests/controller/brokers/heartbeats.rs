@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+use quorate_core::message::code::*;
+
 use super::cluster::*;
 
 fn may_shut_down(cluster: &mut Cluster, id: i32) -> bool {
@@ -10,8 +12,8 @@ fn may_shut_down(cluster: &mut Cluster, id: i32) -> bool {
 fn a_stale_heartbeat_is_rejected_and_renews_no_session() {
     let mut cluster = Cluster::new();
     cluster.pass(8, &[]);
-    assert_eq!(cluster.beat(1, |it| it.broker_epoch += 1).error_code, 77);
-    assert_eq!(cluster.beat(9, |_| {}).error_code, 77);
+    assert_eq!(cluster.beat(1, |it| it.broker_epoch += 1).error_code, STALE_BROKER_EPOCH);
+    assert_eq!(cluster.beat(9, |_| {}).error_code, STALE_BROKER_EPOCH);
     assert_eq!(cluster.take_records(), []);
     cluster.pass(1, &[]);
     assert!(cluster.is_fenced(1));
@@ -84,7 +86,7 @@ fn a_controlled_shutdown_waits_until_active_brokers_know_the_new_leaders() {
         cluster.skip_offsets(3);
         assert!(!may_shut_down(&mut cluster, 1));
         assert_eq!([cluster.show(0), cluster.show(1)], ["leader 2 isr [2]", "leader -1 isr [1]"]);
-        assert_eq!(cluster.alter(0, &[2, 1]).error_code, 107);
+        assert_eq!(cluster.alter(0, &[2, 1]).error_code, INELIGIBLE_REPLICA);
         let last = cluster.end_offset() - 1;
         if fails_over {
             cluster.failover();

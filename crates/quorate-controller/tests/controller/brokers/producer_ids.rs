@@ -1,3 +1,4 @@
+use quorate_core::message::code::*;
 use quorate_wire::message::AllocateProducerIdsRequest;
 use quorate_wire::metadata::{MetadataRecord, ProducerIdsRecord};
 
@@ -21,7 +22,7 @@ fn acknowledged_blocks_never_overlap_across_failovers() {
         let lost = cluster.send(&request);
         cluster.run();
         cluster.failover();
-        assert_eq!(cluster.response(&lost).unwrap().error_code, 41);
+        assert_eq!(cluster.response(&lost).unwrap().error_code, NOT_CONTROLLER);
     }
 }
 
@@ -32,7 +33,7 @@ fn a_stale_epoch_or_exhausted_ids_allocate_nothing() {
     cluster.inherit(&[MetadataRecord::ProducerIds(last)]);
     cluster.take_records();
     let epoch = cluster.epoch(1);
-    assert_eq!(cluster.call(&request(epoch + 1)).error_code, 77);
-    assert_eq!(cluster.call(&request(epoch)).error_code, -1);
+    assert_eq!(cluster.call(&request(epoch + 1)).error_code, STALE_BROKER_EPOCH);
+    assert_eq!(cluster.call(&request(epoch)).error_code, UNKNOWN_SERVER_ERROR);
     assert_eq!(cluster.take_records(), []);
 }

@@ -1,3 +1,4 @@
+use quorate_core::message::code::*;
 use quorate_wire::message::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopics};
 use quorate_wire::metadata::PartitionRecord;
 
@@ -14,7 +15,7 @@ fn a_reassignment_completes_when_the_added_replicas_are_in_sync() {
     let mut cluster = Cluster::new();
     let moves_leader = moving(&[3, 2, 1], &[1], &[3], &[1]);
     cluster.create(2, vec![moves_leader, moving(&[1, 3, 2], &[1, 2], &[3], &[2])]);
-    assert_eq!(cluster.alter(0, &[1, 3]).error_code, 108);
+    assert_eq!(cluster.alter(0, &[1, 3]).error_code, NEW_LEADER_ELECTED);
     assert_eq!(cluster.show(0), "leader 3 isr [3]", "a removed replica is not eligible");
     assert_eq!(cluster.partition(0).replicas, [3, 2]);
     assert_eq!(cluster.partition(0).directories, [directory(3, 0), directory(2, 0)]);
@@ -100,7 +101,19 @@ fn each_entry_is_validated_and_the_last_valid_one_of_a_partition_wins() {
     request.allow_replication_factor_change = false;
     let results = cluster.call(&request).responses.remove(0).partitions;
     let codes: Vec<_> = results.iter().map(|result| result.error_code).collect();
-    assert_eq!(codes, [0, 0, 39, 39, 39, 38, 85, 3]);
+    assert_eq!(
+        codes,
+        [
+            0,
+            0,
+            INVALID_REPLICA_ASSIGNMENT,
+            INVALID_REPLICA_ASSIGNMENT,
+            INVALID_REPLICA_ASSIGNMENT,
+            INVALID_REPLICATION_FACTOR,
+            NO_REASSIGNMENT_IN_PROGRESS,
+            UNKNOWN_TOPIC_OR_PARTITION
+        ]
+    );
     assert_eq!((cluster.take_records().len(), cluster.partition(0).replicas), (1, vec![3, 1]));
 }
 
@@ -114,7 +127,7 @@ fn a_cancellation_that_removes_the_whole_isr_needs_unclean_elections() {
         let mut cluster = Cluster::with(33, elr, |_| {});
         cluster.create(1, vec![moving(&[2, 3, 1], &[2], &[2, 3], &[1])]);
         cluster.fence(fenced);
-        assert_eq!(reassign(&mut cluster, None), 39);
+        assert_eq!(reassign(&mut cluster, None), INVALID_REPLICA_ASSIGNMENT);
         cluster.inherit(&[config("unclean.leader.election.enable", "true")]);
         assert_eq!(reassign(&mut cluster, None), 0);
         assert_eq!(cluster.show(0), expected);
@@ -135,7 +148,7 @@ fn a_reassignment_does_not_leave_only_replicas_in_failed_directories() {
     let mut cluster = Cluster::new();
     cluster.create(1, vec![moving(&[2, 1], &[1], &[2], &[1])]);
     cluster.beat(2, |request| request.offline_log_dirs = vec![directory(2, 0)]);
-    assert_eq!(cluster.alter(0, &[1, 2]).error_code, 107);
+    assert_eq!(cluster.alter(0, &[1, 2]).error_code, INELIGIBLE_REPLICA);
     assert_eq!(cluster.partition(0).replicas, [2, 1]);
     cluster.pass(9, &[1]);
     cluster.start(2, false);

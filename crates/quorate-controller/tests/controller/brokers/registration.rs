@@ -1,3 +1,4 @@
+use quorate_core::message::code::*;
 use quorate_wire::Uuid;
 use quorate_wire::message::BrokerRegistrationRequest;
 use quorate_wire::metadata::MetadataRecord;
@@ -8,27 +9,29 @@ use super::cluster::*;
 fn invalid_registrations_get_kafkas_codes_and_write_nothing() {
     type Edit = fn(&mut BrokerRegistrationRequest);
     let cases: [(i16, Edit); 18] = [
-        (104, |it| (it.cluster_id, it.broker_id) = ("other".into(), 1)),
-        (101, |it| (it.broker_id, it.is_migrating_zk_broker) = (1, true)),
-        (102, |it| (it.is_migrating_zk_broker, it.log_dirs) = (true, vec![])),
-        (119, |it| (it.log_dirs, it.features[0].max_supported_version) = (vec![], 32)),
-        (119, |it| it.log_dirs.push(it.log_dirs[0])),
-        (119, |it| it.log_dirs.push(Uuid(99u128.to_be_bytes()))),
-        (119, |it| it.log_dirs.push(Uuid(u128::from(u64::MAX).to_be_bytes()))),
-        (119, |it| it.log_dirs.push(directory(1, 1))),
-        (35, |it| it.features[0].max_supported_version = 32),
-        (35, |it| it.features.retain(|feature| feature.name != ELR)),
-        (35, |it| {
+        (INCONSISTENT_CLUSTER_ID, |it| (it.cluster_id, it.broker_id) = ("other".into(), 1)),
+        (DUPLICATE_BROKER_REGISTRATION, |it| (it.broker_id, it.is_migrating_zk_broker) = (1, true)),
+        (BROKER_ID_NOT_REGISTERED, |it| (it.is_migrating_zk_broker, it.log_dirs) = (true, vec![])),
+        (INVALID_REGISTRATION, |it| {
+            (it.log_dirs, it.features[0].max_supported_version) = (vec![], 32)
+        }),
+        (INVALID_REGISTRATION, |it| it.log_dirs.push(it.log_dirs[0])),
+        (INVALID_REGISTRATION, |it| it.log_dirs.push(Uuid(99u128.to_be_bytes()))),
+        (INVALID_REGISTRATION, |it| it.log_dirs.push(Uuid(u128::from(u64::MAX).to_be_bytes()))),
+        (INVALID_REGISTRATION, |it| it.log_dirs.push(directory(1, 1))),
+        (UNSUPPORTED_VERSION, |it| it.features[0].max_supported_version = 32),
+        (UNSUPPORTED_VERSION, |it| it.features.retain(|feature| feature.name != ELR)),
+        (UNSUPPORTED_VERSION, |it| {
             let kraft = it.features.iter_mut().find(|it| it.name == "kraft.version").unwrap();
             (kraft.min_supported_version, kraft.max_supported_version) = (2, 2);
         }),
-        (35, |it| it.features[0].name = "unknown".into()),
-        (119, |it| it.features.clear()),
-        (119, |it| it.features.push(it.features[0].clone())),
-        (119, |it| it.broker_id = -1),
-        (119, |it| it.listeners[0].name.clear()),
-        (119, |it| it.listeners[0].security_protocol = 4),
-        (119, |it| it.listeners.push(it.listeners[0].clone())),
+        (UNSUPPORTED_VERSION, |it| it.features[0].name = "unknown".into()),
+        (INVALID_REGISTRATION, |it| it.features.clear()),
+        (INVALID_REGISTRATION, |it| it.features.push(it.features[0].clone())),
+        (INVALID_REGISTRATION, |it| it.broker_id = -1),
+        (INVALID_REGISTRATION, |it| it.listeners[0].name.clear()),
+        (INVALID_REGISTRATION, |it| it.listeners[0].security_protocol = 4),
+        (INVALID_REGISTRATION, |it| it.listeners.push(it.listeners[0].clone())),
     ];
     let mut cluster = Cluster::new();
     for (code, edit) in cases {
@@ -53,7 +56,7 @@ fn a_registration_that_exceeds_a_batch_changes_no_isr() {
     for (index, listener) in request.listeners.iter_mut().enumerate() {
         (listener.name, listener.host) = (format!("L{index}"), "h".repeat(32_000));
     }
-    assert_eq!(cluster.call(&request).error_code, 44);
+    assert_eq!(cluster.call(&request).error_code, POLICY_VIOLATION);
     assert_eq!(cluster.take_records(), []);
 }
 
@@ -63,7 +66,7 @@ fn a_new_incarnation_waits_for_the_session_and_registers_last_and_fenced() {
     cluster.create(2, vec![partition(&[1, 2], &[1, 2])]);
     let request = cluster.registration(1);
     cluster.pass(8, &[2]);
-    assert_eq!(cluster.call(&request).error_code, 101);
+    assert_eq!(cluster.call(&request).error_code, DUPLICATE_BROKER_REGISTRATION);
     cluster.pass(1, &[2]);
     cluster.take_records();
 
@@ -107,7 +110,7 @@ fn overlapping_registrations_cannot_share_a_directory() {
     });
     cluster.settle();
     assert_eq!(cluster.response(&fast).unwrap().error_code, 0);
-    assert_eq!(cluster.response(&slow).unwrap().error_code, 119);
+    assert_eq!(cluster.response(&slow).unwrap().error_code, INVALID_REGISTRATION);
 }
 
 #[test]
@@ -117,7 +120,7 @@ fn a_broker_life_cycle_works_at_every_metadata_version() {
         let mut moving = partition(&[3, 2], &[2]);
         (moving.adding_replicas, moving.removing_replicas) = (vec![3], vec![2]);
         cluster.create(2, vec![partition(&[2, 1], &[2, 1]), partition(&[1], &[1]), moving]);
-        assert_eq!(cluster.alter(2, &[2, 3]).error_code, 108);
+        assert_eq!(cluster.alter(2, &[2, 3]).error_code, NEW_LEADER_ELECTED);
         let response = cluster.beat(1, |it| {
             (it.cordoned_log_dirs, it.offline_log_dirs) = (Some(vec![]), vec![directory(1, 1)]);
         });

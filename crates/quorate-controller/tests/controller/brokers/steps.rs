@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::message::code::*;
 use quorate_driver::service::ServiceAction;
 use quorate_wire::message::*;
 use quorate_wire::metadata::MetadataRecord;
@@ -50,7 +51,10 @@ fn a_broker_joins_no_isr_from_the_first_step_of_its_fencing() {
     cluster.step();
     cluster.commit();
     assert!(!cluster.is_fenced(1));
-    assert_eq!(cluster.response(&rejoin).unwrap().topics[0].partitions[0].error_code, 107);
+    assert_eq!(
+        cluster.response(&rejoin).unwrap().topics[0].partitions[0].error_code,
+        INELIGIBLE_REPLICA
+    );
     let created = cluster.latest().topic_by_name("new").unwrap().id();
     assert!(!cluster.latest().topic_partitions(created).next().unwrap().isr().contains(&1));
 
@@ -118,9 +122,9 @@ fn a_pending_registration_accepts_only_its_own_resend() {
     let delayed = cluster.heartbeat(1, |_| {});
     let (delayed, rival) = (cluster.send(&delayed), cluster.send(&rival));
     assert_eq!(cluster.call(&request).broker_epoch, cluster.epoch(1));
-    assert_eq!(cluster.response(&first).unwrap().error_code, 7);
-    assert_eq!(cluster.response(&delayed).unwrap().error_code, 77);
-    assert_eq!(cluster.response(&rival).unwrap().error_code, 101);
+    assert_eq!(cluster.response(&first).unwrap().error_code, REQUEST_TIMED_OUT);
+    assert_eq!(cluster.response(&delayed).unwrap().error_code, STALE_BROKER_EPOCH);
+    assert_eq!(cluster.response(&rival).unwrap().error_code, DUPLICATE_BROKER_REGISTRATION);
     assert_all(&cluster, "leader 2 isr [2]");
 }
 

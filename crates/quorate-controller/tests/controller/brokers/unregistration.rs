@@ -1,3 +1,4 @@
+use quorate_core::message::code::*;
 use quorate_wire::message::UnregisterBrokerRequest;
 use quorate_wire::metadata::MetadataRecord;
 
@@ -14,5 +15,8 @@ fn a_broker_leaves_its_isrs_and_is_then_unregistered_once() {
     assert_eq!(cluster.response(&resent).unwrap().error_code, 0);
     assert!(matches!(cluster.take_records()[3..], [MetadataRecord::UnregisterBroker(_)]));
     assert_eq!(cluster.show(2), "leader 2 isr [2]");
-    assert_eq!((cluster.call(&request).error_code, cluster.call(&heartbeat).error_code), (102, 77));
+    assert_eq!(
+        (cluster.call(&request).error_code, cluster.call(&heartbeat).error_code),
+        (BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH)
+    );
 }

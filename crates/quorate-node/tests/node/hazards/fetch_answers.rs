@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use quorate_core::message::code::*;
 use quorate_core::message::{
     BeginQuorumEpochRequest, CurrentLeader, ErrorCode, FetchOutcome, FetchRequest, FetchResponse,
     LogRange, Request, Response,
@@ -259,11 +260,29 @@ fn good(log: &Log, port: u16, request: &FetchRequest) -> FetchResponse<LogRange>
 fn errors() {
     run(async {
         let mut follower = Follower::start().await;
-        for error in [42, -1, 1, 3, 8, 999, 6, 74, 75, 125] {
+        for error in [
+            INVALID_REQUEST,
+            UNKNOWN_SERVER_ERROR,
+            OFFSET_OUT_OF_RANGE,
+            UNKNOWN_TOPIC_OR_PARTITION,
+            BROKER_NOT_AVAILABLE,
+            999,
+            NOT_LEADER_OR_FOLLOWER,
+            FENCED_LEADER_EPOCH,
+            UNKNOWN_LEADER_EPOCH,
+            INVALID_VOTER_KEY,
+        ] {
             let name = format!("partition error {error}");
             follower.meets_odd(&name, move |partition, _| partition.error_code = error).await;
         }
-        for error in [42, 31, 104, -1, 35, 999] {
+        for error in [
+            INVALID_REQUEST,
+            CLUSTER_AUTHORIZATION_FAILED,
+            INCONSISTENT_CLUSTER_ID,
+            UNKNOWN_SERVER_ERROR,
+            UNSUPPORTED_VERSION,
+            999,
+        ] {
             let hazard = follower.odd(move |answer, _| {
                 answer.error_code = error;
                 answer.responses.clear();
@@ -566,7 +585,7 @@ fn a_leader_without_endpoint() {
         let hazard = follower.odd(|answer, _| {
             let partition = &mut answer.responses[0].partitions[0];
             partition.current_leader = current(7, EPOCH + 1);
-            partition.error_code = 6;
+            partition.error_code = NOT_LEADER_OR_FOLLOWER;
         });
         follower.leader.answer(move |request| match request {
             Request::Fetch(request) => hazard(request),

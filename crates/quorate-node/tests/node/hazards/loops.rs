@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::config::Config;
+use quorate_core::message::code::*;
 use quorate_core::message::{
     CurrentLeader, ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark,
     LogRange, QuorumEpochResponse, Request, Response, VoteRequest, VoteResponse,
@@ -101,7 +102,8 @@ fn who_looks_for_a_leader() {
         let mut hazards: Vec<(Stale, Vec<Bytes>)> =
             Stale::all().map(|stale| (stale, Vec::new())).collect();
         // News each time: the epoch rises with every answer, and nobody leads it.
-        let rising = [6, 74, 0].map(|error| Stale { error, older_by: Some(-1) });
+        let rising = [NOT_LEADER_OR_FOLLOWER, FENCED_LEADER_EPOCH, 0]
+            .map(|error| Stale { error, older_by: Some(-1) });
         hazards.extend(rising.map(|stale| (stale, Vec::new())));
         let unasked = Stale::all().filter(|stale| stale.error == 0);
         hazards.extend(unasked.map(|stale| (stale, vec![batch.clone()])));

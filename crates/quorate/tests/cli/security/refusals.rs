@@ -7,6 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use quorate_core::message::code::*;
 use quorate_rpc::client::decode_answer;
 use quorate_testkit::pki::{Authority, Leaf};
 use quorate_wire::Message;
@@ -14,13 +15,6 @@ use quorate_wire::message::*;
 
 use super::raw::{Raw, frame};
 use super::{ADMIN_PASSWORD, Pairs, Secured, connect};
-
-const CLUSTER_DENIED: i16 = 31;
-const TOPIC_DENIED: i16 = 29;
-const TOKEN_NOT_ALLOWED: i16 = 64;
-const TOKEN_DENIED: i16 = 65;
-const ILLEGAL_SASL_STATE: i16 = 34;
-const AUTHENTICATION_FAILED: i16 = 58;
 
 /// A request, and the means to tell whether its response refuses it.
 struct Probe {
@@ -54,7 +48,7 @@ impl Probe {
             let at = |at: usize| bytes.get(at..at + 2).map(|b| i16::from_be_bytes([b[0], b[1]]));
             [5, 9].into_iter().filter_map(at).collect()
         };
-        Probe { key, frame, denial: Some(CLUSTER_DENIED), codes: Box::new(codes) }
+        Probe { key, frame, denial: Some(CLUSTER_AUTHORIZATION_FAILED), codes: Box::new(codes) }
     }
 
     fn has(&self, response: Bytes, code: i16) -> bool {
@@ -103,7 +97,7 @@ fn acl(topic: &str) -> CreateAclsRequest {
 /// The APIs that report a denial for each item, or that decide by the request's content.
 #[rustfmt::skip]
 fn by_hand() -> Vec<Probe> {
-    let (cluster, topic, t) = (Some(CLUSTER_DENIED), Some(TOPIC_DENIED), || "t".to_owned());
+    let (cluster, topic, t) = (Some(CLUSTER_AUTHORIZATION_FAILED), Some(TOPIC_AUTHORIZATION_FAILED), || "t".to_owned());
     let user = with!(QuotaEntity { entity_type: "user".into(), entity_name: Some(t()) });
     let quota = with!(QuotaOperation { key: "producer_byte_rate".into(), value: 1.0 });
     let carol = with!(ScramCredentialDeletion { name: "carol".into(), mechanism: 1 });
@@ -121,7 +115,7 @@ fn by_hand() -> Vec<Probe> {
         Probe::new(with!(DeleteAclsRequest { filters: vec![every_acl] }), cluster, |r| r.filter_results[0].error_code),
         Probe::new(with!(AlterClientQuotasRequest { entries: vec![with!(QuotaAlteration { entity: vec![user], ops: vec![quota] })] }), cluster, |r| r.entries[0].error_code),
         Probe::new(with!(AlterUserScramCredentialsRequest { deletions: vec![carol] }), cluster, |r| r.results[0].error_code),
-        Probe::new(with!(CreateDelegationTokenRequest { owner_principal_type: Some("User".into()), owner_principal_name: Some("admin".into()) }), Some(TOKEN_DENIED), |r| r.error_code),
+        Probe::new(with!(CreateDelegationTokenRequest { owner_principal_type: Some("User".into()), owner_principal_name: Some("admin".into()) }), Some(DELEGATION_TOKEN_AUTHORIZATION_FAILED), |r| r.error_code),
         // The token's HMAC is the permission.
         Probe::new(RenewDelegationTokenRequest::default(), None, |r| r.error_code),
         Probe::new(ExpireDelegationTokenRequest::default(), None, |r| r.error_code),
@@ -199,7 +193,7 @@ fn every_served_api_is_refused_without_a_login_or_a_permission() {
         ("an expired certificate", &|| Raw::tls(&node.ssl, &expired)),
         ("no login", &|| Raw::plain(&node.sasl_plaintext)),
         ("a certificate but no login", &|| Raw::tls(&node.sasl_ssl, &admin)),
-        ("a wrong password", &|| after("PLAIN", "\0admin\0wrong", AUTHENTICATION_FAILED)),
+        ("a wrong password", &|| after("PLAIN", "\0admin\0wrong", SASL_AUTHENTICATION_FAILED)),
         // OAUTHBEARER first reports a failure in a challenge.
         ("an expired token", &|| after("OAUTHBEARER", &bearer(-3600), 0)),
     ];
@@ -220,7 +214,8 @@ fn every_served_api_is_refused_without_a_login_or_a_permission() {
             let response = client.exchange(&probe.frame).unwrap();
             let codes = (probe.codes)(response);
             // Kafka refuses token requests without a login before it asks the authorizer.
-            let has_no_login = probe.denial == Some(TOKEN_DENIED) && codes == [TOKEN_NOT_ALLOWED];
+            let has_no_login = probe.denial == Some(DELEGATION_TOKEN_AUTHORIZATION_FAILED)
+                && codes == [DELEGATION_TOKEN_REQUEST_NOT_ALLOWED];
             let is_denied = probe.denial.map_or(!codes.contains(&0), |code| codes.contains(&code));
             if !is_denied && !has_no_login {
                 allowed.push((key, codes));

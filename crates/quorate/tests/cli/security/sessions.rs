@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use quorate_admin::ErrorKind;
+use quorate_core::message::code::*;
 use quorate_wire::message::*;
 
 use super::raw::{Raw, tcp};
@@ -65,10 +66,13 @@ fn the_sasl_apis_behave_as_in_kafka() {
     assert!(is_served(&mut old));
     // A session without a lifetime cannot be renewed, and other listeners have no SASL.
     for mut client in [old, Raw::plain(&node.plaintext)] {
-        assert_eq!(client.call(&plain).unwrap().error_code, 34);
+        assert_eq!(client.call(&plain).unwrap().error_code, ILLEGAL_SASL_STATE);
     }
     let started = Instant::now();
-    assert_eq!(Raw::plain(&node.sasl_plaintext).log_in("PLAIN", "\0admin\0x").error_code, 58);
+    assert_eq!(
+        Raw::plain(&node.sasl_plaintext).log_in("PLAIN", "\0admin\0x").error_code,
+        SASL_AUTHENTICATION_FAILED
+    );
     assert!(started.elapsed() >= Duration::from_millis(200));
 
     let versions = ApiVersionsRequest::default();
@@ -105,7 +109,7 @@ fn scram_users_and_tokens_follow_the_metadata_and_no_secret_is_logged() {
     let bearer = scram(&token.token_id, &hmac, "tokenauth=\"true\"");
     let mut delegated = connect(&node.sasl_ssl, &bearer).unwrap();
     assert_eq!(delegated.describe_replica().unwrap().error_code, 0);
-    assert_eq!(delegated.send(&create).unwrap().error_code, 64);
+    assert_eq!(delegated.send(&create).unwrap().error_code, DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
     let expire = ExpireDelegationTokenRequest {
         hmac: token.hmac,
         expiry_time_period_ms: 0,
