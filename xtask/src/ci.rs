@@ -2,7 +2,6 @@
 
 mod dependencies;
 mod lengths;
-mod licence;
 
 use std::time::Instant;
 
