@@ -19,9 +19,7 @@ fn render() -> String {
             let keys::Key { support, default, description } = keys::TABLE[name];
             let default = if default.is_empty() { "none".into() } else { format!("`{default}`") };
             let (header, row) = match (support, description) {
-                _ if support == Support::Irrelevant || keys::is_security(name) => {
-                    ("", format!("- `{name}`\n"))
-                }
+                (Support::Irrelevant, _) => ("", format!("- `{name}`\n")),
                 (_, "") => {
                     ("| Key | Default |\n|---|---|\n", format!("| `{name}` | {default} |\n"))
                 }
@@ -62,7 +60,10 @@ fn every_key_of_the_controller_is_honoured_or_refused() {
 #[test]
 fn honoured_numbers_and_flags_are_validated_and_accept_their_default() {
     for (name, key) in keys::TABLE.iter().filter(|(_, key)| key.support == Support::Honoured) {
-        if key.default.parse::<f64>().is_ok() || key.default.parse::<bool>().is_ok() {
+        if keys::is_security(name) {
+            // Only a listener with that protocol and mechanism reads the key.
+            assert!(!key.description.is_empty(), "describe {name} in keys.txt");
+        } else if key.default.parse::<f64>().is_ok() || key.default.parse::<bool>().is_ok() {
             runs(&format!("{name}={}", key.default)).unwrap();
             for value in ["", "x"] {
                 assert!(runs(&format!("{name}={value}")).expect_err(name).contains(name));
