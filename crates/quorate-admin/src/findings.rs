@@ -190,7 +190,7 @@ type View<'a> = (&'a Endpoint, &'a DescribeReplicaResponse);
 /// Returns the alarms that a node reports.
 fn reported(view: &DescribeReplicaResponse) -> Vec<Finding> {
     let Some(diagnostics) = view.diagnostics() else {
-        // Older releases report only an integrity fault.
+        // Quorate 0.1.0 reports only an integrity fault.
         let id = view.node_id;
         let faults = view.integrity_fault.iter().map(|fault| format!("node {id}: {fault}"));
         return faults

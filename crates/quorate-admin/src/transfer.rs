@@ -125,7 +125,7 @@ fn explain(error: &TransferError, leader: i32, to: i32) -> Error {
         TransferError::Unsupported => (
             ErrorKind::Unsupported,
             format!(
-                "leader {leader} is a Java controller or an older release, and cannot transfer \
+                "leader {leader} is a Java controller or Quorate 0.1.0, and cannot transfer \
                  its leadership"
             ),
             "restart it; if a Quorate voter is elected, run this command again",

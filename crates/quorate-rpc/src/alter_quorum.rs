@@ -42,7 +42,7 @@ pub(crate) fn changes_tags() -> UnknownTags {
 }
 
 /// Returns whether the described leader stores its target in the log, and continues that of the
-/// previous leader. Older releases keep the target in memory.
+/// previous leader. Quorate 0.1.0 keeps the target in memory.
 pub fn replicates_target(changes: &wire::DescribedChanges) -> bool {
     changes.unknown.get(REPLICATES_TARGET_TAG).is_some()
 }

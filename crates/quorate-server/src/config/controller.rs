@@ -29,7 +29,7 @@ impl Config {
             let value = properties.get(key).unwrap_or("");
             config.report(key, if properties.is_secret(key) { "" } else { value });
             let honoured = keys::TABLE.get(&**key).is_some_and(|k| k.support == Support::Honoured);
-            // An earlier version may have used a variable as the name of a directory.
+            // Quorate 0.1.0 may have used a variable as the name of a directory.
             if honoured
                 && !keys::is_security(key)
                 && !directories::KEYS.contains(&&**key)

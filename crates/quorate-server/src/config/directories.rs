@@ -46,7 +46,7 @@ fn is_same(a: &Path, b: &Path) -> bool {
     a == b || matches!((real(a), real(b)), (Ok(a), Ok(b)) if a == b)
 }
 
-/// Reads the directory keys with the parser of earlier versions, which decodes Windows-1252, drops
+/// Reads the directory keys with the parser of Quorate 0.1.0, which decodes Windows-1252, drops
 /// a last line that ends in a backslash, and has no config providers.
 pub(super) fn read_legacy(
     bytes: &[u8],
@@ -80,7 +80,7 @@ fn configured(properties: &Properties) -> Result<Directories, Error> {
         .ok_or_else(|| properties.bad(key, "names no directory").next("use an absolute path"))
 }
 
-/// Returns the configured directories, unless an earlier version has put the data elsewhere.
+/// Returns the configured directories, unless Quorate 0.1.0 has put the data elsewhere.
 pub(super) fn select(
     properties: &Properties,
     warnings: &mut Vec<String>,
@@ -95,8 +95,8 @@ pub(super) fn select(
         Ok(new) if is_same(&new.metadata, old_path) => return Ok(new),
         Ok(new) if new.holds_data(Some(&old)) => {
             let message = format!(
-                "both {:?} and {old_path:?} hold metadata; {} names the first, but earlier \
-                 versions of Quorate used the second",
+                "both {:?} and {old_path:?} hold metadata; {} names the first, but Quorate \
+                 0.1.0 used the second",
                 new.metadata,
                 properties.file.display(),
             );
@@ -112,7 +112,7 @@ pub(super) fn select(
         Err(error) => return Err(error),
     };
     warnings.push(format!(
-        "using the metadata log directory {old_path:?}, where an earlier version of Quorate put \
+        "using the metadata log directory {old_path:?}, where Quorate 0.1.0 put \
          the data, although the configuration {meaning}; stop the node and move the directory to \
          the intended path"
     ));

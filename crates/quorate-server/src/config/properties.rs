@@ -27,7 +27,7 @@ pub(super) const BOM_ADVICE: &str = "the file starts with a byte order mark, whi
 pub(crate) struct Properties {
     pub(super) file: PathBuf,
     pub(super) values: BTreeMap<String, Value>,
-    /// The directory keys as earlier versions of Quorate read them.
+    /// The directory keys as Quorate 0.1.0 read them.
     pub(super) legacy: Option<BTreeMap<String, String>>,
 }
 

@@ -20,7 +20,7 @@ pub struct AlterQuorumRequest {
     pub unknown: UnknownTags,
 }
 
-/// Reports whether the target is committed. Older releases respond without a commit.
+/// Reports whether the target is committed. Quorate 0.1.0 responds without a commit.
 #[derive(Clone, Debug, PartialEq, Wire)]
 #[wire(key = 31002, versions = 0..=0, flexible = 0..)]
 pub struct AlterQuorumResponse {

@@ -121,7 +121,7 @@ pub struct ReplicaDiagnostics {
     pub alarms: Vec<DescribedAlarm>,
     /// The latest leaders that the node has known since it started.
     pub leaders: Vec<DescribedLeader>,
-    /// The peers that the node has contacted recently. Older releases do not report them.
+    /// The peers that the node has contacted recently. Quorate 0.1.0 does not report them.
     #[wire(tag = 0)]
     pub links: Option<Vec<DescribedLink>>,
     /// Unknown tagged fields.

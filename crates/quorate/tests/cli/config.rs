@@ -181,7 +181,7 @@ fn the_directory_of_an_earlier_version_stays_in_use() {
         create(old);
         assert!(site.exits(0, "format -g -t X c").contains("already formatted"));
         let log = site.leads("run c");
-        assert!(log.contains("earlier version") && !log.contains("leader epoch=1"), "{log}");
+        assert!(log.contains("Quorate 0.1.0 ") && !log.contains("leader epoch=1"), "{log}");
         assert!(!site.path(new).exists(), "{case}");
         create(new);
         site.refuses(2, "run c", "hold metadata");
