@@ -1,4 +1,4 @@
-//! `cargo xtask compat`: programs and data directories of the baseline release still work.
+//! `cargo xtask compat`: programs and data directories of every release still work.
 
 mod api;
 mod flags;
@@ -16,8 +16,8 @@ use quorate_testkit::stdout_of;
 use crate::case::Case;
 use crate::step::{cargo, root, step, succeed, target};
 
-/// The release whose interfaces and stored data every later release supports.
-const BASELINE: &str = "4ab4841";
+/// The version and commit of each release. Later ones support their interfaces and stored data.
+const RELEASES: [(&str, &str); 2] = [("0.1.0", "4ab4841"), ("0.1.1", "db4b96c")];
 
 /// Flags of `cargo xtask compat`.
 #[derive(clap::Args)]
@@ -25,10 +25,10 @@ pub(crate) struct Options {
     /// The parts to check.
     #[arg(value_enum, default_values = ["flags", "json", "upgrade", "api"])]
     parts: Vec<Part>,
-    /// The commit to compare with.
-    #[arg(long, default_value = BASELINE, value_name = "COMMIT")]
-    baseline: String,
-    /// A binary of that commit, to use instead of building one.
+    /// The version or commit to compare with [default: every release].
+    #[arg(long, value_name = "VERSION|COMMIT")]
+    baseline: Option<String>,
+    /// A binary of the baseline, to use instead of building one. The default baseline is then 0.1.0.
     #[arg(long, value_name = "PATH")]
     baseline_binary: Option<PathBuf>,
 }
@@ -45,9 +45,21 @@ enum Part {
     Api,
 }
 
-/// Runs the selected parts, up to the first that fails.
+/// Runs the selected parts against each baseline, up to the first that fails.
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let source = baseline_source(&options.baseline)?;
+    let baselines = match (&options.baseline, &options.baseline_binary) {
+        (Some(baseline), _) => vec![baseline.as_str()],
+        (None, Some(_)) => vec![RELEASES[0].0],
+        (None, None) => RELEASES.map(|(version, _)| version).into(),
+    };
+    let results = baselines.into_iter().map(|baseline| compare(options, baseline));
+    Ok(results.collect::<Result<Vec<_>>>()?.join("; "))
+}
+
+fn compare(options: &Options, baseline: &str) -> Result<String> {
+    let release = RELEASES.into_iter().find(|it| it.0 == baseline || it.1 == baseline);
+    let (name, commit) = release.unwrap_or((baseline, baseline));
+    let source = baseline_source(commit)?;
     let with_binaries = |check: fn(&Path, &Path, &Path) -> Result<String>| {
         let old = match &options.baseline_binary {
             Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
@@ -57,7 +69,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     };
     let mut results = Vec::new();
     for part in &options.parts {
-        step("compat", &format!("{part:?}").to_lowercase(), || {
+        step("compat", &format!("{part:?} against {name}").to_lowercase(), || {
             let result = match part {
                 Part::Flags => with_binaries(|old, new, _| flags::check(old, new)),
                 Part::Json => with_binaries(json::check),
@@ -67,7 +79,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
             result.inspect(|result| results.push(result.clone()))
         })?;
     }
-    Ok(format!("against {}: {}", options.baseline, results.join("; ")))
+    Ok(format!("against {name}: {}", results.join("; ")))
 }
 
 /// Extracts a commit's tree below `target`, once.

@@ -16,6 +16,9 @@ const TOOL: &str = "cargo-semver-checks@0.51.0";
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --cap-lints=allow \
     --document-private-items --document-hidden-items";
 
+/// The library in `crates` whose API may change.
+const UNSTABLE: &str = "quorate-offline";
+
 /// The features of each library, by package name.
 type Libraries = BTreeMap<String, Vec<String>>;
 
@@ -46,12 +49,19 @@ pub(super) fn check(baseline: &Path) -> Result<String> {
     Ok(format!("the API of {} crates", old.len()))
 }
 
+/// Returns the libraries whose API stays compatible.
 fn libraries(source: &Path) -> Result<Libraries> {
     let arguments = ["metadata", "--no-deps", "--format-version=1"];
     let metadata: Value =
         serde_json::from_slice(&output(cargo().current_dir(source).args(arguments))?)?;
+    // `publish` cannot decide: 0.1.0 set it to false everywhere.
+    let crates = Path::new(metadata["workspace_root"].as_str().context("no root")?).join("crates");
     let mut libraries = Libraries::new();
     for package in metadata["packages"].as_array().context("no packages")? {
+        let manifest = Path::new(package["manifest_path"].as_str().context("no manifest")?);
+        if !manifest.starts_with(&crates) || package["name"] == UNSTABLE {
+            continue;
+        }
         let mut targets = package["targets"].as_array().context("no targets")?.iter();
         if targets.any(|it| matches!(it["kind"][0].as_str(), Some("lib" | "proc-macro"))) {
             let features = package["features"].as_object().context("no features")?.keys();
@@ -59,6 +69,7 @@ fn libraries(source: &Path) -> Result<Libraries> {
             libraries.insert(name.to_owned(), features.cloned().collect());
         }
     }
+    ensure!(!libraries.is_empty(), "no libraries in {}", crates.display());
     Ok(libraries)
 }
 
