@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use quorate_core::message::code::NOT_CONTROLLER;
 use quorate_testkit::{NodeSpec, Process, ProcessCluster, TIMEOUT, wait_for};
 use quorate_wire::batch::{Batch, BatchHeader, HEADER_LEN};
 use quorate_wire::message::ApiKey;
@@ -103,7 +104,7 @@ impl Controller {
     pub(super) fn is_active(&mut self) -> Result<bool> {
         let body = json!({"brokerId": 999});
         let code = self.call(&Call::new(ApiKey::UnregisterBroker, body))?["errorCode"].int();
-        Ok(code != 41)
+        Ok(code != i64::from(NOT_CONTROLLER))
     }
 
     /// Waits until Java's caches and authorizer have seen all records. Its publishers run one after

@@ -16,6 +16,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, ValueEnum};
 use quorate_admin::{BlockingConnection, Connector, Endpoint};
+use quorate_core::message::code::TOPIC_AUTHORIZATION_FAILED;
 use quorate_server::load_connector;
 use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::{
@@ -36,7 +37,6 @@ const CHECK: &str = "interop security";
 const JAVA: i32 = 3;
 const BROKER: i32 = 11;
 const HOST: &str = "localhost";
-const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
 #[derive(Args)]
 pub(super) struct Options {

@@ -5,15 +5,13 @@ use std::net::TcpStream;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_admin::block_on;
+use quorate_core::message::code::{INVALID_CONFIG, POLICY_VIOLATION};
 use quorate_testkit::{ProcessCluster, TIMEOUT, Tools};
 use quorate_wire::message::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use quorate_wire::metadata::MetadataRecord;
 
 use crate::interop::history::History;
 use crate::step::step;
-
-const INVALID_CONFIG: i16 = 40;
-const POLICY_VIOLATION: i16 = 44;
 
 /// Flags of `kafka-topics --create`, with the exception and the message that Kafka gives.
 const INVALID: [(&str, &str, &str); 5] = [
