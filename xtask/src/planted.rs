@@ -288,7 +288,7 @@ fn in_copy(scratch: &Scratch, what: &str) -> Command {
     // What the fault leaves unused is no news.
     command.env("RUSTFLAGS", "-Awarnings");
     // A fault is a few lines: what they do not touch is not compiled again.
-    command.env("CARGO_INCREMENTAL", "1").env("CARGO_PROFILE_SIM_DEBUG", "none");
+    command.env("CARGO_INCREMENTAL", "1").env("CARGO_PROFILE_SIM_CODEGEN_UNITS", "256");
     command.env("CARGO_PROFILE_DEV_DEBUG", "none");
     command
 }
