@@ -8,6 +8,8 @@
 //!
 //! All nodes listen on 127.0.0.1, and no [`Process`] outlives the program that started it.
 
+#[doc(hidden)]
+pub mod client;
 mod cluster;
 mod fake_broker;
 pub mod frames;
@@ -21,6 +23,7 @@ mod ports;
 mod probe;
 mod process;
 mod proxy;
+mod task;
 mod tools;
 pub mod usage;
 mod wait;
@@ -37,6 +40,8 @@ pub use probe::{Description, Probe};
 pub use process::{End, Process, complete_lines, matching_lines, run, stdout_of};
 pub use proxy::{RequestFilter, SlowLink};
 pub use rustix::process::Signal;
+#[doc(hidden)]
+pub use task::Task;
 pub use tools::Tools;
 pub use wait::{TIMEOUT, wait_for};
 

@@ -1,8 +1,6 @@
 //! A load generator for Quorate and Java controllers: simulated brokers and admin clients on real
 //! sockets. It tracks what it has asked for, and [`Load::verify`] compares that with the log.
 
-mod broker;
-mod client;
 mod observer;
 mod view;
 mod work;
@@ -10,18 +8,18 @@ mod work;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use quorate_admin::{Endpoint, block_on, create_snapshot};
 use quorate_storage::checkpoint;
-use quorate_testkit::{ProcessCluster, TIMEOUT, wait_for};
+use quorate_testkit::client::{self, Client};
+use quorate_testkit::{FakeBroker, ProcessCluster, TIMEOUT, Task, wait_for};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use self::broker::{Broker, Task};
-use self::client::Client;
 use self::observer::{Fetched, Observer};
 use self::view::View;
 use crate::interop::history::decode;
@@ -37,7 +35,9 @@ const PROBE_PAUSE: Duration = Duration::from_millis(2);
 pub struct Load {
     pub cluster: ProcessCluster,
     client: Client,
-    brokers: BTreeMap<i32, Broker>,
+    brokers: BTreeMap<i32, FakeBroker>,
+    /// For each broker that fetches: its task, and the end of the fetched records.
+    fetchers: BTreeMap<i32, (Option<Task>, Arc<AtomicI64>)>,
     observer: Observer,
     view: View,
     /// The high watermark right after the latest work was acknowledged.
@@ -75,6 +75,7 @@ impl Load {
             cluster,
             client,
             brokers: BTreeMap::new(),
+            fetchers: BTreeMap::new(),
             view: View::default(),
             committed: 0,
             names: 0,
@@ -84,9 +85,8 @@ impl Load {
             absent: None,
         };
         for id in (FIRST_BROKER..).take(brokers) {
-            let mut broker = Broker::register(load.client.fork(), id, -1)?;
-            broker.join()?;
-            load.brokers.insert(id, broker);
+            load.register(id, -1)?;
+            load.broker(id)?.join()?;
         }
         // Controllers that start together may need several elections.
         load.epoch = load.cluster.wait_for_voters()?.epoch;
@@ -99,7 +99,11 @@ impl Load {
 
     /// Makes every broker fetch the log, and waits until all have caught up.
     pub fn start_fetching(&mut self) -> Result<()> {
-        self.brokers.values_mut().filter(|it| it.fetches.is_none()).for_each(Broker::fetch);
+        for &id in self.brokers.keys() {
+            self.fetchers
+                .entry(id)
+                .or_insert_with(|| Observer::new(self.client.fork(), id).follow());
+        }
         self.mark_committed()?;
         self.wait_for_brokers()
     }
@@ -107,10 +111,12 @@ impl Load {
     /// Waits until every broker has fetched the records of the latest work.
     pub fn wait_for_brokers(&mut self) -> Result<()> {
         let start = Instant::now();
-        for broker in self.brokers.values_mut() {
-            while broker.offset.load(Relaxed) < self.committed {
-                broker.check()?;
-                ensure!(start.elapsed() < TIMEOUT, "broker {} does not catch up", broker.id);
+        for (id, broker) in &mut self.brokers {
+            let (fetches, offset) = self.fetchers.get_mut(id).context("a broker does not fetch")?;
+            while offset.load(Relaxed) < self.committed {
+                Task::check(broker.heartbeats())?;
+                Task::check(fetches)?;
+                ensure!(start.elapsed() < TIMEOUT, "broker {id} does not catch up");
                 client::back_off(start);
             }
         }
@@ -119,11 +125,11 @@ impl Load {
 
     /// Has a broker fenced or shut down at its own request, and verifies the result.
     pub fn remove_broker(&mut self, id: i32, shut_down: bool) -> Result<Departure> {
-        let other = self.brokers.values().find(|it| it.id != id).context("no other broker")?;
+        let (_, other) = self.brokers.iter().find(|it| *it.0 != id).context("no other broker")?;
         let probe = other.send_heartbeats(PROBE_PAUSE);
         let elapsed = self.broker(id)?.leave(shut_down)?;
         self.mark_committed()?;
-        let longest_wait = probe.stop()?;
+        let longest_wait = Task::stop_all([probe])?;
         self.absent = Some(id);
         Ok(Departure { elapsed, longest_wait, partitions: self.verify()? })
     }
@@ -136,9 +142,9 @@ impl Load {
 
     /// Starts a new incarnation of a broker that has shut down. It fetches the log from the start.
     pub fn restart_broker(&mut self, id: i32) -> Result<()> {
-        let mut previous = self.brokers.remove(&id).with_context(|| format!("no broker {id}"))?;
-        Task::stop_all(previous.fetches.take())?;
-        self.brokers.insert(id, Broker::register(self.client.fork(), id, previous.epoch)?);
+        let previous = self.broker(id)?.epoch();
+        Task::stop_all(self.fetchers.remove(&id).and_then(|(task, _)| task))?;
+        self.register(id, previous)?;
         self.start_fetching()?;
         self.unfence(id)
     }
@@ -153,14 +159,15 @@ impl Load {
 
     /// Stops a broker's heartbeats, like a crash. Returns their longest response time.
     pub fn silence(&mut self, id: i32) -> Result<Duration> {
-        Task::stop_all(self.broker(id)?.heartbeats.take())
+        Task::stop_all(self.broker(id)?.heartbeats().take())
     }
 
     /// Replays the log as it was when the latest work was acknowledged. Fails on missing work, an
     /// unplanned election or a fenced live broker. Returns the number of ISRs that lack a broker.
     pub fn verify(&mut self) -> Result<usize> {
         self.replay()?;
-        self.brokers.values_mut().try_for_each(Broker::check)?;
+        self.brokers.values_mut().map(FakeBroker::heartbeats).try_for_each(Task::check)?;
+        self.fetchers.values_mut().try_for_each(|(task, _)| Task::check(task))?;
         self.check_epoch()?;
         let acls = self.view.acls;
         ensure!(acls == self.acls, "the log has {acls} ACLs, expected {}", self.acls);
@@ -253,11 +260,19 @@ impl Load {
 
     /// Stops the brokers, then the controllers. Returns the longest response time of a heartbeat.
     pub fn finish(mut self) -> Result<Duration> {
-        Task::stop_all(self.brokers.values_mut().filter_map(|it| it.fetches.take()))?;
-        Task::stop_all(self.brokers.values_mut().filter_map(|it| it.heartbeats.take()))
+        Task::stop_all(self.fetchers.values_mut().filter_map(|(task, _)| task.take()))?;
+        Task::stop_all(self.brokers.values_mut().filter_map(|it| it.heartbeats().take()))
     }
 
-    fn broker(&mut self, id: i32) -> Result<&mut Broker> {
+    fn register(&mut self, id: i32, previous_epoch: i64) -> Result<()> {
+        // Controllers never connect to brokers.
+        let (client, host) = (self.client.fork(), format!("broker-{id}.invalid"));
+        let broker = FakeBroker::register(client, id, (&host, 9092), None, previous_epoch)?;
+        self.brokers.insert(id, broker);
+        Ok(())
+    }
+
+    fn broker(&mut self, id: i32) -> Result<&mut FakeBroker> {
         self.brokers.get_mut(&id).with_context(|| format!("no broker {id}"))
     }
 

@@ -1,15 +1,19 @@
 //! Reads the metadata log as a broker does, with Fetch and FetchSnapshot.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use bytes::{Bytes, BytesMut};
+use quorate_testkit::Task;
+use quorate_testkit::client::Client;
 use quorate_wire::Uuid;
 use quorate_wire::batch::{Batch, BatchError};
 use quorate_wire::message::{
     FetchPartition, FetchRequest, FetchSnapshotId, FetchSnapshotRequest,
     FetchSnapshotRequestPartition, FetchSnapshotRequestTopic, FetchTopic,
 };
-
-use super::client::Client;
 
 const MAX_WAIT_MS: i32 = 500;
 const MAX_BYTES: i32 = 8 << 20;
@@ -36,6 +40,18 @@ pub(super) struct Observer {
 impl Observer {
     pub(super) fn new(client: Client, id: i32) -> Observer {
         Observer { client, id, leader_epoch: 0, last_epoch: 0, offset: 0, high_watermark: -1 }
+    }
+
+    /// Fetches the log in the background. Also returns the end of the fetched records.
+    pub(super) fn follow(mut self) -> (Option<Task>, Arc<AtomicI64>) {
+        let offset = Arc::new(AtomicI64::new(0));
+        let shared = offset.clone();
+        let task = Task::repeat(Duration::ZERO, move || {
+            self.poll(i64::MAX, &mut |_| Ok(()))?;
+            shared.store(self.offset, Relaxed);
+            Ok(())
+        });
+        (Some(task), offset)
     }
 
     /// Sends one Fetch, and passes on the batches that start before `limit`, or a whole snapshot.
@@ -90,7 +106,7 @@ impl Observer {
         if leader_epoch > self.leader_epoch {
             self.leader_epoch = leader_epoch;
         } else {
-            std::thread::sleep(std::time::Duration::from_millis(20));
+            std::thread::sleep(Duration::from_millis(20));
             self.client.try_next();
         }
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::{Bytes, BytesMut};
+use quorate_testkit::client::{Connection, decode, encode, exchange, is_retriable};
 use quorate_wire::Message;
 use quorate_wire::frame::SIZE_LEN;
 use quorate_wire::message::{
@@ -16,7 +17,6 @@ use quorate_wire::message::{
 };
 
 use super::Load;
-use super::client::{Connection, decode, encode, exchange, is_retriable};
 
 /// A request may write 10,000 records, one for each partition and each topic.
 const PARTITIONS_PER_REQUEST: usize = 5000;
@@ -194,7 +194,7 @@ impl Load {
         let returned = self.absent.take().context("no broker has left")?;
         let member = |&broker_id: &i32| IsrBrokerState {
             broker_id,
-            broker_epoch: self.brokers[&broker_id].epoch,
+            broker_epoch: self.brokers[&broker_id].epoch(),
             ..Default::default()
         };
         let mut by_leader = BTreeMap::<_, Vec<_>>::new();
@@ -223,7 +223,7 @@ impl Load {
                     });
                 requests.push(AlterPartitionRequest {
                     broker_id: *leader,
-                    broker_epoch: self.brokers[leader].epoch,
+                    broker_epoch: self.brokers[leader].epoch(),
                     topics: topics.collect(),
                     ..Default::default()
                 });

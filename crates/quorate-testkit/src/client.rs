@@ -1,4 +1,4 @@
-//! Blocking connections to controllers, at the newest version of each API.
+//! Blocking connections to controllers, at the newest version of each API. For load generators.
 
 use std::io::{BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -7,40 +7,42 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
-use quorate_testkit::{ProcessCluster, TIMEOUT};
+use quorate_admin::{Admin, block_on};
 use quorate_wire::Message;
 use quorate_wire::frame::{SIZE_LEN, encode_request, frame_size};
 use quorate_wire::message::{Request, ResponseHeader, response_header_version};
+
+use crate::{ProcessCluster, TIMEOUT};
 
 const MAX_RESPONSE_BYTES: usize = 100 << 20;
 const REQUEST_TIMED_OUT: i16 = 7;
 const NOT_CONTROLLER: i16 = 41;
 
 /// Whether a client would send the request again after this error.
-pub(super) fn is_retriable(error: i16) -> bool {
+pub fn is_retriable(error: i16) -> bool {
     matches!(error, REQUEST_TIMED_OUT | NOT_CONTROLLER)
 }
 
 /// Pauses between two polls, for at most 2% of the time that is being measured.
-pub(super) fn back_off(start: Instant) {
+pub fn back_off(start: Instant) {
     let (least, most) = (Duration::from_micros(500), Duration::from_millis(50));
     thread::sleep((start.elapsed() / 50).clamp(least, most));
 }
 
-pub(super) fn encode<R: Request>(request: &R) -> Result<Vec<u8>> {
+pub fn encode<R: Request>(request: &R) -> Result<Vec<u8>> {
     Ok(encode_request(*R::VERSIONS.end(), 1, "load", request)?.concat())
 }
 
-pub(super) fn decode<R: Request>(mut frame: Bytes) -> Result<R::Response> {
+pub fn decode<R: Request>(mut frame: Bytes) -> Result<R::Response> {
     let version = *R::VERSIONS.end();
     ResponseHeader::decode(response_header_version(R::API, version), &mut frame)?;
     Ok(R::Response::decode_exact(version, frame)?)
 }
 
-pub(super) struct Connection(BufReader<TcpStream>);
+pub struct Connection(BufReader<TcpStream>);
 
 impl Connection {
-    pub(super) fn open(port: u16) -> Result<Connection> {
+    pub fn open(port: u16) -> Result<Connection> {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
@@ -64,7 +66,7 @@ impl Connection {
 ///
 /// A controller responds in about the order of the requests, so one thread can serve the
 /// connections in turn, with one write and one read for each request.
-pub(super) fn exchange(connections: &mut [Connection], frames: &[Vec<u8>]) -> Result<Vec<Bytes>> {
+pub fn exchange(connections: &mut [Connection], frames: &[Vec<u8>]) -> Result<Vec<Bytes>> {
     let width = connections.len();
     for (connection, frame) in connections.iter_mut().zip(frames) {
         connection.send(frame)?;
@@ -81,29 +83,40 @@ pub(super) fn exchange(connections: &mut [Connection], frames: &[Vec<u8>]) -> Re
 }
 
 /// A connection that follows the active controller.
-pub(super) struct Client {
-    pub(super) cluster_id: String,
+pub struct Client {
+    pub cluster_id: String,
     ports: Vec<u16>,
     connection: Option<Connection>,
+    admin: Option<Admin>,
 }
 
 impl Client {
-    pub(super) fn new(cluster: &ProcessCluster) -> Client {
+    pub fn new(cluster: &ProcessCluster) -> Client {
         let ports = cluster.controllers().map(|node| node.port()).collect();
-        Client { cluster_id: cluster.cluster_id().to_owned(), ports, connection: None }
+        Client { cluster_id: cluster.cluster_id().to_owned(), ports, connection: None, admin: None }
+    }
+
+    /// Returns a client that negotiates versions and supports TLS and SASL, but connects for each
+    /// request.
+    pub(crate) fn through_admin(cluster: &ProcessCluster) -> Client {
+        Client { admin: Some(cluster.admin().with_timeout(TIMEOUT)), ..Client::new(cluster) }
     }
 
     /// Returns a client with its own connection, which tries the same controller first.
-    pub(super) fn fork(&self) -> Client {
-        Client { cluster_id: self.cluster_id.clone(), ports: self.ports.clone(), connection: None }
+    pub fn fork(&self) -> Client {
+        let (ports, admin) = (self.ports.clone(), self.admin.clone());
+        Client { cluster_id: self.cluster_id.clone(), ports, connection: None, admin }
     }
 
     /// Sends a request to one controller after another, until `retry` accepts the response.
-    pub(super) fn call<R: Request>(
+    pub fn call<R: Request>(
         &mut self,
         request: &R,
         retry: impl Fn(&R::Response) -> bool,
     ) -> Result<R::Response> {
+        if let Some(admin) = &self.admin {
+            return Ok(block_on(admin.send_to_controller_with(request, retry))?);
+        }
         let (frame, start) = (encode(request)?, Instant::now());
         let mut attempts = 0_usize;
         loop {
@@ -125,7 +138,7 @@ impl Client {
         }
     }
 
-    pub(super) fn try_next(&mut self) {
+    pub fn try_next(&mut self) {
         self.connection = None;
         self.ports.rotate_left(1);
     }
