@@ -17,7 +17,7 @@ mod elections;
 mod failure;
 mod history;
 mod java;
-mod lines;
+pub(crate) mod lines;
 mod log_copy;
 mod output;
 mod plant;

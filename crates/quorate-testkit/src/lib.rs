@@ -23,6 +23,7 @@ mod ports;
 mod probe;
 mod process;
 mod proxy;
+mod tail;
 mod task;
 mod tools;
 pub mod usage;
@@ -40,6 +41,8 @@ pub use probe::{Description, Probe};
 pub use process::{End, Process, complete_lines, matching_lines, run, stdout_of};
 pub use proxy::{RequestFilter, SlowLink};
 pub use rustix::process::Signal;
+#[doc(hidden)]
+pub use tail::Tail;
 #[doc(hidden)]
 pub use task::Task;
 pub use tools::Tools;

@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 pub(super) use self::plot::Plot;
 pub(super) use self::render::number;
 pub(super) use self::target::{Bound, Target, best, median, ratios};
-use crate::step::{root, target};
+use crate::step::{cargo, root, step, succeed, target};
 
 /// The Kafka release that the benchmarks compare with.
 pub(super) const KAFKA: &str = "4.4.0";
@@ -164,6 +164,16 @@ pub(super) fn binary(
     build: impl FnOnce() -> Result<PathBuf>,
 ) -> Result<PathBuf> {
     flag.map_or_else(build, |path| path.canonicalize().with_context(|| path.display().to_string()))
+}
+
+/// Builds a package of the folder `bench`, and returns the path of its program.
+pub(super) fn build(check: &str, package: &str, program: &str) -> Result<PathBuf> {
+    step(check, &format!("build {program}"), || {
+        let mut build = cargo();
+        build.args(["build", "--release", "--locked", "--package", package, "--target-dir"]);
+        succeed(build.arg(target())).map(|()| String::new())
+    })?;
+    Ok(target().join("release").join(program))
 }
 
 pub(super) fn mib(kib: u64) -> f64 {

@@ -68,7 +68,9 @@ const CHECK: &str = "bench snapshot";
 /// Measures, prints the tables, and fails where something that has to hold does not; how long things take fails nothing.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let plan = Plan::of(options);
-    let binary = harness::binary(options.binary.as_ref(), nodes::build)?;
+    let binary = harness::binary(options.binary.as_ref(), || {
+        harness::build(CHECK, "quorate-bench-snapshot", "snapshot-node")
+    })?;
     harness::run("snapshot", &options.output, |report| {
         for what in &options.what {
             let samples = report.in_dir(|dir| match what {

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(super) offset: i64,
-    pub(super) epoch: i32,
+    pub(crate) epoch: i32,
 }
 
 /// What became of a record.
@@ -28,7 +28,7 @@ pub(crate) enum Outcome {
 }
 
 /// Reads a line of stdout: a record's id, and what became of it.
-pub(super) fn outcome(line: &str) -> Result<(Id, Outcome)> {
+pub(crate) fn outcome(line: &str) -> Result<(Id, Outcome)> {
     let words: Vec<&str> = line.split_ascii_whitespace().collect();
     let &[kind, id, ref rest @ ..] = words.as_slice() else { bail!("{line:?} is too short") };
     let id = parse_id(id.as_bytes()).with_context(|| format!("{line:?} has no id"))?;

@@ -4,10 +4,9 @@
 //! cluster id is the quorum's, so that what still decodes goes all the way. Some of it is a vote of a higher epoch,
 //! which by the protocol deposes the leader: the quorum elects again, and goes on.
 
-use std::fs::File;
-use std::io::{ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,7 +15,7 @@ use anyhow::{Context, Result, bail};
 use quorate_admin::{BlockingConnection, Endpoint};
 use quorate_rpc::api_versions::SERVED;
 use quorate_testkit::frames::{Mutator, recorded_requests};
-use quorate_testkit::{NodeSpec, ProcessCluster};
+use quorate_testkit::{NodeSpec, ProcessCluster, Tail};
 use quorate_wire::message::ApiKey;
 
 use super::logs;
@@ -168,7 +167,7 @@ fn attack(quorum: &mut ProcessCluster, options: &Options) -> Result<String> {
 
 /// What the nodes say and take meanwhile.
 struct Watch {
-    logs: Vec<(PathBuf, u64)>,
+    logs: Vec<Tail>,
     commits: usize,
     elections: usize,
     last_commit: Instant,
@@ -178,32 +177,24 @@ struct Watch {
 
 impl Watch {
     fn new(quorum: &ProcessCluster) -> Result<Watch> {
-        let logs = quorum.controllers().map(|node| (node.log(), 0)).collect();
-        let mut watch = Watch {
+        let logs =
+            quorum.controllers().map(|node| Tail::open(&node.log())).collect::<Result<_>>()?;
+        Ok(Watch {
             logs,
             commits: 0,
             elections: 0,
             last_commit: Instant::now(),
             longest_gap: Duration::ZERO,
             most_kib: 0,
-        };
-        watch.read_logs()?;
-        watch.elections = 0;
-        watch.commits = 0;
-        Ok(watch)
+        })
     }
 
     fn read_logs(&mut self) -> Result<()> {
-        for (path, position) in &mut self.logs {
-            let mut file = File::open(&path).with_context(|| path.display().to_string())?;
-            file.seek(SeekFrom::Start(*position))?;
-            let mut text = Vec::new();
-            file.read_to_end(&mut text)?;
-            let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
-            *position += u64::try_from(whole)?;
-            let text = String::from_utf8_lossy(text.get(..whole).unwrap_or_default());
-            self.commits += text.lines().filter(|line| line.starts_with("ack ")).count();
-            self.elections += text.lines().filter(|line| line.contains("leader epoch=")).count();
+        for log in &mut self.logs {
+            while let Some(line) = log.next_line()? {
+                self.commits += usize::from(line.starts_with("ack "));
+                self.elections += usize::from(line.contains("leader epoch="));
+            }
         }
         Ok(())
     }

@@ -3,17 +3,15 @@
 //! Each is asked every millisecond who leads, whatever its make; a Quorate node also says itself, in its log, when a record
 //! was committed.
 
-use std::fs::File;
-use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use quorate_testkit::{Description, Probe};
+use quorate_testkit::{Probe, Tail, Task};
+
+use crate::kill_loop::lines::{Outcome, outcome};
 
 /// How often a node is asked, and its log looked at.
 const PERIOD: Duration = Duration::from_millis(1);
@@ -50,35 +48,31 @@ pub(super) enum What {
 pub(super) struct Watch {
     seen: Receiver<Seen>,
     so_far: Vec<Seen>,
-    is_over: Arc<AtomicBool>,
-    threads: Vec<JoinHandle<()>>,
+    _tasks: Vec<Task>,
 }
 
 impl Watch {
     /// Begins to watch for epochs above this one; every node has answered once when this returns.
     pub(super) fn begin(nodes: Vec<Left>, above_epoch: i32) -> Result<Watch> {
         let (sender, seen) = mpsc::channel();
-        let is_over = Arc::new(AtomicBool::new(false));
-        let mut threads = Vec::new();
-        for node in nodes {
-            let mut probe = node.probe;
-            if let Some(account) = probe.describe()? {
-                bail!("node {} leads epoch {} all at once", node.id, account.epoch);
+        let mut tasks = Vec::new();
+        for Left { id, mut probe, log } in nodes {
+            if let Some(now) = probe.describe()? {
+                bail!("node {id} already leads epoch {}", now.epoch);
             }
-            let watcher = Watcher {
-                by: node.id,
-                above_epoch,
-                is_over: is_over.clone(),
-                sender: sender.clone(),
-            };
-            if let Some(log) = node.log {
-                let file = tail(&log).with_context(|| log.display().to_string())?;
-                let watcher = watcher.clone();
-                threads.push(spawn(move || watcher.read(file))?);
+            if let Some(log) = log {
+                let mut tail = Tail::open(&log)?;
+                tasks.push(poll(id, What::Acknowledged, sender.clone(), move || {
+                    let lines = std::iter::from_fn(|| tail.next_line().ok()?);
+                    lines.filter_map(acknowledged_in).find(|epoch| *epoch > above_epoch)
+                }));
             }
-            threads.push(spawn(move || watcher.ask(probe))?);
+            tasks.push(poll(id, What::Committed, sender.clone(), move || {
+                let now = probe.describe().ok()??;
+                (now.epoch > above_epoch && now.high_watermark >= 0).then_some(now.epoch)
+            }));
         }
-        Ok(Watch { seen, so_far: Vec::new(), is_over, threads })
+        Ok(Watch { seen, so_far: Vec::new(), _tasks: tasks })
     }
 
     /// The first commit; fails if none comes within `bound`.
@@ -106,106 +100,27 @@ impl Watch {
     }
 }
 
-impl Drop for Watch {
-    fn drop(&mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
-        for thread in self.threads.drain(..) {
-            // It never panics; and what it saw is of no use any more.
-            let _ = thread.join();
-        }
-    }
-}
-
-fn spawn(work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>> {
-    thread::Builder::new().spawn(work).context("a thread does not start")
-}
-
-fn tail(log: &PathBuf) -> Result<File> {
-    let mut file = File::open(log)?;
-    file.seek(SeekFrom::End(0))?;
-    Ok(file)
-}
-
-#[derive(Clone)]
-struct Watcher {
+/// Calls `find` once in each period until it returns an epoch, and reports that epoch.
+fn poll(
     by: i32,
-    above_epoch: i32,
-    is_over: Arc<AtomicBool>,
+    what: What,
     sender: Sender<Seen>,
+    mut find: impl FnMut() -> Option<i32> + Send + 'static,
+) -> Task {
+    let mut is_found = false;
+    Task::repeat(Duration::ZERO, move || {
+        let next = Instant::now() + PERIOD;
+        if !is_found && let Some(epoch) = find() {
+            is_found = true;
+            sender.send(Seen { at: Instant::now(), by, epoch, what })?;
+        }
+        thread::sleep(next.saturating_duration_since(Instant::now()));
+        Ok(())
+    })
 }
 
-impl Watcher {
-    fn goes_on(&self) -> bool {
-        !self.is_over.load(Ordering::Relaxed)
-    }
-
-    fn tell(&self, epoch: i32, what: What) {
-        // Nobody listens once the round is over.
-        let _ = self.sender.send(Seen { at: Instant::now(), by: self.by, epoch, what });
-    }
-
-    fn ask(&self, mut probe: Probe) {
-        while self.goes_on() {
-            let next = Instant::now() + PERIOD;
-            match probe.describe() {
-                Ok(Some(Description { epoch, high_watermark, .. }))
-                    if epoch > self.above_epoch && high_watermark >= 0 =>
-                {
-                    return self.tell(epoch, What::Committed);
-                }
-                Ok(_) | Err(_) => {}
-            }
-            thread::sleep(next.saturating_duration_since(Instant::now()));
-        }
-    }
-
-    fn read(&self, mut file: File) {
-        let (mut chunk, mut line) = ([0; 4096], Vec::new());
-        while self.goes_on() {
-            let read = file.read(&mut chunk).unwrap_or(0);
-            for byte in chunk.iter().take(read) {
-                if *byte != b'\n' {
-                    line.push(*byte);
-                    continue;
-                }
-                if let Some(epoch) = acknowledged_in(&line)
-                    && epoch > self.above_epoch
-                {
-                    return self.tell(epoch, What::Acknowledged);
-                }
-                line.clear();
-            }
-            if read == 0 {
-                thread::sleep(PERIOD);
-            }
-        }
-    }
-}
-
-/// The epoch in `ack ID OFFSET EPOCH`.
-fn acknowledged_in(line: &[u8]) -> Option<i32> {
-    let words: Vec<&str> = std::str::from_utf8(line).ok()?.split(' ').collect();
-    match words.as_slice() {
-        ["ack", _, _, epoch] => epoch.parse().ok(),
-        _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_acknowledgement_tells_its_epoch() {
-        assert_eq!(acknowledged_in(b"ack 00000003000000ab0000000000000001 17 3"), Some(3));
-        for other in [
-            "unknown 00000003000000ab0000000000000001 17 3",
-            "notappended 00000003000000ab0000000000000001 not-leader",
-            "ack 00000003000000ab0000000000000001 17",
-            "2026-11-29T23:00:00.1Z  INFO quorate_node::driver: leader epoch=12",
-            "",
-        ] {
-            assert_eq!(acknowledged_in(other.as_bytes()), None, "{other}");
-        }
-    }
+/// Returns the epoch in `ack ID OFFSET EPOCH`.
+fn acknowledged_in(line: String) -> Option<i32> {
+    let Ok((_, Outcome::Acknowledged(place))) = outcome(&line) else { return None };
+    Some(place.epoch)
 }

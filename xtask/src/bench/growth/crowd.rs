@@ -9,27 +9,13 @@ use anyhow::{Context, Result, bail};
 use quorate_testkit::{Process, ProcessCluster, usage};
 use serde_json::Value;
 
-use super::CHECK;
 use crate::bench::commit::generator::number;
 use crate::bench::harness::Sample;
-use crate::step::{cargo, step, succeed, target};
 
 /// So many observers.
 pub(super) struct Crowd {
     pub(super) binary: PathBuf,
     pub(super) count: u32,
-}
-
-/// Builds what runs them.
-pub(super) fn build() -> Result<PathBuf> {
-    step(CHECK, "build the observers", || {
-        let mut build = cargo();
-        build.args(["build", "--release", "--locked", "--package", "quorate-bench-growth"]);
-        build.arg("--target-dir").arg(target());
-        succeed(&mut build)?;
-        Ok(String::new())
-    })?;
-    Ok(target().join("release").join("observers"))
 }
 
 /// A crowd that observes.

@@ -1,14 +1,11 @@
 //! A quorum of `quorate run --workload` processes; the one that leads appends, and measures.
 
-use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
-use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_testkit::usage::Usage;
-use quorate_testkit::{NodeSpec, ProcessCluster, wait_for};
+use quorate_testkit::{NodeSpec, ProcessCluster, Tail, wait_for};
 use serde_json::Value;
 
 use super::crowd::Crowd;
@@ -129,9 +126,7 @@ fn start(quorum: &mut ProcessCluster, spec: &str) -> Result<Lines> {
     let mut lines = Lines::default();
     for id in ids(quorum) {
         quorum.replace(id, NodeSpec::quorate().args(&["--workload", spec]))?;
-        let log = quorum.node(id)?.log();
-        let position = log.metadata().map_or(0, |metadata| metadata.len());
-        lines.logs.push(Log { node: id, path: log, position, text: Vec::new() });
+        lines.logs.push((id, Tail::open(&quorum.node(id)?.log())?));
         quorum.start(id)?;
     }
     Ok(lines)
@@ -148,15 +143,7 @@ fn usages(quorum: &ProcessCluster) -> Result<Vec<(i32, Usage)>> {
 /// What the workloads print into the logs of their nodes, from the last start on.
 #[derive(Default)]
 struct Lines {
-    logs: Vec<Log>,
-}
-
-struct Log {
-    node: i32,
-    path: PathBuf,
-    position: u64,
-    /// What is not yet a whole line.
-    text: Vec<u8>,
+    logs: Vec<(i32, Tail)>,
 }
 
 impl Lines {
@@ -164,10 +151,10 @@ impl Lines {
     fn next(&mut self, quorum: &mut ProcessCluster, patience: Duration) -> Result<(i32, String)> {
         let deadline = Instant::now() + patience;
         while Instant::now() < deadline {
-            for log in &mut self.logs {
-                while let Some(line) = log.line()? {
+            for (node, log) in &mut self.logs {
+                while let Some(line) = log.next_line()? {
                     if line == "begins" || line == "ends" || line.starts_with('{') {
-                        return Ok((log.node, line));
+                        return Ok((*node, line));
                     }
                 }
             }
@@ -187,40 +174,5 @@ impl Lines {
             (node, line) if line == wanted => Ok(node),
             (_, line) => bail!("the leader says {line:?} instead of {wanted:?}"),
         }
-    }
-}
-
-impl Log {
-    fn line(&mut self) -> Result<Option<String>> {
-        let problem = || self.path.display().to_string();
-        let mut file = File::open(&self.path).with_context(problem)?;
-        file.seek(SeekFrom::Start(self.position)).with_context(problem)?;
-        let read = file.read_to_end(&mut self.text).with_context(problem)?;
-        self.position += u64::try_from(read)?;
-        let Some(end) = self.text.iter().position(|byte| *byte == b'\n') else { return Ok(None) };
-        let line: Vec<u8> = self.text.drain(..=end).collect();
-        Ok(Some(String::from_utf8_lossy(&line).trim_end().to_owned()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::Write as _;
-
-    use super::*;
-
-    #[test]
-    fn a_line_counts_when_it_is_whole() {
-        let dir = std::env::temp_dir().join(format!("quorate-growth-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).expect("a folder");
-        let path = dir.join("log");
-        let mut file = File::create(&path).expect("a file");
-        let mut log = Log { node: 1, path, position: 4, text: Vec::new() };
-        file.write_all(b"old\nbegins\nen").expect("written");
-        assert_eq!(log.line().expect("read").as_deref(), Some("begins"));
-        assert_eq!(log.line().expect("read"), None);
-        file.write_all(b"ds\n").expect("written");
-        assert_eq!(log.line().expect("read").as_deref(), Some("ends"));
-        std::fs::remove_dir_all(&dir).expect("removed");
     }
 }

@@ -2,10 +2,10 @@
 
 use anyhow::Result;
 
-use super::crowd::{self, CLIENT_CPU, Crowd, LAG, TIMED_OUT, WAIT};
+use super::crowd::{CLIENT_CPU, Crowd, LAG, TIMED_OUT, WAIT};
 use super::load::{self, FAILED, LEADER_CPU, LEADER_MIB, Load, P50, P99, RATE};
-use super::{Bench, Pressure};
-use crate::bench::harness::{Bound, Plot, Report, Target, median, number, ratios};
+use super::{Bench, CHECK, Pressure};
+use crate::bench::harness::{self, Bound, Plot, Report, Target, median, number, ratios};
 
 /// The row that the targets apply to.
 const MANY: &str = "2,000";
@@ -14,7 +14,8 @@ const MANY: &str = "2,000";
 const PROPERTIES: &str = "max.connections=8192\nmax.connections.per.ip=8192\n";
 
 pub(super) fn run(bench: &Bench, report: &mut Report) -> Result<()> {
-    let (binary, rate) = (crowd::build()?, f64::from(bench.plan.rate));
+    let (binary, rate) =
+        (harness::build(CHECK, "quorate-bench-growth", "observers")?, f64::from(bench.plan.rate));
     for pressure in &bench.plan.loads {
         let (plot, name, spec) = match pressure {
             Pressure::Closed => ("closed", "64 in flight".to_owned(), "inflight=64".to_owned()),

@@ -11,9 +11,6 @@ use anyhow::{Context, Result, bail, ensure};
 use quorate_testkit::{NodeSpec, Process, ProcessCluster, stdout_of, wait_for};
 use serde_json::Value;
 
-use super::CHECK;
-use crate::step::{cargo, step, succeed, target};
-
 pub(super) const NODES: [i32; 3] = [1, 2, 3];
 
 /// A record of the log has so many bytes.
@@ -24,18 +21,6 @@ const STATE_RECORD_BYTES: u64 = 1034;
 
 /// How long anything may take that a node is told, or does of its own accord.
 pub(super) const PATIENCE: Duration = Duration::from_secs(600);
-
-/// Builds the program.
-pub(super) fn build() -> Result<PathBuf> {
-    step(CHECK, "build the node", || {
-        let mut build = cargo();
-        build.args(["build", "--release", "--locked", "--package", "quorate-bench-snapshot"]);
-        build.arg("--target-dir").arg(target());
-        succeed(&mut build)?;
-        Ok(String::new())
-    })?;
-    Ok(target().join("release").join("snapshot-node"))
-}
 
 /// The nodes and their responses. The program takes flags instead of a configuration file.
 pub(super) struct Cluster {
