@@ -9,20 +9,19 @@
 //! - [`damage`] and [`java`]: the disk faults of `--corrupt`, and its run with Apache Kafka;
 //! - [`output`]: the lines that the processes print;
 //! - [`history`] and [`elections`]: what was promised, checked as it comes in and after each kill;
-//! - [`log_copy`], [`snapshot_copy`] and [`verdict`]: the logs and snapshots, and what must be in them;
+//! - [`disk`] and [`verdict`]: the logs and snapshots, and what must be in them;
 //! - [`plant`]: copies of the tree with a fault in it, which the loop has to find.
 
 mod damage;
+mod disk;
 mod elections;
 mod failure;
 mod history;
 mod java;
 pub(crate) mod lines;
-mod log_copy;
 mod output;
 mod plant;
 mod rounds;
-mod snapshot_copy;
 mod verdict;
 
 use std::path::{Path, PathBuf};

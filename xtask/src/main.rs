@@ -27,7 +27,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_system_tests::{
-    Group, binary, case, confine, demo, doctor, interop, load, markdown, network, secure, step,
+    Group, binary, case, confine, demo, doctor, load, markdown, network, secure, step,
 };
 
 /// The load generator decodes millions of records.

@@ -17,6 +17,8 @@ mod identity_provider;
 pub mod kafka;
 #[cfg(feature = "local")]
 pub mod local;
+#[doc(hidden)]
+pub mod logs;
 mod node;
 pub mod pki;
 mod ports;

@@ -5,14 +5,13 @@
 mod admin;
 pub mod audit;
 mod brokers;
-mod checkpoints;
+mod dump_log;
 mod eligibility;
 mod follow;
-pub mod history;
+mod history;
 mod inherit;
 mod inspect;
 mod lead;
-pub mod logs;
 mod migrate;
 mod mutations;
 mod security;

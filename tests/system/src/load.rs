@@ -6,8 +6,6 @@ mod view;
 mod work;
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::thread;
@@ -15,14 +13,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use quorate_admin::{Endpoint, block_on, create_snapshot};
-use quorate_storage::checkpoint;
 use quorate_testkit::client::{self, Client};
+use quorate_testkit::logs::{self, Log, Snapshot, decode};
 use quorate_testkit::{FakeBroker, ProcessCluster, TIMEOUT, Task, wait_for};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use self::observer::{Fetched, Observer};
 use self::view::View;
-use crate::interop::history::decode;
 
 /// The id of the first simulated broker. The others follow it.
 pub const FIRST_BROKER: i32 = 11;
@@ -151,9 +148,8 @@ impl Load {
 
     /// Returns the size of a controller's log directory.
     pub fn disk_mib(&self, id: i32) -> Result<f64> {
-        // A file may be deleted between the listing and the reading.
-        let files = fs::read_dir(self.cluster.node(id)?.log_dir())?;
-        let bytes: u64 = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum();
+        let files = logs::files(&self.cluster.node(id)?.log_dir())?;
+        let bytes: u64 = files.iter().map(|file| file.size).sum();
         Ok(bytes as f64 / f64::from(1 << 20))
     }
 
@@ -234,8 +230,8 @@ impl Load {
             block_on(create_snapshot(&endpoint, TIMEOUT, interval, |_, _| {})).map(drop)
         });
         let start = Instant::now();
-        let is_part = |file: fs::DirEntry| file.path().extension().is_some_and(|it| it == "part");
-        while !snapshot.is_finished() && !fs::read_dir(&dir)?.flatten().any(is_part) {
+        let is_part = |file: &logs::File| file.name().ends_with(".part");
+        while !snapshot.is_finished() && !logs::files(&dir)?.iter().any(is_part) {
             client::back_off(start);
         }
         self.remove_broker(broker, false)?;
@@ -243,7 +239,7 @@ impl Load {
     }
 
     /// Has a Quorate controller write a snapshot that goes beyond the leader's current log end.
-    pub fn snapshot(&mut self, id: i32) -> Result<PathBuf> {
+    pub fn snapshot(&mut self, id: i32) -> Result<Snapshot> {
         let cluster = &mut self.cluster;
         let end = cluster.wait_for_leader(0)?.log_ends.into_iter().max().context("no voters")?;
         wait_for("all voters to fetch another record", TIMEOUT, || {
@@ -255,7 +251,8 @@ impl Load {
             let created = block_on(create_snapshot(&endpoint, TIMEOUT, interval, |_, _| {}))?;
             Ok(Some(created.id).filter(|created| created.offset.0 > end))
         })?;
-        Ok(cluster.node(id)?.log_dir().join(checkpoint::file_name(created)))
+        let snapshots = Log::open(&cluster.node(id)?.log_dir())?.snapshots;
+        snapshots.into_iter().find(|it| it.id == created).context("the snapshot has no file")
     }
 
     /// Stops the brokers, then the controllers. Returns the longest response time of a heartbeat.

@@ -1,15 +1,15 @@
 //! `cargo xtask partitions`: the memory of three controllers that hold a million partitions.
 
-mod files;
-
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use quorate_testkit::logs::{Log, Snapshot, decode};
 use quorate_testkit::{End, NodeSpec, TIMEOUT, wait_for};
+use quorate_wire::metadata::MetadataRecord;
 
-use self::files::Fencings;
 use crate::case::{Case, LONG_FETCH_TIMEOUT, Stage};
 use crate::load::{FIRST_BROKER, Load};
 use crate::step::step;
@@ -62,8 +62,8 @@ fn measure(options: &Options, stage: &Stage) -> Result<String> {
             Ok(fencings.found.first().map(|(id, offset)| format!("broker {id} at offset {offset}")))
         })
     })?;
-    let verify = |path: PathBuf| {
-        let affected = files::check_snapshot(&path, options.count, FENCED)?;
+    let verify = |snapshot: Snapshot| {
+        let affected = check_snapshot(&snapshot, options.count)?;
         Ok(format!("{} partitions, {affected} with a smaller ISR", options.count))
     };
     run.step("take snapshots", |load| {
@@ -115,4 +115,54 @@ impl Run {
             Ok(format!("{summary}, peaks {peaks:?} MiB"))
         })
     }
+}
+
+/// The fencing records of a log, decoded incrementally from offset 0.
+#[derive(Default)]
+struct Fencings {
+    end: i64,
+    /// The broker id and the offset of each record.
+    found: Vec<(i32, i64)>,
+}
+
+impl Fencings {
+    fn update(&mut self, log_dir: &Path) -> Result<()> {
+        let (log, from) = (Log::open(log_dir)?, self.end);
+        ensure!(log.start <= from, "the log no longer holds offset {from}");
+        for batch in log.intact_batches().filter(|batch| batch.base_offset() >= from) {
+            for (offset, (record, _)) in (self.end..).zip(decode(&batch)?) {
+                if let MetadataRecord::BrokerRegistrationChange(change) = record
+                    && change.fenced == 1
+                {
+                    self.found.push((change.broker_id, offset));
+                }
+            }
+            self.end = batch.end_offset();
+        }
+        Ok(())
+    }
+}
+
+/// Checks that a snapshot has `count` partitions with three replicas and a leader, and that exactly
+/// the fenced broker is missing from the ISRs. Returns the number of that broker's replicas.
+fn check_snapshot(snapshot: &Snapshot, count: i32) -> Result<usize> {
+    let (mut sizes, mut affected) = (BTreeMap::new(), 0);
+    for value in snapshot.values() {
+        let (record, _) = MetadataRecord::decode(value?)?;
+        let MetadataRecord::Partition(partition) = record else { continue };
+        let size = sizes.entry(partition.topic_id).or_insert(0);
+        let live = partition.replicas.iter().filter(|&&id| id != FENCED);
+        ensure!(
+            partition.partition_id == *size
+                && partition.replicas.len() == 3
+                && partition.isr.iter().eq(live)
+                && partition.isr.contains(&partition.leader),
+            "unexpected state with broker {FENCED} fenced: {partition:?}"
+        );
+        *size += 1;
+        affected += usize::from(partition.replicas.contains(&FENCED));
+    }
+    let found: i32 = sizes.values().sum();
+    ensure!(found == count, "snapshot {} has {found} partitions, expected {count}", snapshot.id);
+    Ok(affected)
 }

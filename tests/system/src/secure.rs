@@ -10,13 +10,13 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use quorate_testkit::kafka::VERSIONS;
+use quorate_testkit::logs;
 use quorate_testkit::{
     ClusterBuilder, Description, NO_SNAPSHOTS, NodeSpec, ProcessCluster, TIMEOUT, matching_lines,
     wait_for,
 };
 
 use crate::case::{Case, Stage};
-use crate::interop::logs;
 
 /// The leader's workload.
 const WORKLOAD: [&str; 2] = ["--workload", "inflight=16,size=100,rate=500"];

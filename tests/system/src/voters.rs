@@ -16,11 +16,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
+use quorate_testkit::logs;
 use quorate_testkit::{End, NodeSpec, Process, ProcessCluster, Signal, TIMEOUT, wait_for};
 
 use self::leaders::Leaders;
 use crate::case::{Case, LONG_FETCH_TIMEOUT, Stage};
-use crate::interop::logs;
 
 /// Flags of `cargo xtask voters`.
 #[derive(Subcommand)]

@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use quorate_testkit::logs;
 use quorate_testkit::{
     End, NodeSpec, Process, ProcessCluster, TIMEOUT, matching_lines, stdout_of, wait_for,
 };
-
-use crate::interop::logs;
 
 const VOTERS: [i32; 3] = [1, 2, 3];
 

@@ -4,11 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use quorate_wire::batch::batches;
+use quorate_testkit::logs::Log;
 use rand_xoshiro::rand_core::Rng;
-
-use super::log_copy::segments;
-use super::snapshot_copy;
 
 const PAGE: usize = 4096;
 
@@ -52,9 +49,8 @@ impl Damage {
     /// Damages a log directory and returns the damage done, which is another kind if the directory
     /// has no suitable file.
     pub(super) fn apply(self, log_dir: &Path, random: &mut impl Rng) -> Result<Damage> {
-        let snapshots = snapshot_copy::read(log_dir)?.into_iter();
-        let snapshots: Vec<PathBuf> = snapshots.map(|(name, _)| log_dir.join(name)).collect();
-        let all = locate_batches(log_dir)?;
+        let log = Log::open(log_dir)?;
+        let all = locate_batches(&log);
         // Half of the damage hits the newest batches, of which the quorum has the fewest copies.
         let window = if below(random, 2) == 0 { all.len() } else { all.len().min(20) };
         let batch = match self {
@@ -62,7 +58,7 @@ impl Damage {
             _ => all.iter().nth_back(below(random, window)),
         };
         let state = log_dir.join("quorum-state");
-        match (self, batch, snapshots.last()) {
+        match (self, batch, log.snapshots.last()) {
             (Damage::RecordAt(_) | Damage::FlippedBit, Some(batch), _) => {
                 edit(&batch.path, |file| flip(&mut file[batch.position..][..batch.len], random))?;
             }
@@ -79,14 +75,14 @@ impl Damage {
             }
             (Damage::DeletedSegment, Some(batch), _) => fs::remove_file(&batch.path)?,
             (Damage::DeletedSegments, ..) => {
-                segments(log_dir)?.iter().try_for_each(|(_, path)| fs::remove_file(path))?;
+                log.segments.iter().try_for_each(|(_, file)| fs::remove_file(&file.path))?;
             }
             (Damage::DeletedLogDirectory, ..) => fs::remove_dir_all(log_dir)?,
             (Damage::FlippedSnapshotBit, _, Some(latest)) => {
-                edit(latest, |file| flip(file, random))?
+                edit(&latest.file.path, |file| flip(file, random))?
             }
             (Damage::DeletedSnapshots, _, Some(_)) => {
-                snapshots.iter().try_for_each(fs::remove_file)?
+                log.snapshots.iter().try_for_each(|it| fs::remove_file(&it.file.path))?
             }
             (Damage::FlippedQuorumStateBit, ..) => edit(&state, |file| flip(file, random))?,
             (Damage::DeletedQuorumState, ..) => fs::remove_file(state)?,
@@ -106,17 +102,15 @@ struct Located {
     end: i64,
 }
 
-fn locate_batches(log_dir: &Path) -> Result<Vec<Located>> {
+fn locate_batches(log: &Log) -> Vec<Located> {
     let mut found = Vec::new();
-    for (_, path) in segments(log_dir)? {
-        let mut position = 0;
-        for batch in batches(fs::read(&path)?.into()).map_while(Result::ok) {
-            let len = batch.bytes().len();
-            found.push(Located { path: path.clone(), position, len, end: batch.end_offset() });
-            position += len;
+    for (_, file) in &log.segments {
+        for (position, batch) in file.batches(|_| Ok(())).flatten() {
+            let (len, end) = (batch.bytes().len(), batch.end_offset());
+            found.push(Located { path: file.path.clone(), position, len, end });
         }
     }
-    Ok(found)
+    found
 }
 
 fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) -> Result<()> {

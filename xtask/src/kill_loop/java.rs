@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use quorate_core::NodeId;
 use quorate_storage::{Options, RealFs, RollLimits, Store, repair};
+use quorate_testkit::logs::{self, Log};
 use quorate_testkit::{
     End, NO_IDLE_WRITES, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, wait_for,
 };
@@ -15,7 +16,6 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::SeedableRng;
 
 use super::damage::Damage;
-use super::log_copy::{Files, LogCopy};
 
 const SHARED: i32 = 1;
 const VICTIM: i32 = 3;
@@ -57,7 +57,9 @@ pub(super) fn run(
         println!("kill-loop: round {round}/{rounds}: {damage:?}, repair={is_under_repair}");
     }
     ensure!(repairs > 0, "no round needed a repair");
-    wait_for("a snapshot by Kafka", TIMEOUT, || Ok(log(&cluster, SHARED)?.snapshots.pop()))?;
+    let snapshot =
+        wait_for("a snapshot by Kafka", TIMEOUT, || Ok(log(&cluster, SHARED)?.snapshots.pop()))?;
+    snapshot.batches().try_for_each(|batch| batch.map(drop))?;
     cluster.kill_all();
     ensure!(!recover(&cluster, SHARED)?, "false alarm after Kafka led and took snapshots");
 
@@ -115,10 +117,7 @@ fn repair_from_kafka(cluster: &mut ProcessCluster) -> Result<()> {
         }
         Ok(Some(log(cluster, VICTIM)?).filter(|log| log.end() > committed))
     })?;
-    let theirs = log(cluster, SHARED)?;
-    let start = ours.start.max(theirs.start);
-    ensure!(ours.between(start, committed) == theirs.between(start, committed), "the logs differ");
-    Ok(())
+    logs::compare(&[&ours, &log(cluster, SHARED)?], committed).map(drop)
 }
 
 /// Kafka must exit on a directory under repair, and leave it under repair.
@@ -142,6 +141,6 @@ fn recover(cluster: &ProcessCluster, id: i32) -> Result<bool> {
     Ok(Store::open(RealFs, options)?.store.repair().is_some())
 }
 
-fn log(cluster: &ProcessCluster, id: i32) -> Result<LogCopy> {
-    Ok(LogCopy::parse(Files::read(&cluster.node(id)?.log_dir())?))
+fn log(cluster: &ProcessCluster, id: i32) -> Result<Log> {
+    Log::load(&cluster.node(id)?.log_dir())
 }

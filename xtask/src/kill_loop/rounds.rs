@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use quorate_admin::{Endpoint, block_on, create_snapshot};
+use quorate_testkit::logs::Log;
 use quorate_testkit::{
     NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, Release, Signal, wait_for,
 };
@@ -21,11 +22,11 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
 
 use super::Options;
+use super::disk::Disk;
 use super::elections::Elections;
 use super::failure::{Checked, found};
 use super::history::{History, Incarnation};
 use super::lines::Outcome;
-use super::log_copy::{Files, LogCopy};
 use super::output::{self, Event, Printed};
 use super::verdict;
 use crate::binary::POWER_CUT_SEED;
@@ -96,7 +97,7 @@ pub(super) struct Loop {
 struct Disks {
     /// All that was acknowledged by then lies below this offset.
     below: i64,
-    logs: JoinHandle<Vec<LogCopy>>,
+    logs: JoinHandle<Vec<Disk>>,
 }
 
 /// What the last line tells.
@@ -252,10 +253,11 @@ impl Loop {
         verdict::final_state(&self.history, &logs, high_watermark)?;
         if let Some(last) = last {
             let compared = verdict::snapshots(&self.history, &logs, KEYS)?;
-            if !logs.iter().all(|log| log.snapshot_end() == last) {
+            if !logs.iter().all(|disk| disk.snapshot_end == last) {
                 return found("snapshot-gone", format!("not all nodes have a snapshot to {last}"));
             }
-            self.figures.snapshots = Some((logs.iter().map(|log| log.start).collect(), compared));
+            self.figures.snapshots =
+                Some((logs.iter().map(|disk| disk.log.start).collect(), compared));
         }
         if let Some(release) = kafka {
             self.switch_to_kafka_and_back(release, high_watermark)?;
@@ -452,10 +454,10 @@ impl Loop {
     /// What all disks have. Nobody is up, nor waits for us to make sense of it: that would be leaderless time.
     fn read_disks(&self) -> Checked<Disks> {
         let logs =
-            (0..self.nodes()).map(|node| Files::read(&self.cluster.node(IDS[node])?.log_dir()));
-        let logs: Vec<Files> = logs.collect::<anyhow::Result<_>>()?;
+            (0..self.nodes()).map(|node| Log::load(&self.cluster.node(IDS[node])?.log_dir()));
+        let logs: Vec<Log> = logs.collect::<anyhow::Result<_>>()?;
         let below = self.history.acknowledged().last_key_value().map_or(0, |(last, _)| last + 1);
-        let parse = move || logs.into_iter().map(LogCopy::parse).collect();
+        let parse = move || logs.into_iter().map(Disk::decode).collect();
         Ok(Disks { below, logs: thread::spawn(parse) })
     }
 
@@ -470,7 +472,7 @@ impl Loop {
     }
 
     /// Goes on listening until the logs are taken apart.
-    fn parsed(&mut self, logs: JoinHandle<Vec<LogCopy>>) -> Checked<Vec<LogCopy>> {
+    fn parsed(&mut self, logs: JoinHandle<Vec<Disk>>) -> Checked<Vec<Disk>> {
         while !logs.is_finished() {
             self.listen(Duration::from_millis(20), |_| false)?;
         }

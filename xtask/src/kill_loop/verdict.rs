@@ -1,29 +1,26 @@
 //! What must be in the logs.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
+use quorate_testkit::logs::{Snapshot, compare, compare_snapshots};
+
+use super::disk::{Disk, Entry, key_of};
 use super::failure::{Checked, found};
 use super::history::History;
-use super::lines::Outcome;
-use super::log_copy::{Entry, LogCopy};
-use super::snapshot_copy::{SnapshotCopy, key_of};
+use super::lines::{Id, Outcome};
 
 /// While all nodes are down: whatever was acknowledged, all of it below this offset, is on the disks of a
 /// majority.
-pub(super) fn majority_has_acknowledged(
-    history: &History,
-    logs: &[LogCopy],
-    below: i64,
-) -> Checked {
+pub(super) fn majority_has_acknowledged(history: &History, disks: &[Disk], below: i64) -> Checked {
     for (&offset, &(id, epoch)) in history.acknowledged().range(..below) {
         let wanted = Entry { offset, epoch, id };
-        let has = |log: &&LogCopy| offset < log.snapshot_end() || log.at(offset) == Some(&wanted);
-        let copies = logs.iter().filter(has).count();
-        if copies * 2 <= logs.len() {
-            let ends: Vec<i64> = logs.iter().map(LogCopy::end).collect();
+        let has = |disk: &&Disk| offset < disk.snapshot_end || disk.at(offset) == Some(&wanted);
+        let copies = disks.iter().filter(has).count();
+        if copies * 2 <= disks.len() {
+            let ends: Vec<i64> = disks.iter().map(|disk| disk.log.end()).collect();
             let detail = format!(
                 "{wanted:?} is acknowledged, but on {copies} of {} disks; the logs end at {ends:?}",
-                logs.len()
+                disks.len()
             );
             return found("acknowledged-on-majority", detail);
         }
@@ -32,100 +29,70 @@ pub(super) fn majority_has_acknowledged(
 }
 
 /// At the end, after a clean stop: all logs agree below the high watermark, and every promise was kept.
-pub(super) fn final_state(history: &History, logs: &[LogCopy], high_watermark: i64) -> Checked {
-    // Those that were cleaned begin later.
-    let start = logs.iter().map(|log| log.start).max().unwrap_or_default();
-    for (index, log) in logs.iter().enumerate() {
-        let node = index + 1;
-        if let Some(cut) = &log.cut {
-            return found("clean-stop", format!("node {node}: {cut}"));
+pub(super) fn final_state(history: &History, disks: &[Disk], high_watermark: i64) -> Checked {
+    for (node, disk) in (1..).zip(disks) {
+        if let Some(error) = &disk.torn {
+            return found("clean-stop", format!("node {node}: {error:#}"));
         }
-        if log.end() < high_watermark {
-            let detail = format!(
-                "node {node} ends at {}, below the high watermark {high_watermark}",
-                log.end()
-            );
-            return found("identical", detail);
-        }
-        if let Some(first) = logs.first() {
-            let common = |log: &LogCopy| log.between(start, high_watermark);
-            let (ours, theirs) = (common(log), common(first));
-            if ours != theirs {
-                let at = ours.iter().zip(&theirs).take_while(|(a, b)| a == b).count();
-                return found("identical", format!("nodes 1 and {node} differ at byte {at}"));
-            }
-        }
-        no_record_twice(node, log)?;
+        no_record_twice(node, disk)?;
     }
-    let Some(log) = logs.first() else { return Ok(()) };
-    acknowledged_are_there(history, log, high_watermark)?;
-    for log in logs {
-        others_are_in_their_place(history, log)?;
+    let all: Vec<_> = disks.iter().map(|disk| &disk.log).collect();
+    compare(&all, high_watermark).or_else(|error| found("identical", format!("{error:#}")))?;
+    let Some(disk) = disks.first() else { return Ok(()) };
+    acknowledged_are_there(history, disk, high_watermark)?;
+    for disk in disks {
+        others_are_in_their_place(history, disk)?;
     }
     Ok(())
 }
 
 /// Whatever has the name of a snapshot is a whole one; it has of each key the last acknowledged record below its end, or one
 /// that came later; and nodes that have snapshots of the same name have the same in them. Returns how many were compared.
-pub(super) fn snapshots(history: &History, logs: &[LogCopy], keys: u32) -> Checked<usize> {
+pub(super) fn snapshots(history: &History, disks: &[Disk], keys: u32) -> Checked<usize> {
     let mut acknowledged: HashMap<u64, Vec<i64>> = HashMap::new();
     for (offset, (id, _)) in history.acknowledged() {
         acknowledged.entry(key_of(*id, keys)).or_default().push(*offset);
     }
-    let mut same: HashMap<(i64, i32), (usize, &SnapshotCopy)> = HashMap::new();
-    let mut judged: HashSet<(i64, i32)> = HashSet::new();
+    let mut first = BTreeMap::new();
     let mut compared = 0;
-    for (index, log) in logs.iter().enumerate() {
-        let node = index + 1;
-        if let Some(damage) = &log.damage {
-            return found("snapshot-damaged", format!("node {node}: {damage}"));
-        }
-        if log.start > log.snapshot_end() {
-            let detail = format!(
-                "the log of node {node} begins at {}, its snapshots end at {}",
-                log.start,
-                log.snapshot_end()
-            );
-            return found("hole", detail);
-        }
-        for snapshot in &log.snapshots {
-            let name = (snapshot.end, snapshot.epoch);
-            if let Some((other, before)) = same.get(&name) {
-                if before.records != snapshot.records {
-                    let detail = format!(
-                        "nodes {other} and {node} have different snapshots {}@{}",
-                        snapshot.end, snapshot.epoch
-                    );
-                    return found("snapshots-differ", detail);
-                }
+    for (node, disk) in (1..).zip(disks) {
+        for (snapshot, state) in disk.log.snapshots.iter().zip(&disk.states) {
+            let damaged = |error| found("snapshot-damaged", format!("node {node}: {error:#}"));
+            let state = state.as_ref().or_else(damaged)?;
+            let (other, before) = *first.entry(snapshot.id).or_insert((node, snapshot));
+            if other == node {
+                check_state(history, &acknowledged, node, snapshot, state)?;
+            } else if let Err(error) = compare_snapshots(before.values(), snapshot.values()) {
+                let detail = format!("{} of nodes {other} and {node}: {error:#}", snapshot.id);
+                return found("snapshots-differ", detail);
+            } else {
                 compared += 1;
             }
-            same.entry(name).or_insert((node, snapshot));
-            if judged.insert(name) {
-                state_of(history, &acknowledged, node, snapshot)?;
-            }
         }
+        disk.log.check_start().or_else(|error| found("hole", error.to_string()))?;
     }
     Ok(compared)
 }
 
-fn state_of(
+fn check_state(
     history: &History,
     acknowledged: &HashMap<u64, Vec<i64>>,
     node: usize,
-    snapshot: &SnapshotCopy,
+    snapshot: &Snapshot,
+    state: &BTreeMap<u64, Id>,
 ) -> Checked {
-    let of = || format!("snapshot {}@{} of node {node}", snapshot.end, snapshot.epoch);
+    let end = snapshot.id.offset.0;
+    let of = || format!("snapshot {} of node {node}", snapshot.id);
     for (key, offsets) in acknowledged {
-        let below = offsets.partition_point(|offset| *offset < snapshot.end);
+        let below = offsets.partition_point(|offset| *offset < end);
         let Some(last) = below.checked_sub(1).and_then(|last| offsets.get(last)) else { continue };
-        let Some(id) = snapshot.last.get(key) else {
+        let Some(id) = state.get(key) else {
             let detail = format!("{} has no key {key}, acknowledged at {last}", of());
             return found("snapshot-lacks", detail);
         };
         match history.outcome_of(*id) {
             Some(Outcome::Acknowledged(place) | Outcome::Unknown(place))
-                if place.offset < *last || place.offset >= snapshot.end =>
+                if place.offset < *last || place.offset >= end =>
             {
                 let detail = format!(
                     "{} has of key {key} the record at {}, and one was acknowledged at {last}",
@@ -145,9 +112,9 @@ fn state_of(
     Ok(())
 }
 
-fn no_record_twice(node: usize, log: &LogCopy) -> Checked {
-    let mut seen = HashMap::with_capacity(log.records.len());
-    for entry in &log.records {
+fn no_record_twice(node: usize, disk: &Disk) -> Checked {
+    let mut seen = HashMap::with_capacity(disk.records.len());
+    for entry in &disk.records {
         if let Some(before) = seen.insert(entry.id, entry.offset) {
             let detail =
                 format!("node {node} has record {} at {before} and at {}", entry.id, entry.offset);
@@ -157,18 +124,18 @@ fn no_record_twice(node: usize, log: &LogCopy) -> Checked {
     Ok(())
 }
 
-fn acknowledged_are_there(history: &History, log: &LogCopy, high_watermark: i64) -> Checked {
+fn acknowledged_are_there(history: &History, disk: &Disk, high_watermark: i64) -> Checked {
     for (&offset, &(id, epoch)) in history.acknowledged() {
         let wanted = Entry { offset, epoch, id };
         // Whether the snapshot has it is seen elsewhere.
-        if offset < log.start.min(log.snapshot_end()) {
+        if offset < disk.log.start.min(disk.snapshot_end) {
             continue;
         }
         if offset >= high_watermark {
             let detail = format!("{wanted:?} is acknowledged, but not below {high_watermark}");
             return found("acknowledged-lost", detail);
         }
-        match log.at(offset) {
+        match disk.at(offset) {
             Some(entry) if *entry == wanted => {}
             Some(entry) => {
                 let detail = format!("{wanted:?} is acknowledged, but there is {entry:?}");
@@ -183,8 +150,8 @@ fn acknowledged_are_there(history: &History, log: &LogCopy, high_watermark: i64)
     Ok(())
 }
 
-fn others_are_in_their_place(history: &History, log: &LogCopy) -> Checked {
-    for entry in &log.records {
+fn others_are_in_their_place(history: &History, disk: &Disk) -> Checked {
+    for entry in &disk.records {
         match history.outcome_of(entry.id) {
             Some(Outcome::NotAppended) => {
                 return found("not-appended", format!("{entry:?} was said not to be appended"));
@@ -204,10 +171,28 @@ fn others_are_in_their_place(history: &History, log: &LogCopy) -> Checked {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use quorate_testkit::logs::sample;
+    use quorate_wire::UnknownTags;
+    use quorate_wire::batch::encode_data;
+    use quorate_wire::metadata::{ConfigRecord, MetadataRecord, NoOpRecord};
+
     use super::super::failure::check_of;
-    use super::super::lines::{Id, Place};
-    use super::super::log_copy::sample::{batch, log, log_from};
+    use super::super::lines::Place;
     use super::*;
+
+    fn batch(base: i64, epoch: i32, ids: &[u128]) -> Bytes {
+        let record = |id: &u128| {
+            let mut unknown = UnknownTags::default();
+            unknown.push(1000, Bytes::from(format!("{}....", Id(*id))));
+            MetadataRecord::NoOp(NoOpRecord { unknown }).encode(0).expect("it encodes")
+        };
+        encode_data(base, epoch, 1, &ids.iter().map(record).collect::<Vec<_>>())
+    }
+
+    fn log(batches: &[Bytes]) -> Disk {
+        Disk::decode(sample::log(0, batches))
+    }
 
     /// Records 1 and 2 are acknowledged, 3 is unknown, 4 was not appended.
     fn history() -> History {
@@ -224,11 +209,11 @@ mod tests {
         history
     }
 
-    fn three(batches: &[bytes::Bytes]) -> [LogCopy; 3] {
+    fn three(batches: &[Bytes]) -> [Disk; 3] {
         [log(batches), log(batches), log(batches)]
     }
 
-    fn judge(batches: &[bytes::Bytes], high_watermark: i64) -> Checked {
+    fn judge(batches: &[Bytes], high_watermark: i64) -> Checked {
         final_state(&history(), &three(batches), high_watermark)
     }
 
@@ -246,7 +231,7 @@ mod tests {
     fn each_broken_promise_is_found() {
         for (batches, high_watermark, check) in [
             (vec![batch(0, 1, &[1])], 1, "acknowledged-lost"),
-            (vec![batch(0, 1, &[1, 2])], 1, "acknowledged-lost"),
+            (vec![batch(0, 1, &[1]), batch(1, 1, &[2])], 1, "acknowledged-lost"),
             (vec![batch(0, 1, &[1, 5])], 2, "acknowledged-lost"),
             (vec![batch(0, 1, &[1]), batch(1, 2, &[2])], 2, "acknowledged-lost"),
             (vec![batch(0, 1, &[1, 2]), batch(2, 1, &[2])], 3, "record-twice"),
@@ -283,16 +268,14 @@ mod tests {
     }
 
     /// A log from 2 on, and a snapshot to there of keys 1 and 0.
-    fn cleaned(last: &[(u64, u128)]) -> LogCopy {
-        let snapshot = SnapshotCopy {
-            end: 2,
-            epoch: 1,
-            last: last.iter().map(|(key, id)| (*key, Id(*id))).collect(),
-            records: last.iter().map(|(_, id)| bytes::Bytes::from(id.to_string())).collect(),
+    fn cleaned(last: &[(u64, u128)]) -> Disk {
+        let record = |(key, id): &(u64, u128)| {
+            let (name, value) = (key.to_string(), Some(Id(*id).to_string()));
+            let config = ConfigRecord { name, value, ..Default::default() };
+            MetadataRecord::Config(config).encode(0).expect("it encodes")
         };
-        let mut copy = log_from(2, &[batch(2, 1, &[3])]);
-        copy.snapshots.push(snapshot);
-        copy
+        let records: Vec<_> = last.iter().map(record).collect();
+        Disk::decode(sample::with_snapshot(2, &records, &[batch(2, 1, &[3])]))
     }
 
     #[test]
@@ -303,10 +286,9 @@ mod tests {
         majority_has_acknowledged(&history(), &logs, 2).expect("in the snapshots");
         final_state(&history(), &logs, 3).expect("the same from 2 on");
         assert_eq!(snapshots(&history(), &logs, 2).expect("of both"), 1);
-        let mut damaged = good();
-        damaged.damage = Some("torn".to_owned());
+        let damaged = Disk::decode(sample::files(&[("2-1.checkpoint", &[])]));
         let mut later = good();
-        later.start = 3;
+        later.log.start = 3;
         for (other, check) in [
             (cleaned(&[(1, 1)]), "snapshots-differ"),
             (damaged, "snapshot-damaged"),

@@ -1,17 +1,16 @@
 //! One running controller: its connection, and the records that it appends to its log.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::net::TcpStream;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use quorate_core::message::code::NOT_CONTROLLER;
+use quorate_testkit::logs::{decode, read_batch};
 use quorate_testkit::{NodeSpec, Process, ProcessCluster, TIMEOUT, wait_for};
-use quorate_wire::batch::{Batch, BatchHeader, HEADER_LEN};
+use quorate_wire::batch::Batch;
 use quorate_wire::message::ApiKey;
-use quorate_wire::metadata::MetadataRecord;
 use serde_json::{Value, json};
 
 use super::call::Call;
@@ -139,9 +138,7 @@ impl Controller {
         while let Some(batch) = self.next_batch() {
             self.symbols.define("@offset", batch.last_offset().into());
             self.symbols.define("@raftEpoch", batch.leader_epoch().into());
-            for record in batch.records()?.filter(|_| !batch.is_control()) {
-                let value = batch.bytes().slice_ref(record?.value.unwrap_or_default());
-                let (record, version) = MetadataRecord::decode(value)?;
+            for (record, version) in decode(&batch)? {
                 let (mut json, kind) =
                     (record.to_json(version), record.name().trim_end_matches("Record"));
                 self.symbols.learn(kind, &json);
@@ -158,11 +155,8 @@ impl Controller {
 
     /// Returns `None` at the end of the file, in preallocated space and at an incomplete batch.
     fn next_batch(&mut self) -> Option<Batch> {
-        let mut bytes = vec![0; HEADER_LEN];
-        self.segment.read_exact_at(&mut bytes, self.position).ok()?;
-        bytes.resize(BatchHeader::parse(&bytes).ok()?.total_len(), 0);
-        self.segment.read_exact_at(&mut bytes, self.position).ok()?;
-        let (batch, _) = Batch::parse(&bytes.into()).ok()?;
+        self.segment.seek(SeekFrom::Start(self.position)).ok()?;
+        let batch = read_batch(&mut self.segment).ok()??;
         self.position += batch.bytes().len() as u64;
         Some(batch)
     }

@@ -1,9 +1,10 @@
 //! The checks that end every run with real brokers.
 
 use anyhow::{Context, Result, ensure};
+use quorate_testkit::logs::{self, Log};
 use quorate_testkit::{End, Node, ProcessCluster, Release, matching_lines};
 
-use super::{logs, say_errors};
+use super::{dump_log, say_errors};
 
 /// Stops the cluster. Checks that no process had exited or logged a fault, that the controllers
 /// have the same log, and that kafka-dump-log reads all of a Quorate controller's log.
@@ -22,10 +23,10 @@ pub(super) fn finish(
     say_errors(check, cluster)?;
     cluster.nodes().try_for_each(check_faults)?;
 
-    let dump = logs::dump(release, &log_dir)?;
+    let dump = dump_log::dump(release, &log_dir)?;
     ensure!(dump.complaints.is_empty(), "kafka-dump-log reports {:?}", dump.complaints);
     let dumped = dump.records.iter().filter(|line| line.starts_with('|')).count();
-    let written: i32 = logs::batches(&log_dir)?.iter().map(|b| b.batch().record_count()).sum();
+    let written: i32 = Log::open(&log_dir)?.intact_batches().map(|it| it.record_count()).sum();
     ensure!(
         dumped == usize::try_from(written)?,
         "kafka-dump-log read {dumped} of {written} records"

@@ -1,15 +1,18 @@
 //! `cargo xtask interop follow`: a Quorate voter that never campaigns among Java controllers.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, bail};
 use quorate_testkit::kafka::VERSIONS;
+use quorate_testkit::logs::{self, Compared, Log};
 use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, SMALL_JVM};
+use quorate_wire::batch::control_records;
+use quorate_wire::control::ControlRecord;
 
 use super::admin::{Admin, BROKER};
-use super::logs::{self, Compared};
-use super::{copy_dir, say_errors};
+use super::{copy_dir, dump_log, say_errors};
 use crate::case::Case;
 use crate::step::step;
 
@@ -171,9 +174,10 @@ impl Scenario {
         }
         admin.churn(LATER_TOPICS, |_| self.quorum.check())?;
         let log_dir = self.quorum.node(QUORATE)?.log_dir();
-        let (leader, mut granting) = logs::election(&log_dir, after.epoch)?.with_context(|| {
-            format!("Quorate's log has no LeaderChange of epoch {}", after.epoch)
-        })?;
+        let (leader, mut granting) =
+            election(&Log::load(&log_dir)?, after.epoch)?.with_context(|| {
+                format!("Quorate's log has no LeaderChange of epoch {}", after.epoch)
+            })?;
         granting.sort_unstable();
         if leader != other || granting != [other, QUORATE] {
             bail!("epoch {} is led by {leader} with the votes of {granting:?}", after.epoch);
@@ -195,8 +199,8 @@ impl Scenario {
         let log_dir = |id| Ok::<_, anyhow::Error>(self.quorum.node(id)?.log_dir());
         let (java, ours) = (log_dir(OTHER)?, log_dir(QUORATE)?);
         let (java, ours) = std::thread::scope(|scope| {
-            let java = scope.spawn(|| logs::dump(&self.release, &java));
-            let ours = logs::dump(&self.release, &ours);
+            let java = scope.spawn(|| dump_log::dump(&self.release, &java));
+            let ours = dump_log::dump(&self.release, &ours);
             (java.join(), ours)
         });
         let java = java.map_err(|_| anyhow::anyhow!("the thread of kafka-dump-log panicked"))??;
@@ -208,8 +212,9 @@ impl Scenario {
         }
         // What was never committed may differ: a leader's last batch, as it was told to stop.
         let common = java.records.len().min(ours.records.len());
-        let records_of =
-            |dump: &logs::Dump| dump.records.iter().filter(|line| line.starts_with('|')).count();
+        let records_of = |dump: &dump_log::Dump| {
+            dump.records.iter().filter(|line| line.starts_with('|')).count()
+        };
         let least = records_of(&java).min(records_of(&ours));
         if i64::try_from(least)? < had.records {
             bail!("kafka-dump-log prints {least} records, {} are committed", had.records);
@@ -242,7 +247,7 @@ impl Scenario {
             }
             let identity = self.quorum.dir().join(format!("kept-{id}/meta.properties"));
             std::fs::copy(identity, node.data().join("meta.properties"))?;
-            begun.push((*id, logs::first_segment(&node.log_dir())?));
+            begun.push((*id, first_segment(&node.log_dir())?));
         }
         // These two first: what both had dropped nobody could give back. A first segment that one had fetched anew would be
         // another file.
@@ -254,7 +259,7 @@ impl Scenario {
             bail!("{} records of {} are there after the exchange", alone.records, had.records);
         }
         for (id, first) in begun {
-            if logs::first_segment(&self.quorum.node(id)?.log_dir())? != first {
+            if first_segment(&self.quorum.node(id)?.log_dir())? != first {
                 bail!("{} has written its first segment anew", self.quorum.node(id)?.name());
             }
         }
@@ -268,4 +273,27 @@ impl Scenario {
         self.quorum.end_all()?;
         Ok(format!("{} records", compared.records))
     }
+}
+
+/// Returns the leader and the granting voters in an epoch's LeaderChange record.
+fn election(log: &Log, epoch: i32) -> Result<Option<(i32, Vec<i32>)>> {
+    for batch in log.intact_batches().filter(|batch| batch.leader_epoch() == epoch) {
+        for (_, record) in control_records(&batch)? {
+            if let ControlRecord::LeaderChange(change) = record {
+                let granting = change.granting_voters.iter().map(|voter| voter.voter_id).collect();
+                return Ok(Some((change.leader_id, granting)));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Identifies the first segment by inode, size and modification time. It must not be active.
+fn first_segment(log_dir: &Path) -> Result<(u64, u64, SystemTime)> {
+    let segments = Log::open(log_dir)?.segments;
+    let [(_, first), _, ..] = segments.as_slice() else {
+        bail!("{} has {} segments, not several", log_dir.display(), segments.len());
+    };
+    let metadata = first.path.metadata()?;
+    Ok((metadata.ino(), metadata.len(), metadata.modified()?))
 }

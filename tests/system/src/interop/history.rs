@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
+use quorate_testkit::logs::{Log, decode};
 use quorate_testkit::{ProcessCluster, TIMEOUT, wait_for};
 use quorate_wire::Uuid;
 use quorate_wire::batch::{Batch, control_records};
 use quorate_wire::control::ControlRecord;
 use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord, PartitionRecord};
-
-use super::logs;
 
 /// A committed metadata record.
 pub(super) struct Entry {
@@ -60,10 +59,10 @@ impl History {
         let log_dir = cluster.node(now.leader)?.log_dir();
         // The followers can commit a batch before the leader has written it.
         wait_for("the leader's log to reach its high watermark", TIMEOUT, || {
-            for batch in logs::batches(&log_dir)? {
-                if batch.base().0 == self.end && batch.end().0 <= now.high_watermark {
+            for batch in Log::load(&log_dir)?.intact_batches() {
+                if batch.base_offset() == self.end && batch.end_offset() <= now.high_watermark {
                     let offset = self.end;
-                    self.append(batch.batch()).with_context(|| format!("the batch at {offset}"))?;
+                    self.append(&batch).with_context(|| format!("the batch at {offset}"))?;
                 }
             }
             Ok((self.end >= now.high_watermark).then_some(()))
@@ -190,18 +189,6 @@ impl History {
         }
         broker.fenced = fenced;
     }
-}
-
-/// Decodes the metadata records of a batch, each with its version. A control batch has none.
-pub(crate) fn decode(batch: &Batch) -> Result<Vec<(MetadataRecord, i16)>> {
-    if batch.is_control() {
-        return Ok(Vec::new());
-    }
-    let records = batch.records()?.map(|record| {
-        let value = record?.value.context("a metadata record has no value")?;
-        Ok(MetadataRecord::decode(batch.bytes().slice_ref(value))?)
-    });
-    records.collect()
 }
 
 /// Applies the fields that the checks read. Epochs and eligible replicas are not tracked.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use quorate_admin::{Endpoint, block_on, create_snapshot};
 use quorate_storage::{RealFs, checkpoint, meta_properties};
+use quorate_testkit::logs;
 use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, TIMEOUT, Tools};
 use quorate_wire::Uuid;
 use quorate_wire::message::{
@@ -18,7 +19,7 @@ use quorate_wire::message::{
 use quorate_wire::metadata::MetadataRecord;
 
 use super::history::History;
-use super::{BROKER_VERSIONS, audit, checkpoints};
+use super::{BROKER_VERSIONS, audit};
 use crate::case::Case;
 use crate::step::step;
 
@@ -209,7 +210,8 @@ impl Run {
         let endpoint = Endpoint::new("127.0.0.1", self.cluster.port(QUORATE)?);
         block_on(create_snapshot(&endpoint, TIMEOUT, Duration::from_millis(50), |_, _| {}))?;
         let log_dir = self.cluster.node(QUORATE)?.log_dir();
-        let name = checkpoint::file_name(checkpoints::latest(&log_dir)?.context("no snapshot")?.id);
+        let name =
+            checkpoint::file_name(logs::latest_snapshot(&log_dir)?.context("no snapshot")?.id);
         let ours = fs::read(log_dir.join(&name))?;
         self.cluster.wipe(JAVA)?;
         self.cluster.start(JAVA)?;

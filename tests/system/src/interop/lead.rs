@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use quorate_testkit::kafka::VERSIONS;
+use quorate_testkit::logs;
 use quorate_testkit::{Description, End, NodeSpec, ProcessCluster, Release, TIMEOUT, wait_for};
 
-use super::logs;
 use super::say_errors;
 use crate::case::{Case, Stage};
 use crate::step::step;

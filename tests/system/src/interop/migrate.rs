@@ -10,10 +10,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use quorate_testkit::kafka::VERSIONS;
+use quorate_testkit::logs;
 use quorate_testkit::{Node, ProcessCluster, TIMEOUT, wait_for};
 use serde_json::Value;
 
-use super::{audit, logs};
+use super::audit;
 use crate::case::{Case, name_of};
 
 const AUTHORIZER: &str = "super.users=User:ANONYMOUS\n\

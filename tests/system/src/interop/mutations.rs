@@ -15,10 +15,10 @@ use anyhow::{Context, Result, bail};
 use quorate_admin::{BlockingConnection, Endpoint};
 use quorate_rpc::api_versions::SERVED;
 use quorate_testkit::frames::{Mutator, recorded_requests};
+use quorate_testkit::logs;
 use quorate_testkit::{NodeSpec, ProcessCluster, Tail};
 use quorate_wire::message::ApiKey;
 
-use super::logs;
 use crate::case::Case;
 use crate::step::step;
 

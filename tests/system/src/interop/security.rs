@@ -19,6 +19,7 @@ use quorate_admin::{BlockingConnection, Connector, Endpoint};
 use quorate_core::message::code::TOPIC_AUTHORIZATION_FAILED;
 use quorate_server::load_connector;
 use quorate_testkit::kafka::VERSIONS;
+use quorate_testkit::logs;
 use quorate_testkit::{
     Description, End, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, Tools, matching_lines,
     run as output_of, wait_for,
@@ -29,7 +30,7 @@ use quorate_wire::message::{
 };
 
 use self::settings::{SESSION, Setup};
-use super::{audit, logs, say_errors};
+use super::{audit, say_errors};
 use crate::binary;
 use crate::case::{self, name_of};
 

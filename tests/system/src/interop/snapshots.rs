@@ -5,20 +5,23 @@
 //! by timeouts and kills, as in [`lead`](super::lead). Small limits have everybody make snapshots and drop what is before them;
 //! Java looks once a minute whether it can.
 
+mod download;
+mod state;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::logs::{self, Compared, Log};
 use quorate_testkit::{
     Description, End, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, matching_lines,
     wait_for,
 };
 
+use self::download::{Parties, Received};
 use super::admin::{Admin, BROKER};
-use super::checkpoints::{self, Parties, Received};
-use super::logs::{self, Compared};
-use super::say_errors;
+use super::{dump_log, say_errors};
 use crate::case::Case;
 use crate::step::step;
 
@@ -257,7 +260,7 @@ impl Scenario {
 
     /// Waits until a node that was started again has something that was committed since, and compares.
     fn caught_up(&mut self, id: i32) -> Result<Compared> {
-        let end = checkpoints::end(&self.log_dir(id)?)?;
+        let end = Log::load(&self.log_dir(id)?)?.end();
         wait_for("a later commit", TIMEOUT, || {
             Ok(self.quorum.describe()?.filter(|now| now.high_watermark > end))
         })?;
@@ -273,7 +276,7 @@ impl Scenario {
         self.quorum.check()?;
         for node in self.quorum.controllers() {
             let make = if node.is_java() { "Java" } else { "Quorate" };
-            for snapshot in checkpoints::list(&node.log_dir())? {
+            for snapshot in Log::open(&node.log_dir())?.snapshots {
                 self.seen.entry((node.id, snapshot.id.offset.0)).or_insert(make);
             }
         }
@@ -286,7 +289,7 @@ impl Scenario {
         loop {
             let starts: Vec<i64> = ids
                 .iter()
-                .map(|id| logs::first_base(&self.log_dir(*id)?))
+                .map(|id| Ok(Log::open(&self.log_dir(*id)?)?.start))
                 .collect::<Result<_>>()?;
             if starts.iter().all(|start| *start > above) {
                 return Ok(starts);
@@ -310,7 +313,8 @@ impl Scenario {
 
     /// The latest snapshots of Quorate and of a Java controller hold the same.
     fn agree(&self, java: i32) -> Result<String> {
-        let agreed = checkpoints::compare(&self.log_dir(QUORATE)?, &self.log_dir(java)?)?;
+        let (ours, javas) = (self.log_dir(QUORATE)?, self.log_dir(java)?);
+        let agreed = state::compare(&Log::load(&ours)?, &Log::load(&javas)?)?;
         let strays = match agreed.stray {
             0 => String::new(),
             stray => format!(", {stray} configurations of topics that are no more in Java's alone"),
@@ -332,7 +336,7 @@ impl Scenario {
         self.quorum.end(id, End::Kill)?;
         self.quorum.wipe(id)?;
         let folder = self.quorum.dir().join("kept").join(format!("received-{id}"));
-        let watch = checkpoints::watch(parties, folder);
+        let watch = download::watch(parties, folder);
         self.quorum.start(id)?;
         Ok(watch)
     }
@@ -350,7 +354,7 @@ impl Scenario {
         if received.committed <= 0 {
             bail!("nothing was committed meanwhile");
         }
-        let slices = received.snapshot.size.div_ceil(slice);
+        let slices = received.snapshot.file.size.div_ceil(slice);
         if slices > 100 && received.sizes_seen < 2 {
             bail!("{} came at once, not in {slices} slices", received.snapshot.id);
         }
@@ -383,9 +387,9 @@ impl Scenario {
         self.quorum.start(QUORATE)?;
         let deadline = Instant::now() + TIMEOUT;
         let stored = loop {
-            match checkpoints::unfinished(&log_dir).max() {
+            match download::unfinished(&log_dir)?.into_iter().max() {
                 Some(stored) if stored > 0 => break stored,
-                _ if checkpoints::latest(&log_dir)?.is_some() => break 0,
+                _ if logs::latest_snapshot(&log_dir)?.is_some() => break 0,
                 _ if Instant::now() > deadline => bail!("Quorate asks for no snapshot"),
                 _ => std::thread::sleep(Duration::from_millis(1)),
             }
@@ -393,18 +397,18 @@ impl Scenario {
         self.quorum.end(before, End::Kill)?;
         self.elected(&[5 - before])?;
         self.caught_up(QUORATE)?;
-        let latest = checkpoints::latest(&log_dir)?.context("Quorate got no snapshot")?;
+        let latest = logs::latest_snapshot(&log_dir)?.context("Quorate got no snapshot")?;
         self.quorum.start(before)?;
         let compared = self.caught_up(before)?;
         self.steady()?;
         Ok(format!(
             "after {stored} bytes, and Quorate got {} of {} bytes, {} bytes of log alike",
-            latest.id, latest.size, compared.bytes
+            latest.id, latest.file.size, compared.bytes
         ))
     }
 
     fn quorate_goes_on(&mut self, admin: &mut Admin) -> Result<String> {
-        let before = checkpoints::latest(&self.log_dir(QUORATE)?)?;
+        let before = logs::latest_snapshot(&self.log_dir(QUORATE)?)?;
         let start = before.context("a snapshot")?.id.offset.0;
         let starts = self.churn_until(admin, &[QUORATE], start)?;
         logs::compare_committed(&mut self.quorum)?;
@@ -436,10 +440,10 @@ impl Scenario {
 
     fn quorate_serves(&mut self) -> Result<(Received, String)> {
         let log_dir = self.log_dir(QUORATE)?;
-        let before = checkpoints::latest(&log_dir)?.context("a snapshot")?;
+        let before = logs::latest_snapshot(&log_dir)?.context("a snapshot")?;
         wait_for("a snapshot that Quorate makes as a leader", TIMEOUT, || {
             self.look()?;
-            let latest = checkpoints::latest(&log_dir)?;
+            let latest = logs::latest_snapshot(&log_dir)?;
             Ok(latest.filter(|latest| latest.id.offset > before.id.offset))
         })?;
         let watch = self.wipe_and_watch(WIPED)?;
@@ -481,12 +485,16 @@ impl Scenario {
         for (id, plan) in [(QUORATE, java(&self.release)), (2, follower())] {
             self.quorum.end(id, End::Terminate)?;
             let log_dir = self.log_dir(id)?;
-            let (first, end) = (logs::first_base(&log_dir)?, checkpoints::end(&log_dir)?);
+            let log = Log::open(&log_dir)?;
+            let (first, end) = (log.start, log.end());
             if first == 0 {
                 bail!("the log of {} begins at 0", self.quorum.node(id)?.name());
             }
             if id == QUORATE {
-                checkpoints::keep(&log_dir, &kept)?;
+                std::fs::create_dir_all(&kept)?;
+                for snapshot in &log.snapshots {
+                    std::fs::copy(&snapshot.file.path, kept.join(snapshot.file.name()))?;
+                }
             }
             self.quorum.replace(id, plan)?;
             self.quorum.start(id)?;
@@ -494,7 +502,7 @@ impl Scenario {
             self.steady()?;
             let name = self.quorum.node(id)?.name();
             // It has made one of its own at the most: one that is received takes the place of a log that ends before it.
-            let latest = checkpoints::latest(&log_dir)?.context("a snapshot")?;
+            let latest = logs::latest_snapshot(&log_dir)?.context("a snapshot")?;
             if latest.id.offset.0 > end {
                 bail!("{name} got {}, and had no use for what it found below {end}", latest.id);
             }
@@ -518,14 +526,16 @@ impl Scenario {
         let (mut files, mut count) = (0, 0);
         for folder in ["made", "received-1", "received-3"] {
             let folder = self.quorum.dir().join("kept").join(folder);
-            let dump = logs::dump(&self.release, &folder)?;
+            let dump = dump_log::dump(&self.release, &folder)?;
             if !dump.complaints.is_empty() {
                 bail!("kafka-dump-log complains: {:?}", dump.complaints);
             }
-            for snapshot in checkpoints::list(&folder)? {
-                let name = quorate_storage::checkpoint::file_name(snapshot.id);
-                let ours = checkpoints::records(&folder.join(&name))?;
-                let theirs = dump.checkpoints.get(&name).copied().unwrap_or_default();
+            for snapshot in Log::open(&folder)?.snapshots {
+                let name = snapshot.file.name();
+                // kafka-dump-log counts control records too.
+                let counts = snapshot.batches().map(|it| Ok(u64::try_from(it?.record_count())?));
+                let ours = counts.sum::<Result<u64>>()?;
+                let theirs = dump.checkpoints.get(name).copied().unwrap_or_default();
                 if ours != theirs {
                     bail!("kafka-dump-log finds {theirs} records in {name}, and we find {ours}");
                 }
@@ -538,7 +548,7 @@ impl Scenario {
 }
 
 fn speed(received: &Received) -> String {
-    let size = received.snapshot.size;
+    let size = received.snapshot.file.size;
     let seconds = received.took.as_secs_f64();
     // Bytes are few: a float has them all.
     let mega = f64::from(u32::try_from(size).unwrap_or(u32::MAX)) / 1e6;

@@ -8,10 +8,11 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use quorate_core::message::ControlRecord;
 use quorate_rpc::records::control_in;
-use quorate_storage::{RealFs, SnapshotFile, checkpoint};
+use quorate_testkit::logs::{self, Log};
 use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, TIMEOUT, stdout_of, wait_for};
+use quorate_wire::batch::control_records;
 
-use super::{BROKER_VERSIONS, checkpoints, logs, say_errors};
+use super::{BROKER_VERSIONS, say_errors};
 use crate::case::Case;
 use crate::step::step;
 use crate::voters::{reassign, transfer, wait_for_target};
@@ -87,11 +88,11 @@ fn check_release(version: &str, binary: &Path, dir: &Path) -> Result<()> {
         ensure!(snapshot_has_target(quorum, QUORATE[0])?, "the snapshot lacks the old record");
         quorum.start(LATE)?;
         // The new node has caught up, so a leader with the target would add it.
-        let end = checkpoints::end(&quorum.node(QUORATE[0])?.log_dir())?;
+        let end = Log::load(&quorum.node(QUORATE[0])?.log_dir())?.end();
         let log_dir = quorum.node(LATE)?.log_dir();
         wait_for("the new node to catch up", TIMEOUT, || {
             quorum.check()?;
-            Ok(checkpoints::end(&log_dir).ok().filter(|now| *now > end))
+            Ok(Some(Log::load(&log_dir)?.end()).filter(|now| *now > end))
         })?;
         wait_for_target(quorum, None)?;
         let voters = quorum.wait_for_leader(0)?.voters;
@@ -119,7 +120,7 @@ fn restart_from_snapshots(quorum: &mut ProcessCluster, binary: &Path) -> Result<
             if stdout_of(&mut command).is_err() {
                 return Ok(None);
             }
-            let latest = checkpoints::latest(&node.log_dir())?;
+            let latest = logs::latest_snapshot(&node.log_dir())?;
             Ok(latest.filter(|it| it.id.offset.0 >= end))
         })?;
     }
@@ -131,9 +132,12 @@ fn restart_from_snapshots(quorum: &mut ProcessCluster, binary: &Path) -> Result<
 /// Returns whether the Voters record in a node's latest snapshot has a target.
 fn snapshot_has_target(quorum: &ProcessCluster, id: i32) -> Result<bool> {
     let log_dir = quorum.node(id)?.log_dir();
-    let latest = checkpoints::latest(&log_dir)?.with_context(|| format!("no snapshot on {id}"))?;
-    let file = SnapshotFile::open(&RealFs, &log_dir.join(checkpoint::file_name(latest.id)))?;
-    let file = file.context("the snapshot was deleted")?;
-    let mut control = file.check(&mut |_| {})?.control.into_iter().map(control_in);
+    let latest =
+        logs::latest_snapshot(&log_dir)?.with_context(|| format!("no snapshot on {id}"))?;
+    let mut control = Vec::new();
+    for batch in latest.batches() {
+        control.extend(control_records(&batch?)?);
+    }
+    let mut control = control.into_iter().map(|(_, record)| control_in(record));
     Ok(control.any(|it| matches!(it, Ok(ControlRecord::Voters(set)) if set.target().is_some())))
 }

@@ -7,9 +7,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_testkit::logs;
 use quorate_testkit::{End, NodeSpec, Probe, ProcessCluster, Release, stdout_of, wait_for};
 
-use super::{logs, say_errors};
+use super::say_errors;
 use crate::case::{Case, LONG_FETCH_TIMEOUT, Stage};
 use crate::step::step;
 use crate::voters::transfer;

@@ -5,13 +5,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use quorate_testkit::logs;
 use quorate_testkit::{
     Description, End, NodeSpec, ProcessCluster, Release, Signal, TIMEOUT, matching_lines, wait_for,
 };
 
 use super::watch::{Left, Watch};
 use super::{KAFKA, TLS};
-use crate::interop::logs;
 use crate::secure::pki;
 
 /// Whose node it is.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use quorate_testkit::End;
+use quorate_testkit::logs::Log;
 
 use super::load::{self, LEADER_MIB, Load, P50, P99, RATE, fill};
 use super::{Bench, start};
@@ -52,7 +53,8 @@ pub(super) fn run(bench: &Bench, report: &mut Report) -> Result<()> {
 fn point(bench: &Bench, dir: &Path, records: u32) -> Result<Sample> {
     let mut quorum = bench.quorum(dir, 3, "")?;
     fill(&mut quorum, records)?;
-    let bytes = log_bytes(&quorum.node(1)?.log_dir())?;
+    let segments = Log::open(&quorum.node(1)?.log_dir())?.segments;
+    let bytes: u64 = segments.iter().map(|(_, file)| file.size).sum();
     // Filling ends with SIGKILL, and the first start with SIGTERM.
     let after_kill = start::measure(&mut quorum, EPOCHS[0], End::Terminate)?;
     let after_term = start::measure(&mut quorum, EPOCHS[1], End::Kill)?;
@@ -62,15 +64,4 @@ fn point(bench: &Bench, dir: &Path, records: u32) -> Result<Sample> {
         .with(AFTER_TERM, after_term.vote_ms)
         .with(STARTED_MIB, after_kill.mib)
         .with("Log MB", bytes as f64 / 1e6))
-}
-
-fn log_bytes(dir: &Path) -> Result<u64> {
-    let mut bytes = 0;
-    for entry in std::fs::read_dir(dir)? {
-        let entry = entry?;
-        if entry.path().extension().is_some_and(|extension| extension == "log") {
-            bytes += entry.metadata()?.len();
-        }
-    }
-    Ok(bytes)
 }

@@ -5,9 +5,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use quorate_testkit::End;
+use quorate_testkit::{End, logs};
 
-use super::nodes::{Cluster, NODES, PATIENCE, RECORD_BYTES, files};
+use super::nodes::{Cluster, NODES, PATIENCE, RECORD_BYTES};
 use super::{Found, Plan, mib, sample};
 
 /// Far below the defaults, so that all of them work many times.
@@ -85,5 +85,5 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
 }
 
 fn size(log_dir: &Path) -> Result<u64> {
-    Ok(files(log_dir)?.iter().map(|(_, size)| size).sum())
+    Ok(logs::files(log_dir)?.iter().map(|file| file.size).sum())
 }

@@ -231,16 +231,3 @@ pub(super) fn window(cluster: &mut Cluster, leader: i32) -> Result<(Latency, Lat
     };
     Ok((of("rate")?, of("probe")?))
 }
-
-/// The names and sizes of files below a directory, by name.
-pub(super) fn files(dir: &Path) -> Result<Vec<(String, u64)>> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
-        let entry = entry?;
-        // One that has been removed or renamed meanwhile is not there.
-        let Ok(metadata) = entry.metadata() else { continue };
-        files.push((entry.file_name().to_string_lossy().into_owned(), metadata.len()));
-    }
-    files.sort();
-    Ok(files)
-}

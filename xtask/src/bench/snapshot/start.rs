@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use quorate_testkit::End;
+use quorate_testkit::logs;
 use rustix::fs::{Advice, fadvise};
 
-use super::nodes::{Cluster, NODES, PATIENCE, RECORD_BYTES, files};
+use super::nodes::{Cluster, NODES, PATIENCE, RECORD_BYTES};
 use super::{CHECK, Found, Plan, rate, sample};
 use crate::step::succeed;
 
@@ -27,10 +28,10 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
     let wanted = cluster.describe(leader)?.state()?;
     cluster.nodes.end(node, End::Terminate)?;
     let log_dir = cluster.log_dir(node)?;
-    let read: Vec<(PathBuf, u64)> = files(&log_dir)?
+    let read: Vec<(PathBuf, u64)> = logs::files(&log_dir)?
         .into_iter()
-        .filter(|(name, _)| name.ends_with(".checkpoint") || name.ends_with(".log"))
-        .map(|(name, size)| (log_dir.join(name), size))
+        .filter(|file| file.name().ends_with(".checkpoint") || file.name().ends_with(".log"))
+        .map(|file| (file.path, file.size))
         .collect();
     let bytes: u64 = read.iter().map(|(_, size)| size).sum();
     let mut starts = Vec::new();

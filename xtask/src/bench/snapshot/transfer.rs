@@ -1,15 +1,15 @@
 //! A snapshot to a follower that has lost its disk, while records are committed.
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate_testkit::End;
+use quorate_testkit::{End, logs};
 
-use super::nodes::{Cluster, Latency, NODES, PATIENCE, RECORD_BYTES, files, window};
+use super::nodes::{Cluster, Latency, NODES, PATIENCE, RECORD_BYTES, window};
 use super::{CHECK, Found, Plan, rate, sample};
 use crate::bench::harness::Sample;
 use crate::step::succeed;
@@ -142,7 +142,8 @@ fn transfer(
     // What the load has put off meanwhile is not the copy's.
     thread::sleep(SETTLING);
     window(cluster, leader)?;
-    let copied = copy(&latest(&cluster.log_dir(leader)?)?, &data.join("copy"))?;
+    let latest = logs::latest_snapshot(&cluster.log_dir(leader)?)?.context("no snapshot")?;
+    let copied = copy(&latest.file.path, &data.join("copy"))?;
     let copying = window(cluster, leader)?;
     ensure!(leader_mib <= MOST_MIB, "the leader had {leader_mib:.0} MiB");
     ensure!(follower_mib <= MOST_MIB, "the follower had {follower_mib:.0} MiB");
@@ -164,12 +165,6 @@ fn transfer(
         latency("During transfer", round, during),
         latency("During `cp` to the same disk", round, copying),
     ])
-}
-
-fn latest(log_dir: &Path) -> Result<PathBuf> {
-    let mut names = files(log_dir)?.into_iter().map(|(name, _)| name);
-    let last = names.rfind(|name| name.ends_with(".checkpoint"));
-    Ok(log_dir.join(last.context("no snapshot")?))
 }
 
 /// What `cp` and a sync of the copy take. The file was just sent, so it is in the page cache.

@@ -6,15 +6,16 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use quorate_testkit::logs;
 use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, TIMEOUT, free_port, wait_for};
 use quorate_wire::metadata::MetadataRecord;
 use serde_json::json;
 
 use super::view::View;
 use super::{AUTHORIZER, Quorum, finish, migrate_check, wait_until_healthy};
+use crate::interop::audit;
 use crate::interop::brokers::clients::Clients;
 use crate::interop::history::{BrokerEvent, History};
-use crate::interop::{audit, checkpoints};
 use crate::step::step;
 
 const CONTROLLERS: [i32; 3] = [1, 2, 3];
@@ -117,7 +118,7 @@ impl<'a> Run<'a> {
         let offset = last.context("the log has no ACL")?.offset;
         for node in self.cluster.controllers() {
             wait_for("a snapshot with the new entities", TIMEOUT, || {
-                Ok(checkpoints::latest(&node.log_dir())?.filter(|it| it.id.offset.0 > offset))
+                Ok(logs::latest_snapshot(&node.log_dir())?.filter(|it| it.id.offset.0 > offset))
             })?;
         }
         Ok(String::new())
