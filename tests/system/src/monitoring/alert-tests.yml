@@ -1,5 +1,5 @@
 # For `promtool test rules`. Samples are a minute apart, and each test lists all alerts that fire.
-rule_files: [../../../packaging/monitoring/alerts.yml]
+rule_files: [../../../../packaging/monitoring/alerts.yml]
 evaluation_interval: 1m
 tests:
   - name: a healthy quorum
