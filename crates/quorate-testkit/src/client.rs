@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use bytes::Bytes;
 use quorate_admin::{Admin, block_on};
+use quorate_core::message::code::{NOT_CONTROLLER, REQUEST_TIMED_OUT};
 use quorate_wire::Message;
 use quorate_wire::frame::{SIZE_LEN, encode_request, frame_size};
 use quorate_wire::message::{Request, ResponseHeader, response_header_version};
@@ -15,8 +16,6 @@ use quorate_wire::message::{Request, ResponseHeader, response_header_version};
 use crate::{ProcessCluster, TIMEOUT};
 
 const MAX_RESPONSE_BYTES: usize = 100 << 20;
-const REQUEST_TIMED_OUT: i16 = 7;
-const NOT_CONTROLLER: i16 = 41;
 
 /// Whether a client would send the request again after this error.
 pub fn is_retriable(error: i16) -> bool {
