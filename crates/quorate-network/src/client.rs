@@ -73,6 +73,11 @@ pub struct Client {
     is_denied: bool,
 }
 
+// The `security` feature must not take these traits away. Its shared state is behind locks, and a
+// panic can leave a request half sent with or without it.
+impl std::panic::UnwindSafe for Client {}
+impl std::panic::RefUnwindSafe for Client {}
+
 impl Client {
     /// Connects and sends ApiVersions. `timeout` applies to this step and to each later request.
     ///

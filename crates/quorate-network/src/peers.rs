@@ -122,6 +122,10 @@ pub struct Peers {
     sends: u64,
 }
 
+// The `security` feature must not take these traits away. Its shared state is behind locks.
+impl std::panic::UnwindSafe for Peers {}
+impl std::panic::RefUnwindSafe for Peers {}
+
 #[derive(Debug)]
 struct Slot {
     newest: watch::Sender<Option<Outgoing>>,
