@@ -1,7 +1,8 @@
 //! Requests and retries against a fake leader.
 
-use quorate_admin::{Admin, Endpoint, ErrorKind};
+use quorate_admin::{Admin, Connector, Endpoint, ErrorKind, FindingKind};
 use quorate_core::message::code::*;
+use quorate_network::Resolver;
 use quorate_wire::Message as _;
 use quorate_wire::frame::encode_response;
 use quorate_wire::message::{
@@ -100,4 +101,14 @@ async fn a_reassignment_sends_the_cluster_id() {
     tokio::spawn(serve(listener, |_| {}));
     let error = admin.plan_reassignment([1].into()).await.unwrap().run().await.unwrap_err();
     assert!(error.message().ends_with("rejected the request: fake"), "{error}");
+}
+
+#[tokio::test]
+async fn a_failed_lookup_is_told_from_a_silent_node() {
+    let resolver = Resolver::new(|_| Err(std::io::Error::other("no such host")));
+    let admin = Admin::new([Endpoint::new("c1.invalid", 9093)])
+        .with_timeout(std::time::Duration::ZERO)
+        .with_connector(Connector::plaintext().with_resolver(resolver));
+    let causes = admin.diagnose().await.causes;
+    assert_eq!(Vec::from_iter(causes.iter().map(|it| it.kind)), [FindingKind::UnresolvableName]);
 }
