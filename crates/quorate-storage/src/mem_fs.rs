@@ -271,7 +271,8 @@ impl MemFs {
         };
         dir.ancestors().filter(|path| *path != Path::new("")).all(is_durable)
             && disk.dirs.get(dir).is_some_and(|dir| {
-                dir.durable.iter().any(|(name, entry)| match entry {
+                // The newest segment is the likeliest.
+                dir.durable.iter().rev().any(|(name, entry)| match entry {
                     Entry::File(inode) => {
                         disk.inodes.get(*inode).is_some_and(|inode| is_it(name, &inode.durable))
                     }
@@ -422,7 +423,7 @@ impl File for MemFile {
     fn write_all_at(&self, slices: &[IoSlice<'_>], position: u64) -> io::Result<()> {
         let (mut disk, failed) = self.begin(OperationKind::Write);
         let dead = disk.dead.is_some();
-        let mut bytes: Vec<u8> = slices.iter().flat_map(|slice| slice.iter().copied()).collect();
+        let mut bytes = slices.iter().map(|slice| &**slice).collect::<Vec<_>>().concat();
         if failed.is_err() && !dead {
             // A disk that is full takes what still fits.
             bytes.truncate(bytes.len() / 2);
@@ -621,6 +622,12 @@ impl Inode {
     }
 }
 
+/// Truncates or pads with zeros. In a debug build, `Vec::resize` writes one byte at a time.
+fn resize(content: &mut Vec<u8>, len: usize) {
+    content.truncate(len);
+    content.extend_from_slice(&vec![0; len - content.len()]);
+}
+
 impl Change {
     fn apply(&self, content: &mut Vec<u8>) {
         match self {
@@ -628,13 +635,11 @@ impl Change {
             Change::Write { position, bytes } => {
                 let from = usize::try_from(*position).expect("files in memory are small");
                 let to = from + bytes.len();
-                if content.len() < to {
-                    content.resize(to, 0);
-                }
+                resize(content, to.max(content.len()));
                 content[from..to].copy_from_slice(bytes);
             }
             Change::SetLen(len) => {
-                content.resize(usize::try_from(*len).expect("files in memory are small"), 0);
+                resize(content, usize::try_from(*len).expect("files in memory are small"));
             }
         }
     }
