@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{error, info};
 
-use super::measure::{self, Mark, Report};
+use super::measure::{self, Mark, RealClock, Report};
 use super::outcomes::{Line, Outcomes};
 use super::{Measure, RecordId, Records, Workload};
 use crate::Error;
@@ -214,13 +214,14 @@ async fn measure_and_print(
     let thread = thread::Builder::new().name("workload".to_owned()).spawn(move || {
         let append = |records| handle.append(&token, records);
         let groups = || handle.durable_groups();
-        let report = measure::run(&workload, &measure, &value, append, groups, |mark| {
-            // The report also has the length of the window, so a lost mark is harmless.
-            let _ = print(match mark {
-                Mark::Begins => "begins",
-                Mark::Ends => "ends",
+        let report =
+            measure::run(&RealClock, &workload, &measure, &value, append, groups, |mark| {
+                // The report also has the length of the window, so a lost mark is harmless.
+                let _ = print(match mark {
+                    Mark::Begins => "begins",
+                    Mark::Ends => "ends",
+                });
             });
-        });
         // Printed here, because a blocked stdout must not block the runtime that handles signals.
         let json = serde_json::to_string::<Report>(&report).map_err(io::Error::other);
         let _ = done.send(json.and_then(|json| print(&json)));

@@ -69,11 +69,36 @@ pub(crate) struct Latency {
     max: f64,
 }
 
+/// The time of a measurement, which tests simulate.
+pub(super) trait Clock {
+    fn now(&self) -> Instant;
+    /// Waits for at most this long. An outcome ends the wait.
+    fn park(&self, time: Duration);
+    fn sleep(&self, time: Duration);
+}
+
+pub(super) struct RealClock;
+
+impl Clock for RealClock {
+    fn now(&self) -> Instant {
+        Instant::now()
+    }
+
+    fn park(&self, time: Duration) {
+        thread::park_timeout(time);
+    }
+
+    fn sleep(&self, time: Duration) {
+        thread::sleep(time);
+    }
+}
+
 /// Appends until the window is over, or an outcome says that this node leads no more.
 ///
 /// `append` appends one batch, and its outcomes come in the order of the calls; `groups` counts
 /// syncs.
 pub(super) fn run<F>(
+    clock: &dyn Clock,
     workload: &Workload,
     measure: &Measure,
     value: &Bytes,
@@ -84,13 +109,14 @@ pub(super) fn run<F>(
 where
     F: Future<Output = Outcome> + Unpin,
 {
-    let start = Instant::now();
+    let start = clock.now();
     let begin = start + measure.warm_up;
     let pace = match workload.rate {
         0 => Pace::Closed,
         rate => Pace::Open { start, rate },
     };
     let mut load = Load {
+        clock,
         append,
         value,
         batch: measure.batch,
@@ -104,7 +130,7 @@ where
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let (mut begun, mut ended) = (None, None);
     loop {
-        let now = Instant::now();
+        let now = clock.now();
         // Readers wait for both marks, even if the run ends during the warm-up.
         if begun.is_none() && now >= begin.min(load.tally.end) {
             begun = Some(groups());
@@ -125,9 +151,9 @@ where
         }
         let next_mark = [begin, end, end + DRAIN].into_iter().find(|mark| *mark > now);
         let wake = [next_mark, load.next_due()].into_iter().flatten().min();
-        thread::park_timeout(wake.map_or(BACKOFF, |wake| wake.saturating_duration_since(now)));
+        clock.park(wake.map_or(BACKOFF, |wake| wake.saturating_duration_since(now)));
     }
-    load.give_up(Instant::now());
+    load.give_up(clock.now());
     let groups = ended.unwrap_or_default().saturating_sub(begun.unwrap_or_default());
     load.tally.report(groups)
 }
@@ -162,6 +188,7 @@ impl Pace {
 }
 
 struct Load<'a, A, F> {
+    clock: &'a dyn Clock,
     append: A,
     value: &'a Bytes,
     batch: usize,
@@ -202,7 +229,7 @@ where
         while left > 0 {
             let count = left.min(self.batch);
             let records = vec![self.value.clone(); count];
-            let at = Instant::now();
+            let at = self.clock.now();
             let outcome = (self.append)(records);
             self.waiting.push_back(Append { at, first: self.appended, count, outcome });
             self.appended += count as u64;
@@ -234,7 +261,7 @@ where
     }
 
     fn on_outcome(&mut self, append: &Append<F>, outcome: &Outcome) {
-        let now = Instant::now();
+        let now = self.clock.now();
         let count = append.count as u64;
         match outcome {
             Outcome::Committed { .. } => {
@@ -244,7 +271,7 @@ where
             Outcome::NotAppended(NotAppended::QueueFull) => {
                 self.tally.not_appended += count;
                 self.count_refused(append.first, count);
-                thread::sleep(BACKOFF);
+                self.clock.sleep(BACKOFF);
             }
             Outcome::NotAppended(reason) => {
                 self.tally.not_appended += count;
@@ -394,72 +421,71 @@ impl Wake for Unpark {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
+    use std::cell::{Cell, RefCell};
 
     use quorate_core::{Epoch, Offset};
-    use tokio::sync::oneshot;
 
     use super::*;
 
-    /// An outcome that comes after a while.
-    struct Later(oneshot::Receiver<Outcome>);
+    /// A clock that skips ahead to the end of a wait, or to the next outcome.
+    struct Simulated {
+        now: Cell<Instant>,
+        outcomes: RefCell<Vec<Instant>>,
+    }
 
-    impl Future for Later {
-        type Output = Outcome;
+    impl Clock for Simulated {
+        fn now(&self) -> Instant {
+            self.now.get()
+        }
 
-        fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Outcome> {
-            Pin::new(&mut self.0)
-                .poll(context)
-                .map(|outcome| outcome.expect("every append has one"))
+        fn park(&self, time: Duration) {
+            let next = self.outcomes.borrow().iter().copied().find(|at| *at > self.now());
+            self.now.set(next.into_iter().fold(self.now() + time, Instant::min));
+        }
+
+        fn sleep(&self, time: Duration) {
+            self.now.set(self.now() + time);
         }
     }
 
     const COMMITTED: Outcome = Outcome::Committed { offset: Offset(0), epoch: Epoch(1) };
 
-    /// A log that commits one append after another, each in this time; the outcome of the append
-    /// with a number is given by `result`.
-    fn log(takes: Duration, result: fn(u64) -> Outcome) -> impl FnMut(Vec<Bytes>) -> Later {
-        let (sender, appends) = std::sync::mpsc::channel::<oneshot::Sender<Outcome>>();
-        thread::spawn(move || {
-            for (number, outcome) in appends.into_iter().enumerate() {
-                thread::sleep(takes);
-                let _ = outcome.send(result(number as u64));
-            }
-        });
-        move |_| {
-            let (outcome, later) = oneshot::channel();
-            sender.send(outcome).expect("the log is there");
-            Later(later)
-        }
-    }
-
-    fn measured(spec: &str, append: impl FnMut(Vec<Bytes>) -> Later) -> (Report, Vec<Mark>) {
+    /// Measures a log that handles one append after another, each in `takes_ms`. `result` gives the
+    /// outcome of an append by its number.
+    fn measured(spec: &str, takes_ms: u64, result: fn(usize) -> Outcome) -> (Report, Vec<Mark>) {
         let workload: Workload = spec.parse().expect(spec);
         let measure = workload.measure.expect("seconds");
+        let clock = &Simulated { now: Cell::new(Instant::now()), outcomes: RefCell::default() };
+        let append = |_| {
+            let mut outcomes = clock.outcomes.borrow_mut();
+            let begins = outcomes.last().map_or(clock.now(), |last| clock.now().max(*last));
+            let (number, at) = (outcomes.len(), begins + Duration::from_millis(takes_ms));
+            outcomes.push(at);
+            std::future::poll_fn(move |_| match clock.now() >= at {
+                true => Poll::Ready(result(number)),
+                false => Poll::Pending,
+            })
+        };
         let (groups, mut marks) = (Cell::new(0), Vec::new());
         let count = || groups.replace(groups.get() + 5);
         let value = Bytes::from_static(b"a record");
-        let report = run(&workload, &measure, &value, append, count, |mark| marks.push(mark));
+        let report = run(clock, &workload, &measure, &value, append, count, |it| marks.push(it));
         (report, marks)
     }
 
     #[test]
     fn a_closed_loop_appends_as_many_as_committed_in_one_batch() {
-        let takes = Duration::from_millis(10);
-        let (report, marks) =
-            measured("inflight=8,seconds=0.5,warmup=0.1", log(takes, |_| COMMITTED));
+        let (report, marks) = measured("inflight=8,seconds=0.5,warmup=0.1", 10, |_| COMMITTED);
         assert_eq!(marks, [Mark::Begins, Mark::Ends]);
         assert_eq!((report.records, report.ended_early), (report.appends * 8, None));
-        // A busy machine may be slow, but never faster than the log.
-        assert!((1..=50).contains(&report.appends), "{report:?}");
+        assert_eq!(report.appends, 50);
         assert!(report.latency_us.p50 >= 10_000.0, "{report:?}");
         assert_eq!((report.durable_groups, report.unknown, report.unfinished), (5, 0, 0));
     }
 
     #[test]
     fn a_batch_may_be_bounded() {
-        let takes = Duration::from_millis(2);
-        let (report, _) = measured("inflight=8,seconds=0.3,batch=2", log(takes, |_| COMMITTED));
+        let (report, _) = measured("inflight=8,seconds=0.3,batch=2", 2, |_| COMMITTED);
         assert_eq!(report.records, report.appends * 2, "{report:?}");
         // Four of them are in flight, so each waits for the three before it.
         assert!(report.latency_us.p50 >= 7_000.0, "{report:?}");
@@ -469,9 +495,7 @@ mod tests {
     fn at_a_rate_a_record_counts_from_when_it_was_due() {
         // 50 of the 200 records a second commit: the last ones are late by the time that all before
         // them take.
-        let takes = Duration::from_millis(20);
-        let (report, _) =
-            measured("rate=200,inflight=1,seconds=0.5,batch=1", log(takes, |_| COMMITTED));
+        let (report, _) = measured("rate=200,inflight=1,seconds=0.5,batch=1", 20, |_| COMMITTED);
         assert!(report.records <= 25, "{report:?}");
         assert!(report.latency_us.max >= 1_400_000.0, "{report:?}");
         assert_eq!((report.unfinished, report.not_appended), (0, 0));
@@ -479,9 +503,8 @@ mod tests {
 
     #[test]
     fn a_rate_is_kept() {
-        let (report, _) = measured("rate=1000,seconds=0.5", log(Duration::ZERO, |_| COMMITTED));
-        assert!((1..=500).contains(&report.records), "{report:?}");
-        assert!(report.appends <= report.records);
+        let (report, _) = measured("rate=1000,seconds=0.5", 0, |_| COMMITTED);
+        assert_eq!((report.records, report.appends), (500, 500));
     }
 
     #[test]
@@ -491,10 +514,8 @@ mod tests {
             3 => Outcome::OutcomeUnknown { offset: Offset(9), epoch: Epoch(1) },
             _ => COMMITTED,
         };
-        let start = Instant::now();
-        let (report, marks) =
-            measured("inflight=4,seconds=30", log(Duration::from_millis(1), outcome));
-        assert!(start.elapsed() < Duration::from_secs(20), "it ended early");
+        let (report, marks) = measured("inflight=4,seconds=30", 1, outcome);
+        assert!(report.seconds < 0.01, "{report:?}");
         assert_eq!((report.records, report.appends), (8, 2));
         assert_eq!((report.not_appended, report.unknown), (4, 4));
         assert_eq!(report.ended_early, Some("leadership was lost"));
@@ -507,7 +528,7 @@ mod tests {
             0 => Outcome::NotAppended(NotAppended::QueueFull),
             _ => COMMITTED,
         };
-        let (report, _) = measured("rate=200,seconds=1,batch=1", log(Duration::ZERO, outcome));
+        let (report, _) = measured("rate=200,seconds=1,batch=1", 0, outcome);
         assert_eq!((report.not_appended, report.ended_early), (1, None));
         assert!(report.latency_us.max >= 1_000_000.0, "{report:?}");
         assert!(report.latency_us.p50 < 1_000_000.0, "{report:?}");
@@ -516,8 +537,7 @@ mod tests {
     #[test]
     fn what_ends_in_the_warm_up_has_both_marks() {
         let lost = |_| Outcome::OutcomeUnknown { offset: Offset(9), epoch: Epoch(1) };
-        let (report, marks) =
-            measured("inflight=4,seconds=30,warmup=30", log(Duration::from_millis(1), lost));
+        let (report, marks) = measured("inflight=4,seconds=30,warmup=30", 1, lost);
         assert_eq!(marks, [Mark::Begins, Mark::Ends]);
         assert_eq!((report.records, report.unknown), (0, 4));
         assert_eq!(report.ended_early, Some("leadership was lost"));
