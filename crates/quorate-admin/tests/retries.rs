@@ -1,6 +1,8 @@
 //! Requests and retries against a fake leader.
 
-use quorate_admin::{Admin, Connector, Endpoint, ErrorKind, FindingKind};
+use std::time::Duration;
+
+use quorate_admin::{Admin, Connector, Endpoint, ErrorKind, FindingKind, create_snapshot};
 use quorate_core::message::code::*;
 use quorate_network::Resolver;
 use quorate_wire::Message as _;
@@ -107,8 +109,17 @@ async fn a_reassignment_sends_the_cluster_id() {
 async fn a_failed_lookup_is_told_from_a_silent_node() {
     let resolver = Resolver::new(|_| Err(std::io::Error::other("no such host")));
     let admin = Admin::new([Endpoint::new("c1.invalid", 9093)])
-        .with_timeout(std::time::Duration::ZERO)
+        .with_timeout(Duration::ZERO)
         .with_connector(Connector::plaintext().with_resolver(resolver));
     let causes = admin.diagnose().await.causes;
     assert_eq!(Vec::from_iter(causes.iter().map(|it| it.kind)), [FindingKind::UnresolvableName]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_request_to_a_silent_node_ends_with_its_timeout() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = Endpoint::new("127.0.0.1", silent.local_addr().unwrap().port());
+    let (timeout, start) = (Duration::from_secs(1), tokio::time::Instant::now());
+    create_snapshot(&endpoint, timeout, timeout * 5, |_, _| {}).await.unwrap_err();
+    assert!(start.elapsed() < timeout * 2, "{:?}", start.elapsed());
 }

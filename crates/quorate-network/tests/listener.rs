@@ -19,9 +19,10 @@ use quorate_wire::message::{ApiVersionsRequest, DescribeReplicaRequest};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_millis(300);
+/// Only a test that advances the [`Clock`] reaches this timeout.
+const PATIENCE: Duration = Duration::from_secs(600);
 const REQUEST_MAX: usize = 1 << 20;
 
 struct Served {
@@ -33,17 +34,12 @@ struct Served {
 }
 
 async fn listen(limits: Limits) -> Served {
-    listen_with(limits, Duration::from_secs(60)).await
+    listen_with(limits, PATIENCE * 1000, None).await
 }
 
-async fn listen_with(limits: Limits, idle: Duration) -> Served {
-    listen_for(limits, idle, PATIENCE, None).await
-}
-
-async fn listen_for(
+async fn listen_with(
     limits: Limits,
     idle: Duration,
-    patience: Duration,
     service: Option<quorate_network::ServiceRoute>,
 ) -> Served {
     let (context, receiver) = watch::channel(context());
@@ -54,7 +50,7 @@ async fn listen_for(
         host: "127.0.0.1".to_owned(),
         port: 0,
         idle,
-        patience,
+        patience: PATIENCE,
         request_max_bytes: REQUEST_MAX,
     };
     let listener =
@@ -112,11 +108,7 @@ async fn requests_are_answered_one_after_another() {
     }
     assert_eq!(limits.connections(), 1);
     drop(stream);
-    let start = Instant::now();
-    while limits.connections() > 0 {
-        assert!(start.elapsed() < LONG, "the connection's place was not given back");
-        sleep(Duration::from_millis(5)).await;
-    }
+    until("the slot is free", async || limits.connections() == 0).await;
 }
 
 #[tokio::test]
@@ -172,31 +164,24 @@ async fn strange_bytes_cost_their_own_connection_and_one_line_of_the_log() {
 
 #[tokio::test]
 async fn silence_half_frames_and_dribble_end_after_a_while() {
-    let (address, _, _driver) = listen(wide()).await.answer_votes();
-    let start = Instant::now();
-    let mut silent = TcpStream::connect(address).await.unwrap();
-    let mut half = TcpStream::connect(address).await.unwrap();
+    let mut clock = Clock::stop();
+    let (address, limits, _driver) = listen(wide()).await.answer_votes();
+    let connect = async || TcpStream::connect(address).await.unwrap();
+    let (mut silent, mut half, mut dribble) = (connect().await, connect().await, connect().await);
     let vote_frame = frame(&vote(1, true), 2, 1);
     send(&mut half, &vote_frame[..vote_frame.len() / 2]).await;
-    let mut dribble = TcpStream::connect(address).await.unwrap();
-    let dribbling = tokio::spawn(async move {
-        for byte in vote_frame.iter().cycle().take(200) {
-            send(&mut dribble, &[*byte]).await;
-            sleep(Duration::from_millis(5)).await;
-            if matches!(timeout(Duration::ZERO, dribble.read_u8()).await, Ok(Err(_))) {
-                return true;
-            }
-        }
-        false
-    });
-    // Meanwhile others are served.
-    let mut good = TcpStream::connect(address).await.unwrap();
-    for epoch in 1..50 {
-        assert!(ask_vote(&mut good, epoch).await.is_some());
+    let mut good = connect().await;
+    for (tenths, byte) in (0..20).zip(vote_frame) {
+        send(&mut dribble, &[byte]).await;
+        // Meanwhile others are served.
+        assert!(ask_vote(&mut good, tenths).await.is_some());
+        assert!(tenths >= 10 || limits.connections() == 4, "closed too early");
+        clock.advance(PATIENCE / 10).await;
     }
-    assert!(is_closed_soon(&mut silent).await && is_closed_soon(&mut half).await);
-    assert!(start.elapsed() >= PATIENCE, "closed too early");
-    assert!(dribbling.await.unwrap(), "the dribbler was served for a second");
+    for stream in [&mut silent, &mut half, &mut dribble] {
+        assert!(is_closed_soon(stream).await);
+    }
+    clock.advance(PATIENCE * 2).await;
     // Whoever has sent a valid request may be silent for longer.
     assert!(ask_vote(&mut good, 50).await.is_some());
 }
@@ -247,9 +232,7 @@ async fn a_request_above_the_bound_is_refused_by_its_length() {
     assert!(ask_vote(&mut known, 1).await.is_some());
     let length = i32::try_from(REQUEST_MAX + 1).unwrap();
     send(&mut known, &length.to_be_bytes()).await;
-    let start = Instant::now();
     assert!(is_closed_soon(&mut known).await);
-    assert!(start.elapsed() < PATIENCE, "it was not refused at once");
 }
 
 #[tokio::test]
@@ -275,10 +258,7 @@ async fn two_hundred_connections_are_served_and_those_above_the_limit_are_not() 
         assert!(ask_vote(stream, epoch).await.is_some());
     }
     drop(streams);
-    let start = Instant::now();
-    while limits.connections() > 0 && start.elapsed() < LONG {
-        sleep(Duration::from_millis(5)).await;
-    }
+    until("the slots are free", async || limits.connections() == 0).await;
     let mut again = TcpStream::connect(address).await.unwrap();
     assert!(ask_vote(&mut again, 1).await.is_some());
 }
@@ -294,11 +274,12 @@ async fn a_reader_that_does_not_read_is_left_and_holds_up_nobody() {
     let (address, limits, _driver) = served.answer_votes();
     let mut good = TcpStream::connect(address).await.unwrap();
     assert!(ask_vote(&mut good, 1).await.is_some());
-    let start = Instant::now();
-    while limits.connections() > 1 {
-        assert!(start.elapsed() < LONG, "the slow reader is still there");
-        sleep(Duration::from_millis(10)).await;
-    }
+    let mut clock = Clock::stop();
+    until("the slow reader is gone", async || {
+        clock.advance(PATIENCE / 2).await;
+        limits.connections() == 1
+    })
+    .await;
     assert_eq!(log.lines("did not read its response").len(), 1);
     assert!(ask_vote(&mut good, 2).await.is_some());
 }
@@ -316,8 +297,7 @@ async fn answers_that_nobody_reads_have_a_bound() {
         streams.push(stream);
     }
     // There is no room for the second: it is closed long before patience with the first ends.
-    let second = timeout(PATIENCE / 2, is_closed_soon(&mut streams[1])).await;
-    assert_eq!(second, Ok(true));
+    assert!(is_closed_soon(&mut streams[1]).await);
     assert_eq!(log.lines("exceeds the free buffer space").len(), 1);
 }
 
@@ -341,26 +321,21 @@ async fn a_peer_that_leaves_is_noticed_while_its_request_waits() {
     let incoming = served.inbox.recv().await.unwrap();
     assert!(!incoming.reply.is_closed());
     drop(stream);
-    let start = Instant::now();
-    while !incoming.reply.is_closed() {
-        assert!(start.elapsed() < LONG, "nobody noticed");
-        sleep(Duration::from_millis(2)).await;
-    }
+    until("the reply is closed", async || incoming.reply.is_closed()).await;
 }
 
 #[tokio::test]
 async fn an_idle_connection_is_closed_quietly() {
     let (log, _guard) = Log::start();
-    let idle = Duration::from_millis(100);
-    let (address, _, _driver) = listen_with(wide(), idle).await.answer_votes();
+    let (idle, mut clock) = (Duration::from_secs(1), Clock::stop());
+    let (address, _, _driver) = listen_with(wide(), idle, None).await.answer_votes();
     let mut stream = TcpStream::connect(address).await.unwrap();
     for epoch in 1..5 {
         assert!(ask_vote(&mut stream, epoch).await.is_some());
-        sleep(idle / 4).await;
+        clock.advance(idle / 2).await;
     }
-    let start = Instant::now();
+    clock.advance(idle).await;
     assert!(is_closed_soon(&mut stream).await);
-    assert!(start.elapsed() < PATIENCE, "closed by another bound");
     assert_eq!(log.lines("WARN"), Vec::<String>::new());
 }
 
@@ -373,8 +348,7 @@ async fn a_driver_that_does_not_keep_up_holds_the_connections_back() {
         send(&mut stream, &frame(&vote(epoch, true), 2, epoch)).await;
         streams.push(stream);
     }
-    sleep(Duration::from_millis(50)).await;
-    assert_eq!(served.inbox.len(), served.inbox.max_capacity());
+    until("a full inbox", async || served.inbox.len() == served.inbox.max_capacity()).await;
     let mut epochs = Vec::new();
     for _ in 0..20 {
         let incoming = timeout(LONG, served.inbox.recv()).await.unwrap().unwrap();
@@ -488,9 +462,8 @@ async fn a_listener_that_is_dropped_closes_its_connections() {
     let served = listen(wide()).await;
     let mut stream = served.connect().await;
     let address = served.listener.address();
-    sleep(Duration::from_millis(20)).await;
+    until("the connection is accepted", async || served.limits.connections() == 1).await;
     drop(served);
     assert!(is_closed_soon(&mut stream).await);
-    sleep(Duration::from_millis(20)).await;
     assert!(TcpStream::connect(address).await.is_err());
 }

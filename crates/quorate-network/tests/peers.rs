@@ -15,12 +15,13 @@ use quorate_core::message::code::*;
 use quorate_core::message::*;
 use quorate_network::{Limits, Listener, ListenerConfig, PeerEvent, Peers, PeersConfig, Resolver};
 use quorate_rpc::server::{Decoded, decode_request, encode_response};
+use quorate_wire::batch::encode_data;
 use quorate_wire::frame::encode_response as wire_frame;
 use quorate_wire::message::{ApiKey, ApiVersion, ApiVersionsResponse, RequestHeader, VoteResponse};
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 type Answer = Result<Response<Received>, Unreachable>;
 
@@ -124,6 +125,21 @@ impl Drop for Running {
     }
 }
 
+impl Running {
+    async fn wait_for_fetch(&mut self) {
+        while self.seen.recv().await.unwrap().0 != ApiKey::Fetch {}
+    }
+}
+
+/// Returns a port that refuses connections unless a fake listens on it. The socket keeps the kernel
+/// from assigning it to another process.
+fn reserve_port() -> (u16, TcpSocket) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    (socket.local_addr().unwrap().port(), socket)
+}
+
 async fn fake(manner: Manner) -> Running {
     fake_with(manner, (0, 2), 5, 0).await
 }
@@ -188,7 +204,8 @@ impl Fake {
                         2 => answer[..3].to_vec(),
                         3 => [answer.clone(), answer].concat(),
                         4 => {
-                            sleep(Duration::from_millis(30)).await;
+                            let pause = || std::thread::sleep(Duration::from_millis(5));
+                            tokio::task::spawn_blocking(pause).await.unwrap();
                             answer
                         }
                         _ => answer,
@@ -316,13 +333,12 @@ async fn each_kind_of_failure_has_its_name() {
         (Manner::Refuse, Unreachable::TopLevel(ErrorCode::INCONSISTENT_CLUSTER_ID)),
     ] {
         let peer = fake(manner).await;
-        let mut sender = Sender::new(Duration::from_millis(200));
+        let is_mute = manner == Manner::Mute;
+        let mut sender = Sender::new(if is_mute { Duration::from_millis(50) } else { LONG });
         assert_eq!(sender.ask(peer.port, vote(1, true)).await, Err(expected), "{manner:?}");
     }
     assert_eq!(log.lines("error=INCONSISTENT_CLUSTER_ID").len(), 1);
-    let port = fake(Manner::Answer).await.port;
-    sleep(Duration::from_millis(20)).await;
-    let mut sender = Sender::new(Duration::from_millis(200));
+    let ((port, _reserved), mut sender) = (reserve_port(), Sender::new(LONG));
     assert_eq!(sender.ask(port, vote(1, true)).await, Err(Unreachable::Refused));
     let nowhere =
         Destination { id: NodeId(-2), endpoint: Endpoint::new("no-such-host.invalid", 1) };
@@ -351,16 +367,17 @@ async fn a_peer_without_pre_votes_is_asked_for_votes_at_its_own_version() {
 
 #[tokio::test]
 async fn a_newer_request_takes_the_place_of_one_that_is_held() {
-    let peer = fake(Manner::HoldFetches).await;
-    let mut sender = Sender::new(LONG);
+    let mut peer = fake(Manner::HoldFetches).await;
+    let (mut sender, mut clock) = (Sender::new(LONG), Clock::stop());
     for epoch in [2, 4, 6] {
         sender.send(peer.port, fetch(0));
-        assert!(sender.is_quiet_for(Duration::from_millis(60)).await);
-        let start = Instant::now();
-        assert_eq!(sender.ask(peer.port, vote(epoch, true)).await, Ok(vote_response(epoch)));
-        assert!(start.elapsed() < Duration::from_millis(500), "the held Fetch was waited for");
+        peer.wait_for_fetch().await;
+        let id = sender.send(peer.port, vote(epoch, true));
+        clock.advance(Duration::from_millis(25)).await;
+        assert_eq!(sender.answer().await, (id, Ok(vote_response(epoch))));
     }
-    assert!(sender.is_quiet_for(Duration::from_millis(60)).await, "an event for a held Fetch");
+    clock.advance(2 * LONG).await;
+    assert!(sender.events.is_empty(), "an event for a held Fetch");
 }
 
 #[tokio::test]
@@ -392,7 +409,7 @@ async fn of_many_requests_in_a_row_the_last_is_answered_once() {
 
 #[tokio::test]
 async fn the_end_of_an_idle_connection_is_told_at_once() {
-    let peer = fake(Manner::AnswerAndLeave).await;
+    let (peer, _clock) = (fake(Manner::AnswerAndLeave).await, Clock::stop());
     let mut sender = Sender::new(LONG);
     for epoch in 1..4 {
         // A connection on which requests were answered is replaced without a pause.
@@ -405,80 +422,72 @@ async fn the_end_of_an_idle_connection_is_told_at_once() {
 #[tokio::test]
 async fn a_peer_that_died_is_told_refused_and_found_again_when_it_is_back() {
     let (log, _guard) = Log::start();
-    let peer = fake(Manner::Answer).await;
-    let port = peer.port;
+    let ((port, _reserved), mut clock) = (reserve_port(), Clock::stop());
+    let peer = fake_with(Manner::Answer, (0, 2), 5, port).await;
     let mut sender = Sender::new(LONG);
     assert_eq!(sender.ask(port, vote(1, true)).await, Ok(vote_response(1)));
     drop(peer);
     assert!(matches!(sender.event().await, PeerEvent::Closed { to: NodeId(2) }));
-    // The first attempt is not held back: the core wants to know whether the peer is dead.
-    assert_eq!(sender.ask(port, vote(2, true)).await, Err(Unreachable::Refused));
-    for _ in 0..40 {
-        let start = Instant::now();
+    // No request waits for the backoff: the core wants to know whether the peer is dead.
+    for _ in 0..100 {
         assert_eq!(sender.ask(port, vote(2, true)).await, Err(Unreachable::Refused));
-        assert!(start.elapsed() < Duration::from_millis(200), "held back in backoff");
-        sleep(Duration::from_millis(20)).await;
+        clock.advance(Duration::from_millis(50)).await;
     }
     assert_eq!(log.lines("cannot reach peer").len(), 1);
     let _peer = fake_with(Manner::Answer, (0, 2), 5, port).await;
-    let back = Instant::now();
-    while sender.ask(port, vote(4, true)).await != Ok(vote_response(4)) {
-        sleep(Duration::from_millis(10)).await;
-    }
-    assert!(back.elapsed() < Duration::from_millis(800), "{:?}", back.elapsed());
+    // The longest backoff, with its jitter.
+    clock.advance(Duration::from_millis(600)).await;
+    assert_eq!(sender.ask(port, vote(4, true)).await, Ok(vote_response(4)));
     assert_eq!(log.lines("peer is reachable again").len(), 1);
 }
 
 #[tokio::test]
 async fn a_listener_that_is_about_to_close_hides_no_death() {
-    let peer = fake(Manner::Answer).await;
-    let port = peer.port;
+    let ((port, _reserved), _clock) = (reserve_port(), Clock::stop());
+    let peer = fake_with(Manner::Answer, (0, 2), 5, port).await;
     let mut sender = Sender::new(LONG);
     assert_eq!(sender.ask(port, vote(1, true)).await, Ok(vote_response(1)));
     drop(peer);
     assert!(matches!(sender.event().await, PeerEvent::Closed { to: NodeId(2) }));
     // The new connection still finds somebody, and is reset; the next one is tried without a pause, and refused.
-    let closing = fake_with(Manner::Unwell, (0, 2), 5, port).await;
+    let mut closing = fake_with(Manner::Unwell, (0, 2), 5, port).await;
     assert_eq!(sender.ask(port, vote(2, true)).await, Err(Unreachable::Reset));
-    drop(closing);
-    sleep(Duration::from_millis(1)).await;
+    closing.task.abort();
+    (&mut closing.task).await.unwrap_err();
     assert_eq!(sender.ask(port, vote(2, true)).await, Err(Unreachable::Refused));
 }
 
 #[tokio::test]
 async fn a_peer_that_is_not_well_is_not_hammered() {
+    let mut clock = Clock::stop();
     for manner in [Manner::Unwell, Manner::HangUp, Manner::Garble] {
         let peer = fake(manner).await;
         let mut sender = Sender::new(LONG);
-        let start = Instant::now();
-        let mut asked = 0;
-        while start.elapsed() < Duration::from_secs(1) {
+        for _ in 0..200 {
             assert!(sender.ask(peer.port, vote(1, true)).await.is_err());
-            asked += 1;
-            sleep(Duration::from_millis(5)).await;
+            clock.advance(Duration::from_millis(5)).await;
         }
         let connections = peer.connections.load(Ordering::Relaxed);
-        assert!(asked > 50, "{manner:?}: a send waited for the backoff");
         assert!((2..=10).contains(&connections), "{manner:?}: {connections} connections a second");
     }
 }
 
 #[tokio::test]
 async fn another_endpoint_of_the_same_peer_is_reached_at_once() {
+    let _clock = Clock::stop();
     let first = fake(Manner::Answer).await;
     let second = fake(Manner::Answer).await;
     let mut sender = Sender::new(LONG);
     assert_eq!(sender.ask(first.port, vote(1, true)).await, Ok(vote_response(1)));
     assert_eq!(sender.ask(second.port, vote(2, true)).await, Ok(vote_response(2)));
     // Nor does the old endpoint's trouble stand in the way.
-    let dead = fake(Manner::Answer).await.port;
-    sleep(Duration::from_millis(20)).await;
+    let (dead, _reserved) = reserve_port();
     assert_eq!(sender.ask(dead, vote(3, true)).await, Err(Unreachable::Refused));
     assert_eq!(sender.ask(second.port, vote(4, true)).await, Ok(vote_response(4)));
     // While a mute one is being connected to, too.
     let mute = fake(Manner::Mute).await;
     sender.send(mute.port, vote(5, true));
-    sleep(Duration::from_millis(20)).await;
+    until("a connection", async || mute.connections.load(Ordering::Relaxed) > 0).await;
     assert_eq!(sender.ask(second.port, vote(6, true)).await, Ok(vote_response(6)));
 }
 
@@ -505,11 +514,10 @@ async fn destinations_are_bounded_and_the_oldest_makes_room() {
 #[tokio::test]
 async fn however_a_peer_behaves_each_request_ends_once() {
     let peer = fake(Manner::Chaos).await;
-    let mut sender = Sender::new(Duration::from_millis(500));
+    let (mut sender, mut clock) = (Sender::new(LONG), Clock::stop());
     let (mut good, mut bad, mut epoch) = (0, 0, 0);
-    let start = Instant::now();
     while good < 30 || bad < 30 {
-        assert!(start.elapsed() < 2 * LONG, "{good} good, {bad} bad");
+        assert!(epoch < 1000, "{good} good, {bad} bad");
         epoch += 1;
         let asked = sender.send(peer.port, vote(epoch, true));
         let answer = loop {
@@ -530,16 +538,52 @@ async fn however_a_peer_behaves_each_request_ends_once() {
             Err(Unreachable::Reset | Unreachable::Malformed) => bad += 1,
             Err(other) => panic!("{other:?}"),
         }
-        sleep(Duration::from_millis(10)).await;
+        clock.advance(Duration::from_millis(100)).await;
     }
 }
 
 #[tokio::test]
 async fn a_timeout_on_a_working_connection_is_logged() {
     let (log, _guard) = Log::start();
-    let peer = fake(Manner::HoldFetches).await;
-    let mut sender = Sender::new(Duration::from_secs(1));
+    let mut peer = fake(Manner::HoldFetches).await;
+    let (mut sender, mut clock) = (Sender::new(Duration::from_secs(1)), Clock::stop());
     assert_eq!(sender.ask(peer.port, vote(1, true)).await, Ok(vote_response(1)));
-    assert_eq!(sender.ask(peer.port, fetch(0)).await, Err(Unreachable::TimedOut));
+    let id = sender.send(peer.port, fetch(0));
+    peer.wait_for_fetch().await;
+    clock.advance(Duration::from_millis(1002)).await;
+    assert_eq!(sender.answer().await, (id, Err(Unreachable::TimedOut)));
     assert_eq!(log.lines("Fetch timed out after 1s").len(), 1);
+}
+
+#[tokio::test]
+async fn a_fetch_response_that_keeps_arriving_outlasts_the_request_timeout() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (mut sender, mut clock) = (Sender::new(LONG), Clock::stop());
+    let mut progress = sender.peers.fetch_progress();
+    let id = sender.send(listener.local_addr().unwrap().port(), fetch(0));
+    let (mut stream, _) = listener.accept().await.unwrap();
+    let response = loop {
+        match decode_request(read_frame(&mut stream).await.unwrap(), &context()).unwrap() {
+            Decoded::Answer(versions) => send(&mut stream, &versions.concat()).await,
+            Decoded::Request(_, format) => {
+                let records = vec![encode_data(0, 1, 0, &[vec![1; 50_000].into()])];
+                break encode_response(format, &fetch_response(), records, &context(), 0).unwrap();
+            }
+            other => panic!("{other:?}"),
+        }
+    };
+    let response = response.concat();
+    let (slow, rest) = response.split_at(40_000);
+    for chunk in slow.chunks(10_000) {
+        send(&mut stream, chunk).await;
+        until("a report of the progress", async || {
+            clock.advance(Duration::from_millis(10)).await;
+            progress.has_changed().unwrap()
+        })
+        .await;
+        clock.advance(LONG / 2).await;
+        assert_eq!(*progress.borrow_and_update(), Some(id));
+    }
+    send(&mut stream, rest).await;
+    assert!(matches!(sender.answer().await, (_, Ok(Response::Fetch(_)))));
 }

@@ -153,10 +153,14 @@ impl Outbound {
             exchange_tokens(sasl, dialer, connection).await
         };
         let lifetime = dialer.in_time("the SASL login", login).await?;
-        // Java's client also renews at 85% of the lifetime, or a little later.
-        connection.renew_at = lifetime.and_then(|time| started.checked_add(time / 100 * 85));
+        connection.renew_at = lifetime.and_then(|time| started.checked_add(renew_after(time)));
         Ok(())
     }
+}
+
+/// Java's client also renews at 85% of the lifetime, or a little later.
+fn renew_after(lifetime: Duration) -> Duration {
+    lifetime / 100 * 85
 }
 
 async fn encrypt(tls: ClientTls, host: &str, tcp: TcpStream) -> Result<Stream, Failure> {
@@ -250,4 +254,14 @@ async fn exchange_tokens(
         (challenge, lifetime_ms) = (response.auth_bytes, response.session_lifetime_ms);
     }
     Err(Failure::denied(format!("the {mechanism} login has too many steps")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_is_renewed_before_it_expires() {
+        assert_eq!(renew_after(Duration::from_secs(100)), Duration::from_secs(85));
+    }
 }

@@ -3,7 +3,7 @@
 #![allow(dead_code)] // Each test file uses its part.
 
 use std::io::Write;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,12 +13,12 @@ use quorate_rpc::client::{Origin, encode_request};
 use quorate_rpc::server::ServerContext;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 pub(crate) const CLUSTER: &str = "cluster";
 pub(crate) const ORIGIN: Origin<'static> = Origin { client_id: "test", cluster_id: CLUSTER };
 /// Longer than anything here takes.
-pub(crate) const LONG: Duration = Duration::from_secs(10);
+pub(crate) const LONG: Duration = Duration::from_secs(60);
 
 pub(crate) fn context() -> ServerContext {
     ServerContext {
@@ -101,6 +101,46 @@ pub(crate) async fn send(stream: &mut TcpStream, bytes: &[u8]) {
 pub(crate) async fn is_closed_soon(stream: &mut TcpStream) -> bool {
     let mut rest = Vec::new();
     timeout(LONG, stream.read_to_end(&mut rest)).await.is_ok()
+}
+
+/// Polls until a condition holds. It also works while the [`Clock`] is stopped.
+pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let start = std::time::Instant::now();
+    while !holds().await {
+        assert!(start.elapsed() < LONG, "timed out waiting for: {what}");
+        let pause = || std::thread::sleep(Duration::from_millis(1));
+        tokio::task::spawn_blocking(pause).await.unwrap();
+    }
+}
+
+/// Stops tokio's clock, so that only [`Clock::advance`] moves it. Sockets keep working.
+pub(crate) struct Clock {
+    now: Instant,
+    _hold: mpsc::Sender<()>,
+}
+
+impl Clock {
+    pub(crate) fn stop() -> Clock {
+        tokio::time::pause();
+        // A paused clock skips ahead while the runtime waits for a socket, unless a blocking task
+        // runs. This one ends after a while, so that a test that waits for a timer does not hang.
+        let (hold, released) = mpsc::channel();
+        tokio::task::spawn_blocking(move || released.recv_timeout(LONG));
+        Clock { now: Instant::now(), _hold: hold }
+    }
+
+    pub(crate) async fn advance(&mut self, time: Duration) {
+        // Tasks that are ready set their timers first.
+        tokio::task::yield_now().await;
+        tokio::time::advance(time).await;
+        self.now += time;
+    }
+}
+
+impl Drop for Clock {
+    fn drop(&mut self) {
+        assert!(std::thread::panicking() || Instant::now() == self.now, "waited for a timer");
+    }
 }
 
 /// The log of this thread, from here on until the guard goes.

@@ -24,7 +24,7 @@ impl Routed {
         let apis = vec![ApiSpec::new(NORMAL), ApiSpec::new(PRIORITY).priority().limit(100)];
         let deliver = move |request, reply| sender.send((request, reply)).unwrap();
         let route = ServiceRoute::new(apis, view, &limits, std::time::Instant::now(), deliver);
-        let served = listen_for(limits, LONG * 6, LONG * 6, Some(route)).await;
+        let served = listen_with(limits, PATIENCE, Some(route)).await;
         let (address, limits, _) = served.answer_votes();
         Routed { address, limits, features, requests }
     }
@@ -116,12 +116,7 @@ async fn requests_of_disconnected_clients_count_until_the_service_responds() {
         let _stream = routed.send(&request(NORMAL, 2, 50)).await;
         open.push(routed.next().await);
     }
-    let disconnected = async {
-        while routed.limits.connections() > 0 {
-            sleep(Duration::from_millis(1)).await;
-        }
-    };
-    timeout(LONG, disconnected).await.unwrap();
+    until("the clients are gone", async || routed.limits.connections() == 0).await;
     let _waits = routed.send(&request(NORMAL, 2, 50)).await;
     let _passes = routed.send(&request(PRIORITY, 2, 50)).await;
     assert_eq!(routed.next().await.0.api(), PRIORITY);
@@ -134,7 +129,7 @@ async fn requests_of_disconnected_clients_count_until_the_service_responds() {
 async fn a_client_accepts_a_response_of_100_mebibytes_and_no_more() {
     let mut routed = Routed::start(wide()).await;
     let endpoint = Endpoint::new("127.0.0.1", routed.address.port());
-    let mut client = Client::connect(&endpoint, "tool", LONG * 6).await.unwrap();
+    let mut client = Client::connect(&endpoint, "tool", LONG).await.unwrap();
     for (size, is_accepted) in [(100 << 20, true), ((100 << 20) + 1, false)] {
         let respond = async {
             let (request, reply) = routed.next().await;
@@ -155,11 +150,6 @@ async fn a_request_of_any_size_is_abandoned_when_its_client_disconnects() {
         let (request, _reply) = routed.next().await;
         assert!(!request.is_abandoned());
         drop(stream);
-        let abandoned = async {
-            while !request.is_abandoned() {
-                sleep(Duration::from_millis(1)).await;
-            }
-        };
-        timeout(LONG, abandoned).await.unwrap();
+        until("the request is abandoned", async || request.is_abandoned()).await;
     }
 }
