@@ -45,6 +45,31 @@ pub async fn until(mut holds: impl FnMut() -> bool) {
     }
 }
 
+/// Waits until one of these nodes may append and the running voters among them follow it. Until
+/// then, a slow candidate can still depose it. Returns its id and token.
+pub async fn settled_leader(nodes: &[&Node]) -> (i32, LeaderToken) {
+    loop {
+        let mut views = Vec::new();
+        for node in nodes {
+            let token = node.handle().leadership().borrow().token.clone();
+            views.extend(node.handle().describe().await.map(|view| (view, token)));
+        }
+        for (leader, token) in &views {
+            let follows = |view: &ReplicaDescription| {
+                !leader.voters.ids().any(|id| id == view.key.id)
+                    || (view.epoch, view.leader) == (leader.epoch, Some(leader.key.id))
+                        && matches!(view.role, "leader" | "follower")
+            };
+            if let Some(token) = token.as_ref().filter(|token| token.epoch() == leader.epoch)
+                && views.iter().all(|(view, _)| follows(view))
+            {
+                return (leader.key.id.0, token.clone());
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Returns the endpoints of a node that listens on `port`.
 pub fn endpoints(port: u16) -> Endpoints {
     Endpoints::from([(ListenerName::new(LISTENER), Endpoint::new(HOST, port))])
@@ -60,6 +85,8 @@ pub fn static_voters(voters: impl IntoIterator<Item = (i32, u16)>) -> VoterSet {
 }
 
 /// A static quorum of nodes 1, 2, ... that store their data in `F`.
+///
+/// Elections are quick, but the fetch timeout is long, so that a leader stays on a busy machine.
 ///
 /// `M` is a state machine whose clones share their state, such as a [`Recorder`]. Leave it
 /// as `()` if nodes are started with [`LocalCluster::start_with`].
@@ -154,6 +181,8 @@ impl<M, F: FileSystem> LocalCluster<M, F> {
             config.core.bootstrap_servers = vec![self.endpoint(1)];
         }
         config.core.seed = id.unsigned_abs().into();
+        config.core.election_timeout = Duration::from_millis(300);
+        config.core.fetch_timeout = Duration::from_secs(10);
         (self.configure)(&mut config);
         self.member(id).node = Some(launch(directory, config).expect("the node starts"));
     }
@@ -204,18 +233,10 @@ impl<M, F: FileSystem> LocalCluster<M, F> {
         self.node(id).handle().describe().await.expect("the node is running")
     }
 
-    /// Waits for a leader that may append, and returns its id and token.
+    /// Waits for a leader that all running voters follow, and returns its id and token.
     pub async fn leader(&self) -> (i32, LeaderToken) {
-        loop {
-            for (id, member) in &self.members {
-                if let Some(node) = &member.node
-                    && let Some(token) = node.handle().leadership().borrow().token.clone()
-                {
-                    return (*id, token);
-                }
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        let nodes = self.members.values().filter_map(|member| member.node.as_ref());
+        settled_leader(&nodes.collect::<Vec<_>>()).await
     }
 
     fn member(&mut self, id: i32) -> &mut Member<M, F> {

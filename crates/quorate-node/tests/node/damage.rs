@@ -21,7 +21,6 @@ impl Quorum {
     fn new(voters: i32, has_snapshots: bool, scrub_rate: u64) -> Quorum {
         let cluster = LocalCluster::new(voters).configure(|config| {
             config.tail_bytes = 0;
-            config.core.election_timeout = Duration::from_millis(300);
             config.core.shutdown_timeout = Duration::from_millis(100);
         });
         let (machines, committed) = Default::default();
@@ -126,8 +125,8 @@ fn a_damaged_voter_does_not_elect_a_lagging_one() {
             quorum.start(&[2, 3]);
             let leader = tokio::time::timeout(Duration::from_secs(1), quorum.cluster.leader());
             assert!(leader.await.is_err(), "a leader was elected without the sound copy");
-            let status = quorum.health(2, |_| true).await.repair.unwrap().to_string();
-            assert!(status.contains("2 of the voters 1, 3"), "{status}");
+            let status = |health: &StorageHealth| health.repair.as_ref().unwrap().to_string();
+            quorum.health(2, |health| status(health).contains("2 of the voters 1, 3")).await;
 
             quorum.start(&[1]);
             quorum.health(2, |health| health.repair.is_none()).await;

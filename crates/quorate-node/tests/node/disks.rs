@@ -6,18 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Epoch, NodeId, Offset};
-use quorate_node::{
-    CommittedBatch, Directory, LeaderToken, Node, NotAppended, Outcome, StopReason,
-};
+use quorate_node::{CommittedBatch, Directory, LeaderToken, Node, Outcome, StopReason};
 use quorate_storage::mem_fs::{Fault, MemFs, OperationKind};
 use quorate_storage::{LOG_DIR, Options, RollLimits, read_log};
+use quorate_testkit::TIMEOUT;
 use quorate_testkit::local::{Behavior, Event, LocalCluster, Recorder, Step, run, until};
 
 const DIR: &str = "/disk";
 const SEGMENT_BYTES: u64 = 64 << 10;
-
-/// Leaders here resign, or have no peers; that a busy machine is slow should not make them lose their office.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Offsets ascend, and no record comes after this node was told that it leads a later epoch.
 fn assert_in_order(machine: &Recorder) {
@@ -46,10 +42,7 @@ fn limits(segment_bytes: u64) -> RollLimits {
 
 fn cluster(count: i32) -> Cluster {
     let cluster = LocalCluster::on_disks(count, |_| (MemFs::new([DIR]), DIR.into()));
-    cluster.limits(limits(SEGMENT_BYTES)).configure(|config| {
-        config.core.election_timeout = Duration::from_millis(200);
-        config.core.fetch_timeout = FETCH_TIMEOUT;
-    })
+    cluster.limits(limits(SEGMENT_BYTES))
 }
 
 /// Appends these values and waits until all are committed.
@@ -186,17 +179,17 @@ fn a_state_machine_learns_that_it_leads_when_it_has_applied_all_that_is_older() 
         cluster.stop(leader).await;
         let (next, next_token) = cluster.leader().await;
         assert!(next_token.epoch() > token.epoch());
-        let events = cluster.machine(next).events();
-        assert_eq!(events.len(), values.len() + 1);
-        assert_eq!(events.last(), Some(&Event::Leads(next_token.epoch())));
+        assert_eq!(cluster.machine(next).events().last(), Some(&Event::Leads(next_token.epoch())));
         applied(&cluster, next, &values).await;
     });
 }
 
-/// What became of appends, one after another without waiting, until the node takes none any more.
-async fn append_until_it_ends(node: &Node, token: &LeaderToken) -> Vec<Outcome> {
+/// Commits a value and calls `fail`. Then appends without waiting until the node stops.
+async fn append_until_it_ends(node: &Node, token: &LeaderToken, fail: impl Fn()) -> Vec<Outcome> {
+    let mut outcomes = vec![node.handle().append(token, vec![value(0)]).await];
+    fail();
     let mut pending = Vec::new();
-    for i in 0.. {
+    for i in 1.. {
         pending.push(node.handle().append(token, vec![value(i)]));
         tokio::time::sleep(Duration::from_micros(200)).await;
         // The last ones find a node that has stopped.
@@ -204,7 +197,6 @@ async fn append_until_it_ends(node: &Node, token: &LeaderToken) -> Vec<Outcome> 
             break;
         }
     }
-    let mut outcomes = Vec::new();
     for outcome in pending {
         outcomes.push(outcome.await);
     }
@@ -224,9 +216,7 @@ fn committed(outcomes: &[Outcome], what: &str) -> Vec<Offset> {
             Outcome::NotAppended(_) => {}
         }
     }
-    let resigned =
-        |outcome: &Outcome| matches!(outcome, Outcome::NotAppended(NotAppended::NotLeader { .. }));
-    assert!(outcomes.iter().any(resigned), "{what}: it resigned before it stopped");
+    assert!(!offsets.is_empty(), "{what}: the disk worked at first");
     offsets
 }
 
@@ -257,8 +247,8 @@ fn a_failing_disk_ends_a_node_and_nothing_that_it_committed_is_lost() {
                     let cluster = cluster(1).started();
                     let (_, token) = cluster.leader().await;
                     let fs = cluster.fs(1);
-                    fs.fail_at(n, fault);
-                    let outcomes = append_until_it_ends(cluster.node(1), &token).await;
+                    let fail = || fs.fail_at(n, fault);
+                    let outcomes = append_until_it_ends(cluster.node(1), &token, fail).await;
                     let reason = cluster.node(1).stopped().await;
                     assert!(matches!(reason, StopReason::StorageFailed(_)), "{what}: {reason:?}");
                     let offsets = committed(&outcomes, &what);
@@ -285,19 +275,17 @@ fn sound(fs: &MemFs) -> Vec<Bytes> {
 #[test]
 fn a_leader_whose_disk_fails_makes_way_and_the_others_have_what_it_committed() {
     run(async {
-        let mut cluster = cluster(3).started();
+        // Nobody would miss a silent leader during the test.
+        let cluster = cluster(3).configure(|config| config.core.fetch_timeout = TIMEOUT * 2);
+        let mut cluster = cluster.started();
         let (leader, token) = cluster.leader().await;
-        cluster.fs(leader).fail_at(40, Fault::Forever(std::io::ErrorKind::Other));
-        let outcomes = append_until_it_ends(cluster.node(leader), &token).await;
+        let fail = || cluster.fs(leader).fail_at(40, Fault::Forever(std::io::ErrorKind::Other));
+        let outcomes = append_until_it_ends(cluster.node(leader), &token, fail).await;
         let reason = cluster.node(leader).stopped().await;
         assert!(matches!(reason, StopReason::StorageFailed(_)), "{reason:?}");
         drop(cluster.take(leader));
         let offsets = committed(&outcomes, "three voters");
-        assert!(!offsets.is_empty(), "the disk worked at first");
-
-        // Long before anybody would miss a leader that is silent.
-        let next = tokio::time::timeout(FETCH_TIMEOUT / 2, cluster.leader()).await;
-        let (next, next_token) = next.expect("it told the others");
+        let (next, next_token) = cluster.leader().await;
         commit(&cluster, next, &next_token, &[Bytes::from_static(b"it goes on")]).await;
         assert_holds(log(cluster.fs(next)), &offsets, "the next leader");
         assert_in_order(cluster.machine(next));

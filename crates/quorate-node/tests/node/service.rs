@@ -111,6 +111,7 @@ fn a_service_calls_the_leader_and_the_replica_and_fails_held_responses() {
         let (mut cluster, applied) = start();
         let (leader, token) = cluster.leader().await;
         let follower = 3 - leader;
+        until(|| cluster.node(follower).handle().leadership().borrow().leader.is_some()).await;
         assert_eq!(write(&cluster, follower, "forwarded").await, 0);
         until(|| *applied[&follower].lock().unwrap() == b"forwarded").await;
 

@@ -13,7 +13,7 @@ use quorate_storage::{LOG_DIR, checkpoint};
 use quorate_testkit::local::{Behavior, LocalCluster, Recorder, Snapshots, Step, run};
 
 /// Longer than anything takes.
-const LONG: Duration = Duration::from_secs(20);
+const LONG: Duration = Duration::from_secs(60);
 
 /// Returns snapshots of two records and `last`.
 fn ending_with(last: &'static str) -> Snapshots {
@@ -79,9 +79,11 @@ fn a_tool_hears_how_far_its_snapshot_is_and_others_wait_for_the_end() {
         alone.append().await;
         let (mut tool, mut other) = (alone.client().await, alone.client().await);
         // Two records come at once, and nothing more.
-        let writing = ask(&mut tool, None, 300).await;
-        assert_eq!(writing.outcome, SnapshotOutcome::Writing);
-        assert_eq!((writing.records, writing.bytes), (Some(2), 11));
+        let mut writing = ask(&mut tool, None, 10).await;
+        while (&writing.outcome, writing.records) != (&SnapshotOutcome::Writing, Some(2)) {
+            writing = ask(&mut tool, writing.id, 10).await;
+        }
+        assert_eq!(writing.bytes, 11);
         let under_way = ask(&mut other, None, 20_000).await;
         assert_eq!((under_way.outcome, under_way.id), (SnapshotOutcome::UnderWay, writing.id));
         // Records commit meanwhile.
@@ -136,17 +138,16 @@ fn tools_that_do_not_wait_fill_no_disk() {
         alone.state.set(Step::Freeze, Behavior::Delay(Duration::from_millis(5)));
         let mut tool = alone.client().await;
         let mut outcomes = Vec::new();
-        for _ in 0..30 {
+        while !outcomes.ends_with(&[const { SnapshotOutcome::TooMany }; 10]) {
             alone.append().await;
             outcomes.push(ask(&mut tool, None, 0).await.outcome);
             tokio::time::sleep(Duration::from_millis(30)).await;
+            let files = std::fs::read_dir(alone.cluster.path(1).join(LOG_DIR)).unwrap();
+            let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+            let count = names.filter(|name| checkpoint::parse_file_name(name).is_some()).count();
+            assert!(count <= 8, "{count} files: {outcomes:?}");
         }
         assert!(outcomes.contains(&SnapshotOutcome::Waiting), "{outcomes:?}");
-        let files = std::fs::read_dir(alone.cluster.path(1).join(LOG_DIR)).unwrap();
-        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-        let count = names.filter(|name| checkpoint::parse_file_name(name).is_some()).count();
-        assert!(count <= 8, "{count} files: {outcomes:?}");
-        assert_eq!(outcomes.last(), Some(&SnapshotOutcome::TooMany), "{outcomes:?}");
         alone.cluster.stop(1).await;
     });
 }

@@ -173,8 +173,6 @@ impl Follower {
             Request::Fetch(request) => hazard(request),
             _ => Answer::Close,
         });
-        // An answer of before may be on its way.
-        tokio::time::sleep(Duration::from_millis(50)).await;
         let asked = self.leader.is_asked_with_pauses(name).await;
         assert!(asked.iter().all(|request| matches!(request, Request::Fetch(_))), "{name}");
         let after = self.victim.describe().await;

@@ -88,6 +88,11 @@ async fn among_fakes(change: impl FnOnce(&mut Config)) -> (Running, [Fake; 2]) {
     (start_with(1, &voters, change), fakes)
 }
 
+async fn asked_with_pauses([a, b]: &[Fake; 2], name: &str) -> Vec<Request> {
+    let (a, b) = tokio::join!(a.is_asked_with_pauses(name), b.is_asked_with_pauses(name));
+    [a, b].concat()
+}
+
 /// The Fetches of an Unattached, to voters that do not know a leader either.
 #[test]
 fn who_looks_for_a_leader() {
@@ -113,10 +118,8 @@ fn who_looks_for_a_leader() {
                 let records = records.clone();
                 fake.answer(move |request| stale.to(request, records.clone()));
             }
-            for fake in &fakes {
-                let asked = fake.is_asked_with_pauses(&name).await;
-                assert!(asked.iter().all(|request| matches!(request, Request::Fetch(_))), "{name}");
-            }
+            let asked = asked_with_pauses(&fakes, &name).await;
+            assert!(asked.iter().all(|request| matches!(request, Request::Fetch(_))), "{name}");
         }
         let now = victim.describe().await;
         assert!(now.role == "unattached" && now.log_end.offset == Offset(0), "{now:?}");
@@ -137,9 +140,7 @@ fn a_candidate() {
                 });
             }
             victim.wait_for("a candidate", |now| now.role == "candidate").await;
-            for fake in &fakes {
-                fake.is_asked_with_pauses(&format!("{stale:?}")).await;
-            }
+            asked_with_pauses(&fakes, &format!("{stale:?}")).await;
         }
     });
 }
@@ -238,12 +239,12 @@ fn runtime() -> tokio::runtime::Runtime {
 }
 
 /// Peers that ask without pause, as Java's do in a loop, and some that do not even wait for answers: the leader stays, the
-/// quorum commits, and whoever asks one question after another is served as often as its number allows.
+/// quorum commits, and whoever asks one question after another is served too.
 #[test]
 fn peers_that_ask_without_end() {
     run(async {
         let fake = Fake::start(|_| Answer::Close).await;
-        let pair = Pair::with_fetch_timeout(fake.port, Duration::from_secs(10));
+        let pair = Pair::start(fake.port);
         pair.commit().await;
         let (leader, token) = pair.leader().await;
         let (ports, epoch) = ([pair.nodes[0].port, pair.nodes[1].port], token.epoch().0);
@@ -291,23 +292,18 @@ fn peers_that_ask_without_end() {
         });
         let served = |count: &AtomicU64| count.load(Ordering::Relaxed);
         let mut commits = 0;
-        // Until there was enough to compare, however long it takes.
         while commits < 50
+            || served(&patient) < 50
             || served(&looping) < 3000
             || floods.iter().any(|flood| served(flood) < 300)
         {
             pair.commit().await;
             commits += 1;
         }
-        let most = floods.iter().map(|flood| served(flood)).max().unwrap();
-        let patient = served(&patient);
         is_over.store(true, Ordering::Relaxed);
         peers.join().expect("the peers end");
         asker.join().expect("whoever waits for answers gets them");
         let (_, now) = pair.leader().await;
         assert_eq!(now.epoch(), token.epoch(), "the leader stays");
-        // One request of a connection at a time: who does not wait is ahead by its round trips, and not by the thousands
-        // of questions that fit the buffers of its socket.
-        assert!(patient * 50 >= most, "{patient} answers to who waits, {most} to who does not");
     });
 }

@@ -51,7 +51,7 @@ fn decode<R: Request>(version: i16, answer: Bytes) -> R::Response {
 fn a_quorum_survives_mutated_frames() {
     run(async {
         let fake = Fake::start(|_| Answer::Close).await;
-        let pair = Pair::start(fake.port);
+        let pair = Pair::impatient(fake.port);
         let frames = recorded_requests(CLUSTER).unwrap();
         assert!(frames.len() > 50);
         let mut mutator = Mutator::new(7);

@@ -2,7 +2,6 @@
 //! grows, is looked at message by message.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::message::{
@@ -229,7 +228,8 @@ impl Follower {
 #[test]
 fn what_a_third_voter_sees() {
     run(async {
-        // A voter that grants votes and takes note of leaders.
+        // A voter that takes note of leaders. It grants no votes: it would have to remember them and
+        // compare logs, or else it could elect two leaders in an epoch.
         let fake = Fake::start(|request| {
             let current = |epoch, leader| CurrentLeader {
                 epoch,
@@ -240,7 +240,7 @@ fn what_a_third_voter_sees() {
                 Request::Vote(vote) => Response::Vote(VoteResponse {
                     error: ErrorCode::NONE,
                     current: CurrentLeader { epoch: vote.epoch, leader: None, endpoint: None },
-                    granted: true,
+                    granted: false,
                 }),
                 Request::BeginQuorumEpoch(begin) => {
                     Response::BeginQuorumEpoch(QuorumEpochResponse {
@@ -260,7 +260,8 @@ fn what_a_third_voter_sees() {
         let pair = Pair::start(fake.port);
         let mut seen = Seen::default();
         let mut follower = Follower { offset: 0, last_epoch: 0, epoch: 0, high_watermark: -1 };
-        for round in 0..12 {
+        let mut round = 0;
+        while round < 12 || seen.leaders.len().min(seen.votes).min(seen.begins).min(seen.ends) < 4 {
             let (leader, token) = pair.leader().await;
             for _ in 0..20 {
                 pair.commit().await;
@@ -287,13 +288,12 @@ fn what_a_third_voter_sees() {
                 follower.fetch(leader.port, &mut seen).await;
                 assert!(follower.offset < before, "told where the logs part");
             }
-            tokio::time::sleep(Duration::from_millis(700)).await;
+            pair.commit().await;
             for request in fake.take_asked() {
                 seen.request(&request);
             }
+            round += 1;
         }
-        let Seen { leaders, votes, begins, ends, .. } = seen;
-        assert!(leaders.len() >= 4 && votes >= 4 && begins >= 4 && ends >= 4);
     });
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_core::message::ReplicaDescription;
 use quorate_core::{ListenerName, Offset};
 use quorate_node::{LeaderToken, Node, Outcome};
-use quorate_testkit::local::{LISTENER, LocalCluster, Recorder};
+use quorate_testkit::local::{LISTENER, LocalCluster, Recorder, settled_leader};
 pub(crate) use quorate_testkit::local::{endpoints, run};
 
 /// A running node.
@@ -46,7 +46,6 @@ pub(crate) fn start_with(
     let mut cluster = LocalCluster::new(voters.len().try_into().unwrap());
     voters.iter().for_each(|(id, port)| cluster.set_port(*id, *port));
     cluster.start_with(id, |directory, mut config| {
-        config.core.request_timeout = Duration::from_millis(500);
         change(&mut config.core);
         Node::start(directory, config, Recorder::default())
     });
@@ -61,13 +60,13 @@ impl Running {
 
     /// Waits until what it believes is as wanted.
     pub(crate) async fn wait_for(&self, what: &str, wanted: impl Fn(&ReplicaDescription) -> bool) {
-        for _ in 0..1000 {
+        for _ in 0..6000 {
             if wanted(&self.describe().await) {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        panic!("{what}: not within 10 s; {:#?}", self.describe().await);
+        panic!("{what}: not within a minute; {:#?}", self.describe().await);
     }
 }
 
@@ -78,28 +77,24 @@ pub(crate) struct Pair {
 
 impl Pair {
     pub(crate) fn start(fake: u16) -> Pair {
+        Pair::with_fetch_timeout(fake, Duration::from_secs(20))
+    }
+
+    /// Starts nodes that soon give up a false leader, but also a real one on a busy machine.
+    pub(crate) fn impatient(fake: u16) -> Pair {
         Pair::with_fetch_timeout(fake, Duration::from_secs(1))
     }
 
-    /// The fetch timeout is how long a leader may be kept from its followers.
-    pub(crate) fn with_fetch_timeout(fake: u16, fetch: Duration) -> Pair {
+    fn with_fetch_timeout(fake: u16, fetch: Duration) -> Pair {
         let voters = [(1, free_port()), (2, free_port()), (3, fake)];
         let start = |id| start(id, &voters, Duration::from_millis(200), fetch);
         Pair { nodes: [start(1), start(2)] }
     }
 
-    /// Waits for one of them to lead.
+    /// Waits until one of them leads and the other follows.
     pub(crate) async fn leader(&self) -> (&Running, LeaderToken) {
-        for _ in 0..2000 {
-            for running in &self.nodes {
-                let token = running.node.handle().leadership().borrow().token.clone();
-                if let Some(token) = token {
-                    return (running, token);
-                }
-            }
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        panic!("nobody leads");
+        let (id, token) = settled_leader(&self.nodes.each_ref().map(|it| &it.node)).await;
+        (&self.nodes[usize::from(id == 2)], token)
     }
 
     /// Appends a record through whoever leads, until one is committed.

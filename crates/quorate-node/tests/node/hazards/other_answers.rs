@@ -117,7 +117,7 @@ fn votes() {
 fn a_voter_that_answers_everything_so() {
     run(async {
         let fake = Fake::start(|_| Answer::Close).await;
-        let pair = Pair::start(fake.port);
+        let pair = Pair::impatient(fake.port);
         type Make = Box<dyn Fn(&Request) -> Answer + Send>;
         let both = |error: i16, leader: fn(i32) -> i32, epoch: fn(i32) -> i32| -> Make {
             Box::new(move |request| {
@@ -175,7 +175,7 @@ fn a_voter_that_answers_everything_so() {
             while !asked.iter().any(|request| matches!(request, Request::BeginQuorumEpoch(_))) {
                 pair.commit().await;
                 asked.extend(fake.take_asked());
-                assert!(start.elapsed() < Duration::from_secs(30), "{name}: never announced");
+                assert!(start.elapsed() < Duration::from_secs(60), "{name}: never announced");
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
             asked.extend(fake.take_asked());

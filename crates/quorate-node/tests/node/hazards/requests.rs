@@ -191,7 +191,7 @@ fn a_fetch_from_beyond_the_end_acknowledges_nothing() {
 fn a_leader_of_a_higher_epoch_whom_nobody_can_reach() {
     run(async {
         let fake = silent_voter().await;
-        let pair = Pair::start(fake.port);
+        let pair = Pair::impatient(fake.port);
         pair.commit().await;
         for endpoints in [
             Endpoints::new(),
