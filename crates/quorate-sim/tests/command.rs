@@ -26,26 +26,26 @@ fn two_processes_agree_on_every_seed() {
 fn a_run_that_is_killed_goes_on_where_it_was() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("done");
-    let resume = ["--scenario", "slow-start", "--seeds", "150", "--resume"];
-    let resumed = [&resume[..], &[file.to_str().unwrap()]].concat();
-    let mut first = Command::new(SIM).args(&resumed).stdout(Stdio::null()).spawn().unwrap();
-    let patience = Instant::now() + Duration::from_secs(60);
+    let resume = ["--resume", file.to_str().unwrap(), "--scenario", "slow-start", "--seeds"];
+    let mut endless = Command::new(SIM);
+    let mut first = endless.args(resume).arg("100000").stdout(Stdio::null()).spawn().unwrap();
+    let patience = Instant::now() + Duration::from_secs(600);
     while !file.exists() {
         assert!(Instant::now() < patience, "nothing is noted");
-        std::thread::sleep(Duration::from_millis(2));
+        std::thread::sleep(Duration::from_millis(20));
     }
     first.kill().unwrap();
     first.wait().unwrap();
-    let done = noted(&file);
-    assert!((1..150).contains(&done), "{done} seeds were done when it was killed");
+    let seeds = (noted(&file) + 50).to_string();
+    let resumed = [&resume[..], &[&seeds]].concat();
 
     let rest = sim(&resumed);
-    let whole = sim(&resume[..4]);
+    let whole = sim(&resumed[2..]);
     assert!(rest.status.success() && whole.status.success());
     let digest = |output: &Output| last_line(output).rsplit_once("events").unwrap().1.to_owned();
     assert_eq!(digest(&rest), digest(&whole), "records and digest");
-    assert!(last_line(&rest).contains("150 seeds,"));
-    assert_eq!(noted(&file), 150);
+    assert!(last_line(&rest).contains(&format!("{seeds} seeds,")));
+    assert_eq!(noted(&file).to_string(), seeds);
     // All is done: a third start runs nothing.
     assert_eq!(digest(&sim(&resumed)), digest(&whole));
 }

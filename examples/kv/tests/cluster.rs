@@ -87,9 +87,8 @@ impl Client {
         wait_for(&format!("{part:?} from {command}"), TIMEOUT, seen).unwrap();
     }
 
-    fn leader(&mut self) -> usize {
-        let info = self.call("INFO");
-        info.lines().find_map(|line| line.strip_prefix("leader:")?.parse().ok()).expect(&info)
+    fn leader(&mut self) -> Option<usize> {
+        self.call("INFO").lines().find_map(|line| line.strip_prefix("leader:")?.parse().ok())
     }
 }
 
@@ -102,10 +101,13 @@ fn every_node_serves_and_the_data_outlives_them_all() {
         assert_eq!(clients[(count + 1) % 4].call("GET n"), count.to_string());
     }
     clients[0].wait_for(&format!("ADDVOTER 3 {}", cluster.raft(3)), "+OK");
-    let leader = clients[0].leader();
-    assert_eq!(clients[leader].call("TRANSFER 3"), "+OK");
+    // Another voter wins if node 3 is slow.
+    wait_for("node 3 to lead", TIMEOUT, || {
+        let is_done = clients[0].call("TRANSFER 3") == "+OK" && clients[1].leader() == Some(3);
+        Ok(is_done.then_some(()))
+    })
+    .unwrap();
     assert_eq!(clients[1].call("INCR n"), ":101");
-    assert_eq!(clients[1].leader(), 3);
     assert!(clients[3].call("TRANSFER 9").starts_with("-FAILED "));
     clients[3].wait_for("REMOVEVOTER 0", "+OK");
     clients[1].wait_for("INFO", "voters:1,2,3\r\n");
@@ -159,16 +161,24 @@ fn commands_follow_redis_and_bad_input_changes_nothing() {
 #[test]
 fn errors_tell_not_applied_from_unknown() {
     let cluster = Cluster::format(2);
-    let mut nodes = vec![cluster.start(0, 500)];
+    let (mut nodes, mut survivor) = (vec![cluster.start(0, 500)], 0);
     for command in ["SET never 1", "GET never"] {
         let response = nodes[0].1.call(command);
         assert!(response.starts_with("-NOTAPPLIED "), "{response}");
     }
-    nodes.push(cluster.start(1, 500));
-    nodes[0].1.wait_for("SET ready 1", "+OK");
-    nodes[0].1.wait_for("GET never", "$-1");
-    let leader = nodes[0].1.leader();
-    nodes.remove(1 - leader).0.end(End::Kill).unwrap();
-    let response = nodes[0].1.call("SET maybe 1");
-    assert!(response.starts_with("-UNKNOWN "), "{response}");
+    // A write is not even appended if the node stalls, or has stopped leading.
+    wait_for("a write with an unknown outcome", TIMEOUT, || {
+        nodes.push(cluster.start(usize::from(survivor == 0), 500));
+        nodes[0].1.wait_for("SET ready 1", "+OK");
+        nodes[0].1.wait_for("GET never", "$-1");
+        if let Some(leader) = nodes[0].1.leader().filter(|leader| *leader != survivor) {
+            nodes.swap(0, 1);
+            survivor = leader;
+        }
+        nodes.remove(1).0.end(End::Kill)?;
+        let response = nodes[0].1.call("SET never 1");
+        assert!(response.starts_with("-UNKNOWN ") || response.starts_with("-NOTAPPLIED "));
+        Ok(response.starts_with("-UNKNOWN ").then_some(()))
+    })
+    .unwrap();
 }

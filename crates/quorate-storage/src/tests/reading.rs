@@ -388,13 +388,17 @@ fn a_batch_that_is_written_while_a_tool_looks_at_its_place_is_no_damage() {
         let look = fs.clone();
         let (interruption, interrupted) = mpsc::channel();
         *fs.at_next_read.lock().unwrap() = Some(interruption);
-        let looking = thread::spawn(move || match tool {
-            "dump" => super::batches(&look, Path::new(super::DIR)).len(),
-            _ => {
+        let looking = thread::spawn(move || {
+            let found = if tool == "dump" {
+                super::batches(&look, Path::new(super::DIR)).len()
+            } else {
                 let found = verify(&look, &super::log_dir(), &mut |_| ()).unwrap();
                 assert_eq!(found.damage, []);
                 usize::try_from(found.batches).unwrap()
-            }
+            };
+            // Closes the channel, which ends the loop below.
+            *look.at_next_read.lock().unwrap() = None;
+            found
         });
         let mut go_on: mpsc::Sender<()> = interrupted.recv_timeout(WAIT).unwrap();
         let (mut base, mut reads) = (21, 1);
@@ -402,7 +406,7 @@ fn a_batch_that_is_written_while_a_tool_looks_at_its_place_is_no_damage() {
             let (interruption, interrupted) = mpsc::channel();
             *fs.at_next_read.lock().unwrap() = Some(interruption);
             go_on.send(()).unwrap();
-            match interrupted.recv_timeout(Duration::from_millis(300)) {
+            match interrupted.recv_timeout(WAIT) {
                 Ok(next) => go_on = next,
                 Err(_) => break,
             }

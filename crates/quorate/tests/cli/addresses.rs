@@ -11,7 +11,8 @@ fn a_majority_moves_and_the_last_voter_follows_later() {
     // The nodes 4 to 6 never run. They reserve the new ports.
     let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path());
     let builder = builder.controllers(vec![NodeSpec::quorate(); 6]).initial_voters(3);
-    let mut cluster = builder.format().unwrap();
+    let mut cluster =
+        builder.properties("controller.quorum.election.timeout.ms=200").format().unwrap();
     (1..=3).for_each(|id| cluster.start(id).unwrap());
     cluster.wait_for_leader(0).unwrap();
     cluster.kill_all();

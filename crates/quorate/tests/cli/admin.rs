@@ -5,12 +5,12 @@ use std::time::Duration;
 use quorate_admin::{ErrorKind, VoterChange, block_on};
 use quorate_testkit::End;
 
-use crate::support::{three_controllers, wait_until};
+use crate::support::{STABLE, three_controllers, wait_until};
 
 #[test]
 fn a_plan_is_checked_again_when_it_runs_and_errors_have_kinds() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = three_controllers(&dir).format().unwrap();
+    let mut cluster = three_controllers(&dir).properties(STABLE).format().unwrap();
     cluster.start_controllers().unwrap();
     let admin = cluster.admin().with_timeout(crate::support::TIMEOUT);
     let voters = || block_on(admin.leader()).unwrap().voters();
@@ -26,10 +26,9 @@ fn a_plan_is_checked_again_when_it_runs_and_errors_have_kinds() {
     assert_eq!(error.kind(), ErrorKind::Rejected);
 
     let once = admin.with_timeout(Duration::ZERO);
-    for (id, kind) in [(2, ErrorKind::NoLeader), (1, ErrorKind::Unreachable)] {
-        cluster.end(id, End::Kill).unwrap();
-        wait_until(&format!("{kind:?}"), || {
-            block_on(once.leader()).is_err_and(|e| e.kind() == kind)
-        });
-    }
+    let fails_with = |kind| block_on(once.leader()).is_err_and(|e| e.kind() == kind);
+    cluster.kill_all();
+    assert!(fails_with(ErrorKind::Unreachable));
+    cluster.start(1).unwrap();
+    wait_until("node 1 responds", || fails_with(ErrorKind::NoLeader));
 }

@@ -32,7 +32,7 @@ fn a_dynamic_limit_applies_until_it_is_deleted_and_an_invalid_one_is_ignored() {
     assert!(open().is_ok());
     set(Some("1"));
     home.wait_for("applied the dynamic connection limits");
-    assert!(open().is_err());
+    wait_until("the limit applies", || open().is_err());
     set(None);
     wait_until("the limit is gone", || open().is_ok());
 }

@@ -11,7 +11,7 @@ use quorate_node::testing::Cluster;
 use quorate_node::{Connector, ListenerName, ListenerSecurity, SecurityProtocol, admin};
 use quorate_testkit::pki::Authority;
 
-use crate::support::{quorate, text};
+use crate::support::{TIMEOUT, quorate, text};
 
 struct Last(String);
 
@@ -34,6 +34,11 @@ impl App for Last {
     }
 }
 
+/// Keeps a busy machine from deposing the leader or failing a call.
+fn patient(builder: Builder<Last>) -> Builder<Last> {
+    builder.timeout(TIMEOUT).configure(|config| config.core.fetch_timeout = Duration::from_secs(10))
+}
+
 /// Runs a command that must succeed, and returns its output. The cluster's proxies run meanwhile.
 async fn run<const N: usize>(args: [&str; N]) -> String {
     let args = args.map(str::to_owned);
@@ -45,7 +50,7 @@ async fn run<const N: usize>(args: [&str; N]) -> String {
 
 #[tokio::test]
 async fn describe_verify_and_dump_work() {
-    let mut cluster = Cluster::start(3, |_| Last(String::new())).await.unwrap();
+    let mut cluster = Cluster::start_with(3, |_| Last(String::new()), patient).await.unwrap();
     cluster.node(1).write("abc".to_owned()).await.unwrap();
     let end = cluster.node(1).snapshot().await.unwrap();
     let address = cluster.address(2);
@@ -83,7 +88,7 @@ async fn writes_reads_and_voter_changes_use_the_security_settings() {
     let users = Arc::new(NoCredentials);
     let security = ListenerSecurity::new(&settings, &name, SecurityProtocol::Ssl, users).unwrap();
     let secure = move |builder: Builder<Last>| {
-        builder.listener_security(security.clone()).connector(connector.clone())
+        patient(builder).listener_security(security.clone()).connector(connector.clone())
     };
     let mut cluster = Cluster::start_with(1, |_| Last(String::new()), secure).await.unwrap();
     let id = cluster.join().await.unwrap();

@@ -5,15 +5,15 @@ use std::path::PathBuf;
 
 use quorate_admin::{FindingKind, block_on};
 use quorate_storage::{RealFs, read_log, repair};
-use quorate_testkit::{End, Node, ProcessCluster};
+use quorate_testkit::{Description, End, Node, ProcessCluster};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::{Home, LEADER, TIMEOUT, quorate, text, three_controllers, wait_until};
 
-/// Quick elections, and a steady stream of records.
+/// Like [`STABLE`](crate::support::STABLE), with a steady stream of records.
 pub(crate) const BUSY: &str = "controller.quorum.election.timeout.ms=200\n\
-    controller.quorum.fetch.timeout.ms=1000\nmetadata.max.idle.interval.ms=20";
+    controller.quorum.fetch.timeout.ms=10000\nmetadata.max.idle.interval.ms=20";
 
 pub(crate) const WAITING: &str = "under repair and not voting: waiting for a leader";
 
@@ -189,10 +189,10 @@ fn a_replaced_disk_in_a_static_quorum_is_repaired_before_it_votes() {
     let mut cluster =
         three_controllers(&dir).static_voters(true).properties(BUSY).format().unwrap();
     cluster.start_controllers().unwrap();
-    let end = cluster.wait_for_voters().unwrap().high_watermark;
+    let Description { leader, high_watermark: end, .. } = cluster.wait_for_voters().unwrap();
     cluster.end(3, End::Kill).unwrap();
+    let committed = batches_below(cluster.node(leader).unwrap(), end);
     let node = cluster.node(3).unwrap();
-    let committed = batches_below(node, end);
     let config = node.config().display().to_string();
     let format = ["format", "--repair", "-g", "-t", cluster.cluster_id(), "-c", &config];
     assert!(quorate(format).status.success());

@@ -12,7 +12,7 @@ use rustix::process::Pid;
 use serde_json::Value;
 
 use crate::support::{BINARY, Home, LEADER, TIMEOUT, quorate, stdout, text, wait_until};
-use quorate_testkit::{End, NO_IDLE_WRITES, Process, free_port};
+use quorate_testkit::{End, NO_IDLE_WRITES, Process, free_port, wait_for};
 
 #[test]
 fn a_controller_leads_acknowledges_and_hands_over() {
@@ -63,19 +63,25 @@ fn a_workload_without_a_reader_ends_and_the_node_goes_on() {
 fn a_measured_workload_prints_its_marks_and_one_report_and_the_node_goes_on() {
     // Idle writes would add to the syncs that are counted below.
     let mut home = Home::formatted(NO_IDLE_WRITES);
-    let node = home.start(&["--workload", "inflight=4,size=100,seconds=0.3,warmup=0.1"]);
-    let lines = stdout(node);
-    let lines: Vec<String> = lines.take(3).collect();
-    let [begins, ends, report] = &lines[..] else { panic!("{lines:?}") };
-    assert_eq!((begins.as_str(), ends.as_str()), ("begins", "ends"));
-    let report: Value = serde_json::from_str(report).expect("JSON");
-    let count = |name: &str| report[name].as_u64().unwrap_or_else(|| panic!("{name} in {report}"));
-    assert!(count("records") >= 4 && count("records") == 4 * count("appends"), "{report}");
-    // Each append was synced before it was committed: there is one voter.
-    assert!(count("durable_groups").abs_diff(count("appends")) <= 2, "{report}");
-    assert_eq!(["not_appended", "unknown", "unfinished"].map(count), [0; 3], "{report}");
-    let latency = |name: &str| report["latency_us"][name].as_f64().expect(name);
-    assert!(latency("p50") > 0.0 && latency("p50") <= latency("max"), "{report}");
+    // The window is empty if the machine stalls throughout.
+    wait_until("a measurement with commits", || {
+        if home.node.is_running() {
+            home.stop();
+        }
+        let node = home.start(&["--workload", "inflight=4,size=100,seconds=0.3,warmup=0.1"]);
+        let lines: Vec<String> = stdout(node).take(3).collect();
+        let [begins, ends, report] = &lines[..] else { panic!("{lines:?}") };
+        assert_eq!((begins.as_str(), ends.as_str()), ("begins", "ends"));
+        let report: Value = serde_json::from_str(report).expect("JSON");
+        let count = |name: &str| report[name].as_u64().unwrap_or_else(|| panic!("{report}"));
+        assert_eq!(count("records"), 4 * count("appends"), "{report}");
+        // Each append was synced before it was committed: there is one voter.
+        assert!(count("durable_groups").abs_diff(count("appends")) <= 2, "{report}");
+        assert_eq!(["not_appended", "unknown", "unfinished"].map(count), [0; 3], "{report}");
+        let latency = |name: &str| report["latency_us"][name].as_f64().expect(name);
+        assert!(latency("p50") <= latency("max"), "{report}");
+        count("records") > 0 && latency("p50") > 0.0
+    });
     home.wait_for("the measurement is complete");
     let output = quorate(["quorum", "describe", "--bootstrap-controller", &home.endpoint()]);
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
@@ -154,7 +160,19 @@ fn without_a_leader_the_nodes_say_why() {
     home.start(&[]);
     home.wait_for("election round");
     let describe = ["quorum", "describe", "--timeout", "0", "--bootstrap-controller"];
-    let output = quorate(describe.iter().copied().chain([home.endpoint().as_str()]));
+    // A round that has just begun has no responses yet.
+    let with_refusal = |flags: &[&str]| {
+        let endpoint = home.endpoint();
+        let output = wait_for("a round with a refusal", TIMEOUT, || {
+            let output = quorate([&describe[..], &[&endpoint], flags].concat());
+            let out = text(&output.stdout);
+            let is_refused = out.contains("failed: connection-refused")
+                || out.replace(' ', "").contains(r#""kind":"connection-refused""#);
+            Ok(is_refused.then_some(output))
+        });
+        output.unwrap()
+    };
+    let output = with_refusal(&[]);
     assert_eq!(output.status.code(), Some(1));
     let (out, err) = (text(&output.stdout), text(&output.stderr));
     assert!(err.starts_with("error: there is no leader"), "{err}");
@@ -166,7 +184,7 @@ fn without_a_leader_the_nodes_say_why() {
     ] {
         assert!(out.contains(&expected), "no {expected:?} in\n{out}");
     }
-    let output = quorate(describe.iter().copied().chain([home.endpoint().as_str(), "--json"]));
+    let output = with_refusal(&["--json"]);
     let json: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!((output.status.code(), &json["leaderId"]), (Some(1), &Value::from(-1)));
     assert_eq!(json["replicas"][0]["lastRound"]["answers"][0]["kind"], "connection-refused");

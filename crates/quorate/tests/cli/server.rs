@@ -15,10 +15,13 @@ use quorate_wire::message::{
 };
 use serde_json::{Value, json};
 
-use crate::support::{BINARY, Home, TIMEOUT, quorate, stdout, text, three_controllers, wait_until};
+use crate::support::{
+    BINARY, Home, STABLE, TIMEOUT, quorate, stdout, text, three_controllers, wait_until,
+};
 
-/// Registers and unfences a broker that has the features of Kafka 4.0.
-fn register_broker(admin: &Admin, cluster_id: &str) {
+/// Registers and unfences a broker that has the features of Kafka 4.0. Returns a function that sends
+/// a heartbeat and tells whether the broker is unfenced.
+fn register_broker(admin: &Admin, cluster_id: &str) -> impl Fn() -> bool {
     let features = [
         ("metadata.version", 7, 25),
         ("kraft.version", 0, 1),
@@ -41,7 +44,7 @@ fn register_broker(admin: &Admin, cluster_id: &str) {
     };
     let registration = block_on(admin.send_to_controller(&request)).unwrap();
     assert_eq!(registration.error_code, 0);
-    wait_until("the broker is unfenced", || {
+    let heartbeat = move || {
         let heartbeat = BrokerHeartbeatRequest {
             broker_id: 101,
             broker_epoch: registration.broker_epoch,
@@ -49,7 +52,9 @@ fn register_broker(admin: &Admin, cluster_id: &str) {
             ..Default::default()
         };
         !block_on(admin.send_to_controller(&heartbeat)).unwrap().is_fenced
-    });
+    };
+    wait_until("the broker is unfenced", heartbeat);
+    heartbeat
 }
 
 fn create_topic(admin: &Admin, name: &str, num_partitions: i32) -> CreatableTopicResult {
@@ -73,10 +78,11 @@ fn topics_get_the_configured_defaults_and_survive_an_upgrade_and_a_failover() {
     let dir = tempfile::tempdir().unwrap();
     let properties = "num.partitions=3\nlog.retention.hours=2\nbroker.session.timeout.ms=600000\n";
     let cluster = three_controllers(&dir).static_voters(true).metadata_version("4.0");
-    let mut cluster = cluster.properties(properties).format().unwrap();
+    let mut cluster = cluster.properties(STABLE).properties(properties).format().unwrap();
     cluster.start_controllers().unwrap();
+    cluster.wait_for_voters().unwrap();
     let admin = cluster.admin().with_timeout(TIMEOUT);
-    register_broker(&admin, cluster.cluster_id());
+    _ = register_broker(&admin, cluster.cluster_id());
     let topic = create_topic(&admin, "first", -1);
     assert_eq!((topic.error_code, topic.num_partitions), (0, 3));
     let retention = topic.configs.iter().flatten().find(|config| config.name == "retention.ms");
@@ -147,12 +153,14 @@ fn dev_accepts_a_kafka_4_0_broker_and_counts_its_partitions() {
         config.lines().find_map(|l| l.strip_prefix("controller.quorum.bootstrap.servers="));
     let admin = Admin::new(servers.unwrap().split(',').map(endpoint)).with_timeout(TIMEOUT);
 
-    register_broker(&admin, first["clusterId"].as_str().unwrap());
-    assert_eq!(create_topic(&admin, "demo", 5).error_code, 0);
+    let heartbeat = register_broker(&admin, first["clusterId"].as_str().unwrap());
+    // An election can make the client send the request twice.
+    assert!(matches!(create_topic(&admin, "demo", 5).error_code, 0 | TOPIC_ALREADY_EXISTS));
     let counts = json!({
         "brokers": 1, "fencedBrokers": 0, "topics": 1, "partitions": 5, "offlinePartitions": 0
     });
     wait_until("every node shows the counts", || {
+        heartbeat();
         let line = lines.next().unwrap();
         line["counts"] == counts && (0..3).all(|node| line["nodes"][node]["counts"] == counts)
     });

@@ -55,7 +55,8 @@ fn after_kafka_a_lost_voter_must_be_named_before_the_others_vote() {
     start(&mut cluster, 1, false);
     start(&mut cluster, 2, true);
     wait_until("a diagnosis", || {
-        let output = quorate(["doctor", "--bootstrap-controller", &cluster.bootstrap()]);
+        let output =
+            quorate(["doctor", "--timeout=0", "--bootstrap-controller", &cluster.bootstrap()]);
         String::from_utf8_lossy(&output.stdout).contains("waiting for the voters 3")
     });
     assert!(cluster.describe().unwrap().is_none());

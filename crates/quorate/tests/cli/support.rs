@@ -16,6 +16,11 @@ pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_quorate");
 /// The timeout of every wait.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Properties with which a leader stays although the machine stalls. Elections are still quick,
+/// because followers notice a stopped leader on their connections.
+pub(crate) const STABLE: &str =
+    "controller.quorum.election.timeout.ms=200\ncontroller.quorum.fetch.timeout.ms=10000\n";
+
 /// The text that a new leader logs, followed by its epoch.
 pub(crate) const LEADER: &str = ": leader epoch=";
 

@@ -2,17 +2,19 @@
 
 use std::path::Path;
 
-use quorate_testkit::{End, NodeSpec, ProcessCluster, wait_for};
+use quorate_admin::block_on;
+use quorate_testkit::{End, NO_IDLE_WRITES, NodeSpec, ProcessCluster, wait_for};
+use quorate_wire::message::DescribeClusterRequest;
 use tempfile::TempDir;
 
 use crate::repair::{BUSY, batches_below, log};
-use crate::support::{BINARY, TIMEOUT, quorate, text, wait_until};
+use crate::support::{BINARY, STABLE, TIMEOUT, quorate, text, wait_until};
 
 /// Returns `all` formatted static voters. The first `old` run as a quorum of their own.
-fn running(dir: &TempDir, old: i32, all: usize) -> ProcessCluster {
+fn running(dir: &TempDir, old: i32, all: usize, properties: &str) -> ProcessCluster {
     let builder = ProcessCluster::builder(Path::new(BINARY), dir.path());
     let builder = builder.controllers(vec![NodeSpec::quorate(); all]).static_voters(true);
-    let mut cluster = builder.properties(BUSY).format().unwrap();
+    let mut cluster = builder.properties(properties).format().unwrap();
     (1..=old).for_each(|id| start(&mut cluster, id, old));
     cluster.wait_for_leader(0).unwrap();
     cluster
@@ -28,7 +30,7 @@ fn start(cluster: &mut ProcessCluster, id: i32, voters: i32) {
 }
 
 fn doctor(cluster: &ProcessCluster) -> String {
-    text(&quorate(["doctor", "--bootstrap-controller", &cluster.bootstrap()]).stdout)
+    text(&quorate(["doctor", "--timeout=0", "--bootstrap-controller", &cluster.bootstrap()]).stdout)
 }
 
 /// Waits until these nodes have all that the leader has committed so far, and checks the content.
@@ -48,7 +50,7 @@ fn the_former_sole_voter_keeps_its_log_from_a_second_history() {
     // Without a restart, both logs begin with many records of epoch 1.
     for restarts in [0, 1] {
         let dir = tempfile::tempdir().unwrap();
-        let mut cluster = running(&dir, 1, 3);
+        let mut cluster = running(&dir, 1, 3, BUSY);
         for _ in 0..restarts {
             cluster.end(1, End::Terminate).unwrap();
             start(&mut cluster, 1, 1);
@@ -87,7 +89,7 @@ fn the_former_sole_voter_keeps_its_log_from_a_second_history() {
 #[test]
 fn new_voters_do_not_elect_a_lagging_voter() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = running(&dir, 3, 5);
+    let mut cluster = running(&dir, 3, 5, BUSY);
     wait_for_equal_logs(&mut cluster, 3);
     cluster.end(3, End::Terminate).unwrap();
     let end = batches_below(cluster.node(3).unwrap(), i64::MAX).last().unwrap().end().0 + 10;
@@ -105,11 +107,19 @@ fn new_voters_do_not_elect_a_lagging_voter() {
 fn new_voters_that_copied_the_log_are_followed() {
     for (old, all) in [(1, 3), (3, 5)] {
         let dir = tempfile::tempdir().unwrap();
-        let mut cluster = running(&dir, old, usize::try_from(all).unwrap());
+        // A stopping sole voter gives the others only a second to copy its last records.
+        let (count, idle) = (usize::try_from(all).unwrap(), format!("{STABLE}{NO_IDLE_WRITES}"));
+        let mut cluster = running(&dir, old, count, &idle);
         let before = cluster.wait_for_leader(0).unwrap();
         let log = batches_below(cluster.node(before.leader).unwrap(), before.high_watermark);
+        let request = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
         for id in old + 1..=all {
             start(&mut cluster, id, all);
+            wait_until("the registrations", || {
+                let response =
+                    block_on(cluster.admin().send_to_controller_with(&request, |_| false));
+                response.is_ok_and(|it| it.brokers.len() == cluster.running().len())
+            });
             wait_for_equal_logs(&mut cluster, id);
         }
         for id in 1..=old {

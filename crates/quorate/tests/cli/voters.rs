@@ -9,15 +9,11 @@ mod upgrading;
 
 use serde_json::Value;
 
-use crate::support::{Home, LEADER, quorate, text};
-
-/// Short timeouts, so that losing a leader does not slow a test down.
-const TIMEOUTS: &str =
-    "controller.quorum.election.timeout.ms=200\ncontroller.quorum.fetch.timeout.ms=1000\n";
+use crate::support::{Home, LEADER, STABLE, quorate, text};
 
 /// Starts a standalone voter and waits until it leads.
 fn first_voter() -> Home {
-    let mut home = Home::formatted(TIMEOUTS);
+    let mut home = Home::formatted(STABLE);
     home.start(&[]);
     home.wait_for(LEADER);
     home
@@ -26,7 +22,7 @@ fn first_voter() -> Home {
 /// Starts an observer that bootstraps from `servers`.
 fn observer(id: i32, servers: &str, properties: &str) -> Home {
     let mut home = Home::new(&format!(
-        "node.id={id}\ncontroller.quorum.bootstrap.servers={servers}\n{TIMEOUTS}{properties}"
+        "node.id={id}\ncontroller.quorum.bootstrap.servers={servers}\n{STABLE}{properties}"
     ));
     home.format(&["-N"]);
     home.start(&[]);

@@ -246,7 +246,7 @@ fn old_brokers_and_outdated_configs_are_warnings() {
     assert!(!warnings.contains("plugin.token"), "{warnings}");
     home.start(&[]);
     wait_until("doctor warns", || {
-        let output = quorate(["doctor", "--bootstrap-controller", &home.endpoint()]);
+        let output = quorate(["doctor", "--timeout=1", "--bootstrap-controller", &home.endpoint()]);
         text(&output.stdout).contains("Warning: invalid-config: segment.bytes has an invalid value")
     });
     for name in ["run-full", "run-snapshot-4.0.0"] {

@@ -71,9 +71,10 @@ fn names(values: &[Bytes]) -> Vec<&'static str> {
     decoded(values).iter().map(MetadataRecord::name).collect()
 }
 
-/// Returns names of SCRAM users, whose records spread the bootstrap over several batches.
-fn user_names<const N: usize>() -> [String; N] {
-    std::array::from_fn(|n| format!("user{n}"))
+/// Returns SCRAM users, whose records spread the bootstrap over several batches.
+fn scram_users<const N: usize>() -> [String; N] {
+    let credential = "saltedpassword=c2VjcmV0,salt=c2FsdA==,iterations=4096";
+    std::array::from_fn(|n| format!("SCRAM-SHA-256=[name=user{n},{credential}]"))
 }
 
 fn level(level: i16) -> Bytes {
@@ -191,8 +192,7 @@ fn a_workload_comes_behind_them() {
 #[test]
 fn what_a_lost_leader_left_half_done_is_aborted_and_done_whole() {
     let mut home = Home::new("internal.metadata.max.batch.size.in.bytes=1024");
-    let users = user_names::<16>()
-        .map(|user| format!("SCRAM-SHA-256=[name={user},password=secret,iterations=4096]"));
+    let users = scram_users::<24>();
     let config = home.config();
     let mut format = vec!["format", "-t", "cluster", "-s", "-c", &config];
     format.extend(users.iter().flat_map(|user| ["--add-scram", user.as_str()]));
@@ -337,11 +337,7 @@ fn leaders_that_change_in_the_middle_leave_each_record_once() {
         let properties = properties.replace("node.id=1\n", &format!("node.id={id}\n"));
         fs::write(home.config(), properties + &more).expect("written");
         let (config, voters) = (home.config(), voters.join(","));
-        let users = user_names::<48>().map(|user| {
-            format!(
-                "SCRAM-SHA-256=[name={user},saltedpassword=c2VjcmV0,salt=c2FsdA==,iterations=4096]"
-            )
-        });
+        let users = scram_users::<48>();
         let mut format = vec!["format", "-t", "cluster", "-I", &voters, "-c", &config];
         format.extend(users.iter().flat_map(|user| ["--add-scram", user.as_str()]));
         let output = quorate(format);

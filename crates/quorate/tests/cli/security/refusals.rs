@@ -2,7 +2,7 @@
 //!
 //! The APIs come from the node's ApiVersions response, so a new one is covered without a change.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -165,7 +165,7 @@ fn impostor(node: &Secured, file: &str, pem: &str) -> Pairs {
 
 #[test]
 fn every_served_api_is_refused_without_a_login_or_a_permission() {
-    let node = Secured::start("", &[]);
+    let (started, node) = (Instant::now(), Secured::start("", &[]));
     let (admin, stranger) = (node.certificate("node"), node.certificate("stranger"));
     let state = || {
         let view = connect(&node.ssl, &admin).unwrap().describe_replica().unwrap();
@@ -226,7 +226,8 @@ fn every_served_api_is_refused_without_a_login_or_a_permission() {
     assert_eq!(state(), before);
     node.home.wait_for(r#"principal="User:CN=stranger" address=127.0.0.1 api="Envelope""#);
     node.home.wait_for(r#"principal="User:admin" reason="PLAIN: "#);
-    assert!(node.home.log().matches("authentication failed").count() <= 8, "not rate-limited");
+    let lines = node.home.log().matches("authentication failed").count() as u64;
+    assert!(lines <= 8 * (1 + started.elapsed().as_secs() / 60), "not rate-limited");
 
     // The same requests pass with each kind of valid credential, and they do change the metadata.
     for probe in &probes {

@@ -23,10 +23,10 @@ fn is_served(client: &mut Raw) -> bool {
 
 #[test]
 fn a_session_ends_unless_the_same_principal_renews_it() {
-    let lifetime = "listener.name.login.plain.connections.max.reauth.ms=1500";
+    let lifetime = "listener.name.login.plain.connections.max.reauth.ms=3000";
     let node = Secured::start(lifetime, &["--log", "debug"]);
     let [mut idle, mut changing] = [(); 2].map(|()| Raw::plain(&node.sasl_plaintext));
-    assert_eq!(idle.log_in("PLAIN", &admin_token()).session_lifetime_ms, 1500);
+    assert_eq!(idle.log_in("PLAIN", &admin_token()).session_lifetime_ms, 3000);
     assert_eq!(changing.log_in("PLAIN", "\0guest\0guest").error_code, 0);
     let message = changing.log_in("PLAIN", &admin_token()).error_message.unwrap();
     assert!(message.ends_with("re-authentication from User.guest: User.admin"), "{message}");
@@ -34,23 +34,25 @@ fn a_session_ends_unless_the_same_principal_renews_it() {
 
     let admin = login("PLAIN", "admin", ADMIN_PASSWORD, "");
     let mut renewing = connect(&node.sasl_plaintext, &admin).unwrap();
-    wait_until("two renewals", || {
+    for _ in 0..2 {
+        // An earlier request could be sent before the renewal is due, and arrive after the expiry.
+        std::thread::sleep(Duration::from_millis(3000));
         assert_eq!(renewing.describe_replica().unwrap().error_code, 0);
-        node.home.log().matches("is_renewal=true").count() >= 2
-    });
+    }
+    wait_until("two renewals", || node.home.log().matches("is_renewal=true").count() >= 2);
     assert!(!is_served(&mut idle));
 }
 
 #[test]
 fn a_session_ends_when_its_token_expires() {
     let node = Secured::start("", &[]);
-    let expiry = UNIX_EPOCH.elapsed().unwrap().as_secs_f64() + 2.0;
+    let expiry = UNIX_EPOCH.elapsed().unwrap().as_secs_f64() + 5.0;
     let [header, claims] = [r#"{"alg":"none"}"#, &format!(r#"{{"sub":"admin","exp":{expiry}}}"#)]
         .map(|json| URL_SAFE_NO_PAD.encode(json));
     let mut client = Raw::plain(&node.sasl_plaintext);
     let response =
         client.log_in("OAUTHBEARER", &format!("n,,\x01auth=Bearer {header}.{claims}.\x01\x01"));
-    assert!((1..=2000).contains(&response.session_lifetime_ms), "{response:?}");
+    assert!((1..=5000).contains(&response.session_lifetime_ms), "{response:?}");
     wait_until("the session has ended", || !is_served(&mut client));
     node.home.wait_for("the SASL session of User:admin has expired");
 }
@@ -81,7 +83,7 @@ fn the_sasl_apis_behave_as_in_kafka() {
     // The size alone ends the connection.
     let mut large = tcp(&node.sasl_plaintext);
     large.write_all(&5000u32.to_be_bytes()).unwrap();
-    assert_eq!(large.read(&mut [0]).unwrap(), 0);
+    assert_eq!(large.read_to_end(&mut Vec::new()).unwrap(), 0);
     node.home.wait_for("a frame of 5000 bytes is larger than 4096");
 }
 
@@ -162,6 +164,6 @@ fn stalled_handshakes_displace_each_other_and_no_authenticated_client() {
     for connection in [&mut established, &mut fresh] {
         assert_eq!(connection.describe_replica().unwrap().error_code, 0);
     }
-    assert_eq!(stalled[0].read(&mut [0]).unwrap(), 0);
+    assert_eq!(stalled[0].read_to_end(&mut Vec::new()).unwrap(), 0);
     node.home.wait_for("too many unfinished handshakes");
 }

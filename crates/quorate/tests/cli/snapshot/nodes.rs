@@ -1,12 +1,9 @@
 //! Nodes that run: a snapshot is asked for, and a download is watched.
 
-use std::thread::sleep;
-use std::time::{Duration, Instant};
-
 use quorate_admin::BlockingConnection;
 use quorate_core::Endpoint;
-use quorate_testkit::{End, NO_IDLE_WRITES, Signal, free_port};
-use quorate_wire::message::{DescribeClusterRequest, DescribeReplicaResponse};
+use quorate_testkit::{End, NO_IDLE_WRITES, Signal, free_port, wait_for};
+use quorate_wire::message::DescribeClusterRequest;
 use serde_json::Value;
 
 use super::{object, refused};
@@ -95,41 +92,23 @@ fn a_node_makes_a_snapshot_when_it_is_asked_to() {
     assert!(refused(&["snapshot", "create", "--bootstrap-controller", &said]).contains("refused"));
 }
 
-/// Asks a node for its own view until it receives a snapshot, at a pace that no command has.
-fn catch_in_the_middle(home: &Home) -> DescribeReplicaResponse {
-    let mut connection = connect(home);
-    let start = Instant::now();
-    loop {
-        let view = connection.describe_replica().expect("a response");
-        if view.download.as_ref().is_some_and(|download| download.position > 0) {
-            return view;
-        }
-        assert!(start.elapsed() < TIMEOUT, "no download in\n{}", home.log());
-        sleep(Duration::from_millis(1));
-    }
-}
-
 #[test]
 fn a_download_shows_while_it_goes_on() {
-    let mut leader = Home::new("metadata.max.retention.bytes=1");
-    // Users make the snapshot a few kilobytes long, which at a byte a slice takes a second or more.
+    let mut leader = Home::new("");
+    // Users make the snapshot so long that it takes minutes at a byte a chunk.
     let users = (0..20).map(|n| {
         format!(
-            "--add-scram=SCRAM-SHA-256=[name=user-{n:040},salt=MWx2NHBkbnc0ZndxN25vdGN4bTB5Y3M2,\
+            "--add-scram=SCRAM-SHA-256=[name=user-{n:020000},salt=MWx2NHBkbnc0ZndxN25vdGN4bTB5Y3M2,\
              saltedpassword=mT0yyUUxnlJaC99HXgRTSYlbuqa4FSGtJCJfTMvjYCE=]"
         )
     });
     let args = ["format", "-t", "cluster", "-s", "-c"].map(str::to_owned).into_iter();
     let output = quorate(args.chain([leader.config()]).chain(users));
     assert!(output.status.success(), "{}", text(&output.stderr));
-    leader.start(&["--workload", "inflight=1,size=100,rate=200"]);
+    leader.start(&[]);
     let mut process = leader.node.take_process().unwrap();
-    leader.wait_for(LEADER);
-    wait_until("snapshots, and a log that begins at one", || {
-        // Before anything was applied there is none.
-        let _ = create(&leader);
-        describe(&leader)["replicas"][0]["logStartOffset"].as_i64() > Some(0)
-    });
+    leader.wait_for("the activation records are committed");
+    create(&leader).unwrap();
 
     // A byte at a time, and a leader that stands still in the middle.
     let more = format!(
@@ -141,9 +120,12 @@ fn a_download_shows_while_it_goes_on() {
     follower.format(&["-N"]);
     follower.start(&[]);
     follower.wait_for("started");
-    let view = catch_in_the_middle(&follower);
+    let mut connection = connect(&follower);
+    let seen = wait_for("the download", TIMEOUT, || {
+        Ok(connection.describe_replica()?.download.filter(|download| download.position > 100))
+    });
+    let seen = seen.unwrap();
     process.signal(Signal::STOP).unwrap();
-    let seen = view.download.expect("it was there");
     // Both at once: each waits for the leader, and meanwhile the pace falls to nothing.
     let (described, shown) = std::thread::scope(|scope| {
         let described = scope.spawn(|| describe(&follower));
@@ -168,6 +150,8 @@ fn a_download_shows_while_it_goes_on() {
 
     process.signal(Signal::CONT).unwrap();
     assert_eq!(describe(&follower)["leaderId"], 1, "found through a node that knows no voters");
+    follower.stop();
+    follower.start(&["--override", "controller.quorum.fetch.snapshot.max.bytes=100000"]);
     follower.wait_for("a snapshot replaced the log");
     let log = follower.log();
     let begins = log.find("receiving a snapshot from the leader").expect("logged at its begin");

@@ -43,12 +43,12 @@ fn one_voter_becomes_three_by_itself_and_who_was_removed_stays_out() {
     assert!(stays_out());
     assert_eq!(voters(&first), [1, 2]);
     three.wait_for("run `quorate quorum add 3`");
-    let doctor = quorate(["doctor", "--timeout", "1", "--bootstrap-controller", &all]);
+    let doctor = quorate(["doctor", "--timeout", "0", "--bootstrap-controller", &all]);
     assert!(text(&doctor.stdout).contains("removed-voter"), "{doctor:?}");
     assert!(object("describe", &all).to_string().contains("removed-voter"));
     done("add 3", &first);
     assert_eq!(voters(&first), [1, 2, 3]);
-    assert!(!stays_out());
+    wait_until("node 3 knows that it was added", || !stays_out());
 
     // A disk that was lost: the voter of the old one goes, that of the new one comes.
     let before = object("describe", &first)["currentVoters"][2]["replicaDirectoryId"].clone();

@@ -27,6 +27,9 @@ fn three_voters_give_their_places_to_three_others() {
     let mut nodes: Vec<Home> = (2..=5).map(|id| observer(id, &first, "")).collect();
     done("add 2", &first);
     done("add 3", &first);
+    // These wait until the observers have caught up.
+    done("add 4 --dry-run", &first);
+    done("add 5 --dry-run", &first);
     let all = addresses(&[&one, &nodes[0], &nodes[1], &nodes[2], &nodes[3]]);
 
     let plan = done("reassign --target 4,5,6 --dry-run", &all);

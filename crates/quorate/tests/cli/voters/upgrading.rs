@@ -4,14 +4,14 @@ use quorate_testkit::{End, ProcessCluster};
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::{TIMEOUTS, done, object, quorum, refused};
-use crate::support::{three_controllers, wait_until};
+use super::{done, object, quorum, refused};
+use crate::support::{STABLE, three_controllers, wait_until};
 
 const NOBODY: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
-fn static_quorum(dir: &TempDir, properties: &str) -> ProcessCluster {
-    let builder = three_controllers(dir).static_voters(true).properties(TIMEOUTS);
-    let mut cluster = builder.properties(properties).format().unwrap();
+fn static_quorum(dir: &TempDir) -> ProcessCluster {
+    let builder = three_controllers(dir).static_voters(true).properties(STABLE);
+    let mut cluster = builder.format().unwrap();
     cluster.start_controllers().unwrap();
     cluster
 }
@@ -19,7 +19,7 @@ fn static_quorum(dir: &TempDir, properties: &str) -> ProcessCluster {
 #[test]
 fn static_voters_are_recorded_while_they_run_and_stay_so() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = static_quorum(&dir, "");
+    let mut cluster = static_quorum(&dir);
     let all = cluster.bootstrap();
     wait_until("there is a leader", || quorum("describe", &all).0 == Some(0));
     let directories = || {
@@ -61,10 +61,10 @@ fn static_voters_are_recorded_while_they_run_and_stay_so() {
 #[test]
 fn a_voter_that_has_just_died_is_not_recorded_however_patient_the_leader_is() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = static_quorum(&dir, "controller.quorum.fetch.timeout.ms=10000\n");
+    let mut cluster = static_quorum(&dir);
     let all = cluster.bootstrap();
     done("upgrade --dry-run", &all);
-    let follower = 1 + i32::from(object("describe", &all)["leaderId"] == 1);
+    let follower = cluster.wait_for_voters().unwrap().leader % 3 + 1;
     cluster.end(follower, End::Kill).unwrap();
     let said = refused("upgrade --timeout 0", &all);
     assert!(said.contains(&format!("voter {follower} has not fetched")), "{said}");
