@@ -44,7 +44,7 @@ fn quorum(command: &str, through: &str) -> (Option<i32>, String, String) {
 
 /// Runs a command that must succeed, and returns its stdout.
 fn done(command: &str, through: &str) -> String {
-    let (code, out, err) = quorum(command, through);
+    let (code, out, err) = quorum(&format!("{command} --timeout 50"), through);
     assert_eq!(code, Some(0), "{command}: {out}{err}");
     out
 }
