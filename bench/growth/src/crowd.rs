@@ -84,9 +84,6 @@ struct Crowd {
 #[derive(Default)]
 struct Seen {
     answers: u64,
-    /// Answers without records.
-    empty: u64,
-    bytes: u64,
     /// Connections that the leader closed, answers that it has no time for this Fetch, and requests without an answer.
     closed: u64,
     refused: u64,
@@ -235,9 +232,9 @@ impl Crowd {
             .map(|observer| now.saturating_duration_since(observer.waits_since));
         let longest_wait_us = waits.max().unwrap_or_default().max(so_far).as_micros();
         let least = self.observers.iter().map(|observer| observer.offset).min().unwrap_or(-1);
-        let Seen { answers, empty, bytes, closed, refused, timed_out, .. } = self.seen;
+        let Seen { answers, closed, refused, timed_out, .. } = self.seen;
         format!(
-            r#"{{"answers":{answers},"empty":{empty},"bytes":{bytes},"closed":{closed},"refused":{refused},"timed_out":{timed_out},"longest_wait_us":{longest_wait_us},"least_offset":{least}}}"#
+            r#"{{"answers":{answers},"closed":{closed},"refused":{refused},"timed_out":{timed_out},"longest_wait_us":{longest_wait_us},"least_offset":{least}}}"#
         )
     }
 }
@@ -310,8 +307,6 @@ impl Observer {
         seen.longest_wait = seen.longest_wait.max(now.saturating_duration_since(self.waits_since));
         self.waits_since = now;
         seen.answers += 1;
-        seen.empty += u64::from(end == self.offset);
-        seen.bytes += u64::try_from(answer.records.len())?;
         seen.heard += usize::from(!self.is_heard);
         self.is_heard = true;
         self.offset = end;

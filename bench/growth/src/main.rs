@@ -11,21 +11,9 @@ mod answer;
 mod crowd;
 mod request;
 
-use std::process::ExitCode;
-
 use anyhow::{Context, Result};
 
-fn main() -> ExitCode {
-    match run() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("observers: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn run() -> Result<()> {
+fn main() -> Result<()> {
     let mut args = std::env::args().skip(1);
     let usage = "give COUNT CLUSTER-ID HOST:PORT EPOCH HIGH-WATERMARK";
     let count: usize = args.next().context(usage)?.parse().context(usage)?;

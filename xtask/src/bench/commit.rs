@@ -18,7 +18,7 @@ use clap::Args;
 use quorate_testkit::Release;
 
 use self::generator::{LeadershipLost, Window};
-use self::plan::{Load, Plan, System, Who};
+use self::plan::{Load, Plan, Who};
 use super::harness::{self, KAFKA, Output, Report, Sample, machine};
 use crate::binary;
 
@@ -30,7 +30,7 @@ pub(crate) struct Options {
     quick: bool,
     /// What to measure.
     #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["floor", "floor-preallocated", "quorate", "quorate-unbatched", "quorate-tls", "kafka"])]
-    systems: Vec<System>,
+    systems: Vec<Who>,
     /// The numbers of records in flight for the closed-loop runs.
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', default_values_t = [1, 16, 64, 256, 1024], value_parser = clap::value_parser!(u32).range(1..=100_000))]
     inflight: Vec<u32>,
@@ -190,9 +190,15 @@ impl Bench {
                 floor::measure(self.floor.as_ref().context("no floor")?, dir, number, mode, &window)
             }
             Who::Kafka | Who::KafkaNoLinger => {
-                let linger_ms = (who == Who::KafkaNoLinger).then_some(0);
-                let run = kafka::Run { rate: number, linger_ms, length };
-                kafka::measure(self.kafka.as_ref().context("no Kafka")?, dir, run, &window)
+                let linger =
+                    if who == Who::Kafka { "" } else { "controller.quorum.append.linger.ms=0" };
+                kafka::measure(
+                    self.kafka.as_ref().context("no Kafka")?,
+                    dir,
+                    number,
+                    linger,
+                    &window,
+                )
             }
             Who::Quorate | Who::Unbatched | Who::Tls | Who::Baseline => {
                 let binary = if who == Who::Baseline { &self.baseline } else { &self.quorate };

@@ -9,7 +9,7 @@ mod start;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::{Args, ValueEnum};
 use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, ProcessCluster};
 
@@ -19,7 +19,7 @@ use crate::binary;
 use crate::step::root;
 
 /// Flags of `cargo xtask bench growth`.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub(crate) struct Options {
     /// Smoke test: small sizes and one short round each.
     #[arg(long)]
@@ -37,8 +37,8 @@ pub(crate) struct Options {
     #[arg(long, value_enum, value_name = "NAMES", value_delimiter = ',', default_values = ["closed", "one", "rate"])]
     loads: Vec<Pressure>,
     /// The time for observers to connect and catch up before the measurement.
-    #[arg(long, value_name = "SECONDS", default_value_t = 3.0)]
-    gathering: f64,
+    #[arg(long, value_name = "SECONDS", default_value = "3", value_parser = seconds)]
+    gathering: Duration,
     /// Records per second for the `rate` load.
     #[arg(long, value_name = "PER-SECOND", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: u32,
@@ -52,8 +52,8 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// The duration of each measurement, in seconds.
-    #[arg(long, default_value_t = 3.0)]
-    seconds: f64,
+    #[arg(long, default_value = "3", value_parser = seconds)]
+    seconds: Duration,
     /// Measures this `quorate` instead of building it.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
@@ -93,7 +93,7 @@ const CHECK: &str = "bench growth";
 /// Measures, prints the tables, and draws the plots.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let binary = harness::binary(options.binary.as_ref(), || binary::release(CHECK))?;
-    let bench = Bench { binary, plan: plan(options)? };
+    let bench = Bench { binary, plan: plan(options.clone()) };
     harness::run("growth", &options.output, |report| {
         report
             .conditions
@@ -141,67 +141,36 @@ fn sizes(bench: &Bench, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// The points that are measured.
-struct Points {
-    records: Vec<u32>,
-    observers: Vec<u32>,
-    loads: Vec<Pressure>,
-    rate: u32,
-    voters: Vec<u32>,
-    sizes: Vec<u32>,
-    rounds: u32,
-    /// Of an empty node.
-    starts: u32,
-    window: Duration,
-    warm_up: Duration,
-    /// Time for observers to connect and to catch up.
-    gathering: Duration,
+fn seconds(text: &str) -> Result<Duration> {
+    Ok(Duration::try_from_secs_f64(text.parse()?)?)
 }
 
-fn plan(options: &Options) -> Result<Points> {
-    let seconds = |number: f64| {
-        Duration::try_from_secs_f64(number).with_context(|| format!("{number} seconds"))
-    };
-    let (window, gathering) = (seconds(options.seconds)?, seconds(options.gathering)?);
-    let all = Points {
-        records: options.records.clone(),
-        observers: options.observers.clone(),
-        loads: options.loads.clone(),
-        rate: options.rate,
-        voters: options.voters.clone(),
-        sizes: options.sizes.clone(),
-        rounds: options.rounds,
-        window,
-        starts: options.rounds.max(5),
-        warm_up: Duration::from_secs(1),
-        gathering,
-    };
+/// Applies `--quick` to the other flags.
+fn plan(options: Options) -> Options {
     if !options.quick {
-        return Ok(all);
+        return options;
     }
-    Ok(Points {
+    Options {
         records: vec![10_000],
         observers: vec![10],
         voters: vec![1],
         sizes: vec![64],
         rounds: 1,
-        starts: 2,
-        window: Duration::from_millis(500),
-        warm_up: Duration::from_millis(200),
+        seconds: Duration::from_millis(500),
         gathering: Duration::from_millis(500),
-        ..all
-    })
+        ..options
+    }
 }
 
 struct Bench {
     binary: PathBuf,
-    plan: Points,
+    plan: Options,
 }
 
 impl Bench {
     fn load(&self, spec: &str) -> Load {
-        let Points { window, warm_up, .. } = self.plan;
-        Load { spec: spec.to_owned(), window, warm_up, rest: None }
+        let warm_up = Duration::from_millis(if self.plan.quick { 200 } else { 1000 });
+        Load { spec: spec.to_owned(), window: self.plan.seconds, warm_up, rest: None }
     }
 
     /// So many voters, formatted. `properties` are lines for the configuration of all.

@@ -24,7 +24,7 @@ use crate::step::{cargo, root, step, succeed, target};
 pub(super) const KAFKA: &str = "4.4.0";
 
 /// The flags that every benchmark has.
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone)]
 pub(super) struct Output {
     /// Write every sample and target to this file.
     #[arg(long, value_name = "FILE")]

@@ -127,7 +127,7 @@ impl Bench {
         let members: Vec<Member> = (1..).zip(free_ports(6)?.chunks(2)).map(member).collect();
         let endpoints: Vec<_> = members.iter().map(|member| member.client.to_string()).collect();
         let mut client = Command::new(self.go_programs.join("load"));
-        let nodes = match etcd {
+        let mut nodes: Vec<Process> = match etcd {
             None => {
                 client.arg("--system=kv");
                 let layout = Layout::format(&self.kv, dir, members, 3)?;
@@ -147,12 +147,11 @@ impl Bench {
             format!("--warmup={}ms", self.window.warm_up.as_millis()),
             format!("--window={}ms", self.window.length.as_millis()),
         ]);
-        let mut generators = Generators::new();
-        nodes.into_iter().for_each(|node| generators.add(node));
+        let pids = nodes.iter().map(Process::id).collect();
         let mut client = Process::start_piped("load", &mut client, &dir.join("load.log"))?;
-        generators.listen(&mut client)?;
-        generators.add_other(client);
-        let Report { report, before, after } = generators.measure(&self.window)?;
+        let generators = Generators { lines: client.stdout_lines()?, pids };
+        let check = || nodes.iter_mut().chain([&mut client]).try_for_each(Process::check);
+        let Report { report, before, after } = generators.measure(&self.window, check)?;
         let operations = number(&report, "/operations")?;
         Ok(Sample::default()
             .with(RATE, operations / self.window.length.as_secs_f64())

@@ -29,32 +29,21 @@ const HALVINGS: i32 = 2;
 /// Doubles or halves the first rate until one is kept up with and its double is not, and looks closer. 0 if none is.
 pub(super) fn find(first: u32, mut holds: impl FnMut(u32) -> Result<bool>) -> Result<u32> {
     let mut rate = first.clamp(LEAST, MOST);
-    let (mut below, mut above);
-    if holds(rate)? {
-        loop {
-            below = rate;
-            if rate >= MOST {
-                return Ok(rate);
-            }
-            rate = rate.saturating_mul(2).min(MOST);
-            if !holds(rate)? {
-                above = rate;
-                break;
-            }
+    let (mut sustained, mut missed) = (None, None);
+    let (mut below, mut above) = loop {
+        if holds(rate)? {
+            sustained = Some(rate)
+        } else {
+            missed = Some(rate)
         }
-    } else {
-        loop {
-            above = rate;
-            if rate <= LEAST {
-                return Ok(0);
-            }
-            rate = (rate / 2).max(LEAST);
-            if holds(rate)? {
-                below = rate;
-                break;
-            }
-        }
-    }
+        rate = match (sustained, missed) {
+            (Some(below), Some(above)) => break (below, above),
+            (Some(MOST), None) => return Ok(MOST),
+            (Some(_), None) => (rate * 2).min(MOST),
+            (None, Some(LEAST)) => return Ok(0),
+            (None, _) => (rate / 2).max(LEAST),
+        };
+    };
     for _ in 0..HALVINGS {
         let middle = rounded((f64::from(below) * f64::from(above)).sqrt());
         if holds(middle)? { below = middle } else { above = middle }

@@ -1,12 +1,11 @@
 //! The floor: a model of what pull replication can reach at best, in one process.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use quorate_testkit::{Process, usage};
+use anyhow::{Context, Result};
+use quorate_testkit::Process;
 
 use super::generator::{Used, Window};
 use super::{CPU, FAILED, MEMORY, P50, P99, P999, PER_FSYNC, RATE};
@@ -41,28 +40,15 @@ pub(super) fn measure(
     command.args([&seconds.to_string(), mode]);
     let log = dir.join("floor.log");
     let mut process = Process::start_piped("floor", &mut command, &log)?;
-    let mut stdout = process.take_stdout()?;
-    let printed = thread::spawn(move || {
-        let mut text = String::new();
-        stdout.read_to_string(&mut text).map(|_| text)
-    });
+    let lines = process.stdout_lines()?;
     let mut used = Used::default();
-    while !printed.is_finished() {
+    while process.try_wait()?.is_none() {
         // It may end while it is looked at.
-        if usage::of(process.id()).is_ok_and(|now| now.resident_kib > 0)
-            && let Ok(now) = Used::of(&[process.id()])
-        {
-            used = now;
-        }
+        used = Used::of(&[process.id()]).unwrap_or(used);
         thread::sleep(LOOK_EVERY);
     }
-    let Ok(text) = printed.join() else { bail!("what the floor prints was not read") };
-    let text = text.context("what the floor prints was not read")?;
-    let row = text
-        .lines()
-        .nth(1)
-        .with_context(|| format!("the floor printed no row: {text:?}; see {}", log.display()))?;
-    parse(row, used).with_context(|| format!("a row of the floor: {row:?}"))
+    let row = lines.iter().nth(1).context("the floor printed no row")?;
+    parse(&row, used).with_context(|| format!("a row of the floor: {row:?}"))
 }
 
 /// `mode,clients,rec,ops,ops_s,p50us,p90us,p99us,p999us,recs_per_batch`.

@@ -1,10 +1,10 @@
 //! What a load generator prints: `begins` and `ends` around the window, and then its report, a line of JSON.
 
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
-use quorate_testkit::{Process, usage};
+use anyhow::{Context, Result, bail, ensure};
+use quorate_testkit::{Process, ProcessCluster, usage};
 use serde_json::Value;
 
 use crate::bench::harness::mib;
@@ -25,7 +25,7 @@ pub(super) struct LeadershipLost;
 
 impl std::fmt::Display for LeadershipLost {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("leadership was lost")
+        f.write_str(LOST)
     }
 }
 
@@ -69,13 +69,16 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The window begins.
 const BEGINS: &str = "begins";
 
-/// The processes of a system, and what those print of them that generate load.
+/// Why a workload ends early when its node stops leading.
+const LOST: &str = "leadership was lost";
+
+/// The output of a system's load generators. Several may print, but only one measures.
+///
+/// The methods call `check` while they wait. It must fail if a process has exited.
 pub(in crate::bench) struct Generators {
-    lines: Receiver<String>,
-    sender: Sender<String>,
-    /// Whose use of processor and memory counts.
-    system: Vec<Process>,
-    others: Vec<Process>,
+    pub(in crate::bench) lines: Receiver<String>,
+    /// The processes whose CPU time and memory count.
+    pub(in crate::bench) pids: Vec<u32>,
 }
 
 /// What one window came to.
@@ -86,65 +89,72 @@ pub(in crate::bench) struct Report {
 }
 
 impl Generators {
-    pub(in crate::bench) fn new() -> Generators {
+    /// Starts all nodes of a cluster whose nodes have a workload.
+    pub(in crate::bench) fn start(cluster: &mut ProcessCluster) -> Result<Generators> {
         let (sender, lines) = mpsc::channel();
-        Generators { lines, sender, system: Vec::new(), others: Vec::new() }
+        let mut pids = Vec::new();
+        for id in (1..).take(cluster.nodes().count()) {
+            let process = cluster.node_mut(id)?.start_with(Process::start_piped)?;
+            process.forward_stdout(sender.clone())?;
+            pids.push(process.id());
+        }
+        Ok(Generators { lines, pids })
     }
 
-    /// A process of the system.
-    pub(in crate::bench) fn add(&mut self, process: Process) {
-        self.system.push(process);
+    /// Waits for the window and its report. The error is [`LeadershipLost`] if the leader changes.
+    pub(in crate::bench) fn measure(
+        &self,
+        window: &Window,
+        mut check: impl FnMut() -> Result<()>,
+    ) -> Result<Report> {
+        self.wait_for(BEGINS, window.warm_up, &mut check)?;
+        let before = Used::of(&self.pids)?;
+        self.wait_for("ends", window.length, &mut check)?;
+        let after = Used::of(&self.pids)?;
+        Ok(Report { report: self.report(check)?, before, after })
     }
 
-    /// A process beside it.
-    pub(in crate::bench) fn add_other(&mut self, process: Process) {
-        self.others.push(process);
-    }
-
-    /// Reads what a process prints; several may print, but one alone measures.
-    pub(in crate::bench) fn listen(&self, process: &mut Process) -> Result<()> {
-        process.forward_stdout(self.sender.clone())
-    }
-
-    /// Waits for the window and its report, and ends all processes. The error is [`LeadershipLost`] where another node
-    /// leads before they are there.
-    pub(in crate::bench) fn measure(mut self, window: &Window) -> Result<Report> {
-        let pids: Vec<u32> = self.system.iter().map(Process::id).collect();
-        self.wait_for(BEGINS, PATIENCE + window.warm_up)?;
-        let before = Used::of(&pids)?;
-        self.wait_for("ends", PATIENCE + window.length)?;
-        let after = Used::of(&pids)?;
-        let report = match self.next(PATIENCE)? {
-            line if line == BEGINS => return Err(LeadershipLost.into()),
-            line => line,
-        };
-        let report = serde_json::from_str(&report)
-            .with_context(|| format!("this is no report: {report:?}"))?;
-        Ok(Report { report, before, after })
-    }
-
-    fn wait_for(&mut self, wanted: &str, patience: Duration) -> Result<()> {
-        match self.next(patience)? {
+    /// Waits for a line that is due after this time.
+    pub(in crate::bench) fn wait_for(
+        &self,
+        wanted: &str,
+        due: Duration,
+        check: impl FnMut() -> Result<()>,
+    ) -> Result<()> {
+        match self.next(due, check)? {
             line if line == wanted => Ok(()),
             line if line == BEGINS => Err(LeadershipLost.into()),
             line => bail!("the load generator says {line:?} instead of {wanted:?}"),
         }
     }
 
-    fn next(&mut self, patience: Duration) -> Result<String> {
-        let deadline = Instant::now() + patience;
-        loop {
-            match self.lines.recv_timeout(Duration::from_millis(200)) {
-                Ok(line) => return Ok(line),
-                Err(_) if Instant::now() < deadline => self.check()?,
-                Err(_) => bail!("the load generator said nothing for {} s", patience.as_secs()),
-            }
+    /// Waits for the report, which must cover the whole window.
+    pub(in crate::bench) fn report(&self, check: impl FnMut() -> Result<()>) -> Result<Value> {
+        let line = self.next(Duration::ZERO, check)?;
+        ensure!(line != BEGINS, LeadershipLost);
+        let report: Value =
+            serde_json::from_str(&line).with_context(|| format!("this is no report: {line:?}"))?;
+        match report["ended_early"].as_str() {
+            None => Ok(report),
+            Some(LOST) => Err(LeadershipLost.into()),
+            Some(why) => bail!("the measurement ended early: {why}"),
         }
     }
 
-    /// Fails if a process has ended that was not told to.
-    fn check(&mut self) -> Result<()> {
-        self.system.iter_mut().chain(&mut self.others).try_for_each(Process::check)
+    /// Returns the next line, which is due after this time.
+    pub(super) fn next(
+        &self,
+        due: Duration,
+        mut check: impl FnMut() -> Result<()>,
+    ) -> Result<String> {
+        let start = Instant::now();
+        while start.elapsed() < due + PATIENCE {
+            match self.lines.recv_timeout(Duration::from_millis(200)) {
+                Ok(line) => return Ok(line),
+                Err(_) => check()?,
+            }
+        }
+        bail!("the load generator said nothing for {} s", start.elapsed().as_secs())
     }
 }
 
@@ -153,11 +163,11 @@ mod tests {
     use super::*;
 
     fn measured(lines: &[&str]) -> Result<Report> {
-        let generators = Generators::new();
+        let (sender, received) = mpsc::channel();
         for line in lines {
-            generators.sender.send((*line).to_owned()).expect("there is room");
+            sender.send((*line).to_owned()).expect("there is room");
         }
-        generators.measure(&Window::default())
+        Generators { lines: received, pids: Vec::new() }.measure(&Window::default(), || Ok(()))
     }
 
     #[test]
@@ -174,5 +184,13 @@ mod tests {
             let error = measured(lines).err().expect("lost");
             assert!(error.is::<LeadershipLost>(), "{error}");
         }
+    }
+
+    #[test]
+    fn a_report_of_an_early_end_is_an_error() {
+        let early = |report| measured(&["begins", "ends", report]).err().expect("early");
+        assert!(early(r#"{"ended_early": "leadership was lost"}"#).is::<LeadershipLost>());
+        let error = early(r#"{"ended_early": "the node has stopped"}"#);
+        assert!(!error.is::<LeadershipLost>() && error.to_string().contains("stopped"), "{error}");
     }
 }

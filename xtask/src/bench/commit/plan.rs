@@ -10,32 +10,25 @@ use super::generator::Window;
 use super::{Options, P50, P99, RATE};
 use crate::bench::harness::{Bound, Report, Sample, Target, number, ratios};
 
-/// A name in `--systems`.
+/// A system in a table. Most have a name in `--systems`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum System {
+pub(super) enum Who {
     /// A minimal model of replication, which gives a lower bound.
     Floor,
     /// The floor, with its files preallocated as Quorate's are.
     FloorPreallocated,
     Quorate,
     /// Quorate with one call per record. It is skipped at 1 in flight.
-    QuorateUnbatched,
-    /// Quorate with mutual TLS between the voters.
-    QuorateTls,
-    Kafka,
-}
-
-/// A system in a table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Who {
-    Floor,
-    FloorPreallocated,
-    Quorate,
+    #[value(name = "quorate-unbatched")]
     Unbatched,
+    /// Quorate with mutual TLS between the voters.
+    #[value(name = "quorate-tls")]
     Tls,
-    Baseline,
     Kafka,
+    #[value(skip)]
     KafkaNoLinger,
+    #[value(skip)]
+    Baseline,
 }
 
 impl Who {
@@ -101,29 +94,29 @@ impl Plan {
         let warm_up = Duration::try_from_secs_f64(warm_up)
             .with_context(|| format!("--warm-up {warm_up}: give seconds"))?;
         let has = |system| options.systems.contains(&system);
-        let has_kafka = has(System::Kafka) && !quick;
+        let has_kafka = has(Who::Kafka) && !quick;
         let mut rows = Vec::new();
         let mut add = |who, load, rounds, is_measured: bool| {
             rows.extend(is_measured.then_some(Row { who, load, rounds }));
         };
         for &count in in_flight {
             let load = Load::Closed(count);
-            add(Who::FloorPreallocated, load, rounds, has(System::FloorPreallocated));
-            add(Who::Floor, load, rounds, has(System::Floor));
-            add(Who::Unbatched, load, rounds, has(System::QuorateUnbatched) && count > 1);
-            add(Who::Quorate, load, rounds, has(System::Quorate));
+            add(Who::FloorPreallocated, load, rounds, has(Who::FloorPreallocated));
+            add(Who::Floor, load, rounds, has(Who::Floor));
+            add(Who::Unbatched, load, rounds, has(Who::Unbatched) && count > 1);
+            add(Who::Quorate, load, rounds, has(Who::Quorate));
             add(Who::Baseline, load, rounds, options.baseline.is_some());
-            add(Who::Tls, load, rounds, has(System::QuorateTls));
+            add(Who::Tls, load, rounds, has(Who::Tls));
         }
         let default: &[u32] = if has_kafka { &[100, 20_000, 60_000] } else { &[] };
         for &rate in options.rates.as_deref().filter(|_| !quick).unwrap_or(default) {
             let (load, kafka_rounds) = (Load::Open(rate), options.kafka_rounds.unwrap_or(1));
-            add(Who::Quorate, load, rounds, has(System::Quorate));
+            add(Who::Quorate, load, rounds, has(Who::Quorate));
             add(Who::KafkaNoLinger, load, kafka_rounds, has_kafka);
             add(Who::Kafka, load, kafka_rounds, has_kafka);
         }
         let searches = !quick && (options.ceiling || (has_kafka && !options.no_ceiling));
-        let ceilings = [(System::Quorate, Who::Quorate), (System::Kafka, Who::KafkaNoLinger)];
+        let ceilings = [(Who::Quorate, Who::Quorate), (Who::Kafka, Who::KafkaNoLinger)];
         let ceilings = ceilings.into_iter().filter(|(system, _)| searches && has(*system));
         Ok(Plan {
             rows,
@@ -155,11 +148,8 @@ pub(super) fn judge(report: &mut Report) {
             for (round, index) in (1..).zip(0..rate.len()) {
                 let sample = Sample::default().label("Load", load).label("System", who.name());
                 let sample = sample.with(RATE, rate[index]).with("p50", p50[index]);
-                report.add(
-                    "Relative to the preallocated floor",
-                    round,
-                    sample.with("p99", p99[index]),
-                );
+                let sample = sample.with("p99", p99[index]);
+                report.add("Relative to the preallocated floor", round, sample);
             }
         }
     }

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use anyhow::{Result, bail};
-use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, Process, ProcessCluster};
+use anyhow::Result;
+use quorate_testkit::{NO_SNAPSHOTS, NodeSpec, ProcessCluster};
 
-use super::generator::{Generators, LeadershipLost, Report, Window, failed, number};
+use super::generator::{Generators, Report, Window, failed, number};
 use super::plan::Load;
 use super::{CPU, FAILED, MEMORY, P50, P75, P99, P999, PER_FSYNC, RATE};
 use crate::bench::harness::Sample;
@@ -14,11 +14,7 @@ use crate::secure::pki;
 /// The number of voters.
 pub(super) const NODES: usize = 3;
 
-/// Why a measurement ends early that another one may not.
-const LOST: &str = "leadership was lost";
-
-/// Formats three voters with the defaults, and measures once. The error is [`LeadershipLost`] where the leader did not
-/// stay the same.
+/// Formats three voters with the defaults, and measures once.
 pub(super) fn measure(
     binary: &Path,
     dir: &Path,
@@ -28,17 +24,11 @@ pub(super) fn measure(
 ) -> Result<Sample> {
     let spec = NodeSpec::quorate().args(&["--workload", &spec(load, window)]);
     let builder = ProcessCluster::builder(binary, dir).properties(NO_SNAPSHOTS);
-    let cluster = match tls {
+    let mut cluster = match tls {
         true => pki::format(builder, dir, vec![spec; NODES])?.0,
         false => builder.controllers(vec![spec; NODES]).format()?,
     };
-    let mut generators = Generators::new();
-    for node in cluster.nodes() {
-        let mut process = Process::start_piped(&node.name(), &mut node.command(), &node.log())?;
-        generators.listen(&mut process)?;
-        generators.add(process);
-    }
-    sample(&generators.measure(window)?, load)
+    sample(&Generators::start(&mut cluster)?.measure(window, || cluster.check())?, load)
 }
 
 fn spec(load: Load, window: &Window) -> String {
@@ -57,11 +47,6 @@ fn spec(load: Load, window: &Window) -> String {
 
 fn sample(measured: &Report, load: Load) -> Result<Sample> {
     let Report { report, before, after } = measured;
-    match report["ended_early"].as_str() {
-        None => {}
-        Some(LOST) => return Err(LeadershipLost.into()),
-        Some(why) => bail!("the measurement ended early: {why}"),
-    }
     let records = number(report, "/records")?;
     let ms = |name: &str| number(report, &format!("/latency_us/{name}")).map(|us| us / 1e3);
     Ok(Sample::default()
@@ -102,22 +87,17 @@ mod tests {
 
     #[test]
     fn a_report_is_read() {
-        let report = |ended_early: Option<&str>| Report {
+        let report = Report {
             report: json!({
                 "records": 300, "seconds": 3.0, "records_per_second": 100.0,
                 "latency_us": {"p50": 1.0, "p75": 2.0, "p99": 4.0, "p999": 5.0},
                 "not_appended": 1, "unknown": 2, "unfinished": 3, "durable_groups": 10,
-                "ended_early": ended_early,
             }),
             before: Used::default(),
             after: Used::default(),
         };
-        let read = sample(&report(None), Load::Open(1)).expect("a report");
+        let read = sample(&report, Load::Open(1)).expect("a report");
         let figures = [RATE, FAILED, P99, PER_FSYNC].map(|name| read.get(name));
         assert_eq!(figures, [100.0, 6.0, 0.004, 30.0]);
-        let early = |why| sample(&report(Some(why)), Load::Open(1)).expect_err("early");
-        assert!(early("leadership was lost").is::<LeadershipLost>());
-        let error = early("the node has stopped");
-        assert!(!error.is::<LeadershipLost>() && error.to_string().contains("stopped"), "{error}");
     }
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_testkit::{Process, ProcessCluster, usage};
 use serde_json::Value;
 
@@ -83,21 +83,13 @@ impl Observers {
     pub(super) fn look(&mut self) -> Result<Served> {
         if !self.is_ready {
             self.process.check()?;
-            match self.lines.try_recv() {
-                Ok(line) if line == "ready" => self.is_ready = true,
-                _ => bail!(
-                    "the observers were not ready when the measurement began: give them more time with --gathering"
-                ),
-            }
+            self.is_ready = self.lines.try_recv().is_ok_and(|line| line == "ready");
+            ensure!(self.is_ready, "the observers were not ready in time: raise --gathering");
         }
         self.process.send_line("")?;
-        let line = match self.lines.recv_timeout(PATIENCE) {
-            Ok(line) => line,
-            Err(_) => {
-                self.process.check()?;
-                bail!("the observers do not answer");
-            }
-        };
+        let line = self.lines.recv_timeout(PATIENCE);
+        self.process.check()?;
+        let line = line.context("the observers do not answer")?;
         let counters = serde_json::from_str(&line).with_context(|| line.clone())?;
         let cpu_seconds = usage::of(self.process.id())?.cpu_seconds;
         Ok(Served { at: Instant::now(), cpu_seconds, counters })

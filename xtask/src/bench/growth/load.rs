@@ -3,13 +3,11 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
-use quorate_testkit::usage::Usage;
-use quorate_testkit::{NodeSpec, ProcessCluster, Tail, wait_for};
-use serde_json::Value;
+use anyhow::{Result, ensure};
+use quorate_testkit::{NodeSpec, ProcessCluster, usage};
 
-use super::crowd::Crowd;
-use crate::bench::commit::generator::{failed, number};
+use super::crowd::{Crowd, Observers};
+use crate::bench::commit::generator::{Generators, failed, number};
 use crate::bench::harness::{Sample, mib};
 
 pub(super) const RATE: &str = "Commits/s";
@@ -32,9 +30,6 @@ pub(super) struct Load {
     pub(super) rest: Option<Duration>,
 }
 
-/// How long an election may take, or what the load leaves to be done.
-const PATIENCE: Duration = Duration::from_secs(60);
-
 /// Starts all nodes, which are down, and `crowd` of observers beside them; ends all after one measurement.
 pub(super) fn measure(
     quorum: &mut ProcessCluster,
@@ -43,23 +38,19 @@ pub(super) fn measure(
 ) -> Result<Sample> {
     let Load { spec, window, warm_up, rest } = load;
     let (seconds, warm) = (window.as_secs_f64(), warm_up.as_secs_f64());
-    let mut lines = start(quorum, &format!("{spec},seconds={seconds},warmup={warm}"))?;
+    let generators = start(quorum, &format!("{spec},seconds={seconds},warmup={warm}"))?;
+    let usages = || generators.pids.iter().map(|&pid| usage::of(pid)).collect::<Result<Vec<_>>>();
     let mut observers = crowd.map(|crowd| crowd.start(quorum)).transpose()?;
-    let leader = lines.wait_for(quorum, "begins", PATIENCE + *warm_up)?;
-    let served = observers.as_mut().map(|observers| observers.look()).transpose()?;
-    let (from, before) = (Instant::now(), usages(quorum)?);
-    lines.wait_for(quorum, "ends", PATIENCE + *window)?;
-    let (elapsed, after) = (from.elapsed().as_secs_f64(), usages(quorum)?);
-    let served = match (observers.as_mut(), served) {
-        (Some(observers), Some(before)) => {
-            let now = observers.look()?;
-            // Afterwards: what is committed in between counts as lacking.
-            let known = wait_for("a high watermark", PATIENCE, || quorum.describe())?;
-            Some((before, now, known.high_watermark))
-        }
-        _ => None,
-    };
-    let (_, report) = lines.next(quorum, PATIENCE)?;
+    let mut look = || observers.as_mut().map(Observers::look).transpose();
+    generators.wait_for("begins", *warm_up, || quorum.check())?;
+    let served_before = look()?;
+    let (from, before) = (Instant::now(), usages()?);
+    generators.wait_for("ends", *window, || quorum.check())?;
+    let (elapsed, after) = (from.elapsed().as_secs_f64(), usages()?);
+    let served = served_before.zip(look()?);
+    // Afterwards: what is committed in between counts as lacking.
+    let known = quorum.wait_for_leader(0)?;
+    let report = generators.report(|| quorum.check())?;
     drop(observers);
     let mut rested_mib = f64::NAN;
     if let Some(rest) = rest {
@@ -68,33 +59,23 @@ pub(super) fn measure(
         rested_mib = mib(quorum.most_resident_kib()?);
     }
     quorum.kill_all();
-    let report: Value =
-        serde_json::from_str(&report).with_context(|| format!("no report: {report:?}"))?;
-    if let Some(why) = report["ended_early"].as_str() {
-        bail!("the measurement ended early: {why}");
-    }
     let figure = |path| number(&report, path);
-    let cpu: f64 =
-        before.iter().zip(&after).map(|((_, b), (_, a))| a.cpu_seconds - b.cpu_seconds).sum();
-    let of_leader = |usages: &[(i32, Usage)]| {
-        let found = usages.iter().find(|(id, _)| *id == leader);
-        found.map(|(_, usage)| *usage).context("the leader is none of them")
-    };
-    let (leader_before, leader_after) = (of_leader(&before)?, of_leader(&after)?);
+    let cpu: Vec<f64> =
+        before.iter().zip(&after).map(|(b, a)| a.cpu_seconds - b.cpu_seconds).collect();
+    let leader = usize::try_from(known.leader - 1)?;
     let commits_per_second = figure("/records_per_second")?;
     ensure!(commits_per_second > 0.0, "nothing was committed: {report}");
-    let leader_cpu = leader_after.cpu_seconds - leader_before.cpu_seconds;
     let sample = Sample::default()
         .with(RATE, commits_per_second)
         .with(P50, figure("/latency_us/p50")? / 1e3)
         .with(P99, figure("/latency_us/p99")? / 1e3)
-        .with(CPU, cpu * 1e6 / figure("/records")?)
-        .with(LEADER_CPU, leader_cpu / elapsed * 100.0)
-        .with(LEADER_MIB, mib(leader_after.resident_kib))
+        .with(CPU, cpu.iter().sum::<f64>() * 1e6 / figure("/records")?)
+        .with(LEADER_CPU, cpu[leader] / elapsed * 100.0)
+        .with(LEADER_MIB, mib(after[leader].resident_kib))
         .with("MiB idle after the load", rested_mib)
         .with(FAILED, failed(&report)?);
     match served {
-        Some((before, now, high_watermark)) => now.since(&before, high_watermark, sample),
+        Some((before, now)) => now.since(&before, known.high_watermark, sample),
         None => Ok(sample),
     }
 }
@@ -103,7 +84,8 @@ pub(super) fn measure(
 pub(super) fn fill(quorum: &mut ProcessCluster, records: u32) -> Result<()> {
     // As few in a batch as a busy leader has: what a start reads is batches. And all in a second, where that can be, so that not
     // many more come before it is seen that there are enough.
-    start(quorum, &format!("rate={records},inflight=8192,size=32,batch=64,seconds=3600"))?;
+    let _output =
+        start(quorum, &format!("rate={records},inflight=8192,size=32,batch=64,seconds=3600"))?;
     let deadline = Instant::now() + FILL;
     loop {
         let high_watermark = quorum.describe()?.map_or(0, |now| now.high_watermark);
@@ -111,9 +93,10 @@ pub(super) fn fill(quorum: &mut ProcessCluster, records: u32) -> Result<()> {
             quorum.kill_all();
             return Ok(());
         }
-        if Instant::now() >= deadline {
-            bail!("only {high_watermark} records of {records} within {} s", FILL.as_secs());
-        }
+        ensure!(
+            Instant::now() < deadline,
+            "only {high_watermark} of {records} records in {FILL:?}"
+        );
         thread::sleep(Duration::from_millis(5));
     }
 }
@@ -122,57 +105,9 @@ pub(super) fn fill(quorum: &mut ProcessCluster, records: u32) -> Result<()> {
 const FILL: Duration = Duration::from_secs(900);
 
 /// Starts all nodes with a workload.
-fn start(quorum: &mut ProcessCluster, spec: &str) -> Result<Lines> {
-    let mut lines = Lines::default();
-    for id in ids(quorum) {
+fn start(quorum: &mut ProcessCluster, spec: &str) -> Result<Generators> {
+    for id in (1..).take(quorum.nodes().count()) {
         quorum.replace(id, NodeSpec::quorate().args(&["--workload", spec]))?;
-        lines.logs.push((id, Tail::open(&quorum.node(id)?.log())?));
-        quorum.start(id)?;
     }
-    Ok(lines)
-}
-
-pub(super) fn ids(quorum: &ProcessCluster) -> Vec<i32> {
-    quorum.nodes().map(|node| node.id).collect()
-}
-
-fn usages(quorum: &ProcessCluster) -> Result<Vec<(i32, Usage)>> {
-    ids(quorum).into_iter().map(|id| Ok((id, quorum.usage(id)?))).collect()
-}
-
-/// What the workloads print into the logs of their nodes, from the last start on.
-#[derive(Default)]
-struct Lines {
-    logs: Vec<(i32, Tail)>,
-}
-
-impl Lines {
-    /// The next line of a workload, and whose it is.
-    fn next(&mut self, quorum: &mut ProcessCluster, patience: Duration) -> Result<(i32, String)> {
-        let deadline = Instant::now() + patience;
-        while Instant::now() < deadline {
-            for (node, log) in &mut self.logs {
-                while let Some(line) = log.next_line()? {
-                    if line == "begins" || line == "ends" || line.starts_with('{') {
-                        return Ok((*node, line));
-                    }
-                }
-            }
-            quorum.check()?;
-            thread::sleep(Duration::from_millis(5));
-        }
-        bail!("no workload said anything for {} s", patience.as_secs())
-    }
-
-    fn wait_for(
-        &mut self,
-        quorum: &mut ProcessCluster,
-        wanted: &str,
-        patience: Duration,
-    ) -> Result<i32> {
-        match self.next(quorum, patience)? {
-            (node, line) if line == wanted => Ok(node),
-            (_, line) => bail!("the leader says {line:?} instead of {wanted:?}"),
-        }
-    }
+    Generators::start(quorum)
 }

@@ -25,7 +25,8 @@ const STARTED_MIB: &str = "MiB after startup";
 
 pub(super) fn run(bench: &Bench, report: &mut Report) -> Result<()> {
     let empty = |dir: &Path| start::measure(&mut bench.quorum(dir, 3, "")?, EPOCHS[0], End::Kill);
-    let starts = (0..bench.plan.starts).map(|_| Ok(report.in_dir(empty)?.vote_ms));
+    let count = if bench.plan.quick { 2 } else { bench.plan.rounds.max(5) };
+    let starts = (0..count).map(|_| Ok(report.in_dir(empty)?.vote_ms));
     let starts = starts.collect::<Result<Vec<f64>>>()?;
     let idle_kib = report.in_dir(|dir| {
         let mut quorum = bench.quorum(dir, 3, "")?;
