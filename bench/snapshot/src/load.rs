@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hdrhistogram::Histogram;
 use quorate_node::{Handle, LeaderToken, Outcome};
 use serde_json::{Value, json};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::state::numbered;
@@ -96,7 +96,7 @@ impl Writer {
         mut stop: watch::Receiver<bool>,
     ) {
         let mut tasks = JoinSet::new();
-        let (start, mut sent) = (Instant::now(), 0);
+        let (start, mut sent) = (Instant::now(), 0_u32);
         let mut probe: Option<(Instant, AbortHandle)> = None;
         let mut ticks = tokio::time::interval(TICK);
         while !*stop.borrow_and_update() {
@@ -105,17 +105,13 @@ impl Writer {
                 _ = stop.changed() => {}
             }
             while tasks.try_join_next().is_some() {}
-            let due = (start.elapsed().as_secs_f64() * f64::from(rate)).floor();
-            let count = (0..).take_while(|i| f64::from(sent + *i) < due).count();
-            if count > 0 {
-                let at = (0..count)
-                    .map(|_| {
-                        let due =
-                            start + Duration::from_secs_f64(f64::from(sent) / f64::from(rate));
-                        sent += 1;
-                        due
-                    })
-                    .collect();
+            let due = |number| start + Duration::from_secs_f64(f64::from(number) / f64::from(rate));
+            let (now, mut at) = (Instant::now(), Vec::new());
+            while due(sent + 1) <= now {
+                at.push(due(sent));
+                sent += 1;
+            }
+            if !at.is_empty() {
                 tasks.spawn(self.append(&token, at, size, Kind::Rate));
             }
             let is_under_way = |(at, task): &(Instant, AbortHandle)| {
@@ -132,21 +128,16 @@ impl Writer {
 
     /// So many records of this size as fast as it goes, and waits for all.
     pub(crate) async fn bulk(self, token: LeaderToken, count: u64, size: usize) {
-        let room = Arc::new(Semaphore::new(BATCHES));
         let mut tasks = JoinSet::new();
         let mut left = count;
         while left > 0 && self.failed().0 == 0 {
-            let Ok(permit) = room.clone().acquire_owned().await else { break };
-            while tasks.try_join_next().is_some() {}
+            if tasks.len() == BATCHES {
+                tasks.join_next().await;
+            }
             let records = left.min(BATCH);
             left -= records;
             let now = Instant::now();
-            let appended =
-                self.append(&token, (0..records).map(|_| now).collect(), size, Kind::Bulk);
-            tasks.spawn(async move {
-                appended.await;
-                drop(permit);
-            });
+            tasks.spawn(self.append(&token, (0..records).map(|_| now).collect(), size, Kind::Bulk));
         }
         while tasks.join_next().await.is_some() {}
     }
@@ -193,11 +184,11 @@ fn histogram() -> Histogram<u64> {
 }
 
 fn shown(figures: &Histogram<u64>) -> Value {
-    let at = |quantile| figures.value_at_quantile(quantile);
+    let at = |quantile| figures.value_at_quantile(quantile) as f64 / 1e3;
     json!({
         "records": figures.len(),
-        "p50_us": at(0.5),
-        "p99_us": at(0.99),
-        "max_us": figures.max(),
+        "p50_ms": at(0.5),
+        "p99_ms": at(0.99),
+        "max_ms": figures.max() as f64 / 1e3,
     })
 }

@@ -8,7 +8,6 @@ mod node;
 mod state;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::{Args, Parser};
@@ -57,20 +56,13 @@ struct Run {
     retention_bytes: Option<u64>,
 }
 
-fn main() -> ExitCode {
-    let result = match Command::parse() {
+fn main() -> Result<()> {
+    match Command::parse() {
         Command::Format(args) => format(&args),
         Command::Run(args) => {
             let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::new("info"));
             log.with_ansi(false).with_writer(std::io::stderr).init();
             node::run(&args)
-        }
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("snapshot-node: {error:#}");
-            ExitCode::FAILURE
         }
     }
 }

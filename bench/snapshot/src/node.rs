@@ -12,12 +12,11 @@
 //!
 //! SIGTERM has it hand over and end.
 
-use std::io::{BufRead, Write};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
-use quorate_core::message::{KRaftVersion, ReplicaDescription};
+use quorate_core::message::KRaftVersion;
 use quorate_core::voters::{Voter, VoterSet};
 use quorate_core::{Endpoint, Endpoints, ListenerName, NodeId};
 use quorate_node::{
@@ -53,7 +52,7 @@ async fn serve(args: &Run) -> Result<()> {
     let handle = node.handle().clone();
     let writer = Writer::new(handle.clone(), 0);
     let mut session = Session { handle, state, writer, work: None, made: Arc::default() };
-    let mut commands = stdin()?;
+    let mut commands = stdin();
     loop {
         let line = tokio::select! {
             line = commands.recv() => line.context("stdin has ended")?,
@@ -64,9 +63,7 @@ async fn serve(args: &Run) -> Result<()> {
             }
         };
         let answer = session.answer(&line).await.with_context(|| line.clone())?;
-        let mut stdout = std::io::stdout().lock();
-        writeln!(stdout, "{answer}")?;
-        stdout.flush()?;
+        println!("{answer}");
     }
 }
 
@@ -92,21 +89,17 @@ fn config(args: &Run, directory: &Directory<RealFs>) -> Result<NodeConfig> {
 }
 
 /// Lines of stdin, as they come.
-fn stdin() -> Result<mpsc::Receiver<String>> {
+fn stdin() -> mpsc::Receiver<String> {
     let (sender, lines) = mpsc::channel(16);
-    std::thread::Builder::new().name("stdin".to_owned()).spawn(move || {
-        for line in std::io::stdin().lock().lines() {
-            let Ok(line) = line else { return };
-            if sender.blocking_send(line.trim().to_owned()).is_err() {
-                return;
-            }
-        }
-    })?;
-    Ok(lines)
+    std::thread::spawn(move || {
+        let mut lines = std::io::stdin().lines().map_while(Result::ok);
+        lines.try_for_each(|line| sender.blocking_send(line))
+    });
+    lines
 }
 
 /// What came of the last `snapshot`: nothing yet, or how large it is and how long it took, or why there is none.
-type Made = Option<Result<(u64, Duration), String>>;
+type Made = Option<Result<Value, String>>;
 
 struct Session {
     handle: Handle,
@@ -155,7 +148,9 @@ impl Session {
                 tokio::spawn(async move {
                     let began = Instant::now();
                     let result = handle.snapshot().await;
-                    let result = result.map(|snapshot| (snapshot.size, began.elapsed()));
+                    let result = result.map(|it| {
+json!({ "offset": it.id.offset.0, "size": it.size, "took": began.elapsed() })
+});
                     let result = result.map_err(|error| error.to_string());
                     *made.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
                 });
@@ -190,47 +185,22 @@ impl Session {
     }
 
     async fn describe(&self) -> Result<Value> {
-        let ReplicaDescription {
-            role,
-            epoch,
-            leader,
-            log_start,
-            latest_snapshot,
-            download,
-            log_end,
-            high_watermark,
-            ..
-        } = self.handle.describe().await.context("the node has stopped")?;
+        let replica = self.handle.describe().await.context("the node has stopped")?;
         let summary = self.state.summary();
-        let loaded = self.state.loaded().map(|loaded| {
-            let took = loaded.ended.saturating_duration_since(loaded.began);
-            json!({ "offset": loaded.id.offset.0, "seconds": took.as_secs_f64() })
-        });
         let made = self.made.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let made = made.map(|made| match made {
-            Ok((size, took)) => json!({ "size": size, "seconds": took.as_secs_f64() }),
-            Err(reason) => json!({ "failed": reason }),
-        });
         let (failed, reason) = self.writer.failed();
         Ok(json!({
-            "role": role,
+            "role": replica.role,
             "has_token": self.token().is_ok(),
-            "epoch": epoch.0,
-            "leader": leader.map(|leader| leader.0),
-            "log_start": log_start.0,
-            "log_end": log_end.offset.0,
-            "high_watermark": high_watermark.map(|offset| offset.0),
-            "snapshot": latest_snapshot.map(|latest| json!({
-                "offset": latest.id.offset.0, "epoch": latest.id.epoch.0, "size": latest.size,
-            })),
-            "download": download.map(|download| json!({
+            "epoch": replica.epoch.0,
+            "log_start": replica.log_start.0,
+            "download": replica.download.map(|download| json!({
                 "position": download.position, "size": download.size,
             })),
             "records": summary.records,
             "next": summary.next,
-            // As text: JSON's numbers end at 53 bits for many a reader.
-            "hash": format!("{:016x}", summary.hash),
-            "loaded": loaded,
+            "hash": summary.hash,
+            "is_loaded": self.state.is_loaded(),
             "made": made,
             "is_appending": self.work.as_ref().is_some_and(|(_, work)| !work.is_finished()),
             "committed": self.writer.committed(),

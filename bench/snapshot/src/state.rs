@@ -3,10 +3,8 @@
 //! Whatever is wrong with a record, of the log or of a snapshot, is a panic: the node dies, and the measurement fails.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::OffsetAndEpoch;
 use quorate_node::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
 
 /// Each record of the state has so many bytes.
@@ -32,14 +30,6 @@ pub(crate) struct Summary {
     pub(crate) hash: u64,
 }
 
-/// A snapshot that was loaded.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Loaded {
-    pub(crate) id: OffsetAndEpoch,
-    pub(crate) began: Instant,
-    pub(crate) ended: Instant,
-}
-
 /// The state machine; clones share what they have.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
@@ -49,7 +39,7 @@ pub(crate) struct State {
 #[derive(Debug, Default)]
 struct Shared {
     summary: Summary,
-    loaded: Option<Loaded>,
+    is_loaded: bool,
 }
 
 impl State {
@@ -61,9 +51,9 @@ impl State {
         self.lock().summary
     }
 
-    /// The last snapshot that was loaded.
-    pub(crate) fn loaded(&self) -> Option<Loaded> {
-        self.lock().loaded
+    /// Whether a whole snapshot was loaded.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.lock().is_loaded
     }
 }
 
@@ -101,7 +91,7 @@ impl StateMachine for State {
     }
 
     fn load(&mut self, snapshot: &mut SnapshotReader<'_>) {
-        let (id, began) = (snapshot.id(), Instant::now());
+        let id = snapshot.id();
         // One that ends early is damaged, which the node says itself; a state that lacks something cannot go on.
         let Some(first) = snapshot.next() else { return };
         assert_eq!(first.first(), Some(&SUMMARY), "what snapshot {id} begins with");
@@ -115,8 +105,7 @@ impl StateMachine for State {
         }
         assert!(found <= summary.records, "{found} records in snapshot {id}");
         if found == summary.records {
-            let loaded = Some(Loaded { id, began, ended: Instant::now() });
-            *self.lock() = Shared { summary, loaded };
+            *self.lock() = Shared { summary, is_loaded: true };
         }
     }
 

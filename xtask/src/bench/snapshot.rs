@@ -19,7 +19,7 @@ use clap::{Args, ValueEnum};
 use super::harness::{self, Output, Sample};
 
 /// Flags of `cargo xtask bench snapshot`.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub(crate) struct Options {
     /// The snapshot size, such as 1GiB or 64MiB.
     #[arg(long, value_name = "BYTES", default_value = "1GiB", value_parser = bytes)]
@@ -67,7 +67,7 @@ const CHECK: &str = "bench snapshot";
 
 /// Measures, prints the tables, and fails where something that has to hold does not; how long things take fails nothing.
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let plan = Plan::of(options);
+    let plan = plan(options.clone());
     let binary = harness::binary(options.binary.as_ref(), || {
         harness::build(CHECK, "quorate-bench-snapshot", "snapshot-node")
     })?;
@@ -92,42 +92,12 @@ fn sample(bytes: u64) -> Sample {
     Sample::default().label("Size", format!("{:.0} MiB", mib(bytes)))
 }
 
-/// What is measured, and how long.
-struct Plan {
-    size: u64,
-    log: u64,
-    rounds: u32,
-    starts: u32,
-    records: u32,
-    rate: u32,
-    /// How long commits are measured where nothing else goes on.
-    window: Duration,
-}
-
-impl Plan {
-    fn of(options: &Options) -> Plan {
-        let all = Plan {
-            size: options.size,
-            log: options.log,
-            rounds: options.rounds,
-            starts: options.starts,
-            records: options.records,
-            rate: options.rate,
-            window: Duration::from_secs(10),
-        };
-        if !options.quick {
-            return all;
-        }
-        Plan {
-            size: 48 << 20,
-            log: 8 << 20,
-            rounds: 1,
-            starts: 1,
-            records: 300_000,
-            window: Duration::from_secs(1),
-            ..all
-        }
+/// Applies `--quick` to the other flags.
+fn plan(options: Options) -> Options {
+    if !options.quick {
+        return options;
     }
+    Options { size: 48 << 20, log: 8 << 20, rounds: 1, starts: 1, records: 300_000, ..options }
 }
 
 /// `1GiB`, `64MiB`, `4096`.

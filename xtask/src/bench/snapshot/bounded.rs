@@ -4,11 +4,11 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use quorate_testkit::{End, logs};
 
-use super::nodes::{Cluster, NODES, PATIENCE, RECORD_BYTES};
-use super::{Found, Plan, mib, sample};
+use super::nodes::{Cluster, NODES, PATIENCE, RECORD_BYTES, follower_of};
+use super::{Found, Options, mib, sample};
 
 /// Far below the defaults, so that all of them work many times.
 const SEGMENT: u64 = 4 << 20;
@@ -27,54 +27,43 @@ const BOUND: u64 = RETENTION + 2 * BETWEEN + 2 * SEGMENT + ROOM + 2 * STATE + SE
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
+pub(super) fn run(binary: &Path, dir: &Path, plan: &Options) -> Result<Found> {
     let flags = [
-        ("--segment-bytes", SEGMENT),
-        ("--bytes-between-snapshots", BETWEEN),
-        ("--retention-bytes", RETENTION),
+        format!("--segment-bytes={SEGMENT}"),
+        format!("--bytes-between-snapshots={BETWEEN}"),
+        format!("--retention-bytes={RETENTION}"),
     ];
-    let flags: Vec<String> =
-        flags.iter().flat_map(|(name, bytes)| [(*name).to_owned(), bytes.to_string()]).collect();
     let mut cluster = Cluster::start(binary, dir, &flags)?;
     let leader = cluster.leader()?;
     cluster.fill(leader, STATE)?;
     cluster.bulk(leader, 1000)?;
 
     let start = Instant::now();
-    cluster.ask(leader, &format!("bulk {} {RECORD_BYTES}", plan.records))?;
+    cluster.tell(leader, &format!("bulk {} {RECORD_BYTES}", plan.records))?;
     let mut most = 0;
     loop {
         for id in NODES {
             most = most.max(size(&cluster.log_dir(id)?)?);
         }
         let said = cluster.describe(leader)?;
-        if !said.flag("is_appending")? {
+        if !said.is_appending {
             break;
         }
         ensure!(start.elapsed() < PATIENCE, "not all is committed: {said:?}");
         thread::sleep(LOOK_EVERY);
     }
     let took = start.elapsed();
-    let said = cluster.level(leader)?;
-    said.check_appends()?;
+    let all = cluster.check_states(leader)?;
 
     ensure!(most <= BOUND, "a log directory had {:.1} MiB, more than {:.0}", mib(most), mib(BOUND));
-    let mut starts = Vec::new();
-    for id in NODES {
-        let other = cluster.describe(id)?;
-        starts.push(other.number("log_start")?);
-        ensure!(other.state()? == said.state()?, "node {id} has {other:?}, the leader {said:?}");
-    }
     let records = u64::from(plan.records);
-    ensure!(starts.iter().all(|start| *start > 0), "a log begins at 0: {starts:?}");
+    ensure!(all.iter().all(|said| said.log_start > 0), "a log begins at 0: {all:?}");
     // What is left is worth what has gone.
-    let again = NODES.into_iter().find(|id| *id != leader).context("no follower")?;
+    let again = follower_of(leader);
     cluster.nodes.end(again, End::Terminate)?;
     cluster.start_node(again)?;
-    let next = said.number("next")?;
-    let other =
-        cluster.wait(again, "its state again", |other| Ok(other.number("next")? == next))?;
-    ensure!(other.state()? == said.state()?, "node {again} starts with {other:?}");
+    let other = cluster.wait(again, "its state again", |other| other.next == all[0].next)?;
+    ensure!(other.state() == all[0].state(), "node {again} starts with {other:?}");
 
     let sample = sample(records * RECORD_BYTES)
         .with("Records", records as f64)

@@ -7,8 +7,10 @@ use std::process::Command;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use quorate_testkit::{NodeSpec, Process, ProcessCluster, stdout_of, wait_for};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub(super) const NODES: [i32; 3] = [1, 2, 3];
@@ -71,13 +73,23 @@ impl Cluster {
     }
 
     /// Sends a command to a node and returns its response.
-    pub(super) fn ask(&mut self, id: i32, command: &str) -> Result<Said> {
+    fn ask<T: DeserializeOwned>(&mut self, id: i32, command: &str) -> Result<T> {
         self.nodes.process(id)?.send_line(command)?;
         let Ok(line) = self.responses[&id].recv_timeout(PATIENCE) else {
             self.nodes.check()?;
             bail!("node {id} has no answer to {command:?}");
         };
-        Ok(Said(serde_json::from_str(&line).with_context(|| line)?))
+        serde_json::from_str(&line).with_context(|| line)
+    }
+
+    /// Sends a command whose response is empty.
+    pub(super) fn tell(&mut self, id: i32, command: &str) -> Result<()> {
+        self.ask::<Value>(id, command).map(drop)
+    }
+
+    /// Returns the leader's commit latencies since the last call.
+    pub(super) fn window(&mut self, leader: i32) -> Result<Window> {
+        self.ask(leader, "window")
     }
 
     pub(super) fn describe(&mut self, id: i32) -> Result<Said> {
@@ -89,11 +101,11 @@ impl Cluster {
         &mut self,
         id: i32,
         what: &str,
-        is_so: impl Fn(&Said) -> Result<bool>,
+        is_so: impl Fn(&Said) -> bool,
     ) -> Result<Said> {
         wait_for(&format!("node {id}: {what}"), PATIENCE, || {
             let said = self.describe(id)?;
-            Ok(is_so(&said)?.then_some(said))
+            Ok(is_so(&said).then_some(said))
         })
     }
 
@@ -101,7 +113,7 @@ impl Cluster {
     pub(super) fn leader(&mut self) -> Result<i32> {
         wait_for("a leader", PATIENCE, || {
             for id in self.nodes.running() {
-                if self.describe(id)?.flag("has_token")? {
+                if self.describe(id)?.has_token {
                     return Ok(Some(id));
                 }
             }
@@ -109,46 +121,54 @@ impl Cluster {
         })
     }
 
-    /// Waits until all nodes that run have applied what the leader has.
-    pub(super) fn level(&mut self, leader: i32) -> Result<Said> {
-        let committed = self.describe(leader)?.number("committed")?;
+    /// Waits until all nodes that run have applied what the leader has. Fails if an append failed.
+    fn level(&mut self, leader: i32) -> Result<Said> {
+        let committed = self.describe(leader)?.committed;
         for id in self.nodes.running() {
-            self.wait(id, "all is applied", |said| Ok(said.number("next")? >= committed))?;
+            self.wait(id, "all is applied", |said| said.next >= committed)?;
         }
-        self.describe(leader)
+        let said = self.describe(leader)?;
+        ensure!(said.failed == 0, "{} records failed: {:?}", said.failed, said.reason);
+        Ok(said)
     }
 
     /// Commits so many records as fast as it goes.
     pub(super) fn bulk(&mut self, leader: i32, records: u64) -> Result<()> {
-        self.ask(leader, &format!("bulk {records} {RECORD_BYTES}"))?;
-        self.wait(leader, "all is committed", |said| Ok(!said.flag("is_appending")?))?;
-        self.level(leader)?.check_appends()
+        self.tell(leader, &format!("bulk {records} {RECORD_BYTES}"))?;
+        self.wait(leader, "all is committed", |said| !said.is_appending)?;
+        self.level(leader).map(drop)
     }
 
     /// Gives all nodes a state of about so many bytes.
     pub(super) fn fill(&mut self, leader: i32, bytes: u64) -> Result<()> {
         let records = bytes.div_ceil(STATE_RECORD_BYTES).max(1);
-        self.ask(leader, &format!("fill 7 {records}"))?;
+        self.tell(leader, &format!("fill 7 {records}"))?;
         for id in self.nodes.running() {
-            self.wait(id, "a large state", |said| Ok(said.number("records")? == records))?;
+            self.wait(id, "a large state", |said| said.records == records)?;
         }
         Ok(())
     }
 
-    /// Has these nodes make a snapshot each, and waits for all; what each said then.
-    pub(super) fn snapshots(&mut self, ids: &[i32]) -> Result<Vec<Said>> {
-        for id in ids {
-            self.ask(*id, "snapshot")?;
-        }
-        let mut made = Vec::new();
-        for id in ids {
-            let said = self.wait(*id, "a snapshot", |said| Ok(!said.at("/made")?.is_null()))?;
-            if let Some(reason) = said.at("/made")?.get("failed") {
-                bail!("node {id} makes no snapshot: {reason}");
-            }
-            made.push(said);
-        }
-        Ok(made)
+    /// Has each of these nodes create a snapshot, and waits for all.
+    pub(super) fn snapshots(&mut self, ids: &[i32]) -> Result<Vec<Made>> {
+        ids.iter().try_for_each(|id| self.tell(*id, "snapshot"))?;
+        let made = |&id| {
+            let made = wait_for("a snapshot", PATIENCE, || Ok(self.describe(id)?.made))?;
+            made.map_err(|reason| anyhow!("node {id} makes no snapshot: {reason}"))
+        };
+        ids.iter().map(made).collect()
+    }
+
+    /// Checks that no append has failed and that all nodes have the leader's state. Returns what
+    /// each node says.
+    pub(super) fn check_states(&mut self, leader: i32) -> Result<Vec<Said>> {
+        let said = self.level(leader)?;
+        let check = |id| {
+            let other = self.describe(id)?;
+            ensure!(other.state() == said.state(), "node {id} has {other:?}, the leader {said:?}");
+            Ok(other)
+        };
+        NODES.into_iter().map(check).collect()
     }
 
     /// Begins to count a node's peak of memory anew.
@@ -163,71 +183,62 @@ impl Cluster {
     }
 }
 
-/// What a node answers.
-#[derive(Clone, Debug)]
-pub(super) struct Said(Value);
+/// Returns a node that is not the leader.
+pub(super) fn follower_of(leader: i32) -> i32 {
+    if leader == NODES[0] { NODES[1] } else { NODES[0] }
+}
+
+/// The response to `describe`.
+#[derive(Debug, Deserialize)]
+pub(super) struct Said {
+    pub(super) role: String,
+    has_token: bool,
+    pub(super) epoch: i32,
+    pub(super) log_start: u64,
+    pub(super) download: Option<Download>,
+    records: u64,
+    pub(super) next: u64,
+    hash: u64,
+    pub(super) is_loaded: bool,
+    made: Option<Result<Made, String>>,
+    pub(super) is_appending: bool,
+    pub(super) committed: u64,
+    failed: u64,
+    reason: Option<String>,
+}
 
 impl Said {
-    pub(super) fn at(&self, path: &str) -> Result<&Value> {
-        self.0.pointer(path).with_context(|| format!("no {path} in {}", self.0))
-    }
-
-    pub(super) fn number(&self, name: &str) -> Result<u64> {
-        self.figure(&format!("/{name}"))
-    }
-
-    pub(super) fn figure(&self, path: &str) -> Result<u64> {
-        self.at(path)?.as_u64().with_context(|| format!("no count {path} in {}", self.0))
-    }
-
-    pub(super) fn seconds(&self, path: &str) -> Result<Duration> {
-        let seconds = self.at(path)?.as_f64().with_context(|| format!("no {path}"))?;
-        Ok(Duration::try_from_secs_f64(seconds)?)
-    }
-
-    pub(super) fn flag(&self, name: &str) -> Result<bool> {
-        self.at(&format!("/{name}"))?.as_bool().with_context(|| format!("no {name}"))
-    }
-
-    pub(super) fn text(&self, name: &str) -> Result<&str> {
-        self.at(&format!("/{name}"))?.as_str().with_context(|| format!("no {name}"))
-    }
-
-    /// Fails if a record of this leader's was not committed, or is not known to be.
-    pub(super) fn check_appends(&self) -> Result<()> {
-        let failed = self.number("failed")?;
-        ensure!(failed == 0, "{failed} records failed: {}", self.0["reason"]);
-        Ok(())
-    }
-
     /// What all nodes have to have alike.
-    pub(super) fn state(&self) -> Result<(u64, u64, String)> {
-        Ok((self.number("records")?, self.number("next")?, self.text("hash")?.to_owned()))
+    pub(super) fn state(&self) -> [u64; 3] {
+        [self.records, self.next, self.hash]
     }
 }
 
-/// Of commits in a while, in milliseconds.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Latency {
-    pub(super) records: u64,
-    pub(super) p50: f64,
-    pub(super) p99: f64,
-    pub(super) most: f64,
+#[derive(Debug, Deserialize)]
+pub(super) struct Download {
+    pub(super) position: u64,
+    pub(super) size: Option<u64>,
 }
 
-/// Latencies since the last time: at a rate, and one at a time.
-pub(super) fn window(cluster: &mut Cluster, leader: i32) -> Result<(Latency, Latency)> {
-    let said = cluster.ask(leader, "window")?;
-    let of = |kind: &str| -> Result<Latency> {
-        let ms = |name: &str| -> Result<f64> {
-            Ok(said.figure(&format!("/{kind}/{name}"))? as f64 / 1e3)
-        };
-        Ok(Latency {
-            records: said.figure(&format!("/{kind}/records"))?,
-            p50: ms("p50_us")?,
-            p99: ms("p99_us")?,
-            most: ms("max_us")?,
-        })
-    };
-    Ok((of("rate")?, of("probe")?))
+/// A snapshot that a node has created.
+#[derive(Debug, Deserialize)]
+pub(super) struct Made {
+    pub(super) offset: u64,
+    pub(super) size: u64,
+    pub(super) took: Duration,
+}
+
+/// The response to `window`: the latencies at a fixed rate, and those of the sequential client.
+#[derive(Deserialize)]
+pub(super) struct Window {
+    pub(super) rate: Latency,
+    pub(super) probe: Latency,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Latency {
+    pub(super) records: f64,
+    pub(super) p50_ms: f64,
+    pub(super) p99_ms: f64,
+    pub(super) max_ms: f64,
 }

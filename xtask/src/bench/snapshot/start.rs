@@ -6,26 +6,25 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
-use quorate_testkit::End;
-use quorate_testkit::logs;
+use anyhow::{Context, Result, ensure};
+use quorate_testkit::{End, logs};
 use rustix::fs::{Advice, fadvise};
 
-use super::nodes::{Cluster, NODES, PATIENCE, RECORD_BYTES};
-use super::{CHECK, Found, Plan, rate, sample};
+use super::nodes::{Cluster, PATIENCE, RECORD_BYTES, follower_of};
+use super::{CHECK, Found, Options, rate, sample};
 use crate::step::succeed;
 
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
-pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
+pub(super) fn run(binary: &Path, dir: &Path, plan: &Options) -> Result<Found> {
     let mut cluster = Cluster::start(binary, dir, &[])?;
     let leader = cluster.leader()?;
-    let node = NODES.into_iter().find(|id| *id != leader).context("no follower")?;
+    let node = follower_of(leader);
     cluster.fill(leader, plan.size)?;
     cluster.bulk(leader, 1000)?;
     cluster.snapshots(&[node])?;
     cluster.bulk(leader, plan.log / RECORD_BYTES)?;
-    let wanted = cluster.describe(leader)?.state()?;
+    let wanted = cluster.describe(leader)?.state();
     cluster.nodes.end(node, End::Terminate)?;
     let log_dir = cluster.log_dir(node)?;
     let read: Vec<(PathBuf, u64)> = logs::files(&log_dir)?
@@ -44,18 +43,16 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
         let caught_up = loop {
             let said = cluster.describe(node)?;
             let now = start.elapsed();
-            if said.text("role")? == "follower" {
+            if said.role == "follower" {
                 follower.get_or_insert(now);
             }
-            if !said.at("/loaded")?.is_null() {
+            if said.is_loaded {
                 loaded.get_or_insert(now);
             }
-            if said.state()? == wanted {
+            if said.state() == wanted {
                 break now;
             }
-            if now > PATIENCE {
-                bail!("node {node} does not have its state again: {said:?}");
-            }
+            ensure!(now <= PATIENCE, "node {node} does not have its state again: {said:?}");
             thread::sleep(LOOK_EVERY);
         };
         cluster.nodes.end(node, End::Terminate)?;

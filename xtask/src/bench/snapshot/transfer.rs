@@ -6,11 +6,11 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use quorate_testkit::{End, logs};
 
-use super::nodes::{Cluster, Latency, NODES, PATIENCE, RECORD_BYTES, window};
-use super::{CHECK, Found, Plan, rate, sample};
+use super::nodes::{Cluster, Made, NODES, PATIENCE, RECORD_BYTES, Window, follower_of};
+use super::{CHECK, Found, Options, rate, sample};
 use crate::bench::harness::Sample;
 use crate::step::succeed;
 
@@ -26,7 +26,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// A follower has caught up that lacks less than this time's records.
 const CLOSE: f64 = 0.05;
 
-pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
+pub(super) fn run(binary: &Path, dir: &Path, plan: &Options) -> Result<Found> {
     // All but the latest snapshot goes, and the log before it.
     let flags = ["--retention-bytes", "1"].map(str::to_owned);
     let mut cluster = Cluster::start(binary, dir, &flags)?;
@@ -34,23 +34,23 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
     cluster.bulk(leader, 1000)?;
     cluster.snapshots(&NODES)?;
     cluster.fill(leader, plan.size)?;
-    let epoch = cluster.describe(leader)?.number("epoch")?;
-    cluster.ask(leader, &format!("rate {} {RECORD_BYTES}", plan.rate))?;
+    let epoch = cluster.describe(leader)?.epoch;
+    cluster.tell(leader, &format!("rate {} {RECORD_BYTES}", plan.rate))?;
     thread::sleep(SETTLING);
-    window(&mut cluster, leader)?;
-    thread::sleep(plan.window);
-    let idle = window(&mut cluster, leader)?;
+    cluster.window(leader)?;
+    thread::sleep(window_length(plan));
+    let idle = cluster.window(leader)?;
 
     for id in NODES {
         cluster.reset_peak(id)?;
     }
     let made = cluster.snapshots(&NODES)?;
-    let making = window(&mut cluster, leader)?;
-    let size = made.first().context("no snapshot")?.figure("/made/size")?;
+    let making = cluster.window(leader)?;
+    let size = made[0].size;
     let mut found =
         vec![latency("Without a snapshot", 1, idle), latency("During creation", 1, making)];
-    for (node, (id, said)) in (1..).zip(NODES.iter().zip(&made)) {
-        let (took, peak) = (said.seconds("/made/seconds")?, cluster.peak_mib(*id)?);
+    for (node, (id, &Made { took, .. })) in (1..).zip(NODES.iter().zip(&made)) {
+        let peak = cluster.peak_mib(*id)?;
         ensure!(peak <= MOST_MIB, "a node that made a snapshot had {peak:.0} MiB");
         let sample =
             sample(size).with("Time, s", took.as_secs_f64()).with("MB/s", rate(size, took));
@@ -58,42 +58,36 @@ pub(super) fn run(binary: &Path, dir: &Path, plan: &Plan) -> Result<Found> {
     }
     // For a minute a log begins no later than at the snapshot before the latest.
     cluster.snapshots(&NODES)?;
-    for (id, said) in NODES.iter().zip(&made) {
-        let begins = said.figure("/snapshot/offset")?;
-        cluster.wait(*id, "a later log start", |said| Ok(said.number("log_start")? >= begins))?;
+    for (id, made) in NODES.iter().zip(&made) {
+        cluster.wait(*id, "a later log start", |said| said.log_start >= made.offset)?;
     }
 
     for round in 1..=plan.rounds {
         println!("{CHECK}: transfer {round} of {} ...", plan.rounds);
         found.extend(transfer(&mut cluster, leader, plan, size, round)?);
     }
-    cluster.ask(leader, "stop")?;
-    let said = cluster.level(leader)?;
-    let (failed, committed) = (said.number("failed")?, said.number("committed")?);
-    ensure!(failed == 0, "{failed} records failed: {:?}", said.at("/reason"));
-    ensure!(
-        said.number("next")? == committed,
-        "{committed} records were acknowledged, and other ones applied: {said:?}"
-    );
-    let mut elections = 0;
-    for id in NODES {
-        let other = cluster.describe(id)?;
-        elections = elections.max(other.number("epoch")? - epoch);
-        ensure!(other.state()? == said.state()?, "node {id} has {other:?}, the leader {said:?}");
-    }
-    ensure!(elections == 0, "{elections} elections");
+    cluster.tell(leader, "stop")?;
+    let all = cluster.check_states(leader)?;
+    ensure!(all.iter().all(|said| said.epoch == epoch), "an election after epoch {epoch}: {all:?}");
+    let said = cluster.describe(leader)?;
+    ensure!(said.next == said.committed, "other records were applied than acknowledged: {said:?}");
     Ok(found)
+}
+
+/// How long commits are measured while nothing else goes on.
+fn window_length(plan: &Options) -> Duration {
+    Duration::from_secs(if plan.quick { 1 } else { 10 })
 }
 
 /// A follower dies, loses its directory, and is started again.
 fn transfer(
     cluster: &mut Cluster,
     leader: i32,
-    plan: &Plan,
+    plan: &Options,
     size: u64,
     round: u32,
 ) -> Result<Found> {
-    let follower = NODES.into_iter().find(|id| *id != leader).context("no follower")?;
+    let follower = follower_of(leader);
     cluster.nodes.end(follower, End::Kill)?;
     let data = cluster.nodes.node(follower)?.data();
     fs::remove_dir_all(&data).with_context(|| data.display().to_string())?;
@@ -101,9 +95,9 @@ fn transfer(
     // What others have left for the disk to do is not ours to measure.
     rustix::fs::sync();
     thread::sleep(SETTLING);
-    window(cluster, leader)?;
-    thread::sleep(plan.window / 2);
-    let before = window(cluster, leader)?;
+    cluster.window(leader)?;
+    thread::sleep(window_length(plan) / 2);
+    let before = cluster.window(leader)?;
     cluster.reset_peak(leader)?;
     let start = Instant::now();
     cluster.start_node(follower)?;
@@ -112,39 +106,35 @@ fn transfer(
     let caught_up = loop {
         let said = cluster.describe(follower)?;
         let now = start.elapsed();
-        let download = said.at("/download")?;
-        if !download.is_null() {
+        if let Some(download) = &said.download {
             first.get_or_insert(now);
-            if !download["size"].is_null() && download["size"] == download["position"] {
+            if download.size == Some(download.position) {
                 received.get_or_insert(now);
             }
         }
-        if said.number("log_start")? > 0 {
+        if said.log_start > 0 {
             received.get_or_insert(now);
             installed.get_or_insert(now);
         }
-        if !said.at("/loaded")?.is_null() {
+        if said.is_loaded {
             loaded.get_or_insert(now);
-            let lacks =
-                cluster.describe(leader)?.number("next")? as f64 - said.number("next")? as f64;
+            let lacks = cluster.describe(leader)?.next as f64 - said.next as f64;
             if lacks <= close {
                 break start.elapsed();
             }
         }
-        if now > PATIENCE {
-            bail!("node {follower} does not catch up: {said:?}");
-        }
+        ensure!(now <= PATIENCE, "node {follower} does not catch up: {said:?}");
         thread::sleep(LOOK_EVERY);
     };
-    let during = window(cluster, leader)?;
+    let during = cluster.window(leader)?;
     let (leader_mib, follower_mib) = (cluster.peak_mib(leader)?, cluster.peak_mib(follower)?);
     let received = received.context("no slice was seen")?;
     // What the load has put off meanwhile is not the copy's.
     thread::sleep(SETTLING);
-    window(cluster, leader)?;
+    cluster.window(leader)?;
     let latest = logs::latest_snapshot(&cluster.log_dir(leader)?)?.context("no snapshot")?;
     let copied = copy(&latest.file.path, &data.join("copy"))?;
-    let copying = window(cluster, leader)?;
+    let copying = cluster.window(leader)?;
     ensure!(leader_mib <= MOST_MIB, "the leader had {leader_mib:.0} MiB");
     ensure!(follower_mib <= MOST_MIB, "the follower had {follower_mib:.0} MiB");
     let download = received - first.unwrap_or_default();
@@ -178,18 +168,14 @@ fn copy(from: &Path, to: &Path) -> Result<Duration> {
 }
 
 /// Reports the latencies of the load at a fixed rate, and of the sequential client.
-fn latency(
-    phase: &str,
-    round: u32,
-    (load, one): (Latency, Latency),
-) -> (&'static str, u32, Sample) {
+fn latency(phase: &str, round: u32, window: Window) -> (&'static str, u32, Sample) {
     let sample = Sample::default()
         .label("Phase", phase)
-        .with("p50", load.p50)
-        .with("p99", load.p99)
-        .with("Max", load.most)
-        .with("Sequential p50", one.p50)
-        .with("Sequential p99", one.p99)
-        .with("Records", (load.records + one.records) as f64);
+        .with("p50", window.rate.p50_ms)
+        .with("p99", window.rate.p99_ms)
+        .with("Max", window.rate.max_ms)
+        .with("Sequential p50", window.probe.p50_ms)
+        .with("Sequential p99", window.probe.p99_ms)
+        .with("Records", window.rate.records + window.probe.records);
     ("Commit latency, ms", round, sample)
 }
