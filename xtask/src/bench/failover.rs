@@ -16,7 +16,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use quorate_testkit::End;
 
-use self::rounds::{Rounds, Side, System, find, sides};
+use self::rounds::{Rounds, Side, System};
 use super::harness::{self, Bound, KAFKA, Output, Report, Sample, Target, machine, median};
 use crate::binary;
 
@@ -48,55 +48,16 @@ const TLS: &str = "quorate-tls";
 
 const SYSTEMS: [System; 8] = {
     use Side::{Java, Quorate};
+    let (one_java, two_java) = ([Java, Quorate, Quorate], [Quorate, Java, Java]);
     [
-        System {
-            name: "quorate",
-            about: "three Quorate",
-            nodes: [Quorate, Quorate, Quorate],
-            hints: true,
-        },
-        System {
-            name: TLS,
-            about: "three Quorate, mutual TLS",
-            nodes: [Quorate, Quorate, Quorate],
-            hints: true,
-        },
-        System {
-            name: "quorate-no-hints",
-            about: "three Quorate, hints off",
-            nodes: [Quorate, Quorate, Quorate],
-            hints: false,
-        },
-        System {
-            name: "kafka",
-            about: "three Apache Kafka 4.4.0",
-            nodes: [Java, Java, Java],
-            hints: false,
-        },
-        System {
-            name: "java1",
-            about: "one Kafka, two Quorate",
-            nodes: [Java, Quorate, Quorate],
-            hints: true,
-        },
-        System {
-            name: "java1-no-hints",
-            about: "one Kafka, two Quorate, hints off",
-            nodes: [Java, Quorate, Quorate],
-            hints: false,
-        },
-        System {
-            name: "java2",
-            about: "two Kafka, one Quorate",
-            nodes: [Quorate, Java, Java],
-            hints: true,
-        },
-        System {
-            name: "java2-no-hints",
-            about: "two Kafka, one Quorate, hints off",
-            nodes: [Quorate, Java, Java],
-            hints: false,
-        },
+        System::new("quorate", "three Quorate", [Quorate; 3]),
+        System::new(TLS, "three Quorate, mutual TLS", [Quorate; 3]),
+        System::new("quorate-no-hints", "three Quorate, hints off", [Quorate; 3]),
+        System::new("kafka", "three Apache Kafka 4.4.0", [Java; 3]),
+        System::new("java1", "one Kafka, two Quorate", one_java),
+        System::new("java1-no-hints", "one Kafka, two Quorate, hints off", one_java),
+        System::new("java2", "two Kafka, one Quorate", two_java),
+        System::new("java2-no-hints", "two Kafka, one Quorate, hints off", two_java),
     ]
 };
 
@@ -108,7 +69,7 @@ const EPOCHS: &str = "Epochs";
 pub(crate) fn run(options: &Options) -> Result<String> {
     let quick = ["quorate", TLS, PAUSED].map(str::to_owned);
     let names: &[String] = if options.quick { &quick } else { &options.systems };
-    let systems = names.iter().filter(|name| *name != PAUSED).map(|name| find(&SYSTEMS, name));
+    let systems = names.iter().filter(|name| *name != PAUSED).map(|name| find(name));
     let systems = systems.collect::<Result<Vec<System>>>()?;
     let binary = binary::release("bench failover")?;
     let count = |has_java| match (options.quick, has_java) {
@@ -117,9 +78,10 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         (false, false) => options.rounds,
     };
     harness::run("failover", &options.output, |report| {
-        report.conditions.extend(systems.iter().any(has_java).then(machine::of_kafka));
+        report.conditions.extend(systems.iter().any(System::has_java).then(machine::of_kafka));
         for system in &systems {
-            let samples = report.in_dir(|dir| ends(*system, count(has_java(system)), &binary, dir));
+            let samples =
+                report.in_dir(|dir| ends(*system, count(system.has_java()), &binary, dir));
             for (round, sample) in samples.context(system.name)? {
                 report.add(TABLE, round, sample);
             }
@@ -133,8 +95,10 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     })
 }
 
-fn has_java(system: &System) -> bool {
-    system.nodes.contains(&Side::Java)
+fn find(name: &str) -> Result<System> {
+    let found = SYSTEMS.into_iter().find(|system| system.name == name);
+    let known = SYSTEMS.map(|system| system.name).join(", ");
+    found.with_context(|| format!("no system is named {name}; there are {known}"))
 }
 
 fn ends(system: System, count: u32, binary: &Path, dir: &Path) -> Result<Vec<(u32, Sample)>> {
@@ -142,12 +106,9 @@ fn ends(system: System, count: u32, binary: &Path, dir: &Path) -> Result<Vec<(u3
     let mut samples = Vec::new();
     for round in 1..=count {
         println!("bench failover: {}, round {round} of {count} ...", system.name);
-        for side in sides(&system) {
+        for side in system.sides() {
             for how in [End::Kill, End::Terminate] {
-                let found = quorum.round(how, side)?;
-                let sample = sample(system.about, &event(side, how), found.commit, found.epochs);
-                let acknowledgement = found.acknowledgement.map(ms);
-                samples.push((round, sample.with("First acknowledgement, ms", acknowledgement)));
+                samples.push((round, quorum.round(how, side)?));
             }
         }
     }
@@ -181,10 +142,10 @@ fn event(side: Side, how: End) -> String {
 }
 
 fn judge(report: &mut Report, system: &System) {
-    for side in sides(system) {
+    for side in system.sides() {
         for how in [End::Kill, End::Terminate] {
             let event = event(side, how);
-            let of = |name: &str, figure| match find(&SYSTEMS, name) {
+            let of = |name: &str, figure| match find(name) {
                 Ok(it) => report.series(TABLE, &[it.about, &event], figure).into_values().collect(),
                 Err(_) => Vec::new(),
             };
@@ -198,10 +159,10 @@ fn judge(report: &mut Report, system: &System) {
             if system.name == "quorate" {
                 add("ms", if how == End::Kill { 100.0 } else { 50.0 }, &times, false);
             }
-            if !has_java(system) && how == End::Terminate {
+            if !system.has_java() && how == End::Terminate {
                 let most = of(system.name, EPOCHS).into_iter().fold(f64::NAN, f64::max);
                 add("most epochs", 1.0, &[most], true);
-            } else if !has_java(system) && system.hints {
+            } else if !system.has_java() && system.has_hints() {
                 // Far above a failover on a closed connection, and far below the fetch timeout.
                 add("ms, if the closed connection is noticed", 1000.0, &times, true);
             }
@@ -240,7 +201,7 @@ mod tests {
 
     /// Judges rounds of SIGKILL by their time, and rounds of SIGTERM by their epochs.
     fn passes(name: &str, kill_ms: &[u64], term_epochs: &[i32]) -> bool {
-        let (system, mut report) = (find(&SYSTEMS, name).expect(name), Report::default());
+        let (system, mut report) = (find(name).expect(name), Report::default());
         let kills = kill_ms.iter().map(|&ms| (End::Kill, ms, 2));
         let terms = term_epochs.iter().map(|&epochs| (End::Terminate, 20, epochs));
         for (round, (how, ms, epochs)) in (1..).zip(kills.chain(terms)) {

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
-use quorate_testkit::logs;
+use anyhow::{Result, bail};
 use quorate_testkit::{
-    Description, End, NodeSpec, ProcessCluster, Release, Signal, TIMEOUT, matching_lines, wait_for,
+    Description, End, NodeSpec, ProcessCluster, Release, Signal, logs, matching_lines,
 };
 
-use super::watch::{Left, Watch};
-use super::{KAFKA, TLS};
+use super::watch::Watch;
+use super::{KAFKA, TLS, event, ms, sample};
+use crate::bench::harness::Sample;
 use crate::secure::pki;
 
 /// Whose node it is.
@@ -30,19 +30,25 @@ pub(super) struct System {
     /// Nodes 1, 2 and 3. A side that has one node alone has node 1: of followers that are equally far a leader that resigns
     /// prefers the lowest id, so that leadership can be handed to either side.
     pub(super) nodes: [Side; 3],
-    pub(super) hints: bool,
 }
 
-/// One leader's end.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Sample {
-    /// From the signal to the first commit that the new leader owns up to, when it is asked.
-    pub(super) commit: Duration,
-    /// From the signal to the first acknowledgement; if the new leader is Quorate's.
-    pub(super) acknowledgement: Option<Duration>,
-    /// How many epochs later the next round begins: one, unless there were elections without a winner, or needless ones
-    /// afterwards.
-    pub(super) epochs: i32,
+impl System {
+    pub(super) const fn new(name: &'static str, about: &'static str, nodes: [Side; 3]) -> System {
+        System { name, about, nodes }
+    }
+
+    pub(super) fn has_hints(&self) -> bool {
+        !self.name.ends_with("-no-hints")
+    }
+
+    pub(super) fn has_java(&self) -> bool {
+        self.nodes.contains(&Side::Java)
+    }
+
+    /// Returns the sides that it has, each once.
+    pub(super) fn sides(self) -> impl Iterator<Item = Side> {
+        [Side::Quorate, Side::Java].into_iter().filter(move |side| self.nodes.contains(side))
+    }
 }
 
 /// What a Quorate leader appends: enough that a commit is never far, little enough to load nothing.
@@ -71,7 +77,7 @@ impl Rounds {
         binary: &Path,
         dir: &Path,
     ) -> Result<Rounds> {
-        let hints = if system.hints { "" } else { "quorate.hint.delay.ms=0\n" };
+        let hints = if system.has_hints() { "" } else { "quorate.hint.delay.ms=0\n" };
         let spec = |side: Side| match side {
             Side::Java => Ok(NodeSpec::java(&Release::installed(KAFKA)?)),
             Side::Quorate => {
@@ -93,8 +99,7 @@ impl Rounds {
     /// Ends a leader of this side, and measures until another has committed. All three run again afterwards.
     pub(super) fn round(&mut self, how: End, side: Side) -> Result<Sample> {
         let before = self.led_by(side)?;
-        let left = (1..=3).filter(|id| *id != before.leader).map(|id| self.left(id));
-        let mut watch = Watch::begin(left.collect::<Result<_>>()?, before.epoch)?;
+        let mut watch = Watch::begin(&self.quorum, &before)?;
         let start = Instant::now();
         self.quorum.end(before.leader, how)?;
         let commit = watch.first_commit(PATIENCE)?;
@@ -104,20 +109,17 @@ impl Rounds {
         };
         drop(watch);
         self.quorum.start(before.leader)?;
-        let after = self.rest()?;
-        Ok(Sample {
-            commit: commit.at.saturating_duration_since(start),
-            acknowledgement: acknowledgement.map(|seen| seen.at.saturating_duration_since(start)),
-            epochs: after.epoch - before.epoch,
-        })
+        // More than one if an election had no winner, or if a needless one followed.
+        let epochs = self.rest()?.epoch - before.epoch;
+        let sample = sample(self.system.about, &event(side, how), commit.at - start, epochs);
+        Ok(sample.with("First acknowledgement, ms", acknowledgement.map(|it| ms(it.at - start))))
     }
 
     /// Pauses the leader until another one has committed. Returns that time and the number of
     /// elections.
     pub(super) fn pause_leader(&mut self) -> Result<(Duration, i32)> {
-        let before = self.settled()?;
-        let left = (1..=3).filter(|id| *id != before.leader).map(|id| self.left(id));
-        let mut watch = Watch::begin(left.collect::<Result<_>>()?, before.epoch)?;
+        let before = self.quorum.wait_for_voters()?;
+        let mut watch = Watch::begin(&self.quorum, &before)?;
         let start = Instant::now();
         self.quorum.process(before.leader)?.signal(Signal::STOP)?;
         let commit = watch.first_commit(PATIENCE);
@@ -131,7 +133,7 @@ impl Rounds {
     /// All logs are the same below what is committed; then everything ends. Counts the rounds of pre-votes and of votes that
     /// Quorate's nodes asked for.
     pub(super) fn finish(mut self) -> Result<(usize, usize)> {
-        self.settled()?;
+        self.quorum.wait_for_voters()?;
         logs::compare_committed(&mut self.quorum)?;
         self.quorum.end_all()?;
         let mut asked = (0, 0);
@@ -149,60 +151,28 @@ impl Rounds {
         place.and_then(|place| self.system.nodes.get(place)).copied().unwrap_or(Side::Quorate)
     }
 
-    fn left(&self, id: i32) -> Result<Left> {
-        let node = self.quorum.node(id)?;
-        let log = (!node.is_java()).then(|| node.log());
-        Ok(Left { id, probe: self.quorum.probe(id)?, log })
-    }
-
     /// Waits until all three are level, and a while longer: what follows begins anywhere in the half second for which a leader
     /// holds a Fetch. After a start of Java's more time is needed: it compiles what it runs.
     fn rest(&mut self) -> Result<Description> {
-        self.settled()?;
+        self.quorum.wait_for_voters()?;
         self.done += 1;
-        let has_java = self.system.nodes.contains(&Side::Java);
-        let base = if has_java { 1500 } else { 300 };
+        let base = if self.system.has_java() { 1500 } else { 300 };
         thread::sleep(Duration::from_millis(base + self.done * 137 % 500));
-        self.settled()
+        self.quorum.wait_for_voters()
     }
 
     /// Hands leadership on until it is with this side. All three are level, and have rested.
     fn led_by(&mut self, side: Side) -> Result<Description> {
         for _ in 0..MAX_TURNS {
-            let now = self.settled()?;
+            let now = self.quorum.wait_for_voters()?;
             if self.side(now.leader) == side {
                 return Ok(now);
             }
             self.quorum.end(now.leader, End::Terminate)?;
-            wait_for("a leader after the one that handed over", TIMEOUT, || {
-                Ok(self.quorum.describe()?.filter(|later| later.epoch > now.epoch))
-            })?;
+            self.quorum.wait_for_leader(now.epoch)?;
             self.quorum.start(now.leader)?;
             self.rest()?;
         }
         bail!("{side:?} does not get its turn")
     }
-
-    /// Waits until somebody leads and all three have what is committed.
-    fn settled(&mut self) -> Result<Description> {
-        wait_for("three voters that are level", TIMEOUT, || {
-            let Some(now) = self.quorum.describe()? else { return Ok(None) };
-            let is_level = now.log_ends.len() == 3
-                && now.high_watermark > 0
-                && now.log_ends.iter().all(|end| *end >= now.high_watermark);
-            Ok(is_level.then_some(now))
-        })
-    }
-}
-
-/// The sides that a system has, each once.
-pub(super) fn sides(system: &System) -> Vec<Side> {
-    [Side::Quorate, Side::Java].into_iter().filter(|side| system.nodes.contains(side)).collect()
-}
-
-/// A system by its name.
-pub(super) fn find(systems: &[System], name: &str) -> Result<System> {
-    let known: Vec<&str> = systems.iter().map(|system| system.name).collect();
-    let found = systems.iter().find(|system| system.name == name).copied();
-    found.with_context(|| format!("no system is named {name}; there are {}", known.join(", ")))
 }

@@ -3,27 +3,17 @@
 //! Each is asked every millisecond who leads, whatever its make; a Quorate node also says itself, in its log, when a record
 //! was committed.
 
-use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use quorate_testkit::{Probe, Tail, Task};
+use quorate_testkit::{Description, ProcessCluster, Tail, Task};
 
 use crate::kill_loop::lines::{Outcome, outcome};
 
 /// How often a node is asked, and its log looked at.
 const PERIOD: Duration = Duration::from_millis(1);
-
-/// A node that is left.
-#[derive(Debug)]
-pub(super) struct Left {
-    pub(super) id: i32,
-    pub(super) probe: Probe,
-    /// Where it says what was acknowledged; none for a node that says nothing of the kind.
-    pub(super) log: Option<PathBuf>,
-}
 
 /// Something that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,16 +42,18 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Begins to watch for epochs above this one; every node has answered once when this returns.
-    pub(super) fn begin(nodes: Vec<Left>, above_epoch: i32) -> Result<Watch> {
+    /// Begins to watch the followers for a later epoch; each has answered once when this returns.
+    pub(super) fn begin(quorum: &ProcessCluster, before: &Description) -> Result<Watch> {
+        let above_epoch = before.epoch;
         let (sender, seen) = mpsc::channel();
         let mut tasks = Vec::new();
-        for Left { id, mut probe, log } in nodes {
+        for node in quorum.nodes().filter(|node| node.id != before.leader) {
+            let (id, mut probe) = (node.id, quorum.probe(node.id)?);
             if let Some(now) = probe.describe()? {
                 bail!("node {id} already leads epoch {}", now.epoch);
             }
-            if let Some(log) = log {
-                let mut tail = Tail::open(&log)?;
+            if !node.is_java() {
+                let mut tail = Tail::open(&node.log())?;
                 tasks.push(poll(id, What::Acknowledged, sender.clone(), move || {
                     let lines = std::iter::from_fn(|| tail.next_line().ok()?);
                     lines.filter_map(acknowledged_in).find(|epoch| *epoch > above_epoch)
