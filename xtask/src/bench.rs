@@ -45,23 +45,6 @@ enum What {
     Snapshot(snapshot::Options),
 }
 
-impl Options {
-    /// The check's name in its last line.
-    pub(crate) fn name(&self) -> String {
-        match &self.what {
-            What::Commit(_) => "bench commit".to_owned(),
-            What::Controller(_) => "bench controller".to_owned(),
-            What::Core(_) => "bench core".to_owned(),
-            What::Failover(_) => "bench failover".to_owned(),
-            What::Growth(_) => "bench growth".to_owned(),
-            What::Kv(_) => "bench kv".to_owned(),
-            What::Sizing(_) => "bench sizing".to_owned(),
-            What::Soak(_) => "bench soak".to_owned(),
-            What::Snapshot(_) => "bench snapshot".to_owned(),
-        }
-    }
-}
-
 /// Runs the one that was asked for.
 pub(crate) fn run(options: &Options) -> Result<String> {
     match &options.what {

@@ -11,7 +11,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
-use crate::step::{cargo, root, succeed, target};
+use crate::step::{cargo, output, root, succeed, target};
 
 mod seeds;
 
@@ -139,10 +139,8 @@ fn build() -> Result<PathBuf> {
 
 fn host() -> Result<String> {
     let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let output = Command::new(rustc).arg("-vV").output().context("rustc does not start")?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let host = text.lines().find_map(|line| line.strip_prefix("host: "));
-    Ok(host.context("rustc -vV names no host")?.to_owned())
+    let printed = output(Command::new(rustc).args(["--print", "host-tuple"]))?;
+    Ok(String::from_utf8(printed)?.trim().to_owned())
 }
 
 fn corpus(name: &str) -> PathBuf {
@@ -183,8 +181,7 @@ fn command(target: &Target, binaries: &Path) -> Command {
 /// Fuzzes one target; gives how many inputs were executed.
 fn fuzz(target: &Target, binaries: &Path, options: &Options) -> Result<u64> {
     let name = target.name;
-    let found = work_dir("found");
-    made(found.clone())?;
+    let found = made(work_dir("found"))?;
     // What covers something new is kept from run to run, but a smoke run is always the same.
     let kept = match options.smoke {
         true => emptied(work_dir("smoke").join(name))?,
@@ -198,12 +195,7 @@ fn fuzz(target: &Target, binaries: &Path, options: &Options) -> Result<u64> {
         run.arg("-seed=1");
     }
     run.args([kept, corpus(name), made(seeds_of(name))?]);
-    let output = run.output().with_context(|| format!("{name} does not start"))?;
-    let log = String::from_utf8_lossy(&output.stderr);
-    if !output.status.success() {
-        print!("{log}");
-        bail!("{name}: {}", failure(name, &log));
-    }
+    let log = log_of(name, &mut run)?;
     let last = |word: &str| log.lines().rev().find(|line| line.contains(word));
     let done = last("DONE").context("libFuzzer does not say how it ended")?;
     let inputs = last("INITED").map_or(0, executed);
@@ -214,6 +206,17 @@ fn fuzz(target: &Target, binaries: &Path, options: &Options) -> Result<u64> {
         after(done, "ft: "),
     );
     Ok(executed(done))
+}
+
+/// Runs a target, and returns libFuzzer's log. The log is printed if the target fails.
+fn log_of(name: &str, command: &mut Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("{name} does not start"))?;
+    let log = String::from_utf8_lossy(&output.stderr).into_owned();
+    if !output.status.success() {
+        print!("{log}");
+        bail!("{name}: {}", failure(name, &log));
+    }
+    Ok(log)
 }
 
 /// What went wrong, the input, and how to see it again.
@@ -256,12 +259,7 @@ fn minimise(target: &Target, binaries: &Path) -> Result<()> {
     // Edges alone: how often each was taken would keep thousands of inputs.
     merge.args(["-set_cover_merge=1", "-use_counters=0"]).arg(&merged);
     merge.args([corpus(name), made(work_dir("corpus").join(name))?]);
-    let output = merge.output().with_context(|| format!("{name} does not start"))?;
-    if !output.status.success() {
-        let log = String::from_utf8_lossy(&output.stderr);
-        print!("{log}");
-        bail!("{name}: {}", failure(name, &log));
-    }
+    log_of(name, &mut merge)?;
     // libFuzzer names inputs by their hashes. One with another name once failed: it stays, whatever it covers.
     let is_hash = |name: &str| name.len() == 40 && name.bytes().all(|c| c.is_ascii_hexdigit());
     for path in files(&corpus(name))? {

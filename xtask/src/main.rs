@@ -7,7 +7,6 @@ mod bench;
 mod ci;
 mod compat;
 mod dist;
-mod explore;
 mod fix;
 mod fuzz;
 mod go;
@@ -70,40 +69,39 @@ enum Check {
     /// Fuzzes the decoders, log recovery and the Raft core.
     Fuzz(fuzz::Options),
     /// Model-checks the Raft core within a bound.
-    Explore(explore::Options),
+    Explore(sim::ExploreOptions),
     #[command(flatten)]
     System(Group),
 }
 
 fn main() -> ExitCode {
     doctor::run_if_confined();
-    let (name, result) = match Check::parse() {
-        Check::System(group) => {
-            let mut name: Vec<_> = std::env::args().skip(1).take(2).collect();
-            if !["interop", "voters"].contains(&name[0].as_str()) {
-                name.truncate(1);
-            }
-            (name.join(" "), case::run_all(&group.cases()))
-        }
-        Check::Ci(options) => ("ci".to_owned(), ci::run(&options)),
-        Check::Nightly(options) => ("nightly".to_owned(), nightly::run(&options)),
-        Check::Dist(options) => ("dist".to_owned(), dist::run(&options)),
-        Check::Compat(options) => ("compat".to_owned(), compat::run(&options)),
-        Check::Manual(options) => ("manual".to_owned(), manual::run(&options)),
-        Check::Fix => ("fix".to_owned(), fix::run()),
-        Check::KillLoop(options) => (options.name(), kill_loop::run(&options)),
-        Check::Linearizability(options) => {
-            ("linearizability".to_owned(), linearizability::run(&options))
-        }
-        Check::Oracle(options) => ("oracle".to_owned(), oracle::run(&options)),
-        Check::Kafka(options) => ("kafka".to_owned(), kafka::run(&options)),
-        Check::KafkaTests(options) => ("kafka-tests".to_owned(), kafka_tests::run(&options)),
-        Check::Bench(options) => (options.name(), bench::run(&options)),
-        Check::Planted(options) => ("planted".to_owned(), planted::run(&options)),
-        Check::Fuzz(options) => ("fuzz".to_owned(), fuzz::run(&options)),
-        // It says itself how it ended.
+    let check = Check::parse();
+    let words: Vec<_> = std::env::args_os().skip(1).map(|it| it.display().to_string()).collect();
+    let name = match &check {
+        Check::KillLoop(options) => options.name(),
+        _ if ["bench", "interop", "voters"].contains(&words[0].as_str()) => words[..2].join(" "),
+        _ => words[0].clone(),
+    };
+    let result = match check {
+        Check::System(group) => case::run_all(&group.cases()),
+        Check::Ci(options) => ci::run(&options),
+        Check::Nightly(options) => nightly::run(&options),
+        Check::Dist(options) => dist::run(&options),
+        Check::Compat(options) => compat::run(&options),
+        Check::Manual(options) => manual::run(&options),
+        Check::Fix => fix::run(),
+        Check::KillLoop(options) => kill_loop::run(&options),
+        Check::Linearizability(options) => linearizability::run(&options),
+        Check::Oracle(options) => oracle::run(&options),
+        Check::Kafka(options) => kafka::run(&options),
+        Check::KafkaTests(options) => kafka_tests::run(&options),
+        Check::Bench(options) => bench::run(&options),
+        Check::Planted(options) => planted::run(&options),
+        Check::Fuzz(options) => fuzz::run(&options),
+        // These print their own last line.
         Check::Sim(options) => return sim::run(&options),
-        Check::Explore(options) => return explore::run(&options),
+        Check::Explore(options) => return sim::explore(&options),
     };
     match result {
         Ok(figures) => {

@@ -7,13 +7,11 @@
 mod patch;
 
 use std::fmt::Write as _;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::thread;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
 use crate::scratch::{self, Scratch};
@@ -77,19 +75,17 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     }
     patches.sort_by_cached_key(Patch::build_order);
     let lists = Lists::read(&scratch)?;
-    let mut rows = Vec::new();
+    let (mut rows, mut wrong) = (Vec::new(), Vec::new());
     for (index, patch) in patches.iter().enumerate() {
         let name = format!("{} of {}: {}", index + 1, patches.len(), patch.name);
         // A fault that is not found does not keep the others from being looked for.
         let _ = step("planted", &name, || {
             let found = look_for(&scratch, patch, options.jobs, &lists.scenarios);
-            let told = match &found {
-                Ok(found) => Ok(found.to_string()),
-                Err(error) => {
-                    println!("planted: {}: {error:#}", patch.name);
-                    Err(anyhow::anyhow!("not found"))
-                }
-            };
+            let told = found.as_ref().map(Found::to_string).map_err(|error| {
+                println!("planted: {}: {error:#}", patch.name);
+                wrong.push(format!("{}: {error:#}", patch.name));
+                anyhow::anyhow!("not found")
+            });
             rows.push((patch, found));
             told
         });
@@ -99,19 +95,10 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     println!("\n{table}");
     let file = target().join("planted").join("table.md");
     std::fs::write(&file, table).with_context(|| file.display().to_string())?;
-    let mut wrong: Vec<String> = rows
-        .iter()
-        .filter_map(|(patch, found)| {
-            let error = found.as_ref().err()?;
-            Some(format!("{}: {error:#}", patch.name))
-        })
-        .collect();
     if is_whole {
         wrong.extend(owed(&rows, &lists.checkers));
     }
-    if !wrong.is_empty() {
-        bail!("{}", wrong.join("; "));
-    }
+    ensure!(wrong.is_empty(), "{}", wrong.join("; "));
     let rare = rows.iter().filter(|(_, found)| is_rare(found)).count();
     let explored = rows.iter().filter(|(patch, _)| patch.explore.is_some()).count();
     let only = rows.iter().filter(|(patch, _)| patch.only.is_some()).count();
@@ -131,9 +118,7 @@ fn apply_all(scratch: &Scratch, patches: &[Patch]) -> Result<String> {
         .filter(|patch| scratch.fits(&patch.path).is_err())
         .map(|patch| patch.name.as_str())
         .collect();
-    if !stale.is_empty() {
-        bail!("no longer apply: {}", stale.join(", "));
-    }
+    ensure!(stale.is_empty(), "no longer apply: {}", stale.join(", "));
     Ok(format!("{} patches", patches.len()))
 }
 
@@ -156,9 +141,7 @@ impl Lists {
             .filter(|line| !line.starts_with("checker ") && !line.starts_with("PASS "))
             .filter_map(first)
             .collect();
-        if checkers.is_empty() {
-            bail!("the simulator lists no checkers");
-        }
+        ensure!(!checkers.is_empty(), "the simulator lists no checkers");
         Ok(Lists { scenarios, checkers })
     }
 }
@@ -201,10 +184,8 @@ fn look_for(scratch: &Scratch, patch: &Patch, jobs: usize, scenarios: &[String])
         (scenario, cap) => {
             let scenario = scenario.as_deref().unwrap_or("default");
             let cap = cap.unwrap_or(CAP);
-            match seeds(&sim, scenario, cap, jobs)? {
-                Some(found) => found,
-                None => bail!("not caught in {cap} seeds of {scenario}"),
-            }
+            let found = seeds(&sim, scenario, cap, jobs)?;
+            found.with_context(|| format!("not caught in {cap} seeds of {scenario}"))?
         }
     };
     if let Some(only) = &patch.only {
@@ -352,28 +333,8 @@ fn last_line(mut command: Command) -> Result<String> {
 
 /// What a command prints, however it ends; it is given up when it takes too long.
 fn printed(command: &mut Command) -> Result<String> {
-    let mut child = command
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .with_context(|| format!("{:?} does not start", command.get_program()))?;
-    let mut stdout = child.stdout.take().context("no stdout")?;
-    let reader = thread::spawn(move || {
-        let mut text = Vec::new();
-        let _ = stdout.read_to_end(&mut text);
-        String::from_utf8_lossy(&text).into_owned()
-    });
-    let until = Instant::now() + PATIENCE;
-    while child.try_wait()?.is_none() {
-        if Instant::now() > until {
-            child.kill()?;
-            child.wait()?;
-            bail!("no end after {} s: {command:?}", PATIENCE.as_secs());
-        }
-        thread::sleep(Duration::from_millis(20));
-    }
-    Ok(reader.join().unwrap_or_default())
+    let ended = quorate_testkit::run(command, PATIENCE).with_context(|| format!("{command:?}"))?;
+    Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
 }
 
 /// What the folder as a whole lacks.

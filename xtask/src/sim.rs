@@ -1,7 +1,8 @@
-//! The simulator: built with its own profile, run with the arguments that follow. It prints its own last line.
+//! Runs the simulator and the explorer. Both are built with the profile `sim`, so that assertions
+//! count and a panic is a finding, and both print their own last line.
 
 use std::ffi::OsString;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
 use clap::Args;
 
@@ -15,18 +16,37 @@ pub(crate) struct Options {
     arguments: Vec<OsString>,
 }
 
+/// Flags of `cargo xtask explore`.
+#[derive(Args)]
+pub(crate) struct ExploreOptions {
+    /// The bound to explore: ci, large, two-voters, observer or membership.
+    #[arg(long, value_name = "NAME", default_value = "ci")]
+    bound: String,
+}
+
 /// Builds the simulator and runs it.
 pub(crate) fn run(options: &Options) -> ExitCode {
-    let status = cargo()
-        .args(["run", "--quiet", "--profile", "sim", "--package", "quorate-sim"])
-        .args(["--features", "controller", "--bin", "quorate-sim", "--"])
-        .args(&options.arguments)
-        .status();
-    match status {
+    let flags = ["--features", "controller", "--bin", "quorate-sim", "--"];
+    finish("sim", cargo_run("quorate-sim").args(flags).args(&options.arguments))
+}
+
+/// Builds the explorer and runs it.
+pub(crate) fn explore(options: &ExploreOptions) -> ExitCode {
+    finish("explore", cargo_run("quorate-explore").args(["--", "--bound", &options.bound]))
+}
+
+fn cargo_run(package: &str) -> Command {
+    let mut command = cargo();
+    command.args(["run", "--quiet", "--profile", "sim", "--package", package]);
+    command
+}
+
+fn finish(name: &str, command: &mut Command) -> ExitCode {
+    match command.status() {
         Ok(status) if status.success() => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => {
-            println!("FAIL sim: cargo does not start: {error}");
+            println!("FAIL {name}: cargo does not start: {error}");
             ExitCode::FAILURE
         }
     }

@@ -126,13 +126,9 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         for round in 1..=rounds {
             for &system in systems {
                 let name = NAMES[system as usize];
-                let mut sample = Sample::default().label("System", name);
-                for (part, measure) in bench.parts() {
-                    println!("bench controller: round {round}, {name}: {part} ...");
-                    let measured = report.in_dir(|dir| measure(&bench, system, dir, sample));
-                    sample = measured.with_context(|| format!("{name}, {part}"))?;
-                }
-                report.add(TABLE, round, sample);
+                println!("bench controller: round {round}, {name} ...");
+                let sample = bench.measure(report, system).context(name)?;
+                report.add(TABLE, round, sample.label("System", name));
             }
         }
         if has_java && systems.contains(&System::Quorate) {
@@ -183,22 +179,22 @@ struct Bench<'a> {
     topics: usize,
 }
 
-type Part<'a> = fn(&Bench<'a>, System, &Path, Sample) -> Result<Sample>;
-
-impl<'a> Bench<'a> {
-    /// Returns the measurements that the chosen rows need. Each starts new controllers.
-    fn parts(&self) -> Vec<(&'static str, Part<'a>)> {
-        let parts: [(_, Part<'a>, &[Row]); 3] = [
-            (
-                "one controller",
-                Bench::single,
-                &[Row::Create, Row::Memory, Row::Fence, Row::Restart],
-            ),
-            ("failover", Bench::failover, &[Row::Failover]),
-            ("CreateTopics", Bench::create_topics, &[Row::Topics]),
-        ];
-        let needed = parts.into_iter().filter(|(.., rows)| rows.iter().any(|row| self.has(*row)));
-        needed.map(|(name, part, _)| (name, part)).collect()
+impl Bench<'_> {
+    /// Takes the measurements that the chosen rows need. Each starts new controllers.
+    fn measure(&self, report: &Report, system: System) -> Result<Sample> {
+        let mut sample = Sample::default();
+        if [Row::Create, Row::Memory, Row::Fence, Row::Restart].iter().any(|row| self.has(*row)) {
+            sample =
+                report.in_dir(|dir| self.single(system, dir, sample).context("one controller"))?;
+        }
+        if self.has(Row::Failover) {
+            sample = report.in_dir(|dir| self.failover(system, dir, sample).context("failover"))?;
+        }
+        if self.has(Row::Topics) {
+            sample =
+                report.in_dir(|dir| self.create_topics(system, dir, sample).context("topics"))?;
+        }
+        Ok(sample)
     }
 
     fn has(&self, row: Row) -> bool {

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::harness::{self, Bound, Output, Report, Sample, Target};
+use super::harness::{self, Bound, Output, Report, Sample, Target, machine};
 use crate::step::{cargo, output, root, succeed, target};
 
 /// What `--help` ends with.
@@ -202,7 +202,7 @@ fn compare(report: &mut Report, counts: &BTreeMap<&str, u64>) -> Result<()> {
     let path = limits_path();
     let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     let limits: Value = serde_json::from_str(&text).with_context(|| path.display().to_string())?;
-    let (theirs, ours) = (limits["rustc"].as_str().unwrap_or("?"), rustc()?);
+    let (theirs, ours) = (limits["rustc"].as_str().unwrap_or("?"), rustc());
     for (what, _, told) in COUNTED {
         let now = *counts.get(what).context("everything is counted")?;
         let filed = limits["instructions"][what].as_u64();
@@ -226,17 +226,15 @@ fn compare(report: &mut Report, counts: &BTreeMap<&str, u64>) -> Result<()> {
 
 fn update(counts: &BTreeMap<&str, u64>) -> Result<()> {
     let path = limits_path();
-    let limits = json!({ "rustc": rustc()?, "instructions": counts });
+    let limits = json!({ "rustc": rustc(), "instructions": counts });
     fs::write(&path, serde_json::to_string_pretty(&limits)? + "\n")
         .with_context(|| path.display().to_string())?;
     println!("\nwritten: {}", path.display());
     Ok(())
 }
 
-fn rustc() -> Result<String> {
-    let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let printed = output(Command::new(rustc).arg("--version"))?;
-    Ok(String::from_utf8(printed)?.trim().to_owned())
+fn rustc() -> String {
+    machine::said(&std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into()), &["--version"])
 }
 
 #[cfg(test)]

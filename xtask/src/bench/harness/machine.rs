@@ -2,16 +2,22 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
+
+use quorate_testkit::stdout_of;
 
 use super::KAFKA;
 use crate::step::root;
 
 /// Describes this machine, the file system of `dir`, and the Quorate build.
 pub(in crate::bench) fn of_quorate(dir: &Path) -> Vec<String> {
+    let processor = field("/proc/cpuinfo", "model name").unwrap_or_else(|| UNKNOWN.to_owned());
+    let cores = std::thread::available_parallelism().map_or(0, usize::from);
+    let memory = field("/proc/meminfo", "MemTotal");
+    let kib = memory.and_then(|it| it.strip_suffix(" kB")?.parse::<u64>().ok()).unwrap_or(0);
     vec![
-        format!("{}, {} cores, {} GiB of memory", processor(), cores(), memory_gib()),
-        format!("Linux {}, {}", kernel(), file_system(dir)),
+        format!("{processor}, {cores} cores, {} GiB of memory", kib.div_ceil(1 << 20)),
+        format!("Linux {}, {}", said("uname", &["-r"]), file_system(dir)),
         format!("Quorate {}, {}", commit(), said("rustc", &["--version"])),
     ]
 }
@@ -22,26 +28,11 @@ pub(in crate::bench) fn of_kafka() -> String {
 
 const UNKNOWN: &str = "unknown";
 
-fn processor() -> String {
-    let text = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let name = text.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    name.map_or(UNKNOWN, |(_, name)| name).to_owned()
-}
-
-fn cores() -> usize {
-    std::thread::available_parallelism().map_or(0, usize::from)
-}
-
-fn memory_gib() -> u64 {
-    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let total = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kib = total.and_then(|total| total.split_ascii_whitespace().next()?.parse::<u64>().ok());
-    kib.unwrap_or(0).div_ceil(1 << 20)
-}
-
-fn kernel() -> String {
-    let text = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    text.trim().to_owned()
+/// Reads the first line of the form `NAME: VALUE`.
+fn field(file: &str, name: &str) -> Option<String> {
+    let text = fs::read_to_string(file).ok()?;
+    let (_, value) = text.lines().find_map(|line| line.strip_prefix(name)?.split_once(':'))?;
+    Some(value.trim().to_owned())
 }
 
 /// Of the longest mount point that a directory lies below.
@@ -64,11 +55,7 @@ fn commit() -> String {
 }
 
 /// The first line that a program prints.
-fn said(program: &str, args: &[&str]) -> String {
-    let mut command = Command::new(program);
-    command.args(args).current_dir(root()).stdin(Stdio::null()).stderr(Stdio::null());
-    let output = command.output().ok().filter(|output| output.status.success());
-    let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-    text.and_then(|text| Some(text.lines().next()?.trim().to_owned()))
-        .unwrap_or_else(|| UNKNOWN.to_owned())
+pub(in crate::bench) fn said(program: &str, args: &[&str]) -> String {
+    let text = stdout_of(Command::new(program).args(args).current_dir(root())).unwrap_or_default();
+    text.lines().next().unwrap_or(UNKNOWN).trim().to_owned()
 }
