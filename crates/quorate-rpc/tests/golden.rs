@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_core::ids::{Endpoints, Offset};
+use quorate_core::ids::{Endpoints, Epoch, NodeId, Offset};
 use quorate_core::message::{
     ErrorCode, FetchOutcome, FetchResponse, FetchSnapshotResponse, KRaftVersion, LogRange,
     Received, Request, Response, SnapshotRange, Unreachable,
@@ -22,6 +22,8 @@ struct Pair {
     cluster_id: String,
     request: Bytes,
     response: Bytes,
+    /// The response as Kafka prints it.
+    json: Value,
 }
 
 fn pairs() -> Vec<Pair> {
@@ -42,6 +44,7 @@ fn pairs() -> Vec<Pair> {
                 cluster_id: request["json"]["clusterId"].as_str().unwrap_or("any").to_owned(),
                 request: unhex(request),
                 response: unhex(response),
+                json: response["json"].clone(),
             })
         })
         .collect()
@@ -143,16 +146,56 @@ fn captured_exchanges_are_written_again_byte_for_byte() {
     assert_eq!(count, 51);
 }
 
+/// The captured Fetch answers: the number of the pair, the answer, and its partition as JSON.
+fn fetches() -> Vec<(u64, FetchResponse<Received>, Value)> {
+    let fetches = pairs().into_iter().filter(|pair| pair.api == ApiKey::Fetch).map(|pair| {
+        let response = decode_response(pair.api, pair.version, pair.response, 0).unwrap();
+        let Response::Fetch(fetch) = response else { panic!("{response:?}") };
+        (pair.number, fetch, pair.json["responses"][0]["partitions"][0].clone())
+    });
+    fetches.collect()
+}
+
+// A mix-up of offsets that both directions share would write the same bytes again.
+#[test]
+fn a_captured_answer_has_these_values() {
+    let (_, fetch, _) = fetches().into_iter().find(|(pair, ..)| *pair == 22).unwrap();
+    assert_eq!(fetch.high_watermark, Some(Offset(17)));
+    assert_eq!(fetch.log_start, Some(Offset(0)));
+    assert_eq!((fetch.current.leader, fetch.current.epoch), (Some(NodeId(2)), Epoch(1)));
+    let FetchOutcome::Records(received) = fetch.outcome else { panic!("records") };
+    assert_eq!(received.batches.len(), 1);
+    assert_eq!((received.batches[0].base, received.batches[0].end), (Offset(17), Offset(18)));
+}
+
+#[test]
+fn every_captured_answer_has_the_values_of_its_json() {
+    let captured = fetches();
+    assert_eq!(captured.len(), 26);
+    for (pair, fetch, json) in captured {
+        let known = |name: &str| json[name].as_i64().filter(|offset| *offset >= 0).map(Offset);
+        assert_eq!(fetch.high_watermark, known("highWatermark"), "pair {pair}");
+        assert_eq!(fetch.log_start, known("logStartOffset"), "pair {pair}");
+        assert_eq!(i64::from(fetch.error.0), json["errorCode"].as_i64().unwrap(), "pair {pair}");
+        let current = &json["currentLeader"];
+        assert_eq!(i64::from(fetch.current.epoch.0), current["leaderEpoch"].as_i64().unwrap());
+        let leader = current["leaderId"].as_i64().filter(|id| *id >= 0);
+        assert_eq!(fetch.current.leader.map(|id| i64::from(id.0)), leader, "pair {pair}");
+        let (part, end) = match fetch.outcome {
+            FetchOutcome::Diverging(at) => ("divergingEpoch", at),
+            FetchOutcome::Snapshot(at) => ("snapshotId", at),
+            FetchOutcome::Records(_) => continue,
+        };
+        assert_eq!(Some(end.offset.0), json[part]["endOffset"].as_i64(), "pair {pair}");
+        assert_eq!(Some(i64::from(end.epoch.0)), json[part]["epoch"].as_i64(), "pair {pair}");
+    }
+}
+
 #[test]
 fn captured_fetches_carry_batches_and_control_records() {
     let (mut batches, mut control) = (0, 0);
-    for pair in pairs().into_iter().filter(|pair| pair.api == ApiKey::Fetch) {
-        let response = decode_response(pair.api, pair.version, pair.response, 0).unwrap();
-        let Response::Fetch(FetchResponse { outcome: FetchOutcome::Records(received), .. }) =
-            response
-        else {
-            continue;
-        };
+    for (_, fetch, _) in fetches() {
+        let FetchOutcome::Records(received) = fetch.outcome else { continue };
         batches += received.batches.len();
         control += received.batches.iter().map(|batch| batch.control.len()).sum::<usize>();
     }
