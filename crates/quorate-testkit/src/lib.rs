@@ -12,6 +12,7 @@
 pub mod client;
 mod cluster;
 mod fake_broker;
+mod files;
 pub mod frames;
 mod identity_provider;
 pub mod kafka;
@@ -35,6 +36,7 @@ use std::path::Path;
 
 pub use cluster::{ClusterBuilder, ProcessCluster};
 pub use fake_broker::FakeBroker;
+pub use files::{contents, copy_dir, testdata};
 pub use identity_provider::IdentityProvider;
 pub use kafka::Release;
 pub use node::{Implementation, NO_IDLE_WRITES, NO_SNAPSHOTS, Node, NodeSpec, SMALL_JVM};

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use serde_json::{Map, Value};
+use quorate_testkit::{copy_dir, testdata};
+use serde_json::Value;
 
-use crate::case::Case;
-use crate::step::{root, target};
+use crate::case::{Case, Stage};
 
 mod dumps;
 mod opened;
@@ -25,16 +25,17 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn case(options: Options) -> Case {
-    Case::new("dirs", move |stage| run(&options, &stage.binary)).built_by(crate::binary::debug)
+    Case::new("dirs", move |stage| run(&options, stage)).built_by(crate::binary::debug)
 }
 
 /// Checks all trees, a line each.
-fn run(options: &Options, quorate: &Path) -> Result<String> {
-    let golden = options.golden.clone().unwrap_or_else(|| root().join("testdata/dirs"));
-    let (mut count, mut failed) = (0, 0);
+fn run(options: &Options, stage: &Stage) -> Result<String> {
+    let golden = options.golden.clone().unwrap_or_else(|| testdata("dirs"));
+    let (mut count, mut failed, mut compared) = (0, 0, Compared::default());
     for dir in subdirectories(&golden)? {
         let name = name_of(&dir);
-        let verdict = Tree::load(&dir).and_then(|tree| tree.check(quorate));
+        let verdict =
+            Tree::load(&dir).and_then(|tree| tree.check(&stage.within(&name), &mut compared));
         match verdict {
             Ok(verdict) => println!("{name}: {verdict}"),
             Err(error) => {
@@ -46,7 +47,17 @@ fn run(options: &Options, quorate: &Path) -> Result<String> {
     }
     ensure!(count > 0, "there is no tree in {}", golden.display());
     ensure!(failed == 0, "{failed} of {count} trees are not as they should be");
-    Ok(format!("{count} trees"))
+    let Compared { logs, batches } = compared;
+    let summary = format!("{count} trees, {logs} logs, {batches} batches");
+    ensure!(options.golden.is_some() || (logs >= 30 && batches > 800), "only {summary}");
+    Ok(summary)
+}
+
+/// The amount of Kafka's results that the trees have.
+#[derive(Default)]
+struct Compared {
+    logs: usize,
+    batches: usize,
 }
 
 /// A tree and what is expected of it.
@@ -64,45 +75,42 @@ impl Tree {
         Ok(Tree { dir: dir.to_owned(), expected })
     }
 
-    fn check(&self, quorate: &Path) -> Result<String> {
+    fn check(&self, stage: &Stage, compared: &mut Compared) -> Result<String> {
+        std::fs::create_dir(&stage.dir)?;
         if self.expected.get("refused").is_some() {
-            return self.refused(quorate);
+            return self.refused(stage);
         }
         if self.expected.get("kinds").is_some() {
-            return opened::quorum_states(&self.dir, &self.expected);
+            return opened::quorum_states(&self.dir, &self.expected, &stage.dir);
         }
         let mut verdicts = Vec::new();
-        for (node, expected) in self.nodes()? {
-            let verdict = self.node(quorate, node, expected).with_context(|| node.clone())?;
+        for (node, expected) in self.expected["nodes"].as_object().context("no nodes")? {
+            let verdict = self.node(stage, node, expected).with_context(|| node.clone())?;
+            compared.logs +=
+                usize::from(!expected["opened"].is_null() && self.expected["damage"].is_null());
             verdicts.push(format!("{node} {verdict}"));
         }
-        let dumps = dumps::check(quorate, &self.dir, &self.expected)?;
-        if dumps > 0 {
-            verdicts.push(format!("{dumps} dumps equal Kafka's"));
-        }
+        let batches = dumps::check(&stage.binary, &self.dir, &self.expected)?;
+        compared.batches += batches;
+        verdicts.push(format!("{batches} dumped batches equal Kafka's"));
         Ok(verdicts.join("; "))
     }
 
-    fn nodes(&self) -> Result<&Map<String, Value>> {
-        self.expected["nodes"].as_object().context("expected.json has no nodes")
-    }
-
     /// What Kafka's formatter refused, ours does.
-    fn refused(&self, quorate: &Path) -> Result<String> {
-        let place = Scratch::new()?;
+    fn refused(&self, stage: &Stage) -> Result<String> {
         let properties = std::fs::read_dir(&self.dir)?
             .filter_map(|entry| Some(entry.ok()?.path()))
             .find(|path| path.extension().is_some_and(|extension| extension == "properties"));
         let text = std::fs::read_to_string(properties.context("there is no configuration")?)?;
-        let config = place.path().join("server.properties");
-        let nodes = place.path().join("nodes").display().to_string();
+        let config = stage.dir.join("server.properties");
+        let nodes = stage.dir.join("nodes").display().to_string();
         std::fs::write(&config, text.replace("DIR", &nodes))?;
         let command = text_of(&self.expected["refused"]["command"])?;
         let args = command.split_whitespace().skip(1).map(|arg| {
             let is_config = arg.ends_with("server.properties");
             if is_config { config.display().to_string() } else { arg.to_owned() }
         });
-        let output = Command::new(quorate).args(args).output()?;
+        let output = Command::new(&stage.binary).args(args).output()?;
         ensure!(!output.status.success(), "Kafka refuses this command, we do not: {command}");
         let stderr = String::from_utf8_lossy(&output.stderr);
         let first = stderr.lines().next().unwrap_or_default().trim_start_matches("error: ");
@@ -115,11 +123,10 @@ impl Tree {
     }
 
     /// A node's directory: looked over, then opened.
-    fn node(&self, quorate: &Path, node: &str, expected: &Value) -> Result<String> {
-        let dir = self.dir.join(node);
+    fn node(&self, stage: &Stage, node: &str, expected: &Value) -> Result<String> {
+        let (quorate, dir, copy) = (&stage.binary, self.dir.join(node), stage.dir.join(node));
         let damage = &self.expected["damage"];
-        let copy = Scratch::new()?;
-        copy_tree(&dir, copy.path())?;
+        copy_dir(&dir, &copy)?;
         let mut verify = verified(quorate, &dir)?;
         if let Some(at) = damage["zerosFrom"].as_u64() {
             // A killed node may leave zeros, and its lock file. Without that they are damage.
@@ -127,8 +134,8 @@ impl Tree {
             let says = format!("position {at}: ");
             let is_it = |remark: &Value| remark.as_str().is_some_and(|it| it.contains(&says));
             ensure!(remarks.iter().any(is_it), "log verify says {verify}");
-            std::fs::remove_file(copy.path().join(".lock"))?;
-            verify = verified(quorate, copy.path())?;
+            std::fs::remove_file(copy.join(".lock"))?;
+            verify = verified(quorate, &copy)?;
         }
         let found = verify["damage"].as_array().context("log verify names no damage")?;
         if damage.is_null() {
@@ -137,7 +144,7 @@ impl Tree {
             let [found] = &found[..] else { bail!("log verify finds {found:?}") };
             check_damage(found, damage)?;
         }
-        opened::check(copy.path(), expected, damage, &verify)
+        opened::check(&copy, expected, damage, &verify)
     }
 }
 
@@ -196,43 +203,4 @@ fn subdirectories(dir: &Path) -> Result<Vec<PathBuf>> {
     found.retain(|path| path.is_dir());
     found.sort();
     Ok(found)
-}
-
-/// Copies files and directories; the copies can be written to.
-fn copy_tree(from: &Path, to: &Path) -> Result<()> {
-    std::fs::create_dir_all(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        let to = to.join(entry.file_name());
-        match entry.file_type()?.is_dir() {
-            true => copy_tree(&entry.path(), &to)?,
-            false => std::fs::write(to, std::fs::read(entry.path())?)?,
-        }
-    }
-    Ok(())
-}
-
-/// A directory that goes when it is no longer needed.
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn new() -> Result<Scratch> {
-        use std::sync::atomic::{AtomicU32, Ordering};
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let n = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path = target().join("dirs").join(format!("{}-{n}", std::process::id()));
-        std::fs::create_dir_all(&path).with_context(|| path.display().to_string())?;
-        Ok(Scratch(path))
-    }
-
-    fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        // What is left over is in the target folder.
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
 }

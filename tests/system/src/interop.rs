@@ -22,9 +22,8 @@ mod tools;
 mod voters;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Subcommand;
 use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::{ProcessCluster, Release};
@@ -102,21 +101,6 @@ fn per_release(
 /// The kind of quorum, as the name of a case has it.
 fn quorum_kind(is_static: bool) -> &'static str {
     if is_static { "static" } else { "dynamic" }
-}
-
-/// Copies a directory with all that is in it, to where nothing is.
-pub fn copy_dir(from: &Path, to: &Path) -> Result<()> {
-    std::fs::create_dir_all(to).with_context(|| to.display().to_string())?;
-    for entry in std::fs::read_dir(from).with_context(|| from.display().to_string())? {
-        let entry = entry?;
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
-        if entry.file_type()?.is_dir() {
-            copy_dir(&from, &to)?;
-        } else {
-            std::fs::copy(&from, &to).with_context(|| from.display().to_string())?;
-        }
-    }
-    Ok(())
 }
 
 /// What Java calls an error, each kind once: no reason to fail, and good to know.

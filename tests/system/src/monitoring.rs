@@ -14,9 +14,8 @@ use self::prometheus::{JOB, Prometheus, promtool, shipped};
 use self::quorum::{Listeners, create_topic};
 use crate::case::{Case, Stage};
 use crate::secure::pki;
-use crate::step::{root, step};
+use crate::step::root;
 
-const CHECK: &str = "monitoring";
 const NO_QUORUM: &str = r#"ALERTS{alertname="QuorateNoQuorum",alertstate="firing"}"#;
 
 /// Flags of `cargo xtask monitoring`.
@@ -45,10 +44,10 @@ fn run(options: &Options, stage: &Stage) -> Result<String> {
     let broker = FakeBroker::start(&cluster, 101)?;
     create_topic(&cluster, "orders", 6, &[101])?;
 
-    step(CHECK, "values", || check_values(&mut prometheus))?;
-    step(CHECK, "promtool check metrics", || lint_metrics(dir, &listeners))?;
+    stage.step("values", || check_values(&mut prometheus))?;
+    stage.step("promtool check metrics", || lint_metrics(dir, &listeners))?;
     let (queries, rules) = (dashboard_queries()?, prometheus.healthy_rules()?);
-    step(CHECK, "dashboard", || {
+    stage.step("dashboard", || {
         // Heartbeats keep the controller's histograms moving.
         queries.iter().try_for_each(|query| prometheus.wait_for(query))?;
         Ok(format!("{} queries return data", queries.len()))
@@ -61,9 +60,9 @@ fn run(options: &Options, stage: &Stage) -> Result<String> {
     broker.stop()?;
 
     let mut outage = Outage { cluster, listeners, prometheus };
-    step(CHECK, "two voters stop", || outage.kill_leader_and_follower())?;
+    stage.step("two voters stop", || outage.kill_leader_and_follower())?;
     if !options.quick {
-        step(CHECK, "both followers hang", || outage.pause_followers())?;
+        stage.step("both followers hang", || outage.pause_followers())?;
     }
     Ok(format!("{rules} rules and {} dashboard queries; the alert fired and ended", queries.len()))
 }

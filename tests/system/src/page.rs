@@ -12,9 +12,8 @@ use quorate_testkit::{End, FakeBroker, NodeSpec, ProcessCluster};
 use self::browser::Browser;
 use crate::case::{Case, Stage};
 use crate::monitoring::quorum::{Listeners, create_topic};
-use crate::step::{root, step};
+use crate::step::root;
 
-const CHECK: &str = "page";
 const HOST: &str = "<img src=x onerror=alert(1)>";
 const RACK: &str = "</td><script>alert(2)</script>&amp;";
 const SCREENSHOT: &str = "docs/images/status.png";
@@ -39,7 +38,7 @@ struct Scene {
 }
 
 pub(crate) fn case(options: Options) -> Case {
-    Case::new(CHECK, move |stage| run(&options, stage)).built_by(crate::binary::debug)
+    Case::new("page", move |stage| run(&options, stage)).built_by(crate::binary::debug)
 }
 
 fn run(options: &Options, stage: &Stage) -> Result<String> {
@@ -62,11 +61,11 @@ fn run(options: &Options, stage: &Stage) -> Result<String> {
     let watched = cluster.wait_for_leader(0)?.leader % 3 + 1;
     let mut scene = Scene { browser, cluster, listeners, watched };
 
-    step(CHECK, "a follower's page", || scene.open())?;
-    step(CHECK, "a broker fails", || scene.offline_partitions())?;
-    step(CHECK, "failover", || scene.fail_over(options.screenshot))?;
-    step(CHECK, "markup stays text", || scene.markup())?;
-    step(CHECK, "the node stops", || scene.outage(options.quick))?;
+    stage.step("a follower's page", || scene.open())?;
+    stage.step("a broker fails", || scene.offline_partitions())?;
+    stage.step("failover", || scene.fail_over(options.screenshot))?;
+    stage.step("markup stays text", || scene.markup())?;
+    stage.step("the node stops", || scene.outage(options.quick))?;
     Ok("the page followed a failover and an outage, and showed markup as text".to_owned())
 }
 

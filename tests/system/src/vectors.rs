@@ -8,7 +8,6 @@ use quorate_wire::vectors::{Report, check_file};
 use serde_json::Value;
 
 use crate::case::Case;
-use crate::step::{root, target};
 
 /// Flags of `cargo xtask vectors`.
 #[derive(clap::Args)]
@@ -76,15 +75,14 @@ fn check(text: &str) -> Result<Report> {
 /// Reads the file as a node does, and writes it again, which must give the same text.
 fn quorum_state_file(line: &Value) -> Result<()> {
     let text = line["fileText"].as_str().context("there is no text")?;
-    let dir = target().join(format!("vectors-{}", std::process::id()));
-    std::fs::create_dir_all(&dir)?;
+    let scratch = tempfile::tempdir()?;
+    let dir = scratch.path();
     let path = dir.join(quorum_state::FILE_NAME);
     std::fs::write(&path, text)?;
-    let state = quorum_state::read(&RealFs, &dir)?.context("it is not there")?;
+    let state = quorum_state::read(&RealFs, dir)?.context("it is not there")?;
     RealFs.remove(&path)?;
-    quorum_state::write(&RealFs, &dir, &state)?;
+    quorum_state::write(&RealFs, dir, &state)?;
     let written = std::fs::read_to_string(&path)?;
-    std::fs::remove_dir_all(&dir)?;
     ensure!(written == text, "ours {written}, Kafka's {text}");
     let members: Value = serde_json::from_str(text)?;
     ensure!(members == line["json"], "{members} is not {}", line["json"]);
@@ -97,7 +95,7 @@ fn quorum_state_file(line: &Value) -> Result<()> {
 }
 
 fn own_files() -> Result<Vec<PathBuf>> {
-    let folder = root().join("testdata/wire");
+    let folder = quorate_testkit::testdata("wire");
     let entries =
         std::fs::read_dir(&folder).with_context(|| format!("cannot list {}", folder.display()))?;
     let mut files = entries

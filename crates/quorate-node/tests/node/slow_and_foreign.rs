@@ -1,6 +1,5 @@
 //! A snapshot of Kafka's, continued at its end; and one that takes its time, beside which records are committed.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,17 +9,7 @@ use quorate_storage::{RealFs, read_log};
 use quorate_testkit::local::{
     Behavior, Event, LocalCluster, Recorder, Snapshots, Step, run, until,
 };
-
-fn copy(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let target = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy(&entry.path(), &target),
-            false => drop(std::fs::copy(entry.path(), target).unwrap()),
-        }
-    }
-}
+use quorate_testkit::{copy_dir, testdata};
 
 // KAFKA-14618, KAFKA-15078
 #[test]
@@ -29,8 +18,7 @@ fn kafkas_snapshot_is_loaded_first_and_the_log_goes_on_exactly_at_its_end() {
         run(async {
             // The voters are those in Kafka's directory.
             let mut cluster = LocalCluster::new(1).voters(0);
-            let source = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../testdata/dirs");
-            copy(&source.join(tree).join("n1"), cluster.path(1));
+            copy_dir(&testdata("dirs").join(tree).join("n1"), cluster.path(1)).unwrap();
             let log_dir = cluster.path(1).join(quorate_storage::LOG_DIR);
             let log = read_log(&RealFs, &log_dir).unwrap().map(|found| found.unwrap().batch);
             let log: Vec<_> = log.collect();

@@ -1,19 +1,20 @@
 //! Directories that Kafka wrote, opened on copies: what comes out is what Kafka's own log layer and dump
-//! tool say in `expected.json`.
+//! tool say in `expected.json`. `cargo xtask dirs` compares the state of every opened directory.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use quorate_core::io::ElectionState;
-use quorate_core::{DirectoryId, NodeId, Offset};
+
+use quorate_core::{DirectoryId, NodeId};
 use quorate_wire::batch::{Batch, batches as parse_batches, control_records};
 use quorate_wire::control::{ControlRecord, VotersRecord};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
-    FileSystem, LOG_DIR, Opened, Options, RealFs, RollLimits, Snapshot, SnapshotContent, Snapshots,
+    FileSystem, LOG_DIR, Opened, Options, RealFs, RollLimits, SnapshotContent, Snapshots,
     StorageError, Store, checkpoint, read_log,
 };
 
@@ -67,19 +68,6 @@ fn number(value: &Value) -> i64 {
     value.as_i64().unwrap()
 }
 
-/// An election state as Kafka prints it.
-fn printed(state: &ElectionState) -> String {
-    let leader =
-        state.leader.map_or("OptionalInt.empty".to_owned(), |id| format!("OptionalInt[{id}]"));
-    let voted = state.voted.map_or("Optional.empty".to_owned(), |key| {
-        let directory = key.directory.map_or("<undefined>".to_owned(), |id| id.to_string());
-        format!("Optional[ReplicaKey(id={}, directoryId={directory})]", key.id)
-    });
-    let epoch = state.epoch;
-    let voters = &state.voters;
-    format!("Election(epoch={epoch}, leaderId={leader}, votedKey={voted}, voters={voters:?})")
-}
-
 fn voters_json(record: &VotersRecord) -> Value {
     let voters = record.voters.iter().map(|voter| {
         let directory = DirectoryId::from_bytes(voter.voter_directory_id.0).unwrap();
@@ -100,86 +88,6 @@ fn voters_json(record: &VotersRecord) -> Value {
         })
     });
     Value::Array(voters.collect())
-}
-
-/// Compares an open directory with what Kafka found when it opened a copy.
-fn check_opened(opened: &Opened<RealFs>, expected: &Value, what: &str) {
-    assert_eq!(opened.log_start.0, number(&expected["logStartOffset"]), "{what}");
-    assert_eq!(opened.log_end.0, number(&expected["logEndOffset"]), "{what}");
-    let election = opened.election.as_ref().map(printed);
-    assert_eq!(election.as_deref(), expected["electionState"].as_str(), "{what}");
-    // Kafka knows the epochs from its first snapshot on.
-    let since = opened.snapshots.first().map_or(Offset::ZERO, |first| first.id.offset);
-    let epochs = opened.epochs.iter().map(|(epoch, start)| (epoch, *start.max(&since)));
-    let epochs: Vec<String> = epochs.map(|(epoch, start)| format!("{epoch} {start}")).collect();
-    let checkpoint = expected["leaderEpochCheckpointAfter"].as_array().unwrap();
-    let entries: Vec<&str> = checkpoint.iter().skip(2).map(text).collect();
-    assert_eq!(epochs, entries, "{what}");
-
-    // Kafka counts the 0-0 checkpoint among them.
-    let name = |snapshot: &Snapshot| format!("{}-{}", snapshot.id.offset, snapshot.id.epoch);
-    let bootstrap = || opened.bootstrap.as_ref().map(|_| "0-0".to_owned());
-    for (end, snapshot) in
-        [("earliest", opened.snapshots.first()), ("latest", opened.snapshots.last())]
-    {
-        let ours = snapshot.map(name).or_else(bootstrap);
-        assert_eq!(ours.as_deref(), expected[format!("{end}SnapshotId")].as_str(), "{what}");
-    }
-
-    // The latest record counts; those of a checkpoint stand before its end.
-    let bootstrap = opened.bootstrap.iter().flat_map(|checkpoint| &checkpoint.control);
-    let before = opened.snapshots.last().map_or(-1, |latest| latest.id.offset.0 - 1);
-    let records = || {
-        bootstrap
-            .clone()
-            .chain(&opened.snapshot_control)
-            .map(|record| (before, record))
-            .chain(opened.control.iter().map(|(offset, record)| (offset.0, record)))
-    };
-    let version = records()
-        .filter_map(|(_, record)| match record {
-            ControlRecord::KRaftVersion(record) => Some(record.kraft_version),
-            _ => None,
-        })
-        .next_back();
-    assert_eq!(i64::from(version.unwrap_or(0)), number(&expected["kraftVersion"]), "{what}");
-    let voters = records()
-        .filter_map(|(offset, record)| match record {
-            ControlRecord::Voters(record) => Some((offset, record)),
-            _ => None,
-        })
-        .next_back();
-    assert_eq!(voters.map(|(offset, _)| offset), expected["votersOffset"].as_i64(), "{what}");
-    let voters = voters.map_or(json!([]), |(_, record)| voters_json(record));
-    let by_id = |value: &Value| {
-        let mut voters = value.as_array().unwrap().clone();
-        voters.sort_by_key(|voter| number(&voter["voterId"]));
-        voters
-    };
-    assert_eq!(by_id(&voters), by_id(&expected["voters"]), "{what}");
-}
-
-#[test]
-fn directories_open_as_kafka_opens_them() {
-    let mut count = 0;
-    for name in trees("run-").into_iter().chain(trees("format-")) {
-        let expected = expected(&name);
-        let Some(nodes) = expected["nodes"].as_object() else { continue };
-        for (node, expected) in nodes.iter().filter(|(_, node)| !node["opened"].is_null()) {
-            let dir = copy_of(&name, node);
-            let what = format!("{name}/{node}");
-            let opened = open(dir.path()).unwrap();
-            assert_eq!(opened.notes, [], "{what}");
-            check_opened(&opened, &expected["opened"], &what);
-            opened.store.close().unwrap();
-            // And once more, after we have closed it.
-            let opened = open(dir.path()).unwrap();
-            assert_eq!(opened.notes, [], "{what}");
-            check_opened(&opened, &expected["opened"], &what);
-            count += 1;
-        }
-    }
-    assert!(count >= 30, "only {count}");
 }
 
 #[test]
@@ -236,7 +144,6 @@ fn the_snapshots_that_kafka_keeps_are_kept_and_made_again_byte_by_byte() {
             let file = checkpoint::file_name(kept.id);
             let path = made.path().join(&file);
             assert_eq!(fs::read(&path).unwrap(), fs::read(log_dir.join(&file)).unwrap(), "{name}");
-            use std::os::unix::fs::PermissionsExt;
             assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o400);
             count += 1;
         }
@@ -403,7 +310,6 @@ fn checkpoints_are_read_and_written_as_kafka_has_them() {
                     RealFs.list(dir.path()).unwrap(),
                     ["00000000000000000000-0000000000.checkpoint"]
                 );
-                use std::os::unix::fs::PermissionsExt;
                 assert_eq!(fs::metadata(&written).unwrap().permissions().mode() & 0o777, 0o400);
                 count += 1;
             }
@@ -424,10 +330,9 @@ fn damage_is_cut_where_kafka_cuts_it_or_better() {
         let dir = copy_of(&name, "n1");
         let opened = open(dir.path()).unwrap();
         let expected = expected(&name);
-        match own.iter().find(|(own, _)| *own == name) {
-            Some((_, end)) => assert_eq!(opened.log_end.0, *end, "{name}"),
-            None => check_opened(&opened, &expected["nodes"]["n1"]["opened"], &name),
-        }
+        let kafkas = number(&expected["nodes"]["n1"]["opened"]["logEndOffset"]);
+        let end = own.iter().find(|(own, _)| *own == name).map_or(kafkas, |(_, end)| *end);
+        assert_eq!(opened.log_end.0, end, "{name}");
         assert_eq!(opened.epochs, [(quorate_core::Epoch(1), quorate_core::Offset(0))], "{name}");
         let [note] = opened.notes.as_slice() else { panic!("{name}: {:?}", opened.notes) };
         let damage = &expected["damage"];
@@ -450,7 +355,6 @@ fn quorum_state_files_are_read_and_written_letter_by_letter() {
     for (kind, expected) in kinds {
         let dir = copy_of("quorum-state", kind);
         let state = crate::quorum_state::read(&RealFs, dir.path()).unwrap().unwrap();
-        assert_eq!(printed(&state), text(&expected["electionState"]), "{kind}");
         let version = i64::from(state.kraft_version.0);
         assert_eq!(version, number(&expected["fields"]["data_version"]), "{kind}");
         crate::quorum_state::write(&RealFs, dir.path(), &state).unwrap();

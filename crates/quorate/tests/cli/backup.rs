@@ -10,20 +10,19 @@ use std::thread;
 use quorate_testkit::closed_port;
 use serde_json::{Value, json};
 
-use crate::support::{Home, LEADER, TIMEOUT, quorate, text, three_controllers, wait_until};
+use crate::support::{
+    Home, LEADER, TIMEOUT, quorate, refusal, report, three_controllers, wait_until,
+};
 
 #[track_caller]
 fn backup(args: &[&str]) -> Value {
-    let output = quorate([&["backup", "--json"], args].concat());
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    serde_json::from_slice(&output.stdout).unwrap()
+    report(&[&["backup"], args].concat())
 }
 
 #[track_caller]
 fn refused(args: &[&str], reason: &str) {
-    let output = quorate([&["backup"], args].concat());
-    assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{args:?}");
-    assert!(text(&output.stderr).contains(reason), "{}", text(&output.stderr));
+    let error = refusal(&quorate([&["backup"], args].concat()));
+    assert!(error.contains(reason), "{error}");
 }
 
 /// Waits until the committed metadata has at least this many entries in a section.

@@ -1,10 +1,10 @@
 //! Configurations from real deployments, run as processes. The files are in `testdata/config`.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
-use quorate_testkit::{End, Process, free_port, run};
+use quorate_testkit::{End, Process, free_port, run, testdata};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -20,9 +20,7 @@ impl Site {
     fn new(case: &str) -> Site {
         let site = Site { dir: tempfile::tempdir().unwrap(), port: free_port().unwrap() };
         for (from, to) in [(case, "c"), ("site", "site.properties")] {
-            let from = format!("../../testdata/config/{from}.properties");
-            let file =
-                fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(from)).unwrap();
+            let file = fs::read_to_string(testdata(format!("config/{from}.properties"))).unwrap();
             fs::write(site.path(to), file.replace("21093", &site.port.to_string())).unwrap();
         }
         site

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use bytes::Bytes;
+use quorate_testkit::{contents, testdata};
 use quorate_wire::Uuid;
 use quorate_wire::batch::{self, Batch};
 use quorate_wire::control::ControlRecord;
@@ -14,7 +15,7 @@ use quorate_wire::metadata::MetadataRecord;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::{quorate, text};
+use crate::support::{quorate, refusal, report, success, text};
 
 /// The trees of each release, and what our command line has that Kafka's had not.
 const TREES: [(&str, &[&str], &[&str]); 3] = [
@@ -62,8 +63,7 @@ impl Golden {
     }
 
     fn of(version: &str, name: &str) -> Golden {
-        let tree = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join(format!("../../testdata/dirs/format-{version}-{name}"));
+        let tree = testdata(format!("dirs/format-{version}-{name}"));
         let text = fs::read_to_string(tree.join("expected.json")).expect("expected.json");
         let expected = serde_json::from_str(&text).expect("JSON");
         let place = tempfile::tempdir().expect("a temporary directory");
@@ -71,15 +71,19 @@ impl Golden {
     }
 
     /// Writes the tree's configuration, with its directories in our place.
-    fn configure(&self) -> PathBuf {
+    fn configure(&self) -> String {
         let is_properties = |path: &PathBuf| path.extension().is_some_and(|e| e == "properties");
         let entries = fs::read_dir(&self.tree).expect("the tree").flatten();
         let from = entries.map(|entry| entry.path()).find(is_properties).expect("a configuration");
         let text = fs::read_to_string(from).expect("readable");
         let file = self.place.path().join("controller.properties");
-        let root = self.place.path().join("nodes");
-        fs::write(&file, text.replace("DIR", &root.display().to_string())).expect("written");
-        file
+        fs::write(&file, self.in_place(&text)).expect("written");
+        file.display().to_string()
+    }
+
+    /// The parent of the nodes' directories.
+    fn root(&self) -> PathBuf {
+        self.place.path().join("nodes")
     }
 
     /// Runs Kafka's command line with our command.
@@ -88,7 +92,7 @@ impl Golden {
     }
 
     fn format_with(&self, command: &str, more: &[&str]) -> Output {
-        let config = self.configure().display().to_string();
+        let config = self.configure();
         let args = command.split_whitespace().skip(1);
         let args = args.map(|arg| match arg.ends_with("server.properties") {
             true => config.clone(),
@@ -98,34 +102,18 @@ impl Golden {
     }
 
     fn in_place(&self, golden_line: &str) -> String {
-        golden_line.replace("DIR", &self.place.path().join("nodes").display().to_string())
+        golden_line.replace("DIR", &self.root().display().to_string())
     }
 
     /// `n1/…` or `n1-meta/…` of the tree, in our place.
     fn ours(&self, node: &str, path: &str) -> PathBuf {
-        self.place
-            .path()
-            .join("nodes")
-            .join(node.replace('-', "/").replace("data/", "data-"))
-            .join(path)
+        self.root().join(node.replace('-', "/").replace("data/", "data-")).join(path)
     }
 }
 
 fn lines(value: &Value) -> Vec<String> {
     let lines = value.as_array().expect("lines").iter();
     lines.map(|line| line.as_str().expect("a line").to_owned()).collect()
-}
-
-fn files_under(dir: &Path) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(dir).expect("a directory").flatten() {
-        match entry.path().is_dir() {
-            true => files.extend(files_under(&entry.path())),
-            false => files.push(entry.path()),
-        }
-    }
-    files.sort();
-    files
 }
 
 #[test]
@@ -173,7 +161,8 @@ fn compare(golden: &Golden, name: &str, more: &[&str]) {
         }
     }
     paths.sort();
-    assert_eq!(files_under(&golden.place.path().join("nodes")), paths, "{name}");
+    let found = contents(&golden.root()).unwrap().into_keys().filter(|path| path.is_file());
+    assert_eq!(found.collect::<Vec<_>>(), paths, "{name}");
 }
 
 /// Removes the salts and keys of SCRAM credentials, which only Kafka prints.
@@ -289,12 +278,11 @@ fn values(batch: &Batch) -> Vec<(i64, MetadataRecord)> {
 #[test]
 fn users_need_a_release_that_has_them() {
     let golden = Golden::open("initial-3");
-    let config = golden.configure().display().to_string();
+    let config = golden.configure();
     let user = "SCRAM-SHA-256=[name=a,password=b]";
-    let output = again(&config, &["-r", "3.5-IV1", "-S", user]);
-    assert_eq!(output.status.code(), Some(1));
+    let error = refusal(&again(&config, &["-r", "3.5-IV1", "-S", user]));
     let expected = "error: SCRAM is only supported in metadata.version 3.5-IV2 or later.\n";
-    assert!(text(&output.stderr).starts_with(expected), "{}", text(&output.stderr));
+    assert!(error.starts_with(expected), "{error}");
     assert!(again(&config, &["-r", "3.5-IV2", "-S", user]).status.success());
 }
 
@@ -302,7 +290,7 @@ fn users_need_a_release_that_has_them() {
 fn the_standalone_voter_has_the_id_of_its_directory() {
     let golden = Golden::open("standalone");
     assert!(golden.format("kafka-storage format -t c -c server.properties -s").status.success());
-    let dir = golden.place.path().join("nodes/n1");
+    let dir = golden.root().join("n1");
     let properties = fs::read_to_string(dir.join("meta.properties")).expect("readable");
     let id = properties.lines().find_map(|line| line.strip_prefix("directory.id=")).expect("an id");
     let path = dir.join("__cluster_metadata-0/00000000000000000000-0000000000.checkpoint");
@@ -321,14 +309,11 @@ fn what_kafka_refuses_is_refused() {
     for name in ["initial-feature-kraft0", "static-feature-kraft1"] {
         let golden = Golden::open(name);
         let refused = &golden.expected["refused"];
-        let output = golden.format(refused["command"].as_str().expect("a command"));
-        assert_eq!(output.status.code(), Some(1), "{name}");
-        assert_eq!(text(&output.stdout), "", "{name}");
+        let error = refusal(&golden.format(refused["command"].as_str().expect("a command")));
         let theirs = &lines(&refused["err"])[0];
-        let first = text(&output.stderr).lines().next().unwrap_or_default().to_owned();
-        let first = first.strip_prefix("error: ").expect("the prefix");
+        let first = error.lines().next().and_then(|line| line.strip_prefix("error: ")).unwrap();
         assert!(!first.is_empty() && theirs.starts_with(first), "{first}\n{theirs}");
-        assert!(!golden.place.path().join("nodes").exists(), "{name} wrote something");
+        assert!(!golden.root().exists(), "{name} wrote something");
     }
 }
 
@@ -354,9 +339,7 @@ fn info_prints_what_kafkas_tool_prints() {
             theirs.iter().map(|line| neutral(&golden.in_place(line))).collect();
         assert_eq!(ours, theirs, "{name}");
 
-        let json: Value =
-            serde_json::from_slice(&quorate(["info", "-c", &config, "--json"]).stdout)
-                .expect("JSON");
+        let json = report(&["info", "-c", &config]);
         assert_eq!(json["metadata"]["cluster.id"], "QuorateGoldenClusterAA");
         assert_eq!(json["problems"], Value::Array(Vec::new()));
     }
@@ -365,8 +348,8 @@ fn info_prints_what_kafkas_tool_prints() {
 #[test]
 fn info_lists_problems() {
     let golden = Golden::open("combined");
-    let config = golden.configure().display().to_string();
-    let root = golden.place.path().join("nodes/n1");
+    let config = golden.configure();
+    let root = golden.root().join("n1");
     fs::create_dir_all(root.join("data-b")).expect("made");
     fs::write(root.join("meta"), "a file").expect("written");
     let output = quorate(["info", "-c", &config]);
@@ -384,9 +367,8 @@ fn info_lists_problems() {
 /// A formatted node, to be formatted again.
 fn formatted() -> (Golden, String) {
     let golden = Golden::open("initial-3");
-    let config = golden.configure().display().to_string();
-    let output = again(&config, &[]);
-    assert!(output.status.success(), "{}", text(&output.stderr));
+    let config = golden.configure();
+    success(&again(&config, &[]));
     (golden, config)
 }
 
@@ -400,59 +382,48 @@ fn again(config: &str, more: &[&str]) -> Output {
 #[test]
 fn a_formatted_directory_is_left_alone() {
     let (golden, config) = formatted();
-    let before: Vec<Vec<u8>> =
-        files_under(golden.place.path()).iter().map(|f| fs::read(f).expect("readable")).collect();
-    let output = again(&config, &[]);
-    assert_eq!(output.status.code(), Some(1));
-    let dir = golden.place.path().join("nodes/n1");
+    let before = contents(golden.place.path()).unwrap();
+    let dir = golden.root().join("n1");
     assert_eq!(
-        text(&output.stderr),
+        refusal(&again(&config, &[])),
         format!(
             "error: Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and format the others.\n",
             dir.display()
         )
     );
-    let output = again(&config, &["-g"]);
-    assert_eq!(output.status.code(), Some(0));
-    assert_eq!(text(&output.stdout), "All of the log directories are already formatted.\n");
+    let output = success(&again(&config, &["-g"]));
+    assert_eq!(output, "All of the log directories are already formatted.\n");
 
-    let other = quorate(["format", "-t", "other", "-c", &config, "-I", VOTER, "-g"]);
-    assert_eq!(other.status.code(), Some(1));
+    let error = refusal(&quorate(["format", "-t", "other", "-c", &config, "-I", VOTER, "-g"]));
     let expected = format!(
         "error: Invalid cluster.id in: {}/meta.properties. Expected other, but read QuorateGoldenClusterAA\n",
         dir.display()
     );
-    assert!(text(&other.stderr).starts_with(&expected), "{}", text(&other.stderr));
+    assert!(error.starts_with(&expected), "{error}");
 
     let text_of = fs::read_to_string(&config).expect("readable");
     fs::write(&config, text_of.replace("node.id=1", "node.id=2")).expect("written");
-    let other = again(&config, &["-g"]);
-    assert_eq!(other.status.code(), Some(1));
+    let error = refusal(&again(&config, &["-g"]));
     let expected = "error: Stored node id 1 doesn't match previous node id 2 in ";
-    assert!(text(&other.stderr).starts_with(expected), "{}", text(&other.stderr));
+    assert!(error.starts_with(expected), "{error}");
     fs::write(&config, text_of).expect("written");
 
-    let after: Vec<Vec<u8>> =
-        files_under(golden.place.path()).iter().map(|f| fs::read(f).expect("readable")).collect();
-    assert_eq!(before, after);
+    assert_eq!(contents(golden.place.path()).unwrap(), before);
 }
 
 #[test]
 fn formatting_that_was_cut_off_can_be_done_again_but_a_lost_identity_is_not_replaced() {
     let (golden, config) = formatted();
-    let dir = golden.place.path().join("nodes/n1");
+    let dir = golden.root().join("n1");
     // Cut off between the checkpoint and meta.properties, which comes last.
     fs::remove_file(dir.join("meta.properties")).expect("removed");
-    let output = again(&config, &[]);
-    assert!(output.status.success(), "{}", text(&output.stderr));
+    success(&again(&config, &[]));
     assert!(dir.join("meta.properties").exists());
 
     fs::remove_file(dir.join("meta.properties")).expect("removed");
     fs::write(dir.join("__cluster_metadata-0/00000000000000000000.log"), "records")
         .expect("written");
-    let output = again(&config, &[]);
-    assert_eq!(output.status.code(), Some(1));
-    let message = text(&output.stderr);
+    let message = refusal(&again(&config, &[]));
     assert!(
         message.contains("has no meta.properties but holds 00000000000000000000.log"),
         "{message}"
@@ -463,7 +434,7 @@ fn formatting_that_was_cut_off_can_be_done_again_but_a_lost_identity_is_not_repl
 #[test]
 fn arguments_are_checked() {
     let golden = Golden::open("initial-3");
-    let config = golden.configure().display().to_string();
+    let config = golden.configure();
     let id = "QuorateDirOfNode001AAA";
     let twice = format!("1@h:1:{id},1@h:2:{id}");
     for (args, expected) in [
@@ -488,22 +459,18 @@ fn arguments_are_checked() {
             "Use --release-version instead of --feature metadata.version=25 to avoid ambiguity.\n",
         ),
     ] {
-        let output = quorate(["format", "-t", "c", "-c", &config].iter().chain(&args));
-        assert_eq!(output.status.code(), Some(1), "{args:?}");
-        assert_eq!(text(&output.stdout), "", "{args:?}");
-        let message = text(&output.stderr);
+        let message = refusal(&quorate(["format", "-t", "c", "-c", &config].iter().chain(&args)));
         assert!(message.contains(expected), "{args:?}: {message}");
-        assert!(!golden.place.path().join("nodes").exists(), "{args:?} wrote something");
+        assert!(!golden.root().exists(), "{args:?} wrote something");
     }
-    let missing = quorate(["format", "-t", "c", "-c", "/no/such/file", "-s"]);
-    assert_eq!(missing.status.code(), Some(1));
-    assert!(text(&missing.stderr).starts_with("error: cannot read /no/such/file"));
+    let missing = refusal(&quorate(["format", "-t", "c", "-c", "/no/such/file", "-s"]));
+    assert!(missing.starts_with("error: cannot read /no/such/file"));
 }
 
 #[test]
 fn a_misspelt_key_is_named_beside_kafkas_output() {
     let golden = Golden::open("initial-3");
-    let config = golden.configure().display().to_string();
+    let config = golden.configure();
     let properties = fs::read_to_string(&config).expect("readable");
     fs::write(&config, format!("{properties}\ncontroller.quorum.fetch.timeout=1\n"))
         .expect("written");

@@ -1,20 +1,17 @@
-//! `quorate log dump` and `log verify` on directories that Kafka wrote: a dump is what Kafka's own dump tool
-//! says, and damage is found where it was put.
+//! `quorate log dump` and `log verify` on directories that Kafka wrote. `cargo xtask dirs`
+//! compares every JSON dump with that of Kafka's tool.
 
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::Output;
 
+use quorate_testkit::testdata;
 use serde_json::{Map, Value};
 
-use crate::support::quorate;
-
-fn trees() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testdata/dirs")
-}
+use crate::support::{quorate, refusal, success};
 
 fn expected(tree: &str) -> Value {
-    let text = fs::read_to_string(trees().join(tree).join("expected.json")).expect("expected.json");
+    let text = fs::read_to_string(testdata("dirs").join(tree).join("expected.json"))
+        .expect("expected.json");
     serde_json::from_str(&text).expect("JSON")
 }
 
@@ -24,67 +21,9 @@ fn objects(output: &Output) -> Vec<Map<String, Value>> {
     text.lines().map(parse).collect()
 }
 
-/// What Kafka says of a batch, with its defaults; a record's time stands only where it differs.
-fn in_full(batch: &Value, defaults: &Value) -> Map<String, Value> {
-    let mut full = defaults.as_object().expect("defaults").clone();
-    full.extend(batch.as_object().expect("a batch").clone());
-    let time = full["CreateTime"].clone();
-    for record in full["records"].as_array_mut().expect("records") {
-        let record = record.as_object_mut().expect("a record");
-        record.entry("CreateTime").or_insert(time.clone());
-    }
-    full
-}
-
-/// Ours without what Kafka's JSON leaves out, which its text has.
-fn as_kafka_has_it(mut batch: Map<String, Value>) -> Map<String, Value> {
-    batch.remove("file");
-    for record in batch["records"].as_array_mut().expect("records") {
-        let record = record.as_object_mut().expect("a record");
-        let is_control = record.contains_key("control");
-        assert_eq!(record.remove("keySize"), Some((if is_control { 4 } else { -1 }).into()));
-        assert_eq!(record.remove("sequence"), Some((-1).into()));
-        assert_eq!(record.remove("headerKeys"), Some(Value::Array(Vec::new())));
-    }
-    batch
-}
-
-#[test]
-fn a_dump_is_what_kafkas_tool_says() {
-    let mut batches = 0;
-    for tree in [
-        "run-full",
-        "run-elections",
-        "run-voters",
-        "run-static",
-        "run-static-upgraded",
-        "run-static-upgraded-restarted",
-        "run-snapshot-4.0.0",
-        "format-4.0.0-scram",
-        "damaged-newest-segment",
-    ] {
-        let expected = expected(tree);
-        for (path, dump) in expected["dumps"].as_object().expect("dumps") {
-            let file = trees().join(tree).join(path).display().to_string();
-            let output = quorate(["log", "dump", "--json", "--show-secrets", &file]);
-            assert!(output.status.success() && output.stderr.is_empty(), "{path}");
-            let ours: Vec<_> = objects(&output).into_iter().map(as_kafka_has_it).collect();
-            let theirs = dump["batches"].as_array().expect("batches").iter();
-            let theirs: Vec<_> =
-                theirs.map(|batch| in_full(batch, &expected["batchDefaults"])).collect();
-            assert_eq!(ours.len(), theirs.len(), "{tree} {path}");
-            for (ours, theirs) in ours.iter().zip(&theirs) {
-                assert_eq!(ours, theirs, "{tree} {path}");
-            }
-            batches += ours.len();
-        }
-    }
-    assert!(batches > 800, "only {batches}");
-}
-
 #[test]
 fn the_text_of_a_dump_is_that_of_kafkas_tool() {
-    let file = trees().join(
+    let file = testdata("dirs").join(
         "format-4.2.1-standalone/n1/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint",
     );
     let output = quorate(["log", "dump", &file.display().to_string()]);
@@ -105,17 +44,13 @@ baseOffset: 0 lastOffset: 2 count: 3 baseSequence: -1 lastSequence: -1 producerI
 fn a_dump_goes_as_far_as_it_can_and_says_so() {
     let segment = |tree: &str| {
         let path = format!("{tree}/n1/__cluster_metadata-0/00000000000000000198.log");
-        trees().join(path).display().to_string()
+        testdata("dirs").join(path).display().to_string()
     };
-    let torn = quorate(["log", "dump", &segment("damaged-torn-tail")]);
-    assert_eq!(torn.status.code(), Some(0));
-    let text = String::from_utf8(torn.stdout).expect("text");
+    let text = success(&quorate(["log", "dump", &segment("damaged-torn-tail")]));
     assert!(text.ends_with("Found 160 invalid bytes at the end of 00000000000000000198.log\n"));
 
     // Not as Kafka's tool: a node makes room for more, so zeros behind the last batch end no dump with an error.
-    let zeros = quorate(["log", "dump", &segment("damaged-zero-tail")]);
-    assert_eq!(zeros.status.code(), Some(0));
-    let text = String::from_utf8(zeros.stdout).expect("text");
+    let text = success(&quorate(["log", "dump", &segment("damaged-zero-tail")]));
     let said = "4096 zero bytes at the end of 00000000000000000198.log are preallocated space\n";
     assert!(text.ends_with(said), "{text}");
     let zeros = quorate(["log", "dump", "--json", &segment("damaged-zero-tail")]);
@@ -123,15 +58,15 @@ fn a_dump_goes_as_far_as_it_can_and_says_so() {
     assert_eq!(last["lastOffset"], 244);
 
     let index = segment("damaged-zero-tail").replace(".log", ".index");
-    let output = quorate(["log", "dump", &index]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("is not a log segment or checkpoint"));
+    assert!(
+        refusal(&quorate(["log", "dump", &index])).contains("is not a log segment or checkpoint")
+    );
 }
 
 #[test]
 fn damage_is_found_where_it_was_put() {
     let mut count = 0;
-    for entry in fs::read_dir(trees()).expect("the trees").flatten() {
+    for entry in fs::read_dir(testdata("dirs")).expect("the trees").flatten() {
         let tree = entry.file_name().into_string().expect("text");
         let Some(kind) = tree.strip_prefix("damaged-") else { continue };
         count += 1;
@@ -180,12 +115,10 @@ fn what_kafka_left_is_sound() {
     for dir in
         ["run-full/n1", "run-snapshot-4.4.0/n1", "run-killed-in-roll/n2", "format-4.0.0-none/n1"]
     {
-        let dir = trees().join(dir).display().to_string();
+        let dir = testdata("dirs").join(dir).display().to_string();
         let output = quorate(["log", "verify", "--json", &dir]);
         assert!(output.status.success(), "{dir}: {}", String::from_utf8_lossy(&output.stdout));
         assert_eq!(objects(&output)[0]["sound"], true);
     }
-    let output = quorate(["log", "verify", "/no/such/directory"]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(output.stdout.is_empty() && !output.stderr.is_empty());
+    assert_ne!(refusal(&quorate(["log", "verify", "/no/such/directory"])), "");
 }

@@ -1,30 +1,18 @@
 //! `quorate metadata` and `quorate migrate check`, on directories that Kafka wrote.
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
 
+use quorate_testkit::{contents, copy_dir, testdata};
 use quorate_wire::batch::{batches, encode_data};
-use quorate_wire::metadata::{
-    ConfigRecord, FeatureLevelRecord, MetadataRecord, ZkMigrationStateRecord,
-};
+use quorate_wire::metadata::{ConfigRecord, MetadataRecord, ZkMigrationStateRecord};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{Home, LEADER, quorate, text, wait_until};
+use crate::support::{Home, LEADER, feature, quorate, refusal, success, text, wait_until};
 
 mod migrate;
 
 const SEGMENT: &str = "n1/__cluster_metadata-0/00000000000000000000.log";
-
-fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let read = |path: PathBuf| match path.is_dir() {
-        true => contents(&path),
-        false => [(path.clone(), fs::read(path).unwrap())].into(),
-    };
-    paths.flat_map(read).collect()
-}
 
 /// A copy of the directories of a Kafka cluster.
 struct Tree(TempDir);
@@ -32,15 +20,10 @@ struct Tree(TempDir);
 impl Tree {
     fn new(name: &str) -> Tree {
         let tree = Tree(tempfile::tempdir().unwrap());
-        let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testdata/dirs").join(name);
         // The damaged trees have no configuration of their own.
-        let config = fs::read(from.join("../run-killed/n1.properties")).unwrap();
+        let config = fs::read(testdata("dirs/run-killed/n1.properties")).unwrap();
         fs::write(tree.path("n1.properties"), config).unwrap();
-        for (path, bytes) in contents(&from) {
-            let to = tree.0.path().join(path.strip_prefix(&from).unwrap());
-            fs::create_dir_all(to.parent().unwrap()).unwrap();
-            fs::write(to, bytes).unwrap();
-        }
+        copy_dir(&testdata("dirs").join(name), tree.0.path()).unwrap();
         tree
     }
 
@@ -58,14 +41,14 @@ impl Tree {
 
     /// Runs `migrate check` for node 1, which must change nothing.
     fn check(&self, overrides: &[&str]) -> Value {
-        let before = contents(self.0.path());
+        let before = contents(self.0.path()).unwrap();
         let (file, dir) = (self.path("n1.properties"), format!("log.dirs={}", self.path("n1")));
         let mut args = vec!["migrate", "check", "--json", "-c", &file, "--override", &dir];
         args.extend(overrides.iter().flat_map(|pair| ["--override", pair]));
         let output = quorate(args);
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!(output.status.code(), Some(i32::from(report["ready"] != true)));
-        assert!(before == contents(self.0.path()), "the files have changed");
+        assert!(before == contents(self.0.path()).unwrap(), "the files have changed");
         report
     }
 }
@@ -77,9 +60,7 @@ fn broker_config(name: &str, value: &str) -> MetadataRecord {
 
 #[track_caller]
 fn show(args: &[&str]) -> String {
-    let output = quorate([&["metadata"], args].concat());
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    text(&output.stdout)
+    success(&quorate([&["metadata"], args].concat()))
 }
 
 /// Returns all sections, without the position in the log.
@@ -128,7 +109,7 @@ fn kafkas_snapshot_equals_the_replay_of_its_log() {
     let tree = Tree::new("run-snapshot-4.4.0");
     let log_dir = tree.path("n1/__cluster_metadata-0");
     let snapshot = all("--snapshot", &format!("{log_dir}/{:020}-{:010}.checkpoint", 334, 1));
-    let (current, files) = (all("--directory", &log_dir), contents(log_dir.as_ref()));
+    let (current, files) = (all("--directory", &log_dir), contents(log_dir.as_ref()).unwrap());
     let segments = files.into_iter().filter(|(path, _)| path.to_str().unwrap().contains(".log"));
     let log: Vec<_> = segments.flat_map(|(_, bytes)| batches(bytes.into()).flatten()).collect();
     for (end, expected) in [(334, snapshot), (i64::MAX, current)] {
@@ -170,9 +151,8 @@ fn unusable_sources_are_errors_and_new_directories_are_not() {
         ("-s", gap.path("n1"), "is not a snapshot file"),
         ("-s", gap.path(SEGMENT), "00000000000000000000.log"),
     ] {
-        let output = quorate(["metadata", flag, &path]);
-        assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{path}");
-        assert!(text(&output.stderr).contains(reason), "{}", text(&output.stderr));
+        let error = refusal(&quorate(["metadata", flag, &path]));
+        assert!(error.contains(reason), "{error}");
     }
     for name in ["format-4.0.0-scram", "format-4.4.0-scram"] {
         assert_eq!(all("-d", &Tree::new(name).path("n1"))["users"][1]["name"], "bob");
@@ -186,8 +166,7 @@ fn a_running_quorum_shows_the_same_as_its_directory() {
     // Enough data for the log and the snapshot to need several requests each.
     home.start(&["--workload", "keys=50,size=30000,rate=100"]);
     wait_until("all keys", || all("-d", &dir)["configs"].as_array().unwrap().len() > 50);
-    let check = quorate(["migrate", "check", &home.config()]);
-    assert!(check.status.success(), "{}", text(&check.stdout));
+    success(&quorate(["migrate", "check", &home.config()]));
     home.stop();
     home.start(&[]);
     home.wait_for(LEADER);
@@ -226,21 +205,12 @@ fn kafkas_controllers_are_ready_to_migrate() {
 #[test]
 fn migrate_check_lists_all_problems_at_once() {
     let tree = Tree::new("run-full");
-    let unknown = Default::default;
     tree.append(&[
-        MetadataRecord::FeatureLevel(FeatureLevelRecord {
-            name: "future.version".into(),
-            feature_level: 1,
-            unknown: unknown(),
-        }),
-        MetadataRecord::FeatureLevel(FeatureLevelRecord {
-            name: "metadata.version".into(),
-            feature_level: 21,
-            unknown: unknown(),
-        }),
+        feature("future.version", 1),
+        feature("metadata.version", 21),
         MetadataRecord::ZkMigrationState(ZkMigrationStateRecord {
             zk_migration_state: 1,
-            unknown: unknown(),
+            ..Default::default()
         }),
         broker_config("max.connections.per.ip", "9"),
     ]);

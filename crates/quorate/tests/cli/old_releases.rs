@@ -1,29 +1,21 @@
 //! Files that an older release wrote. `testdata/db4b96c/README.md` describes them.
 
 use std::fs;
-use std::process::Command;
 
-use quorate_testkit::stdout_of;
+use quorate_testkit::{copy_dir, testdata};
 use serde_json::{Value, json};
 
-use crate::support::{Home, LEADER, quorate, text};
+use crate::support::{Home, LEADER, report};
 
 const VOTER: &str = "1@127.0.0.1:22193";
 
 fn stored(name: &str) -> String {
-    format!("{}/../../testdata/db4b96c/{name}", env!("CARGO_MANIFEST_DIR"))
+    testdata("db4b96c").join(name).display().to_string()
 }
 
 /// The output of the older release.
 fn expected(name: &str) -> Value {
     serde_json::from_slice(&fs::read(stored(name)).unwrap()).unwrap()
-}
-
-#[track_caller]
-fn report(args: &[&str]) -> Value {
-    let output = quorate([args, &["--json"]].concat());
-    assert!(output.status.success(), "{args:?}: {}", text(&output.stderr));
-    serde_json::from_slice(&output.stdout).unwrap()
 }
 
 /// Compares two values, but allows additional fields in `actual`.
@@ -42,8 +34,7 @@ fn assert_includes(actual: &Value, expected: &Value) {
 
 fn home_with(name: &str) -> Home {
     let home = Home::new("");
-    stdout_of(Command::new("cp").args(["-R", &stored(&format!("{name}/."))]).arg(home.data()))
-        .unwrap();
+    copy_dir(stored(name).as_ref(), &home.data()).unwrap();
     home
 }
 

@@ -10,14 +10,12 @@ use std::path::Path;
 use quorate_testkit::{End, ProcessCluster};
 use serde_json::Value;
 
-use crate::support::{quorate, text, three_controllers, wait_until};
+use crate::support::{quorate, report, text, three_controllers, wait_until};
 
 /// Runs a command whose arguments have no spaces, and returns its JSON.
 #[track_caller]
 fn json(command: &str) -> Value {
-    let output = quorate(command.split(' ').chain(["--json"]));
-    assert!(output.status.success(), "{command}: {}", text(&output.stderr));
-    serde_json::from_slice(&output.stdout).unwrap()
+    report(&command.split(' ').collect::<Vec<_>>())
 }
 
 #[track_caller]

@@ -8,7 +8,7 @@ use std::process::Output;
 
 use serde_json::Value;
 
-use crate::support::{quorate, text};
+use crate::support::{quorate, refusal, success, text};
 
 /// What a command printed as JSON, which is one object.
 fn object(output: &Output) -> Value {
@@ -18,10 +18,7 @@ fn object(output: &Output) -> Value {
 
 /// What a command that fails says.
 fn refused(args: &[&str]) -> String {
-    let output = quorate(args);
-    assert_eq!(output.status.code(), Some(1), "{args:?}: {}", text(&output.stdout));
-    assert!(output.stdout.is_empty(), "{}", text(&output.stdout));
-    text(&output.stderr)
+    refusal(&quorate(args))
 }
 
 #[test]
@@ -32,8 +29,7 @@ fn each_command_teaches() {
         ("verify", "0  all snapshots are valid"),
         ("dump", "jq '.records[]"),
     ] {
-        let output = quorate(["snapshot", command, "--help"]);
-        assert!(output.status.success());
-        assert!(text(&output.stdout).contains(taught), "{}", text(&output.stdout));
+        let help = success(&quorate(["snapshot", command, "--help"]));
+        assert!(help.contains(taught), "{help}");
     }
 }

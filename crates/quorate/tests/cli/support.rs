@@ -9,6 +9,8 @@ use std::time::Duration;
 use quorate_testkit::{
     ClusterBuilder, End, Node, NodeSpec, Process, ProcessCluster, complete_lines, run, wait_for,
 };
+use quorate_wire::Uuid;
+use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord, TopicRecord};
 use tempfile::TempDir;
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_quorate");
@@ -32,6 +34,26 @@ pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).expect("text")
 }
 
+/// Returns the stdout of a command, which must have succeeded.
+#[track_caller]
+pub(crate) fn success(output: &Output) -> String {
+    assert!(output.status.success(), "{}{}", text(&output.stdout), text(&output.stderr));
+    text(&output.stdout)
+}
+
+/// Returns the stderr of a command, which must have exited with 1 and an empty stdout.
+#[track_caller]
+pub(crate) fn refusal(output: &Output) -> String {
+    assert!(output.status.code() == Some(1) && output.stdout.is_empty(), "{output:?}");
+    text(&output.stderr)
+}
+
+/// Runs a command with `--json`, which must succeed, and returns its report.
+#[track_caller]
+pub(crate) fn report(args: &[&str]) -> serde_json::Value {
+    serde_json::from_str(&success(&quorate([args, &["--json"]].concat()))).unwrap()
+}
+
 /// Takes the piped stdout of a process. Dropping the iterator closes the pipe.
 pub(crate) fn stdout(process: &mut Process) -> impl Iterator<Item = String> + use<> {
     complete_lines(process.take_stdout().unwrap())
@@ -40,6 +62,16 @@ pub(crate) fn stdout(process: &mut Process) -> impl Iterator<Item = String> + us
 #[track_caller]
 pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     wait_for(what, TIMEOUT, || Ok(holds().then_some(()))).unwrap();
+}
+
+pub(crate) fn topic(name: &str, id: u8) -> MetadataRecord {
+    let (name, topic_id) = (name.to_owned(), Uuid([id; 16]));
+    MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() })
+}
+
+pub(crate) fn feature(name: &str, feature_level: i16) -> MetadataRecord {
+    let name = name.to_owned();
+    MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level, ..Default::default() })
 }
 
 /// Plans a cluster of three controllers.
@@ -72,8 +104,7 @@ impl Home {
     }
 
     pub(crate) fn format(&self, flags: &[&str]) {
-        let output = quorate([&["format", "-t", "cluster", "-c", &self.config()], flags].concat());
-        assert!(output.status.success(), "{}", text(&output.stderr));
+        success(&quorate([&["format", "-t", "cluster", "-c", &self.config()], flags].concat()));
     }
 
     pub(crate) fn config(&self) -> String {

@@ -3,19 +3,23 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Map, Value};
+use serde_json::{Value, json};
 
 use super::{json_lines, quorate_in};
 
-/// Compares every file that the tree has a dump of. Returns how many.
+/// Compares every file that the tree has a dump of. Returns the number of batches.
 pub(super) fn check(quorate: &Path, tree: &Path, expected: &Value) -> Result<usize> {
-    let Some(dumps) = expected["dumps"].as_object() else { return Ok(0) };
-    for (path, dump) in dumps {
+    let mut count = 0;
+    for (path, dump) in expected["dumps"].as_object().into_iter().flatten() {
         let output =
             quorate_in(quorate, &["log", "dump", "--json", "--show-secrets"], &tree.join(path))?;
         let mut ours = json_lines(&output)?;
-        // The unreadable end, which Kafka's tool tells in other words.
-        ours.retain(|object| object.get("damage").is_none());
+        if dump["invalidBytes"].is_null() {
+            ensure!(output.status.success() && output.stderr.is_empty(), "{path}: {output:?}");
+        } else {
+            // The unreadable end, which Kafka's tool tells in other words.
+            ours.retain(|object| object.get("damage").is_none());
+        }
         let theirs = dump["batches"].as_array().context("a dump has no batches")?;
         ensure!(
             ours.len() == theirs.len(),
@@ -24,38 +28,33 @@ pub(super) fn check(quorate: &Path, tree: &Path, expected: &Value) -> Result<usi
             theirs.len()
         );
         for (ours, theirs) in ours.iter().zip(theirs) {
-            batch(ours, theirs, &expected["batchDefaults"])
-                .with_context(|| format!("{path}, batch at offset {}", theirs["baseOffset"]))?;
+            let theirs = in_full(theirs, &expected["batchDefaults"], ours)?;
+            ensure!(*ours == theirs, "{path}: ours {ours}, Kafka's {theirs}");
         }
+        count += ours.len();
     }
-    Ok(dumps.len())
+    Ok(count)
 }
 
-fn batch(ours: &Value, theirs: &Value, defaults: &Value) -> Result<()> {
+/// Completes Kafka's batch with the defaults, and with the fields that only its text has.
+fn in_full(batch: &Value, defaults: &Value, ours: &Value) -> Result<Value> {
     let mut full = defaults.as_object().context("no batchDefaults")?.clone();
-    full.extend(theirs.as_object().context("no batch")?.clone());
-    let records = full.remove("records").unwrap_or_default();
-    members(ours, &full)?;
-    let theirs = records.as_array().context("no records")?;
-    let ours = ours["records"].as_array().context("we have no records")?;
-    ensure!(ours.len() == theirs.len(), "{} records, Kafka has {}", ours.len(), theirs.len());
-    for (ours, theirs) in ours.iter().zip(theirs) {
-        let mut theirs = theirs.as_object().context("no record")?.clone();
-        theirs.entry("CreateTime").or_insert(full["CreateTime"].clone());
-        if theirs.remove("text").is_some() {
+    full.extend(batch.as_object().context("no batch")?.clone());
+    full.insert("file".into(), ours["file"].clone());
+    let time = full["CreateTime"].clone();
+    for (index, record) in
+        full["records"].as_array_mut().context("no records")?.iter_mut().enumerate()
+    {
+        let fields = record.as_object_mut().context("no record")?;
+        fields.entry("CreateTime").or_insert(time.clone());
+        if fields.remove("text").is_some() {
             // 4.0.0 does not decode this one.
-            theirs.insert("control".into(), "LeaderChange".into());
+            record["control"] = json!("LeaderChange");
+            record["value"] = ours["records"][index]["value"].clone();
         }
-        members(ours, &theirs)?;
+        record["keySize"] = json!(if record.get("control").is_some() { 4 } else { -1 });
+        record["sequence"] = json!(-1);
+        record["headerKeys"] = json!([]);
     }
-    Ok(())
-}
-
-/// Each of their members is ours; we may have more.
-fn members(ours: &Value, theirs: &Map<String, Value>) -> Result<()> {
-    for (name, theirs) in theirs {
-        let ours = &ours[name];
-        ensure!(ours == theirs, "{name}: ours {ours}, Kafka's {theirs}");
-    }
-    Ok(())
+    Ok(full.into())
 }

@@ -13,7 +13,7 @@ use quorate_storage::{
 use quorate_wire::control::ControlRecord;
 use serde_json::Value;
 
-use super::{Scratch, number_of, text_of};
+use super::{number_of, text_of};
 
 /// Opens the copy, twice, and compares. `verified` is what `log verify` said of the original.
 pub(super) fn check(
@@ -29,13 +29,16 @@ pub(super) fn check(
     let verdict = match damage.is_null() {
         true => {
             ensure!(opened.notes.is_empty(), "notes: {:?}", opened.notes);
-            format!("opens, {}", describe(&Found::of(&opened), expected)?)
+            format!("opens, {}", describe(&opened, expected)?)
         }
         false => cut(&opened, expected, verified)?,
     };
     opened.store.close().context("does not close")?;
     let again = open(copy).context("does not open again")?;
     ensure!(again.notes.is_empty() && again.log_end == end, "opens otherwise the second time");
+    if damage.is_null() {
+        describe(&again, expected).context("the second time")?;
+    }
     Ok(verdict)
 }
 
@@ -55,46 +58,8 @@ fn identity(dir: &Path, expected: &Value) -> Result<()> {
     Ok(())
 }
 
-/// What a directory holds.
-struct Found {
-    log_start: Offset,
-    log_end: Offset,
-    epochs: Vec<(Epoch, Offset)>,
-    election: Option<ElectionState>,
-    /// The earliest and the latest, as Kafka names them; the 0-0 checkpoint too.
-    snapshots: (Option<String>, Option<String>),
-    /// Control records with their offsets: those of a checkpoint stand before its end.
-    control: Vec<(i64, ControlRecord)>,
-}
-
-impl Found {
-    fn of(opened: &Opened<RealFs>) -> Found {
-        let bootstrap = opened.bootstrap.iter().flat_map(|checkpoint| &checkpoint.control);
-        let (first, latest) = (opened.snapshots.first(), opened.snapshots.last());
-        let before = latest.map_or(-1, |latest| latest.id.offset.0 - 1);
-        let checkpoint = bootstrap.chain(&opened.snapshot_control);
-        let log = opened.control.iter().map(|(offset, record)| (offset.0, record.clone()));
-        // Kafka knows the epochs from its first snapshot on.
-        let since = first.map_or(Offset(0), |first| first.id.offset);
-        let epochs = opened.epochs.iter().map(|(epoch, start)| (*epoch, *start.max(&since)));
-        let name = |snapshot: Option<&Snapshot>| match (snapshot, &opened.bootstrap) {
-            (Some(snapshot), _) => Some(format!("{}-{}", snapshot.id.offset, snapshot.id.epoch)),
-            (None, Some(_)) => Some("0-0".to_owned()),
-            (None, None) => None,
-        };
-        Found {
-            log_start: opened.log_start,
-            log_end: opened.log_end,
-            epochs: epochs.collect(),
-            election: opened.election.clone(),
-            snapshots: (name(first), name(latest)),
-            control: checkpoint.map(|record| (before, record.clone())).chain(log).collect(),
-        }
-    }
-}
-
 /// Compares all that Kafka's log layer tells.
-fn describe(opened: &Found, node: &Value) -> Result<String> {
+fn describe(opened: &Opened<RealFs>, node: &Value) -> Result<String> {
     let expected = &node["opened"];
     let end = opened.log_end;
     if expected.is_null() {
@@ -105,7 +70,12 @@ fn describe(opened: &Found, node: &Value) -> Result<String> {
     same("log start", &opened.log_start.0, &number_of(&expected["logStartOffset"])?)?;
     same("log end", &end.0, &number_of(&expected["logEndOffset"])?)?;
     epochs(opened, expected)?;
-    let (first, latest) = &opened.snapshots;
+    // Kafka counts the 0-0 checkpoint among the snapshots.
+    let name = |snapshot: Option<&Snapshot>| {
+        let name = snapshot.map(|it| format!("{}-{}", it.id.offset, it.id.epoch));
+        name.or(opened.bootstrap.as_ref().map(|_| "0-0".to_owned()))
+    };
+    let (first, latest) = (name(opened.snapshots.first()), name(opened.snapshots.last()));
     same("the first snapshot", &first.as_deref(), &expected["earliestSnapshotId"].as_str())?;
     same("the latest snapshot", &latest.as_deref(), &expected["latestSnapshotId"].as_str())?;
     let election = opened.election.as_ref().map(printed);
@@ -128,21 +98,24 @@ fn describe(opened: &Found, node: &Value) -> Result<String> {
     Ok(format!("ends at {end}, kraft.version {version}, {voters}"))
 }
 
-fn epochs(opened: &Found, expected: &Value) -> Result<()> {
+fn epochs(opened: &Opened<RealFs>, expected: &Value) -> Result<()> {
+    // Kafka knows the epochs from its first snapshot on.
+    let since = opened.snapshots.first().map_or(Offset(0), |first| first.id.offset);
+    let epochs: Vec<_> = opened.epochs.iter().map(|(epoch, at)| (*epoch, since.max(*at))).collect();
     let ours: Vec<String> =
-        opened.epochs.iter().map(|(epoch, start)| format!("{epoch} {start}")).collect();
+        epochs.iter().map(|(epoch, start)| format!("{epoch} {start}")).collect();
     let lines = expected["leaderEpochCheckpointAfter"].as_array().context("no epochs")?;
     let theirs: Vec<String> =
         lines.iter().skip(2).map(|line| text_of(line).map(str::to_owned)).collect::<Result<_>>()?;
     same("epochs", &ours, &theirs)?;
     for asked in expected["endOffsetForEpoch"].as_array().into_iter().flatten() {
         let epoch = Epoch(i32::try_from(number_of(&asked[0])?)?);
-        let after = opened.epochs.partition_point(|(other, _)| *other <= epoch);
+        let after = epochs.partition_point(|(other, _)| *other <= epoch);
         // Before the first epoch Kafka has an answer of its own.
-        let Some((found, _)) = after.checked_sub(1).and_then(|at| opened.epochs.get(at)) else {
+        let Some((found, _)) = after.checked_sub(1).and_then(|at| epochs.get(at)) else {
             continue;
         };
-        let end = opened.epochs.get(after).map_or(opened.log_end, |(_, start)| *start);
+        let end = epochs.get(after).map_or(opened.log_end, |(_, start)| *start);
         let ours = (end.0, i64::from(found.0));
         same("the end of an epoch", &ours, &(number_of(&asked[1])?, number_of(&asked[2])?))?;
     }
@@ -150,14 +123,19 @@ fn epochs(opened: &Found, expected: &Value) -> Result<()> {
 }
 
 /// The level of kraft.version, and the voters with their offset: the latest counts.
-fn voters(opened: &Found) -> (i16, Option<(i64, Vec<Value>)>) {
+fn voters(opened: &Opened<RealFs>) -> (i16, Option<(i64, Vec<Value>)>) {
     let (mut version, mut voters) = (0, None);
-    for (offset, record) in &opened.control {
+    // The records of a checkpoint stand before its end.
+    let before = opened.snapshots.last().map_or(-1, |latest| latest.id.offset.0 - 1);
+    let bootstrap = opened.bootstrap.iter().flat_map(|checkpoint| &checkpoint.control);
+    let checkpoint = bootstrap.chain(&opened.snapshot_control).map(|record| (before, record));
+    let log = opened.control.iter().map(|(offset, record)| (offset.0, record));
+    for (offset, record) in checkpoint.chain(log) {
         match record {
             ControlRecord::KRaftVersion(record) => version = record.kraft_version,
             ControlRecord::Voters(_) => {
                 let set = record.to_json()["voters"].as_array().cloned();
-                voters = Some((*offset, set.unwrap_or_default()));
+                voters = Some((offset, set.unwrap_or_default()));
             }
             _ => {}
         }
@@ -186,22 +164,21 @@ fn cut(opened: &Opened<RealFs>, node: &Value, verified: &Value) -> Result<String
     let epochs: Vec<i32> = opened.epochs.iter().map(|(epoch, _)| epoch.0).collect();
     same("epochs", &epochs, &vec![1])?;
     let kafka = match ours == kafkas {
-        true => "as by Kafka".to_owned(),
+        true => format!("as by Kafka: {}", describe(opened, node)?),
         false => format!("Kafka goes on to {kafkas} over the break"),
     };
     Ok(format!("is cut at the first break, offset {ours}, {} bytes lost; {kafka}", note.bytes_lost))
 }
 
 /// One file for each kind of content, read and written letter by letter.
-pub(super) fn quorum_states(tree: &Path, expected: &Value) -> Result<String> {
+pub(super) fn quorum_states(tree: &Path, expected: &Value, copy: &Path) -> Result<String> {
     let kinds = expected["kinds"].as_object().context("no kinds")?;
     for (kind, expected) in kinds {
         let state = quorum_state::read(&RealFs, &tree.join(kind))?;
         let state = state.with_context(|| format!("{kind} has no quorum-state"))?;
         same(kind, &printed(&state).as_str(), &text_of(&expected["electionState"])?)?;
-        let copy = Scratch::new()?;
-        quorum_state::write(&RealFs, copy.path(), &state)?;
-        let written = std::fs::read_to_string(copy.path().join(quorum_state::FILE_NAME))?;
+        quorum_state::write(&RealFs, copy, &state)?;
+        let written = std::fs::read_to_string(copy.join(quorum_state::FILE_NAME))?;
         same(kind, &written.as_str(), &text_of(&expected["text"])?)?;
     }
     Ok(format!("{} quorum-state files are read, and written letter by letter", kinds.len()))

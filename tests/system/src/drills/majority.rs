@@ -4,16 +4,16 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use quorate_testkit::{
-    End, Node, NodeSpec, Probe, Process, ProcessCluster, SMALL_JVM, TIMEOUT, run, stdout_of,
-    wait_for,
+    End, Node, NodeSpec, Probe, Process, ProcessCluster, SMALL_JVM, TIMEOUT, copy_dir, run,
+    stdout_of, wait_for,
 };
 use serde_json::Value;
 
 use super::Setting;
 use super::runbook::Runbook;
 use super::site::{Site, data_dir};
-use super::topics::{create_topic, describe};
-use crate::interop::copy_dir;
+use super::topics::describe;
+use crate::monitoring::quorum::create_topic;
 
 const PAGE: &str = "docs/operating/recover.md";
 const LOST: [i32; 2] = [1, 2];
@@ -56,7 +56,7 @@ fn outrun_survivor(setting: &Setting<'_>, site: &mut Site<'_>) -> Result<String>
     }
     let last = brokers[brokers.len() - 1];
     cluster.end(last, End::Kill)?;
-    create_topic(cluster, "lost", &[last])?;
+    create_topic(cluster, "lost", 1, &[last])?;
     cluster.kill_all();
 
     let has = |id, topic| -> Result<bool> {

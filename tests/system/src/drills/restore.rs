@@ -10,7 +10,8 @@ use quorate_testkit::{End, NodeSpec, ProcessCluster, TIMEOUT, wait_for};
 use super::Setting;
 use super::runbook::Runbook;
 use super::site::{PLAN, Site, plan_variables, take_inventories};
-use super::topics::{create_topic, delete_topic, describe, reassign};
+use super::topics::{delete_topic, describe, reassign};
+use crate::monitoring::quorum::create_topic;
 use crate::step::step;
 
 const PAGE: &str = "docs/operating/backup.md";
@@ -35,7 +36,7 @@ pub(super) fn after_changes(
     let mut runbook = Runbook::open(PAGE, setting.binary, setting.dir)?;
     let backup = [("BACKUP", BACKUP.to_owned())];
     site.step("take a backup", |Site { cluster, topics, .. }| {
-        create_topic(cluster, "deleted", &[12])?;
+        create_topic(cluster, "deleted", 1, &[12])?;
         topics.create(cluster, "moved", &[11])?;
         topics.produce(cluster)?;
         topics.wait(cluster, "preferred leaders", |_, it| it.leader == it.replicas[0])?;
@@ -130,15 +131,7 @@ pub(super) fn damaged(setting: &Setting<'_>) -> Result<()> {
 
 /// Reads all regular files under a directory, except the drill's own log.
 fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
-    let mut found = BTreeMap::new();
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            found.insert(entry.path(), Vec::new());
-            found.append(&mut contents(&entry.path())?);
-        } else if entry.file_type()?.is_file() && entry.file_name() != "runbook.log" {
-            found.insert(entry.path(), fs::read(entry.path())?);
-        }
-    }
+    let mut found = quorate_testkit::contents(dir)?;
+    found.remove(&dir.join("runbook.log"));
     Ok(found)
 }

@@ -13,11 +13,12 @@ use quorate_admin::block_on;
 use quorate_testkit::{ProcessCluster, TIMEOUT, stdout_of, wait_for};
 use quorate_wire::batch::batches;
 use quorate_wire::message::{
-    AlterPartitionReassignmentsRequest, CreatableReplicaAssignment, CreatableTopic,
-    CreateTopicsRequest, DeleteTopicState, DeleteTopicsRequest, ReassignablePartition,
-    ReassignableTopic,
+    AlterPartitionReassignmentsRequest, DeleteTopicState, DeleteTopicsRequest,
+    ReassignablePartition, ReassignableTopic,
 };
 use serde_json::Value;
+
+use crate::monitoring::quorum::create_topic;
 
 const MESSAGES_PER_ROUND: usize = 20;
 const REQUEST_TIMEOUT_MS: i32 = 60_000;
@@ -41,7 +42,7 @@ impl Topics {
         name: &str,
         replicas: &[i32],
     ) -> Result<()> {
-        create_topic(cluster, name, replicas)?;
+        create_topic(cluster, name, 1, replicas)?;
         self.track(name);
         Ok(())
     }
@@ -120,24 +121,6 @@ impl Topics {
         let acknowledged = self.0.get(name).context("no such topic")?.len();
         Ok(acknowledged.saturating_sub(stored(cluster, id, name)?.len()))
     }
-}
-
-/// Creates a topic whose messages are not tracked.
-pub(super) fn create_topic(cluster: &ProcessCluster, name: &str, replicas: &[i32]) -> Result<()> {
-    let assignment =
-        CreatableReplicaAssignment { broker_ids: replicas.to_vec(), ..Default::default() };
-    let topics = vec![CreatableTopic {
-        name: name.to_owned(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![assignment],
-        ..Default::default()
-    }];
-    let request =
-        CreateTopicsRequest { topics, timeout_ms: REQUEST_TIMEOUT_MS, ..Default::default() };
-    let response = block_on(cluster.admin().with_timeout(TIMEOUT).send_to_controller(&request))?;
-    ensure!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
-    Ok(())
 }
 
 pub(super) fn delete_topic(cluster: &ProcessCluster, name: &str) -> Result<()> {

@@ -8,12 +8,14 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use quorate_rpc::service::{RequestContext, ServiceRequest};
-use quorate_testkit::{End, NO_SNAPSHOTS, NodeSpec, ProcessCluster, Release, RequestFilter, Tools};
+use quorate_testkit::{
+    End, NO_SNAPSHOTS, NodeSpec, ProcessCluster, Release, RequestFilter, Tools, copy_dir,
+};
 use quorate_wire::message::{ApiKey, BrokerHeartbeatRequest};
 use quorate_wire::metadata::PartitionRecord;
 
 use super::history::History;
-use super::{BROKER_VERSIONS, audit, copy_dir};
+use super::{BROKER_VERSIONS, audit};
 use crate::case::{Case, Stage};
 use crate::step::step;
 

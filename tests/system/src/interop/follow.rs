@@ -7,12 +7,12 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, bail};
 use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::logs::{self, Compared, Log};
-use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, SMALL_JVM};
+use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, SMALL_JVM, copy_dir};
 use quorate_wire::batch::control_records;
 use quorate_wire::control::ControlRecord;
 
 use super::admin::{Admin, BROKER};
-use super::{copy_dir, dump_log, say_errors};
+use super::{dump_log, say_errors};
 use crate::case::Case;
 use crate::step::step;
 

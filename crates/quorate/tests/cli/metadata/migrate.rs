@@ -5,28 +5,19 @@ use std::path::PathBuf;
 
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_storage::SnapshotContent;
-use quorate_wire::Uuid;
 use quorate_wire::batch::{encode_control, encode_data};
 use quorate_wire::control::{ControlRecord, LeaderChangeMessage};
 use quorate_wire::message::RegisteredFeature;
-use quorate_wire::metadata::{
-    ConfigRecord, FeatureLevelRecord, MetadataRecord, RegisterBrokerRecord, TopicRecord,
-};
+use quorate_wire::metadata::{ConfigRecord, MetadataRecord, RegisterBrokerRecord};
 use serde_json::Value;
 
 use super::{Tree, all, broker_config, contents};
-use crate::support::{Home, quorate, text, wait_until};
+use crate::support::{Home, feature, quorate, text, topic, wait_until};
 
 const ACTIVE: &str = "this node is the active controller";
 
 fn version(feature_level: i16) -> MetadataRecord {
-    let name = "metadata.version".to_owned();
-    MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level, ..Default::default() })
-}
-
-fn topic(name: &str, id: u8) -> MetadataRecord {
-    let (name, topic_id) = (name.to_owned(), Uuid([id; 16]));
-    MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() })
+    feature("metadata.version", feature_level)
 }
 
 fn log_file(home: &Home, name: &str) -> PathBuf {
@@ -70,9 +61,9 @@ fn sound() -> Home {
 
 /// Runs the check, which must change nothing, and returns its problems and warnings.
 fn check(home: &Home) -> (String, String) {
-    let before = contents(&home.data());
+    let before = contents(&home.data()).unwrap();
     let output = quorate(["migrate", "check", "--json", &home.config()]);
-    assert!(before == contents(&home.data()), "the files have changed");
+    assert!(before == contents(&home.data()).unwrap(), "the files have changed");
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(output.status.success(), report["problems"] == serde_json::json!([]), "{report}");
     (report["problems"].to_string(), report["warnings"].to_string())

@@ -7,28 +7,19 @@ use bytes::Bytes;
 use quorate_storage::{LOG_DIR, RealFs, checkpoint};
 use quorate_testkit::closed_port;
 use quorate_wire::control::{ControlRecord, KRaftVersionRecord, VotersRecord, VotersRecordVoter};
-use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord, TopicRecord};
+use quorate_wire::metadata::MetadataRecord;
 use quorate_wire::{Uuid, batch};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::json;
+use crate::support::feature;
 
 pub(super) const ALL_RISKS: &str = "lost-metadata,damaged-log,newer-metadata,unchecked-replicas,\
     damaged-replicas,unclean-leader,rebuilt-topics,empty-partitions,stray-replicas,truncated-replicas";
 
 fn uuid(byte: u8) -> Uuid {
     Uuid([byte; 16])
-}
-
-pub(super) fn topic(name: &str, id: u8) -> MetadataRecord {
-    let (name, topic_id) = (name.to_owned(), uuid(id));
-    MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() })
-}
-
-fn feature(name: &str, feature_level: i16) -> MetadataRecord {
-    let name = name.to_owned();
-    MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level, ..Default::default() })
 }
 
 fn voters(ids: &[u8]) -> ControlRecord {

@@ -4,12 +4,14 @@ use std::fs;
 
 use bytes::Bytes;
 use quorate_storage::LOG_DIR;
+use quorate_testkit::copy_dir;
 use quorate_wire::batch::encode_data;
 use quorate_wire::crc::crc32c;
 use serde_json::Value;
 
-use super::fixture::{ALL_RISKS, Site, log, next_producer_id, topic};
+use super::fixture::{ALL_RISKS, Site, log, next_producer_id};
 use super::{json, refused};
+use crate::support::topic;
 
 /// Replaces the plan file.
 fn write_plan(site: &Site, dry_run: &str) {
@@ -20,11 +22,7 @@ fn write_plan(site: &Site, dry_run: &str) {
 
 /// Gives a broker the log of the recovered quorum.
 fn fetch_snapshot(site: &Site, broker: u8) {
-    let to = site.node(broker).join(LOG_DIR);
-    fs::create_dir(&to).unwrap();
-    for entry in fs::read_dir(site.path("7").join(LOG_DIR)).unwrap().map(Result::unwrap) {
-        fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
-    }
+    copy_dir(&site.path("7").join(LOG_DIR), &site.node(broker).join(LOG_DIR)).unwrap();
 }
 
 fn generation(report: &Value) -> i64 {

@@ -6,8 +6,9 @@ use quorate_storage::LOG_DIR;
 use quorate_wire::metadata::MetadataRecord;
 use serde_json::{Value, json};
 
-use super::fixture::{Site, log, topic};
+use super::fixture::{Site, log};
 use super::{json, refused};
+use crate::support::topic;
 
 fn states(report: &Value) -> Vec<(i64, &str)> {
     let sources = report["origin"]["comparison"]["sources"].as_array().unwrap().iter();

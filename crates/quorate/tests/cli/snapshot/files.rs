@@ -1,12 +1,13 @@
 //! Files: listed, verified and printed, whole and damaged.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use bytes::Bytes;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_storage::{SnapshotContent, checkpoint};
+use quorate_testkit::{copy_dir, testdata};
 use quorate_wire::batch::encode_control;
 use quorate_wire::control::{ControlRecord, KRaftVersionRecord};
 use quorate_wire::crc::crc32c;
@@ -14,15 +15,11 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{object, refused};
-use crate::support::{BINARY, quorate, text};
+use crate::support::{BINARY, quorate, report, success, text};
 
 const TREE: &str = "run-snapshot-4.4.0";
 const LATEST: &str = "00000000000000000334-0000000001.checkpoint";
 const EARLIER: &str = "00000000000000000292-0000000001.checkpoint";
-
-fn tree(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testdata/dirs").join(name)
-}
 
 /// A copy of Kafka's directory, which may be damaged.
 struct Copy {
@@ -32,18 +29,8 @@ struct Copy {
 impl Copy {
     fn new() -> Copy {
         let place = tempfile::tempdir().expect("a directory");
-        let copy = Copy { place };
-        fs::create_dir(copy.log_dir()).expect("created");
-        for from in [tree(TREE).join("n1"), tree(TREE).join("n1/__cluster_metadata-0")] {
-            for file in fs::read_dir(&from).expect("the tree").flatten() {
-                let path = file.path();
-                if path.is_file() {
-                    let relative = path.strip_prefix(tree(TREE).join("n1")).expect("below it");
-                    fs::copy(&path, copy.place.path().join(relative)).expect("copied");
-                }
-            }
-        }
-        copy
+        copy_dir(&testdata("dirs").join(TREE).join("n1"), place.path()).unwrap();
+        Copy { place }
     }
 
     fn dir(&self) -> String {
@@ -58,20 +45,25 @@ impl Copy {
         self.log_dir().join(name).display().to_string()
     }
 
+    /// Returns the output of `snapshot verify`, which must exit with 1.
+    #[track_caller]
+    fn problems(&self) -> String {
+        let output = quorate(["snapshot", "verify", &self.dir()]);
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        text(&output.stdout)
+    }
+
     /// Changes the bytes of a file. What it is then has the name nevertheless.
     fn edit(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let path = self.log_dir().join(name);
         let mut bytes = fs::read(&path).expect("read");
         change(&mut bytes);
-        fs::remove_file(&path).expect("removed");
         fs::write(&path, bytes).expect("written");
     }
 }
 
 fn list(dir: &str) -> Value {
-    let output = quorate(["snapshot", "list", "--json", dir]);
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    object(&output)
+    report(&["snapshot", "list", dir])
 }
 
 /// Name and kind of each that is listed.
@@ -122,8 +114,7 @@ fn a_list_has_what_is_there_and_what_a_start_takes() {
 #[test]
 fn a_damaged_snapshot_is_listed_and_found_and_a_start_takes_another() {
     let copy = Copy::new();
-    let output = quorate(["snapshot", "verify", "--json", &copy.dir()]);
-    assert_eq!((output.status.code(), &object(&output)["whole"]), (Some(0), &Value::Bool(true)));
+    assert_eq!(report(&["snapshot", "verify", &copy.dir()])["whole"], true);
 
     // The second batch: the log has all that is in it, too.
     let at = 300;
@@ -134,9 +125,7 @@ fn a_damaged_snapshot_is_listed_and_found_and_a_start_takes_another() {
     assert!(position > 0 && position < 300, "{position}");
     assert_eq!(listed["atStart"]["snapshot"], EARLIER);
 
-    let output = quorate(["snapshot", "verify", &copy.dir()]);
-    assert_eq!(output.status.code(), Some(1));
-    let said = text(&output.stdout);
+    let said = copy.problems();
     let damage = format!("damage: {}, position {position}: ", copy.file(LATEST));
     let line = said.lines().find(|line| line.starts_with(&damage)).expect("the damage");
     assert!(line.contains("the node will quarantine it at startup"), "{line}");
@@ -154,9 +143,7 @@ fn a_damaged_snapshot_is_listed_and_found_and_a_start_takes_another() {
     }
     let listed = list(&copy.dir());
     assert_eq!(listed["atStart"]["refused"], true);
-    let output = quorate(["snapshot", "verify", &copy.dir()]);
-    assert_eq!(output.status.code(), Some(1));
-    let said = text(&output.stdout);
+    let said = copy.problems();
     assert!(said.contains("copy the file of this name, or a later snapshot"), "{said}");
     assert!(said.contains("the node will refuse to start"), "{said}");
 }
@@ -185,9 +172,7 @@ fn a_file_with_another_name_is_told_but_not_read() {
     fs::write(copy.file("hello.checkpoint"), "x").expect("written");
     let listed = list(&copy.dir());
     assert!(kinds(&listed).contains(&("hello.checkpoint", "misnamed")), "{listed}");
-    let output = quorate(["snapshot", "verify", &copy.dir()]);
-    assert_eq!(output.status.code(), Some(0));
-    let said = text(&output.stdout);
+    let said = success(&quorate(["snapshot", "verify", &copy.dir()]));
     let remark =
         format!("remark: {} has an invalid checkpoint name", copy.file("hello.checkpoint"));
     assert!(said.contains(&remark) && said.ends_with(": 3 checkpoints, all valid\n"), "{said}");
@@ -199,40 +184,32 @@ fn a_file_with_another_name_is_told_but_not_read() {
 fn what_is_no_directory_of_a_log_is_refused() {
     let empty = tempfile::tempdir().expect("a directory");
     let dir = empty.path().display().to_string();
-    for command in ["list", "verify"] {
-        let said = refused(&["snapshot", command, &dir]);
-        assert!(
-            said.contains("has no __cluster_metadata-0\n  specify the metadata.log.dir"),
-            "{said}"
-        );
+    for name in ["file", "0.log", "a.properties"] {
+        fs::write(format!("{dir}/{name}"), "").expect("written");
     }
-    let file = format!("{dir}/file");
-    fs::write(&file, "").expect("written");
-    for args in [&["list", &file][..], &["list", "--quick", &file]] {
-        let said = refused(&[&["snapshot"], args].concat());
-        assert!(said.contains("is a file\n  specify the metadata.log.dir"), "{said}");
-    }
-    for (command, path) in [("list", "none"), ("verify", "none"), ("verify", "none/a.checkpoint")] {
-        let said = refused(&["snapshot", command, &format!("{dir}/{path}")]);
-        assert!(said.contains("does not exist\n  "), "{said}");
-    }
-    for name in ["0.log", "a.properties"] {
-        let file = format!("{dir}/{name}");
-        fs::write(&file, "").expect("written");
-        for command in ["verify", "dump"] {
-            let said = refused(&["snapshot", command, &file]);
-            assert!(
-                said.contains("is not a checkpoint file\n  specify a file"),
-                "{command}: {said}"
-            );
+    let not_a_checkpoint = "is not a checkpoint file\n  specify a file";
+    for (commands, path, reason) in [
+        (
+            &["list", "verify"][..],
+            "",
+            "has no __cluster_metadata-0\n  specify the metadata.log.dir",
+        ),
+        (&["list", "list --quick"], "/file", "is a file\n  specify the metadata.log.dir"),
+        (&["list", "verify"], "/none", "does not exist\n  "),
+        (&["verify"], "/none/a.checkpoint", "does not exist\n  "),
+        (&["verify", "dump"], "/0.log", not_a_checkpoint),
+        (&["verify", "dump"], "/a.properties", not_a_checkpoint),
+        (&["dump"], "", "is a directory\n  specify a checkpoint file"),
+        (&["dump"], "/00000000000000000000.log", "is not a checkpoint file"),
+        (&["dump"], "/none.checkpoint", "none.checkpoint"),
+    ] {
+        let path = format!("{dir}{path}");
+        for command in commands {
+            let args = ["snapshot"].into_iter().chain(command.split(' ')).chain([&*path]);
+            let said = refused(&args.collect::<Vec<_>>());
+            assert!(said.contains(reason), "{command} {path}: {said}");
         }
     }
-    let said = refused(&["snapshot", "dump", &dir]);
-    assert!(said.contains("is a directory\n  specify a checkpoint file"), "{said}");
-    let said = refused(&["snapshot", "dump", &format!("{dir}/00000000000000000000.log")]);
-    assert!(said.contains("is not a checkpoint file"), "{said}");
-    let said = refused(&["snapshot", "dump", &format!("{dir}/none.checkpoint")]);
-    assert!(said.contains("none.checkpoint"), "{said}");
 }
 
 #[test]
@@ -240,7 +217,12 @@ fn a_whole_snapshot_is_printed_as_log_dump_prints_it() {
     let trees =
         [(TREE, LATEST), ("run-snapshot-4.0.0", "00000000000000000285-0000000001.checkpoint")];
     for (name, file) in trees {
-        let file = tree(name).join("n1/__cluster_metadata-0").join(file).display().to_string();
+        let file = testdata("dirs")
+            .join(name)
+            .join("n1/__cluster_metadata-0")
+            .join(file)
+            .display()
+            .to_string();
         for json in [&[][..], &["--json"]] {
             let dump = |command: &str| {
                 let output =
@@ -366,9 +348,7 @@ fn whole_snapshots_that_a_start_refuses_do_not_pass() {
     let copy = Copy::new();
     let other = LATEST.replace("-00", "-07");
     std::fs::copy(copy.file(LATEST), copy.file(&other)).expect("copied");
-    let output = quorate(["snapshot", "verify", &copy.dir()]);
-    let said = text(&output.stdout);
-    assert_eq!(output.status.code(), Some(1), "{said}");
+    let said = copy.problems();
     assert!(said.contains("contradicts it") && said.contains("will REFUSE"), "{said}");
     let found = object(&quorate(["snapshot", "verify", "--json", &copy.dir()]));
     assert_eq!(found["refusals"][0]["file"], copy.file(&other));
