@@ -3,18 +3,9 @@
 //! After each one: what was reported durable is there, the log is one that the history had, and
 //! the election state is none that is older than what was reported.
 
-use std::collections::VecDeque;
-use std::io::ErrorKind;
-use std::path::Path;
-
-use bytes::Bytes;
-use quorate_core::io::WriteId;
-use quorate_core::{Epoch, Offset};
-
-use super::{DIR, batches, data, election, formatted, log_dir, log_file, open_mem, opening, run};
-use crate::mem_fs::{Fault, MemFs, Operation, OperationKind};
+use super::*;
+use crate::mem_fs::{Operation, OperationKind};
 use crate::random::Random;
-use crate::{EncodedBatch, FileSystem, StorageError, StoreWrite};
 
 /// What a directory would hold after some of the writes.
 #[derive(Clone, Debug, Default)]
@@ -39,10 +30,6 @@ impl Model {
                 panic!("those have crashes of their own, in `snapshot_crash`")
             }
         }
-    }
-
-    fn bytes(&self) -> Vec<Bytes> {
-        self.log.iter().map(|batch| batch.bytes.clone()).collect()
     }
 }
 
@@ -74,7 +61,7 @@ impl History {
                 }
                 _ => {
                     let (records, size) = (1 + random.below(3), 1 + random.below(120));
-                    history.push(StoreWrite::Append(data(model.end(), model.epoch, records, size)));
+                    history.push(append(data(model.end(), model.epoch, records, size)));
                 }
             }
         }
@@ -85,7 +72,7 @@ impl History {
         let model = self.models.last().unwrap();
         let (epoch, end) = (model.epoch + 1, model.end());
         self.push(election(epoch));
-        self.push(StoreWrite::Append(opening(end, epoch)));
+        self.push(append(opening(end, epoch)));
     }
 
     fn push(&mut self, write: StoreWrite) {
@@ -145,9 +132,9 @@ impl History {
             after += 1;
         }
         let after = after.max((durable + 1).min(self.writes.len()));
-        let before = self.models[durable].bytes();
+        let before = bytes(&self.models[durable].log);
         let possible = self.models[durable..=after].iter().any(|model| {
-            let model = model.bytes();
+            let model = bytes(&model.log);
             // A truncation may be done in part; an append is whole or not there.
             left == model
                 || (left.len() <= before.len()
@@ -173,16 +160,9 @@ impl History {
         // It goes on from there, and the next one finds it in order.
         let end = opened.log_end.0;
         let next = epoch + 1;
-        run(
-            &mut opened.store,
-            1,
-            [
-                election(next),
-                StoreWrite::Append(opening(end, next)),
-                StoreWrite::Append(data(end + 1, next, 2, 50)),
-            ],
-        )
-        .unwrap();
+        let writes =
+            [election(next), append(opening(end, next)), append(data(end + 1, next, 2, 50))];
+        run(&mut opened.store, 1, writes).unwrap();
         let removed_at = opened.removed_at;
         opened.store.close().unwrap();
         let again = open_mem(&fs.crash(0)).unwrap();
@@ -215,8 +195,7 @@ impl History {
 
 /// Kafka would drop the segments behind one that does.
 fn only_the_newest_segment_ends_in_zeros(fs: &MemFs) {
-    let mut names = fs.list(&log_dir()).unwrap();
-    names.retain(|name| name.ends_with(".log"));
+    let mut names = segments(fs);
     names.sort_unstable();
     names.pop();
     for name in names {

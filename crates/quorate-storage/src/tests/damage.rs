@@ -1,49 +1,6 @@
 //! Bits that flip and files that go missing: found and cut, or harmless; never believed.
 
-use std::path::Path;
-
-use bytes::Bytes;
-use quorate_core::{Epoch, Offset};
-
-use super::{
-    DIR, batches, data, election, formatted, log_dir, log_file, open_mem, opening, run, untracked,
-};
-use crate::mem_fs::MemFs;
-use crate::{FileSystem, StorageError, StoreWrite};
-
-/// Three segments, three epochs; the last batch is data.
-pub(super) fn small_log() -> MemFs {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    let append = StoreWrite::Append;
-    run(
-        &mut store,
-        1,
-        [
-            election(1),
-            append(opening(0, 1)),
-            append(data(1, 1, 2, 30)),
-            append(data(3, 1, 1, 250)),
-            append(data(4, 1, 1, 60)),
-            election(3),
-            append(opening(5, 3)),
-            append(data(6, 3, 1, 180)),
-            append(data(7, 3, 1, 100)),
-            election(4),
-            append(opening(8, 4)),
-            append(data(9, 4, 3, 20)),
-        ],
-    )
-    .unwrap();
-    store.close().unwrap();
-    fs
-}
-
-pub(super) fn segments(fs: &MemFs) -> Vec<String> {
-    let mut names = fs.list(&log_dir()).unwrap();
-    names.retain(|name| name.ends_with(".log"));
-    names
-}
+use super::*;
 
 // KAFKA-14104
 #[test]
@@ -57,10 +14,7 @@ fn every_flipped_bit_of_a_log_is_found() {
         let content = fs.content(&path).unwrap();
         for at in 0..content.len() {
             for mask in [1 << (at % 8), 0x80, 0xff] {
-                let fs = fs.kill();
-                let mut damaged = content.clone();
-                damaged[at] ^= mask;
-                fs.install(&path, &damaged);
+                let fs = edited(&fs, &path, |content| content[at] ^= mask);
                 let what = format!("byte {at} of {name} with {mask:#04x}");
                 let opened = open_mem(&fs).unwrap_or_else(|error| panic!("{what}: {error}"));
                 let left = batches(&fs, Path::new(DIR));
@@ -78,15 +32,8 @@ fn every_flipped_bit_of_a_log_is_found() {
 
 /// A log with the leader's record of epoch 1 alone, whose epoch has become this one on disk.
 fn with_only_epoch(epoch: u8) -> MemFs {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, [election(1), StoreWrite::Append(opening(0, 1))]).unwrap();
-    drop(store);
-    let path = log_file("00000000000000000000.log");
-    let mut content = fs.content(&path).unwrap();
-    content[15] = epoch;
-    fs.install(&path, &content);
-    fs
+    let (fs, _) = with_log(1, &[opening(0, 1)]);
+    edited(&fs, &log_file(FIRST_SEGMENT), |content| content[15] = epoch)
 }
 
 #[test]
@@ -118,8 +65,7 @@ fn a_log_cut_at_any_byte_keeps_every_whole_batch_before_it() {
         let path = log_file(&name);
         let content = fs.content(&path).unwrap();
         for len in 0..content.len() {
-            let fs = fs.kill();
-            fs.install(&path, &content[..len]);
+            let fs = edited(&fs, &path, |content| content.truncate(len));
             let opened = open_mem(&fs).unwrap();
             let left = batches(&fs, Path::new(DIR));
             assert!(good.starts_with(&left));
@@ -178,7 +124,7 @@ fn files_of_any_content_do_no_harm() {
         fs.install(&log_file(name), &content);
         if let Ok(mut opened) = open_mem(&fs) {
             let end = opened.log_end.0;
-            let writes = [election(9), StoreWrite::Append(opening(end, 9))];
+            let writes = [election(9), append(opening(end, 9))];
             run(&mut opened.store, 1, writes).unwrap();
         }
     });
@@ -244,7 +190,7 @@ fn an_empty_newest_segment_is_kept() {
     fs.install(&next, b"");
     let mut opened = open_mem(&fs).unwrap();
     assert_eq!((opened.log_end, opened.notes.as_slice()), (end, [].as_slice()), "{last}");
-    run(&mut opened.store, 1, [StoreWrite::Append(data(end.0, 4, 1, 10))]).unwrap();
+    run(&mut opened.store, 1, [append(data(end.0, 4, 1, 10))]).unwrap();
     assert_eq!(fs.content(&next).unwrap(), data(end.0, 4, 1, 10).bytes);
 }
 
@@ -320,10 +266,7 @@ fn leftovers_go_and_strangers_stay() {
 fn a_cut_is_durable_before_the_store_is_used() {
     let fs = small_log();
     let names = segments(&fs);
-    let path = log_file(&names[0]);
-    let mut content = fs.content(&path).unwrap();
-    content[200] ^= 1;
-    fs.install(&path, &content);
+    let fs = edited(&fs, &log_file(&names[0]), |content| content[200] ^= 1);
     let opened = open_mem(&fs).unwrap();
     for seed in 0..20 {
         let fs = fs.crash(seed);

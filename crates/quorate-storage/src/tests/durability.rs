@@ -1,13 +1,6 @@
 //! What is reported as done outlasts a power cut right after it.
 
-use std::path::Path;
-
-use bytes::Bytes;
-use quorate_core::{Epoch, Offset, OffsetAndEpoch};
-
-use super::{DIR, META, batches, data, election, log_dir, open_mem, opening, run};
-use crate::mem_fs::MemFs;
-use crate::{LOG_DIR, StoreWrite, checkpoint};
+use super::*;
 
 /// So many power cuts; some leave nearly everything, some nearly nothing.
 const CUTS: u64 = 60;
@@ -15,7 +8,7 @@ const CUTS: u64 = 60;
 /// As `quorate format` leaves it without a bootstrap checkpoint: the log directory is yet to be made.
 fn without_log_dir() -> MemFs {
     let fs = MemFs::new([DIR]);
-    fs.install(&Path::new(DIR).join("meta.properties"), META.as_bytes());
+    fs.install(&meta_file(), META.as_bytes());
     fs
 }
 
@@ -28,8 +21,7 @@ fn a_log_directory_that_an_open_made_outlasts_a_power_cut() {
         assert!(left.content(&log_dir().join("partition.metadata")).is_some(), "seed {seed}");
         assert_eq!(open_mem(&left).unwrap().log_end, Offset(0));
     }
-    let writes =
-        [election(1), StoreWrite::Append(opening(0, 1)), StoreWrite::Append(data(1, 1, 2, 9))];
+    let writes = [election(1), append(opening(0, 1)), append(data(1, 1, 2, 9))];
     assert_eq!(run(&mut opened.store, 1, writes).unwrap(), 3);
     let log = batches(&fs, Path::new(DIR));
     for seed in 0..CUTS {

@@ -1,40 +1,23 @@
 //! Disks that fail: an error closes the store for good.
 
-use std::collections::VecDeque;
-use std::io::ErrorKind;
-use std::path::Path;
+use super::*;
+use crate::mem_fs::OperationKind::{
+    self, Create, Remove, Rename, SetLen, SyncData, SyncDir, Write,
+};
 
-use quorate_core::Offset;
-use quorate_core::io::WriteId;
-
-use super::{DIR, batches, data, election, formatted, log_dir, log_file, open_mem, opening, run};
-use crate::StoreWrite;
-use crate::mem_fs::{Fault, MemFs, Operation, OperationKind};
-
-/// The operations of these kinds, with file names.
-fn trace(fs: &MemFs, kinds: &[OperationKind]) -> Vec<(OperationKind, String)> {
-    let name = |operation: &Operation| {
-        operation
-            .path
-            .file_name()
-            .map(|name| name.to_string_lossy().into_owned())
-            .unwrap_or_default()
-    };
+/// Asserts the recorded operations of these kinds, with the names of their files.
+#[track_caller]
+fn assert_trace(fs: &MemFs, kinds: &[OperationKind], expected: &[(OperationKind, &str)]) {
     let record = fs.record();
-    let wanted = record.iter().filter(|operation| kinds.contains(&operation.kind));
-    wanted.map(|operation| (operation.kind, name(operation))).collect()
-}
-
-fn append(batch: crate::EncodedBatch) -> StoreWrite {
-    StoreWrite::Append(batch)
+    let found = record.iter().filter(|operation| kinds.contains(&operation.kind));
+    let found = found.map(|it| (it.kind, it.path.file_name().unwrap().to_str().unwrap()));
+    assert_eq!(found.collect::<Vec<_>>(), expected);
 }
 
 // rostamlabs/rostam#94: after a failed sync Linux drops the dirty pages, and a second sync succeeds without them.
 #[test]
 fn a_sync_that_fails_once_closes_the_store_for_good() {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, [election(1), append(opening(0, 1))]).unwrap();
+    let (fs, mut store) = with_log(1, &[opening(0, 1)]);
     fs.fail_at(1, Fault::Once(ErrorKind::Other));
     let error = run(&mut store, 3, [append(data(1, 1, 1, 10))]).unwrap_err().to_string();
     assert!(error.contains("sync") && error.contains("00000000000000000000.log"), "{error}");
@@ -55,9 +38,7 @@ fn a_sync_that_fails_once_closes_the_store_for_good() {
 // The cache shows what a failed sync has dropped, until a power cut: whoever starts on it promises what is lost.
 #[test]
 fn a_restart_after_a_failed_sync_finds_what_the_disk_has() {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, [election(1), append(opening(0, 1))]).unwrap();
+    let (fs, mut store) = with_log(1, &[opening(0, 1)]);
     fs.fail_at(1, Fault::Once(ErrorKind::Other));
     run(&mut store, 3, [append(data(1, 1, 1, 10))]).unwrap_err();
     drop(store);
@@ -74,9 +55,7 @@ fn a_restart_after_a_failed_sync_finds_what_the_disk_has() {
 
 #[test]
 fn what_was_written_and_not_synced_before_a_kill_is_synced_before_it_is_promised() {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, [election(1), append(opening(0, 1))]).unwrap();
+    let (fs, mut store) = with_log(1, &[opening(0, 1)]);
     fs.fail_at(1, Fault::Forever(ErrorKind::Interrupted));
     run(&mut store, 3, [append(data(1, 1, 1, 10))]).unwrap_err();
     drop(store);
@@ -91,10 +70,7 @@ fn what_was_written_and_not_synced_before_a_kill_is_synced_before_it_is_promised
 #[test]
 fn a_full_disk_loses_nothing_that_was_durable() {
     for kind in [ErrorKind::StorageFull, ErrorKind::ReadOnlyFilesystem] {
-        let fs = formatted();
-        let mut store = open_mem(&fs).unwrap().store;
-        run(&mut store, 1, [election(1), append(opening(0, 1)), append(data(1, 1, 2, 40))])
-            .unwrap();
+        let (fs, mut store) = with_log(1, &[opening(0, 1), data(1, 1, 2, 40)]);
         let kept = batches(&fs, Path::new(DIR));
         fs.fail_at(0, Fault::Once(kind));
         run(&mut store, 4, [append(data(3, 1, 1, 100))]).unwrap_err();
@@ -112,33 +88,21 @@ fn a_full_disk_loses_nothing_that_was_durable() {
 
 #[test]
 fn appends_in_a_row_share_one_write_and_one_sync() {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, [election(1), append(opening(0, 1))]).unwrap();
+    let (fs, mut store) = with_log(1, &[opening(0, 1)]);
     fs.start_record();
     let mut queue: VecDeque<_> = (0..4)
         .map(|n| (WriteId(3 + n), append(data(1 + i64::try_from(n).unwrap(), 1, 1, 20))))
         .collect();
     assert_eq!(store.committer().run(&mut queue).unwrap(), WriteId(6));
-    let log = "00000000000000000000.log".to_owned();
-    assert_eq!(
-        trace(&fs, &[OperationKind::Write, OperationKind::SyncData, OperationKind::Create]),
-        [
-            (OperationKind::Write, log.clone()),
-            (OperationKind::SyncData, log),
-            (OperationKind::Write, "quorate-synced".to_owned())
-        ]
-    );
+    let expected = [(Write, FIRST_SEGMENT), (SyncData, FIRST_SEGMENT), (Write, "quorate-synced")];
+    assert_trace(&fs, &[Write, SyncData, Create], &expected);
     assert_eq!(fs.record().len(), 3, "and nothing else happens");
 }
 
 // KAFKA-3968: a new segment is lost after a power cut, data and all, unless its directory was synced.
 #[test]
 fn a_roll_syncs_the_old_segment_the_directory_and_the_new_one() {
-    use OperationKind::{Create, SyncData, SyncDir, Write};
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, [election(1), append(opening(0, 1)), append(data(1, 1, 1, 400))]).unwrap();
+    let (fs, mut store) = with_log(1, &[opening(0, 1), data(1, 1, 1, 400)]);
     fs.start_record();
     run(&mut store, 4, [append(data(2, 1, 1, 300)), append(data(3, 1, 1, 20))]).unwrap();
     let expected = [
@@ -151,16 +115,12 @@ fn a_roll_syncs_the_old_segment_the_directory_and_the_new_one() {
         (SyncData, "00000000000000000002.log"),
         (Write, "quorate-synced"),
     ];
-    let found = trace(&fs, &[Create, Write, SyncData, SyncDir]);
-    let found: Vec<_> = found.iter().map(|(kind, name)| (*kind, name.as_str())).collect();
-    assert_eq!(found, expected);
+    assert_trace(&fs, &[Create, Write, SyncData, SyncDir], &expected);
 }
 
 #[test]
 fn a_new_election_state_is_written_beside_synced_and_renamed() {
-    use OperationKind::{Create, Rename, SyncData, SyncDir, Write};
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
+    let (fs, mut store) = new_store();
     fs.start_record();
     run(&mut store, 1, [election(1)]).unwrap();
     let expected = [
@@ -183,27 +143,11 @@ fn a_new_election_state_is_written_beside_synced_and_renamed() {
 
 #[test]
 fn a_truncation_takes_later_segments_first_newest_to_oldest() {
-    use OperationKind::{Create, Remove, Rename, SetLen, SyncData, SyncDir};
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(
-        &mut store,
-        1,
-        [
-            election(1),
-            append(opening(0, 1)),
-            append(data(1, 1, 1, 400)),
-            append(data(2, 1, 1, 500)),
-            election(2),
-            append(opening(3, 2)),
-        ],
-    )
-    .unwrap();
+    let (fs, mut store) = with_log(1, &[opening(0, 1), data(1, 1, 1, 400), data(2, 1, 1, 500)]);
+    run(&mut store, 5, [election(2), append(opening(3, 2))]).unwrap();
     store.committer().tidy().unwrap();
     fs.start_record();
     run(&mut store, 7, [StoreWrite::Truncate { to: Offset(1) }]).unwrap();
-    let found = trace(&fs, &[Create, Rename, Remove, SetLen, SyncData, SyncDir]);
-    let found: Vec<_> = found.iter().map(|(kind, name)| (*kind, name.as_str())).collect();
     let removed = |base: &'static [&'static str; 4]| base.map(|name| (Remove, name));
     let expected: Vec<_> = [
         (SyncData, "quorate-synced"),
@@ -233,27 +177,23 @@ fn a_truncation_takes_later_segments_first_newest_to_oldest() {
         (SyncData, "00000000000000000000.log"),
     ])
     .collect();
-    assert_eq!(found, expected);
+    assert_trace(&fs, &[Create, Rename, Remove, SetLen, SyncData, SyncDir], &expected);
     assert_eq!(fs.content(&log_file("leader-epoch-checkpoint")).unwrap(), b"0\n1\n1 0\n");
 }
 
 #[test]
 fn a_truncation_that_names_no_epoch_on_disk_leaves_the_checkpoint_alone() {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, [election(1), append(opening(0, 1))]).unwrap();
+    let (fs, mut store) = with_log(1, &[opening(0, 1)]);
     store.committer().tidy().unwrap();
     run(&mut store, 3, [election(2), append(opening(1, 2))]).unwrap();
     fs.start_record();
     run(&mut store, 5, [StoreWrite::Truncate { to: Offset(1) }]).unwrap();
-    assert_eq!(trace(&fs, &[OperationKind::Rename]), []);
+    assert_trace(&fs, &[Rename], &[]);
 }
 
 #[test]
 fn a_truncation_inside_a_batch_is_refused_before_anything_is_touched() {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, [election(1), append(opening(0, 1)), append(data(1, 1, 4, 10))]).unwrap();
+    let (fs, mut store) = with_log(1, &[opening(0, 1), data(1, 1, 4, 10)]);
     let before = batches(&fs, Path::new(DIR));
     let error = run(&mut store, 4, [StoreWrite::Truncate { to: Offset(3) }]).unwrap_err();
     assert!(error.to_string().contains("offset 3 is inside the batch 1 to 5"), "{error}");
@@ -263,9 +203,7 @@ fn a_truncation_inside_a_batch_is_refused_before_anything_is_touched() {
 #[test]
 fn tidying_up_writes_the_indexes_of_rolled_segments() {
     let fs = formatted();
-    let limits = crate::RollLimits { segment_bytes: 20_000, ..Default::default() };
-    let options = crate::Options { dir: DIR.into(), node: super::NODE, limits };
-    let mut store = crate::Store::open(fs.clone(), options).unwrap().store;
+    let mut store = open_with(&fs, RollLimits { segment_bytes: 20_000, ..Default::default() });
     run(&mut store, 1, [election(1), append(opening(0, 1))]).unwrap();
     run(&mut store, 3, (1..12).map(|base| append(data(base, 1, 1, 2000)))).unwrap();
     assert!(store.committer().is_untidy());
@@ -288,16 +226,12 @@ fn tidying_up_writes_the_indexes_of_rolled_segments() {
 #[test]
 fn segments_roll_by_time_too() {
     let fs = formatted();
-    let limits = crate::RollLimits { segment_ms: 2, ..Default::default() };
-    let options = crate::Options { dir: DIR.into(), node: super::NODE, limits };
-    let mut store = crate::Store::open(fs.clone(), options).unwrap().store;
+    let mut store = open_with(&fs, RollLimits { segment_ms: 2, ..Default::default() });
     run(&mut store, 1, [election(1), append(opening(0, 1))]).unwrap();
     // Batches are a millisecond apart.
     run(&mut store, 3, (1..7).map(|base| append(data(base, 1, 1, 10)))).unwrap();
-    let mut logs = crate::FileSystem::list(&fs, &log_dir()).unwrap();
-    logs.retain(|name| name.ends_with(".log"));
     assert_eq!(
-        logs,
+        segments(&fs),
         ["00000000000000000000.log", "00000000000000000003.log", "00000000000000000006.log"]
     );
 }

@@ -5,6 +5,7 @@ mod damage;
 mod durability;
 mod faults;
 mod golden;
+mod interrupted;
 mod old_releases;
 mod ownership;
 mod power_cut;
@@ -21,6 +22,7 @@ mod start_scripts;
 mod verify;
 
 use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -29,8 +31,10 @@ use quorate_core::message::KRaftVersion;
 use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
 use quorate_wire::batch::{encode_control, encode_data};
 use quorate_wire::control::{ControlRecord, KRaftVersionRecord, LeaderChangeMessage};
+use tempfile::TempDir;
 
-use crate::mem_fs::MemFs;
+use crate::mem_fs::{Fault, MemFs};
+use crate::verify::Verified;
 use crate::{
     EncodedBatch, FileSystem, LOG_DIR, Opened, Options, RollLimits, Snapshot, SnapshotContent,
     Snapshots, StorageError, Store, StoreWrite, checkpoint, read_log,
@@ -43,6 +47,8 @@ const NODE: NodeId = NodeId(1);
 
 const META: &str = "node.id=1\ndirectory.id=QuorateDirOfNode001AAA\nversion=1\ncluster.id=C\n";
 
+const FIRST_SEGMENT: &str = "00000000000000000000.log";
+
 fn log_dir() -> PathBuf {
     Path::new(DIR).join(LOG_DIR)
 }
@@ -54,8 +60,21 @@ fn log_file(name: &str) -> PathBuf {
 /// A disk with a formatted directory.
 fn formatted() -> MemFs {
     let fs = MemFs::new([DIR, &format!("{DIR}/{LOG_DIR}")]);
-    fs.install(&Path::new(DIR).join("meta.properties"), META.as_bytes());
+    fs.install(&meta_file(), META.as_bytes());
     fs
+}
+
+/// The same with one file in its log directory.
+fn formatted_with(name: &str, content: &[u8]) -> MemFs {
+    let fs = formatted();
+    fs.install(&log_file(name), content);
+    fs
+}
+
+fn formatted_on_disk() -> TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("meta.properties"), META).unwrap();
+    dir
 }
 
 fn synced_file() -> PathBuf {
@@ -80,6 +99,30 @@ fn open<F: FileSystem>(fs: &F, dir: &Path) -> Result<Opened<F>, StorageError> {
 
 fn open_mem(fs: &MemFs) -> Result<Opened<MemFs>, StorageError> {
     open(fs, Path::new(DIR))
+}
+
+fn open_with<F: FileSystem>(fs: &F, limits: RollLimits) -> Store<F> {
+    Store::open(fs.clone(), Options { dir: DIR.into(), node: NODE, limits }).unwrap().store
+}
+
+fn new_store() -> (MemFs, Store<MemFs>) {
+    let fs = formatted();
+    let store = open_mem(&fs).unwrap().store;
+    (fs, store)
+}
+
+/// A new store that has recorded this epoch and appended this log.
+fn with_log(epoch: i32, log: &[EncodedBatch]) -> (MemFs, Store<MemFs>) {
+    let (fs, mut store) = new_store();
+    run(&mut store, 1, [election(epoch)].into_iter().chain(appends(log))).unwrap();
+    (fs, store)
+}
+
+/// The disk of such a store after a clean stop.
+fn closed(epoch: i32, log: &[EncodedBatch]) -> MemFs {
+    let (fs, store) = with_log(epoch, log);
+    store.close().unwrap();
+    fs
 }
 
 fn election(epoch: i32) -> StoreWrite {
@@ -193,4 +236,63 @@ fn in_tens(epochs: &[(i32, i64)], end: i64) -> Vec<EncodedBatch> {
 
 fn appends(log: &[EncodedBatch]) -> impl Iterator<Item = StoreWrite> {
     log.iter().cloned().map(StoreWrite::Append)
+}
+
+/// Three segments, three epochs; the last batch is data.
+fn small_log() -> MemFs {
+    let (fs, mut store) = new_store();
+    let writes = [
+        election(1),
+        append(opening(0, 1)),
+        append(data(1, 1, 2, 30)),
+        append(data(3, 1, 1, 250)),
+        append(data(4, 1, 1, 60)),
+        election(3),
+        append(opening(5, 3)),
+        append(data(6, 3, 1, 180)),
+        append(data(7, 3, 1, 100)),
+        election(4),
+        append(opening(8, 4)),
+        append(data(9, 4, 3, 20)),
+    ];
+    run(&mut store, 1, writes).unwrap();
+    store.close().unwrap();
+    fs
+}
+
+fn segments(fs: &MemFs) -> Vec<String> {
+    let mut names = fs.list(&log_dir()).unwrap();
+    names.retain(|name| name.ends_with(".log"));
+    names
+}
+
+/// A copy of the disk in which one file is changed.
+fn edited(fs: &MemFs, path: &Path, edit: impl FnOnce(&mut Vec<u8>)) -> MemFs {
+    let fs = fs.kill();
+    let mut content = fs.content(path).unwrap();
+    edit(&mut content);
+    fs.install(path, &content);
+    fs
+}
+
+fn bytes(log: &[EncodedBatch]) -> Vec<Bytes> {
+    log.iter().map(|batch| batch.bytes.clone()).collect()
+}
+
+fn verified(fs: &MemFs) -> Verified {
+    crate::verify::verify(fs, Path::new(DIR), &mut |_| ()).unwrap()
+}
+
+fn append(batch: EncodedBatch) -> StoreWrite {
+    StoreWrite::Append(batch)
+}
+
+fn meta_file() -> PathBuf {
+    Path::new(DIR).join("meta.properties")
+}
+
+/// Corrects the checksum of a batch that was changed on purpose.
+fn sign(batch: &mut [u8]) {
+    let crc = quorate_wire::crc::crc32c(&batch[21..]);
+    batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }

@@ -1,20 +1,10 @@
 //! Directories of older Kafka and Quorate releases are sound, and damage in them is found.
 
 use std::fs;
-use std::path::Path;
 
-use bytes::Bytes;
-use quorate_core::{Epoch, NodeId, Offset};
-use tempfile::TempDir;
-
-use super::damage::{segments, small_log};
-use super::{
-    DIR, appends, batches, data, election, formatted, freeze, golden, id, in_tens, log_file,
-    open_mem, opening, run, snapshot_file, synced_file, untracked,
-};
-use crate::mem_fs::MemFs;
-use crate::verify::{Verified, verify};
-use crate::{EncodedBatch, FileSystem, LOG_DIR, RealFs, StoreWrite, repair};
+use super::*;
+use crate::verify::verify;
+use crate::{RealFs, repair};
 
 const CHECKPOINT: &str = "leader-epoch-checkpoint";
 
@@ -42,25 +32,9 @@ fn complete_epochs() -> Vec<EncodedBatch> {
     vec![data(0, 3, 2, 30), opening(2, 3), data(3, 5, 1, 30), opening(4, 5), data(5, 5, 1, 30)]
 }
 
-fn closed(log: &[EncodedBatch]) -> MemFs {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, [election(20)].into_iter().chain(appends(log))).unwrap();
-    store.close().unwrap();
-    fs
-}
-
 fn without_checkpoint(fs: MemFs) -> MemFs {
     fs.remove(&log_file(CHECKPOINT)).unwrap();
     fs
-}
-
-fn bytes(log: &[EncodedBatch]) -> Vec<Bytes> {
-    log.iter().map(|batch| batch.bytes.clone()).collect()
-}
-
-fn verified(fs: &MemFs) -> Verified {
-    verify(fs, Path::new(DIR), &mut |_| ()).unwrap()
 }
 
 /// Checks `verify` and two starts.
@@ -92,17 +66,17 @@ fn batches_before_the_leader_change_record_are_sound() {
     let log = irregular_log();
     for len in 1..=log.len() {
         let log = &log[..len];
-        assert_sound(&untracked(closed(log)), log);
-        assert_sound(&closed(log), log);
-        assert_sound(&without_checkpoint(closed(log)), log);
+        assert_sound(&untracked(closed(20, log)), log);
+        assert_sound(&closed(20, log), log);
+        assert_sound(&without_checkpoint(closed(20, log)), log);
     }
     let log = complete_epochs();
-    assert_sound(&without_checkpoint(untracked(closed(&log))), &log);
+    assert_sound(&without_checkpoint(untracked(closed(20, &log))), &log);
 }
 
 #[test]
 fn an_irregular_batch_that_nothing_confirms_starts_a_repair() {
-    let fs = without_checkpoint(untracked(closed(&irregular_log())));
+    let fs = without_checkpoint(untracked(closed(20, &irregular_log())));
     assert_ne!(verified(&fs).damage, []);
     assert!(open_mem(&fs).unwrap().store.repair().is_some());
 }
@@ -110,7 +84,7 @@ fn an_irregular_batch_that_nothing_confirms_starts_a_repair() {
 #[test]
 fn every_altered_epoch_is_found_among_irregular_batches() {
     let log = irregular_log();
-    for (writer, sound) in [("Kafka", untracked(closed(&log))), ("Quorate", closed(&log))] {
+    for (writer, sound) in [("Kafka", untracked(closed(20, &log))), ("Quorate", closed(20, &log))] {
         for (index, batch) in log.iter().enumerate() {
             for epoch in (0..14).filter(|epoch| *epoch != batch.epoch.0) {
                 let what = format!("{writer}: batch {index} with epoch {epoch}");
@@ -128,7 +102,7 @@ fn every_altered_epoch_is_found_among_irregular_batches() {
 #[test]
 fn a_misplaced_batch_in_a_directory_of_kafka_starts_a_repair() {
     let log = complete_epochs();
-    let fs = untracked(closed(&log));
+    let fs = untracked(closed(20, &log));
     alter(&fs, &log[4], 0, &77i64.to_be_bytes());
     let opened = open_mem(&fs).unwrap();
     assert_eq!(opened.log_end, Offset(5));
@@ -152,9 +126,7 @@ fn a_follower_keeps_irregular_batches_through_a_power_cut() {
     for (first, last) in
         (0..log.len()).flat_map(|first| (first..log.len()).map(move |last| (first, last)))
     {
-        let fs = formatted();
-        let mut store = open_mem(&fs).unwrap().store;
-        run(&mut store, 1, [election(20)]).unwrap();
+        let (fs, mut store) = with_log(20, &[]);
         if let Some(before) = log[..first].last() {
             let id = id(before.end.0, before.epoch.0);
             freeze(&fs, id).unwrap();
@@ -176,7 +148,7 @@ fn a_follower_keeps_irregular_batches_through_a_power_cut() {
 #[test]
 fn the_checkpoint_may_name_an_epoch_that_has_no_batch_yet() {
     let log = complete_epochs();
-    for fs in [closed(&log), untracked(closed(&log))] {
+    for fs in [closed(20, &log), untracked(closed(20, &log))] {
         fs.install(&log_file(CHECKPOINT), b"0\n3\n3 0\n5 3\n20 6\n");
         assert_sound(&fs, &log);
         assert_eq!(fs.content(&log_file(CHECKPOINT)).unwrap(), b"0\n2\n3 0\n5 3\n");
@@ -186,7 +158,7 @@ fn the_checkpoint_may_name_an_epoch_that_has_no_batch_yet() {
 #[test]
 fn the_checkpoint_may_begin_at_a_snapshot_inside_the_first_segment() {
     let log = complete_epochs();
-    let fs = untracked(closed(&log));
+    let fs = untracked(closed(20, &log));
     freeze(&fs, id(5, 5)).unwrap();
     fs.install(&log_file(CHECKPOINT), b"0\n1\n5 5\n");
     assert_sound(&fs, &log);
@@ -196,7 +168,7 @@ fn the_checkpoint_may_begin_at_a_snapshot_inside_the_first_segment() {
 fn a_snapshot_that_ends_inside_a_batch_is_passed_over() {
     let log = in_tens(&[(1, 0)], 60);
     for older in [None, Some(id(20, 1))] {
-        let fs = untracked(closed(&log));
+        let fs = untracked(closed(20, &log));
         for id in older.into_iter().chain([id(45, 1)]) {
             freeze(&fs, id).unwrap();
         }
@@ -206,7 +178,7 @@ fn a_snapshot_that_ends_inside_a_batch_is_passed_over() {
         assert!(fs.content(&snapshot_file(id(45, 1))).is_some());
     }
     // Nothing else has the records before the log.
-    let fs = untracked(closed(&log));
+    let fs = untracked(closed(20, &log));
     freeze(&fs, id(45, 1)).unwrap();
     fs.remove(&log_file(&segments(&fs)[0])).unwrap();
     let error = open_mem(&fs).unwrap_err().to_string();
@@ -219,7 +191,7 @@ fn verify_and_later_starts_agree_with_a_start_on_several_altered_epochs() {
     let mut random = crate::random::Random::new(1);
     for round in 0..400 {
         let log = &log[..=random.below(log.len())];
-        let fs = if round % 2 == 0 { closed(log) } else { untracked(closed(log)) };
+        let fs = if round % 2 == 0 { closed(20, log) } else { untracked(closed(20, log)) };
         let fs = if round % 4 < 2 { fs } else { without_checkpoint(fs) };
         for batch in log {
             if random.below(log.len()) < 2 {
@@ -265,7 +237,7 @@ fn the_synced_position_of_db4b96c_reveals_a_lost_batch() {
     let dir = written_by_db4b96c("controller");
     let mut log = batches(&RealFs, dir.path());
     log.pop();
-    fs::write(dir.path().join(LOG_DIR).join("00000000000000000000.log"), log.concat()).unwrap();
+    fs::write(dir.path().join(LOG_DIR).join(FIRST_SEGMENT), log.concat()).unwrap();
     let store = golden::open(dir.path()).unwrap().store;
     assert_eq!(store.repair().unwrap().synced, Some(id(63, 1)));
 }

@@ -1,16 +1,7 @@
 //! Whose directory it is: not formatted, half formatted, foreign, open elsewhere.
 
-use std::path::Path;
-
-use quorate_core::NodeId;
-
-use super::{DIR, META, election, formatted, log_file, open, open_mem, run};
-use crate::mem_fs::MemFs;
-use crate::{Options, RealFs, RollLimits, StorageError, Store};
-
-fn meta_file() -> std::path::PathBuf {
-    Path::new(DIR).join("meta.properties")
-}
+use super::*;
+use crate::RealFs;
 
 fn refusal(fs: &MemFs) -> String {
     open_mem(fs).unwrap_err().to_string()
@@ -43,7 +34,7 @@ fn formatting_that_was_interrupted_shows() {
 
     // A replica ran here: nobody is told to remove its log.
     let fs = MemFs::new([DIR, "/disk/meta/__cluster_metadata-0"]);
-    fs.install(&log_file("00000000000000000000.log"), b"");
+    fs.install(&log_file(FIRST_SEGMENT), b"");
     let error = refusal(&fs);
     assert!(error.contains("restore meta.properties") && !error.contains("remove that"), "{error}");
 }
@@ -58,8 +49,7 @@ fn another_nodes_directory_is_refused() {
 
 #[test]
 fn another_topics_log_is_refused() {
-    let fs = formatted();
-    fs.install(&log_file("partition.metadata"), b"version: 0\ntopic_id: AAECAwQFBgcICQoLDA0ODw");
+    let fs = formatted_with("partition.metadata", b"version: 0\ntopic_id: AAECAwQFBgcICQoLDA0ODw");
     let error = refusal(&fs);
     assert!(error.contains("topic_id is AAECAwQFBgcICQoLDA0ODw"), "{error}");
     for (content, field) in [
@@ -77,8 +67,7 @@ fn another_topics_log_is_refused() {
 
 #[test]
 fn one_process_at_a_time() {
-    let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join("meta.properties"), META).unwrap();
+    let dir = formatted_on_disk();
     let mut first = open(&RealFs, dir.path()).unwrap().store;
     let error = open(&RealFs, dir.path()).unwrap_err();
     assert!(matches!(error, StorageError::Locked { .. }), "{error}");
@@ -91,8 +80,7 @@ fn one_process_at_a_time() {
 /// The lock is the one that a JVM takes: seen from another process as an fcntl write lock.
 #[test]
 fn another_process_sees_the_lock() {
-    let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join("meta.properties"), META).unwrap();
+    let dir = formatted_on_disk();
     let opened = open(&RealFs, dir.path()).unwrap();
     let inode = {
         use std::os::unix::fs::MetadataExt;

@@ -2,14 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io::IoSlice;
-use std::path::Path;
 use std::time::Duration;
 
-use quorate_core::Offset;
-
-use super::{META, batches, data, election, open, opening, run};
+use super::*;
 use crate::power_cut::PowerCutFs;
-use crate::{File, FileSystem, OpenHow, RealFs, StoreWrite};
+use crate::{File, OpenHow, RealFs};
 
 fn switch(seed: u64) -> PowerCutFs {
     PowerCutFs::new(seed, Duration::ZERO)
@@ -168,8 +165,7 @@ fn after_syncs_both_views_are_the_same() {
 #[test]
 fn a_store_keeps_what_it_reported_when_the_power_goes() {
     for seed in 0..12 {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("meta.properties"), META).unwrap();
+        let dir = formatted_on_disk();
         let mut log = Vec::new();
         for life in 0..6 {
             let fs = switch(seed * 100 + life);
@@ -181,8 +177,8 @@ fn a_store_keeps_what_it_reported_when_the_power_goes() {
             );
             let epoch = i32::try_from(life).unwrap() + 1;
             let end = opened.log_end.0;
-            let appends = (1..6).map(|n| StoreWrite::Append(data(end + n, epoch, 1, 100)));
-            let writes = [election(epoch), StoreWrite::Append(opening(end, epoch))];
+            let appends = (1..6).map(|n| append(data(end + n, epoch, 1, 100)));
+            let writes = [election(epoch), append(opening(end, epoch))];
             run(&mut opened.store, 1, writes.into_iter().chain(appends)).unwrap();
             if life % 2 == 1 {
                 run(&mut opened.store, 8, [StoreWrite::Truncate { to: Offset(end + 2) }]).unwrap();

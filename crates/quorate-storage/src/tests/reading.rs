@@ -1,26 +1,12 @@
 //! The commit thread, and readers beside it.
 
-use std::io;
-use std::path::Path;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
 
-use quorate_core::Offset;
-use quorate_core::io::WriteId;
-
-use super::{
-    META, appends, data, election, formatted, freeze, id, in_tens, log_file, open, open_mem,
-    opening, run,
-};
-use crate::mem_fs::Fault;
+use super::interrupted::{Interrupted, WAIT};
+use super::*;
 use crate::verify::verify;
-use crate::{
-    File, FileSystem, OpenHow, Options, RealFs, RollLimits, StorageError, Store, StoreEvent,
-    StoreWrite, start,
-};
-
-const WAIT: Duration = Duration::from_secs(20);
+use crate::{File, OpenHow, RealFs, StoreEvent, start};
 
 #[test]
 fn cold_reads_give_whole_batches_from_any_offset() {
@@ -32,20 +18,13 @@ fn cold_reads_give_whole_batches_from_any_offset() {
 
 fn cold_reads(segment_bytes: u64) {
     let fs = formatted();
-    let limits = RollLimits { segment_bytes, ..RollLimits::default() };
-    let options = Options { dir: super::DIR.into(), node: super::NODE, limits };
-    let mut store = Store::open(fs, options).unwrap().store;
+    let mut store = open_with(&fs, RollLimits { segment_bytes, ..RollLimits::default() });
     let mut log = vec![opening(0, 1)];
     for n in 0..120 {
         let base = log.last().unwrap().end.0;
         log.push(data(base, 1, 1 + n % 3, 5 + 3 * (n % 40)));
     }
-    run(
-        &mut store,
-        1,
-        std::iter::once(election(1)).chain(log.iter().cloned().map(StoreWrite::Append)),
-    )
-    .unwrap();
+    run(&mut store, 1, [election(1)].into_iter().chain(appends(&log))).unwrap();
     let reader = store.reader();
     let end = log.last().unwrap().end;
     for from in 0..end.0 {
@@ -78,23 +57,16 @@ fn cold_reads(segment_bytes: u64) {
         run(&mut store, 1, [StoreWrite::Truncate { to: batch.base }]).unwrap();
         assert_eq!(reader.read(batch.base, end, 300).unwrap().len(), 0);
     }
-    run(&mut store, 1, [election(2), StoreWrite::Append(opening(0, 2))]).unwrap();
+    run(&mut store, 1, [election(2), append(opening(0, 2))]).unwrap();
     assert_eq!(reader.read(Offset(0), end, 300).unwrap(), [opening(0, 2).bytes]);
 }
 
 #[test]
 fn a_batch_that_rots_is_not_served() {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(
-        &mut store,
-        1,
-        [election(1), StoreWrite::Append(opening(0, 1)), StoreWrite::Append(data(1, 1, 1, 50))],
-    )
-    .unwrap();
+    let (fs, store) = with_log(1, &[opening(0, 1), data(1, 1, 1, 50)]);
     let reader = store.reader();
     // Below the store: the open file is another inode now, so write through the same one.
-    let log = fs.open(&log_file("00000000000000000000.log"), OpenHow::Write).unwrap();
+    let log = fs.open(&log_file(FIRST_SEGMENT), OpenHow::Write).unwrap();
     let at = opening(0, 1).bytes.len() as u64 + 70;
     log.write_all_at(&[std::io::IoSlice::new(b"!")], at).unwrap();
     assert_eq!(reader.read(Offset(0), Offset(1), 300).unwrap().len(), 1);
@@ -106,16 +78,14 @@ fn a_batch_that_rots_is_not_served() {
 #[test]
 fn a_batch_with_a_wrong_offset_or_epoch_is_not_served() {
     let fs = formatted();
-    let limits = crate::RollLimits { segment_bytes: 64 << 10, ..Default::default() };
-    let options = crate::Options { dir: super::DIR.into(), node: super::NODE, limits };
-    let mut store = crate::Store::open(fs.clone(), options).unwrap().store;
-    run(&mut store, 1, [election(1), StoreWrite::Append(opening(0, 1))]).unwrap();
-    run(&mut store, 3, (0..20).map(|i| StoreWrite::Append(data(1 + 2 * i, 1, 2, 500)))).unwrap();
-    run(&mut store, 23, [election(2), StoreWrite::Append(opening(41, 2))]).unwrap();
-    run(&mut store, 25, [StoreWrite::Append(data(42, 2, 1, 10))]).unwrap();
+    let mut store = open_with(&fs, RollLimits { segment_bytes: 64 << 10, ..Default::default() });
+    run(&mut store, 1, [election(1), append(opening(0, 1))]).unwrap();
+    run(&mut store, 3, (0..20).map(|i| append(data(1 + 2 * i, 1, 2, 500)))).unwrap();
+    run(&mut store, 23, [election(2), append(opening(41, 2))]).unwrap();
+    run(&mut store, 25, [append(data(42, 2, 1, 10))]).unwrap();
     let reader = store.reader();
     let (head, size) = (opening(0, 1).bytes.len(), data(1, 1, 2, 500).bytes.len());
-    let path = log_file("00000000000000000000.log");
+    let path = log_file(FIRST_SEGMENT);
     // Each batch of two records is read by itself, from both its offsets, with a wrong bit in its offset and in its epoch.
     for (i, base) in (0..20).map(|i| (i, 1 + 2 * i64::try_from(i).unwrap())) {
         for byte in (0..8).chain(12..16) {
@@ -144,12 +114,11 @@ fn a_batch_with_a_wrong_offset_or_epoch_is_not_served() {
 /// Readers beside truncations and overwrites get the old log, the new one, or nothing.
 #[test]
 fn reads_beside_truncations_are_never_mixed() {
-    let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join("meta.properties"), META).unwrap();
+    let dir = formatted_on_disk();
     let mut store = open(&RealFs, dir.path()).unwrap().store;
     let reader = store.reader();
     let (stop, stopped) = mpsc::channel::<()>();
-    run(&mut store, 1, [election(1), StoreWrite::Append(opening(0, 1))]).unwrap();
+    run(&mut store, 1, [election(1), append(opening(0, 1))]).unwrap();
     let read = thread::spawn(move || {
         let mut reads = 0;
         while stopped.try_recv().is_err() {
@@ -168,9 +137,8 @@ fn reads_beside_truncations_are_never_mixed() {
         reads
     });
     for epoch in 2..40 {
-        let batches = (2..9).map(|base| StoreWrite::Append(data(base, epoch, 1, 150)));
-        let writes =
-            [election(epoch), StoreWrite::Append(opening(1, epoch))].into_iter().chain(batches);
+        let batches = (2..9).map(|base| append(data(base, epoch, 1, 150)));
+        let writes = [election(epoch), append(opening(1, epoch))].into_iter().chain(batches);
         run(&mut store, 1, writes).unwrap();
         run(&mut store, 1, [StoreWrite::Truncate { to: Offset(1) }]).unwrap();
     }
@@ -180,21 +148,13 @@ fn reads_beside_truncations_are_never_mixed() {
 
 #[test]
 fn the_thread_reports_what_is_durable_in_order() {
-    let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join("meta.properties"), META).unwrap();
+    let dir = formatted_on_disk();
     let store = open(&RealFs, dir.path()).unwrap().store;
     let (events, reports) = mpsc::channel();
-    let (submitter, reader) = start(store, move |event| {
-        let _ = events.send(event);
-    })
-    .unwrap();
-    submitter
-        .submit(vec![(WriteId(1), election(1)), (WriteId(2), StoreWrite::Append(opening(0, 1)))]);
+    let (submitter, reader) = start(store, move |event| drop(events.send(event))).unwrap();
+    submitter.submit(vec![(WriteId(1), election(1)), (WriteId(2), append(opening(0, 1)))]);
     for n in 1..200 {
-        submitter.submit(vec![(
-            WriteId(2 + n),
-            StoreWrite::Append(data(i64::try_from(n).unwrap(), 1, 1, 20)),
-        )]);
+        submitter.submit(vec![(WriteId(2 + n), append(data(i64::try_from(n).unwrap(), 1, 1, 20)))]);
     }
     let mut last = 0;
     let mut count = 0;
@@ -213,7 +173,7 @@ fn the_thread_reports_what_is_durable_in_order() {
     assert!(!reader.read(Offset(0), Offset(200), 100).unwrap().is_empty());
 
     // What is submitted before `close` is done by it.
-    submitter.submit(vec![(WriteId(202), StoreWrite::Append(data(200, 1, 1, 20)))]);
+    submitter.submit(vec![(WriteId(202), append(data(200, 1, 1, 20)))]);
     submitter.close().unwrap();
     assert!(matches!(reports.recv().unwrap(), StoreEvent::Durable(WriteId(202))));
     assert!(!dir.path().join(".lock").exists());
@@ -223,16 +183,11 @@ fn the_thread_reports_what_is_durable_in_order() {
 
 #[test]
 fn the_thread_reports_a_failure_once_and_does_nothing_more() {
-    let fs = formatted();
-    let store = open_mem(&fs).unwrap().store;
+    let (fs, store) = new_store();
     let (events, reports) = mpsc::channel();
     fs.fail_at(0, Fault::Once(std::io::ErrorKind::StorageFull));
-    let (submitter, _) = start(store, move |event| {
-        let _ = events.send(event);
-    })
-    .unwrap();
-    submitter
-        .submit(vec![(WriteId(1), election(1)), (WriteId(2), StoreWrite::Append(opening(0, 1)))]);
+    let (submitter, _) = start(store, move |event| drop(events.send(event))).unwrap();
+    submitter.submit(vec![(WriteId(1), election(1)), (WriteId(2), append(opening(0, 1)))]);
     let StoreEvent::Failed(error) = reports.recv_timeout(WAIT).unwrap() else {
         panic!("not durable")
     };
@@ -244,100 +199,13 @@ fn the_thread_reports_a_failure_once_and_does_nothing_more() {
     assert_eq!(fs.operations(), operations);
 }
 
-/// A disk on which something happens at the next read.
-#[derive(Clone, Debug)]
-struct Interrupted {
-    disk: crate::mem_fs::MemFs,
-    at_next_read: Arc<Mutex<Option<Interruption>>>,
-}
-
-type Interruption = mpsc::Sender<mpsc::Sender<()>>;
-
-#[derive(Debug)]
-struct InterruptedFile(crate::mem_fs::MemFile, Interrupted);
-
-impl FileSystem for Interrupted {
-    type File = InterruptedFile;
-    type Lock = crate::mem_fs::MemLock;
-
-    fn open(&self, path: &Path, how: OpenHow) -> io::Result<InterruptedFile> {
-        Ok(InterruptedFile(self.disk.open(path, how)?, self.clone()))
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove(path)
-    }
-
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.disk.create_dir(path)
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.disk.sync_dir(path)
-    }
-
-    fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        self.disk.list(path)
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<Option<Self::Lock>> {
-        self.disk.lock(path)
-    }
-}
-
-impl File for InterruptedFile {
-    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        let interruption = self.1.at_next_read.lock().unwrap().take();
-        if let Some(interruption) = interruption {
-            let (done, wait) = mpsc::channel();
-            interruption.send(done).unwrap();
-            wait.recv_timeout(WAIT).unwrap();
-        }
-        self.0.read_at(buffer, position)
-    }
-
-    fn write_all_at(&self, slices: &[io::IoSlice<'_>], position: u64) -> io::Result<()> {
-        self.0.write_all_at(slices, position)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-
-    fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
-        self.0.allocate(from, to)
-    }
-
-    fn size(&self) -> io::Result<u64> {
-        self.0.size()
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        self.0.sync_data()
-    }
-
-    fn drop_cache(&self) -> io::Result<()> {
-        self.0.drop_cache()
-    }
-
-    fn set_read_only(&self) -> io::Result<()> {
-        self.0.set_read_only()
-    }
-}
-
 #[test]
 fn a_read_that_a_truncation_overtakes_gives_nothing() {
-    let fs = Interrupted { disk: formatted(), at_next_read: Arc::default() };
+    let fs = Interrupted::new(formatted());
     let mut store = open(&fs, Path::new(super::DIR)).unwrap().store;
-    let append = StoreWrite::Append;
     run(&mut store, 1, [election(1), append(opening(0, 1)), append(data(1, 1, 1, 50))]).unwrap();
     let reader = store.reader();
-    let (interruption, interrupted) = mpsc::channel();
-    *fs.at_next_read.lock().unwrap() = Some(interruption);
+    let interrupted = fs.pause_next_read();
     let read = thread::spawn(move || reader.read(Offset(1), Offset(2), 300).unwrap());
 
     // The reader knows its place and is about to read: another batch takes that place.
@@ -354,15 +222,14 @@ fn a_read_that_an_install_overtakes_gives_nothing_and_one_that_a_clean_does_all(
     for (write, expected) in
         [(StoreWrite::Install { id: id(40, 2) }, 0), (StoreWrite::MoveStart { to: id(20, 1) }, 1)]
     {
-        let fs = Interrupted { disk: formatted(), at_next_read: Arc::default() };
+        let fs = Interrupted::new(formatted());
         let mut store = open(&fs, Path::new(super::DIR)).unwrap().store;
         run(&mut store, 1, appends(&in_tens(&[(1, 0)], 30))).unwrap();
         let reader = store.reader();
         for id in [id(20, 1), id(40, 2)] {
             freeze(&fs.disk, id).unwrap();
         }
-        let (interruption, interrupted) = mpsc::channel();
-        *fs.at_next_read.lock().unwrap() = Some(interruption);
+        let interrupted = fs.pause_next_read();
         let read = thread::spawn(move || reader.read(Offset(10), Offset(20), 300).unwrap());
         let go_on: mpsc::Sender<()> = interrupted.recv_timeout(WAIT).unwrap();
         run(&mut store, 9, [write]).unwrap();
@@ -377,17 +244,15 @@ fn a_read_that_an_install_overtakes_gives_nothing_and_one_that_a_clean_does_all(
 fn a_batch_that_is_written_while_a_tool_looks_at_its_place_is_no_damage() {
     // Where zeros are met, the next read is to tell whether they are all: in between they become a batch.
     for (tool, at) in [("dump", 2), ("verify", 1)] {
-        let fs = Interrupted { disk: formatted(), at_next_read: Arc::default() };
-        let limits = RollLimits { segment_bytes: 1 << 20, ..RollLimits::default() };
-        let options = Options { dir: super::DIR.into(), node: super::NODE, limits };
-        let mut store = Store::open(fs.clone(), options).unwrap().store;
-        run(&mut store, 1, [election(1), StoreWrite::Append(opening(0, 1))]).unwrap();
+        let fs = Interrupted::new(formatted());
+        let mut store =
+            open_with(&fs, RollLimits { segment_bytes: 1 << 20, ..RollLimits::default() });
+        run(&mut store, 1, [election(1), append(opening(0, 1))]).unwrap();
         for base in 1..=20 {
-            run(&mut store, 10, [StoreWrite::Append(data(base, 1, 1, 50))]).unwrap();
+            run(&mut store, 10, [append(data(base, 1, 1, 50))]).unwrap();
         }
         let look = fs.clone();
-        let (interruption, interrupted) = mpsc::channel();
-        *fs.at_next_read.lock().unwrap() = Some(interruption);
+        let interrupted = fs.pause_next_read();
         let looking = thread::spawn(move || {
             let found = if tool == "dump" {
                 super::batches(&look, Path::new(super::DIR)).len()
@@ -403,8 +268,7 @@ fn a_batch_that_is_written_while_a_tool_looks_at_its_place_is_no_damage() {
         let mut go_on: mpsc::Sender<()> = interrupted.recv_timeout(WAIT).unwrap();
         let (mut base, mut reads) = (21, 1);
         loop {
-            let (interruption, interrupted) = mpsc::channel();
-            *fs.at_next_read.lock().unwrap() = Some(interruption);
+            let interrupted = fs.pause_next_read();
             go_on.send(()).unwrap();
             match interrupted.recv_timeout(WAIT) {
                 Ok(next) => go_on = next,
@@ -412,7 +276,7 @@ fn a_batch_that_is_written_while_a_tool_looks_at_its_place_is_no_damage() {
             }
             reads += 1;
             if (reads - 1) % 3 == at && base < 30 {
-                run(&mut store, 50, [StoreWrite::Append(data(base, 1, 1, 50))]).unwrap();
+                run(&mut store, 50, [append(data(base, 1, 1, 50))]).unwrap();
                 base += 1;
             }
         }

@@ -1,22 +1,13 @@
 //! Lost synced data puts a directory under repair; crashes and other implementations do not.
 
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
-
-use quorate_core::{Epoch, Offset};
-
-use super::damage::{segments, small_log};
 use super::*;
-use crate::mem_fs::Fault;
+use crate::quorum_state;
 use crate::repair::{self, MARKER_FILE, Repair};
-use crate::{quorum_state, verify};
-
-const FIRST_SEGMENT: &str = "00000000000000000000.log";
 
 /// Opens the directory, and checks that `inspect` and `verify` predict the result.
 fn start(fs: &MemFs) -> Opened<MemFs> {
     let inspected = repair::inspect(fs, Path::new(DIR)).unwrap();
-    let verified = verify::verify(fs, Path::new(DIR), &mut |_| ()).unwrap();
+    let verified = verified(fs);
     let opened = open_mem(fs).unwrap();
     let range = (opened.log_start, opened.log_end);
     assert_eq!(inspected.repair.as_ref(), opened.store.repair());
@@ -30,15 +21,6 @@ fn start(fs: &MemFs) -> Opened<MemFs> {
 
 fn repair_of(fs: &MemFs) -> Option<Repair> {
     start(fs).store.repair().cloned()
-}
-
-/// A copy of the disk in which one file is changed.
-pub(super) fn edited(fs: &MemFs, path: &Path, edit: impl FnOnce(&mut Vec<u8>)) -> MemFs {
-    let fs = fs.kill();
-    let mut content = fs.content(path).unwrap();
-    edit(&mut content);
-    fs.install(path, &content);
-    fs
 }
 
 pub(super) fn without(fs: &MemFs, names: &[String]) -> MemFs {
@@ -301,7 +283,7 @@ fn a_position_from_before_a_new_format_is_ignored() {
     let fs = formatted();
     fs.install(&synced_file(), &small_log().content(&synced_file()).unwrap());
     assert!(repair_of(&fs.kill()).is_some(), "the same identity has lost its log");
-    fs.install(&Path::new(DIR).join("meta.properties"), META.replace("001", "002").as_bytes());
+    fs.install(&meta_file(), META.replace("001", "002").as_bytes());
     assert_eq!(repair_of(&fs), None);
 }
 
@@ -328,10 +310,10 @@ fn another_implementation_in_between_raises_no_false_alarm() {
         fs
     };
     for fs in [
-        after(None, vec![StoreWrite::Append(data(12, 4, 1, 9))]),
+        after(None, vec![append(data(12, 4, 1, 9))]),
         after(None, vec![election(5), truncate.clone()]),
-        after(None, vec![election(5), truncate.clone(), StoreWrite::Append(opening(7, 5))]),
-        after(None, vec![election(5), truncate.clone(), StoreWrite::Append(data(7, 3, 9, 1))]),
+        after(None, vec![election(5), truncate.clone(), append(opening(7, 5))]),
+        after(None, vec![election(5), truncate.clone(), append(data(7, 3, 9, 1))]),
         after(Some(id(9, 4)), vec![StoreWrite::MoveStart { to: id(9, 4) }]),
         after(Some(id(10, 5)), vec![election(5), StoreWrite::Install { id: id(10, 5) }]),
     ] {
@@ -354,7 +336,7 @@ fn a_repair_ends_only_after_the_writes_before_it() {
         let (submitter, _) = crate::start(opened.store, on_event).unwrap();
         submitter.submit(vec![(WriteId(1), election(1))]);
         has_entered.recv().unwrap();
-        submitter.submit(vec![(WriteId(2), StoreWrite::Append(opening(0, 1)))]);
+        submitter.submit(vec![(WriteId(2), append(opening(0, 1)))]);
         submitter.finish_repair();
         submitter.submit(vec![(WriteId(3), election(2))]);
         drop(release);

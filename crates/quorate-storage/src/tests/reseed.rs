@@ -1,12 +1,10 @@
 //! A recovery is installed with a failure before every file operation, and then repeated.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 
 use quorate_core::DirectoryId;
 
 use super::*;
-use crate::mem_fs::Fault;
 use crate::meta_properties::{self, MetaProperties};
 use crate::reseed::{Seed, check_unlocked, install, marker, move_log_aside, old_log_path};
 
@@ -32,11 +30,7 @@ fn install_as(fs: &MemFs, tag: &str, byte: u8) -> Result<(), StorageError> {
 
 /// A durable directory that a voter has used and closed.
 fn survivor() -> MemFs {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    let log = in_tens(&[(1, 0), (2, 15)], 30);
-    run(&mut store, 1, [election(2)].into_iter().chain(appends(&log))).unwrap();
-    store.close().unwrap();
+    let fs = closed(2, &in_tens(&[(1, 0), (2, 15)], 30));
     fs.sync_dir(dir()).unwrap();
     fs.sync_dir(&log_dir()).unwrap();
     fs.crash(0)

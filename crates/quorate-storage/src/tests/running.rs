@@ -4,7 +4,6 @@ use std::fs;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use super::damage::{segments, small_log};
 use super::*;
 use crate::{MAX_OPEN_SEGMENTS, RealFs, ScrubStep, Scrubber, StoreEvent};
 
@@ -25,10 +24,9 @@ fn scrub(store: &Store<MemFs>, start: i64, snapshot: Option<OffsetAndEpoch>) -> 
 }
 
 fn real_store() -> (tempfile::TempDir, Store<RealFs>) {
-    let dir = tempfile::tempdir().unwrap();
-    fs::write(dir.path().join("meta.properties"), META).unwrap();
+    let dir = formatted_on_disk();
     let mut store = open(&RealFs, dir.path()).unwrap().store;
-    run(&mut store, 1, [election(1), StoreWrite::Append(opening(0, 1))]).unwrap();
+    run(&mut store, 1, [election(1), append(opening(0, 1))]).unwrap();
     (dir, store)
 }
 
@@ -97,7 +95,7 @@ fn a_damaged_snapshot_is_neither_served_nor_passed_by_the_scrub() {
 #[test]
 fn a_deleted_file_closes_the_store() {
     let sound = small_log();
-    let others = [log_file("quorum-state"), synced_file(), Path::new(DIR).join("meta.properties")];
+    let others = [log_file("quorum-state"), synced_file(), meta_file()];
     for path in segments(&sound).iter().map(|name| log_file(name)).chain(others) {
         let fs = sound.kill();
         let mut store = open_mem(&fs).unwrap().store;
@@ -114,7 +112,7 @@ fn an_idle_store_notices_a_segment_replaced_by_its_copy() {
     let (dir, store) = real_store();
     let (sender, events) = mpsc::channel();
     let _running = crate::start(store, move |event| drop(sender.send(event))).unwrap();
-    let segment = dir.path().join(LOG_DIR).join("00000000000000000000.log");
+    let segment = dir.path().join(LOG_DIR).join(FIRST_SEGMENT);
     fs::copy(&segment, dir.path().join("copy")).unwrap();
     fs::rename(dir.path().join("copy"), segment).unwrap();
     let event = events.recv_timeout(TIMEOUT).unwrap();
@@ -123,10 +121,11 @@ fn an_idle_store_notices_a_segment_replaced_by_its_copy() {
 
 #[test]
 fn a_directory_replaced_by_an_older_copy_is_under_repair_at_the_next_start() {
-    let append = StoreWrite::Append(data(1, 1, 1, 20));
-    for (write, is_vote_unknown) in
-        [(None, None), (Some(append), Some(false)), (Some(election(2)), Some(true))]
-    {
+    for (write, is_vote_unknown) in [
+        (None, None),
+        (Some(append(data(1, 1, 1, 20))), Some(false)),
+        (Some(election(2)), Some(true)),
+    ] {
         let (dir, mut store) = real_store();
         let aside = tempfile::tempdir().unwrap();
         let copy = aside.path().join("copy");
@@ -148,7 +147,7 @@ fn a_replacement_with_another_identity_is_left_alone() {
     let fs = small_log();
     let mut store = open_mem(&fs).unwrap().store;
     fs.remove(&synced_file()).unwrap();
-    fs.install(&Path::new(DIR).join("meta.properties"), META.replace("001", "002").as_bytes());
+    fs.install(&meta_file(), META.replace("001", "002").as_bytes());
     assert!(store.committer().check_files().is_err());
     assert_eq!(fs.content(&synced_file()), None);
 }
@@ -156,20 +155,18 @@ fn a_replacement_with_another_identity_is_left_alone() {
 #[test]
 fn a_shortened_segment_closes_the_store() {
     let (dir, mut store) = real_store();
-    fs::write(dir.path().join(LOG_DIR).join("00000000000000000000.log"), "").unwrap();
+    fs::write(dir.path().join(LOG_DIR).join(FIRST_SEGMENT), "").unwrap();
     assert!(store.committer().check_files().unwrap_err().to_string().contains("shortened"));
 }
 
 #[test]
 fn periodic_maintenance_makes_the_synced_position_survive_a_power_cut() {
     for maintain in [crate::Committer::flush_lagging, crate::Committer::tidy] {
-        let fs = formatted();
-        let mut store = open_mem(&fs).unwrap().store;
-        run(&mut store, 1, [election(1), StoreWrite::Append(opening(0, 1))]).unwrap();
+        let (fs, mut store) = with_log(1, &[opening(0, 1)]);
         maintain(store.committer()).unwrap();
         for seed in 0..20 {
             let fs = fs.crash(seed);
-            assert!(fs.damage(&log_file("00000000000000000000.log"), 30, 0));
+            assert!(fs.damage(&log_file(FIRST_SEGMENT), 30, 0));
             assert!(open_mem(&fs).unwrap().store.repair().is_some(), "seed {seed}");
         }
     }
@@ -177,15 +174,13 @@ fn periodic_maintenance_makes_the_synced_position_survive_a_power_cut() {
 
 #[test]
 fn a_store_that_is_never_idle_still_writes_the_epoch_checkpoint_and_indexes() {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, [election(1), StoreWrite::Append(opening(0, 1))]).unwrap();
+    let (fs, store) = with_log(1, &[opening(0, 1)]);
     let (submitter, _) = crate::start(store, |_| ()).unwrap();
     let is_written = |name| fs.content(&log_file(name)).is_some_and(|content| !content.is_empty());
     let started = Instant::now();
     for base in 1u32.. {
-        let append = StoreWrite::Append(data(base.into(), 1, 1, 200));
-        submitter.submit(vec![(WriteId(u64::from(base) + 2), append)]);
+        let write = append(data(base.into(), 1, 1, 200));
+        submitter.submit(vec![(WriteId(u64::from(base) + 2), write)]);
         if is_written("leader-epoch-checkpoint") && is_written("00000000000000000000.timeindex") {
             break;
         }
@@ -215,7 +210,7 @@ fn many_segments_need_few_descriptors() {
     let truncate = StoreWrite::Truncate { to: Offset(5) };
     run(&mut store, 1, [truncate].into_iter().chain(appends(&log[4..]))).unwrap();
     assert_eq!((batches(&RealFs, dir.path()).len(), open_segments()), (60, MAX_OPEN_SEGMENTS));
-    fs::remove_file(dir.path().join(LOG_DIR).join("00000000000000000000.log")).unwrap();
+    fs::remove_file(dir.path().join(LOG_DIR).join(FIRST_SEGMENT)).unwrap();
     assert!(store.reader().read(Offset(0), Offset(1), 0).unwrap_err().is_damage());
     assert!(store.committer().check_files().is_err());
 }

@@ -4,25 +4,14 @@
 //! after; what was reported is there, and the next node goes on from it.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
-use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
 
-use bytes::Bytes;
-use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_wire::batch::BatchHeader;
 
-use super::{
-    DIR, META, appends, batches, content, data, election, formatted, freeze, id, in_tens, level,
-    log_dir, log_file, open, open_mem, opening, run, snapshots,
-};
-use crate::mem_fs::{Fault, MemFs, OperationKind};
-use crate::verify::verify;
-use crate::{
-    EncodedBatch, FileSystem, LOG_DIR, Opened, RealFs, Snapshots, StorageError, Store, StoreWrite,
-    checkpoint,
-};
+use super::*;
+use crate::RealFs;
+use crate::mem_fs::OperationKind;
 
 /// So many ways in which a disk may be left by one power cut.
 const WAYS: u64 = 6;
@@ -129,9 +118,6 @@ impl Scene<'_> {
         let has = opened.snapshots.iter().any(|kept| kept.id == self.snapshot);
         assert!(has || done < Done::Frozen, "{what}: the snapshot is lost");
         let left = batches(fs, Path::new(DIR));
-        let bytes = |log: &[EncodedBatch]| -> Vec<Bytes> {
-            log.iter().map(|batch| batch.bytes.clone()).collect()
-        };
         if self.installs {
             if has {
                 assert_eq!(start, self.snapshot.offset, "{what}");
@@ -165,11 +151,11 @@ impl Scene<'_> {
 
     fn go_on(&self, fs: &MemFs, opened: Opened<MemFs>, what: &str) {
         let Opened { log_start, log_end, snapshots, mut store, .. } = opened;
-        let writes = [election(20), StoreWrite::Append(opening(log_end.0, 20))];
+        let writes = [election(20), append(opening(log_end.0, 20))];
         run(&mut store, 1, writes).unwrap();
         store.close().unwrap();
         let fs = fs.crash(1);
-        let found = verify(&fs, Path::new(DIR), &mut |_| ()).unwrap();
+        let found = verified(&fs);
         assert_eq!(found.damage, [], "{what}");
         let again = open_mem(&fs).unwrap();
         assert_eq!(again.notes, [], "{what}");
@@ -289,8 +275,7 @@ fn a_power_cut_while_an_install_is_done_again() {
             drop(store);
             fs.crash(4)
         };
-        let mut n = 0;
-        loop {
+        for n in 0.. {
             let fs = set_up();
             fs.fail_at(n, Fault::Forever(ErrorKind::Other));
             let is_done = open_mem(&fs).is_ok();
@@ -299,11 +284,10 @@ fn a_power_cut_while_an_install_is_done_again() {
                 scene.check(&fs.crash(seed * 1000 + n as u64), Done::Frozen, &what);
             }
             if is_done {
+                assert!(n > 20, "a start has more operations than {n}");
                 break;
             }
-            n += 1;
         }
-        assert!(n > 20, "a start has more operations than {n}");
     }
 }
 
@@ -312,9 +296,7 @@ fn a_power_cut_while_an_install_is_done_again() {
 fn nothing_is_installed_or_cleaned_without_the_snapshot() {
     let log = in_tens(&[(1, 0)], 60);
     for write in [StoreWrite::Install { id: id(90, 2) }, StoreWrite::MoveStart { to: id(40, 1) }] {
-        let fs = formatted();
-        let mut store = open_mem(&fs).unwrap().store;
-        run(&mut store, 1, std::iter::once(election(9)).chain(appends(&log))).unwrap();
+        let (fs, mut store) = with_log(9, &log);
         fs.start_record();
         let error = run(&mut store, 70, [write]).unwrap_err().to_string();
         assert!(error.contains(".checkpoint"), "{error}");
@@ -327,9 +309,7 @@ fn nothing_is_installed_or_cleaned_without_the_snapshot() {
 #[test]
 fn epochs_and_indexes_follow_the_start() {
     let log = in_tens(&[(1, 0), (2, 30), (3, 45)], 80);
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, std::iter::once(election(9)).chain(appends(&log))).unwrap();
+    let (fs, mut store) = with_log(9, &log);
     for to in [id(20, 1), id(46, 3)] {
         freeze(&fs, to).unwrap();
         run(&mut store, 90, [StoreWrite::MoveStart { to }]).unwrap();
@@ -353,10 +333,9 @@ fn epochs_and_indexes_follow_the_start() {
     freeze(&fs, id(100, 5)).unwrap();
     run(&mut store, 1, [StoreWrite::Install { id: id(100, 5) }]).unwrap();
     assert_eq!(file("leader-epoch-checkpoint").unwrap(), b"0\n0\n");
-    let append = StoreWrite::Append(data(100, 5, 1, 9));
-    run(&mut store, 2, [append, StoreWrite::Truncate { to: Offset(100) }]).unwrap();
-    let append = StoreWrite::Append(data(100, 5, 2, 9));
-    run(&mut store, 4, [append]).unwrap();
+    run(&mut store, 2, [append(data(100, 5, 1, 9)), StoreWrite::Truncate { to: Offset(100) }])
+        .unwrap();
+    run(&mut store, 4, [append(data(100, 5, 2, 9))]).unwrap();
     store.close().unwrap();
     assert_eq!(file("leader-epoch-checkpoint").unwrap(), b"0\n1\n5 100\n");
     let opened = open_mem(&fs).unwrap();
@@ -367,8 +346,7 @@ fn epochs_and_indexes_follow_the_start() {
 /// Readers beside installs and cleaning get whole batches of the log before or the one after, and snapshots whole.
 #[test]
 fn readers_beside_an_install_and_a_clean_are_never_misled() {
-    let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join("meta.properties"), META).unwrap();
+    let dir = formatted_on_disk();
     let mut store = open(&RealFs, dir.path()).unwrap().store;
     let all = Snapshots::new(RealFs, dir.path().join(LOG_DIR));
     let freeze = |id: OffsetAndEpoch| {
@@ -376,7 +354,7 @@ fn readers_beside_an_install_and_a_clean_are_never_misled() {
         content(id, 2000).iter().for_each(|batch| writer.append(batch).unwrap());
         writer.freeze().unwrap()
     };
-    run(&mut store, 1, [election(9000), StoreWrite::Append(opening(0, 1))]).unwrap();
+    run(&mut store, 1, [election(9000), append(opening(0, 1))]).unwrap();
     let (stop, stopped) = mpsc::channel::<()>();
     let (reader, files) = (store.reader(), all.clone());
     let read = thread::spawn(move || {

@@ -1,29 +1,10 @@
 //! What a start makes of snapshots and a log beside each other. A look over the directory says the same.
 
-use std::io;
-use std::path::Path;
+use quorate_wire::control::{VotersRecord, VotersRecordVoter};
 
-use bytes::Bytes;
-use quorate_core::{Epoch, Offset, OffsetAndEpoch};
-use quorate_wire::batch::encode_control;
-use quorate_wire::control::{ControlRecord, VotersRecord, VotersRecordVoter};
-
-use super::{
-    DIR, appends, batches, content, data, election, formatted, freeze, id, in_tens, level, log_dir,
-    log_file, open, open_mem, opening, run, snapshot_file, untracked,
-};
-use crate::mem_fs::{MemFile, MemFs, MemLock};
+use super::interrupted::Interrupted;
+use super::*;
 use crate::verify::{AtStart, verify};
-use crate::{EncodedBatch, FileSystem, OpenHow, Opened, StorageError, StoreWrite, checkpoint};
-
-/// A directory with this log, as a node leaves it, in epoch 9.
-fn with_log(log: &[EncodedBatch]) -> MemFs {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
-    run(&mut store, 1, std::iter::once(election(9)).chain(appends(log))).unwrap();
-    store.close().unwrap();
-    fs
-}
 
 /// The same, without the segments below this offset.
 fn from(fs: &MemFs, start: i64) -> MemFs {
@@ -47,7 +28,7 @@ fn with_snapshots(fs: MemFs, ids: &[OffsetAndEpoch]) -> MemFs {
 /// Looks the directory over, then opens it: both must come to the same.
 fn start(fs: &MemFs) -> Result<Opened<MemFs>, StorageError> {
     let before: Vec<_> = names(fs);
-    let found = verify(fs, Path::new(DIR), &mut |_| ()).unwrap();
+    let found = verified(fs);
     assert_eq!(names(fs), before, "to look changes nothing");
     let refuses = found.damage.iter().any(|damage| damage.at_start == AtStart::Refuses);
     let opened = open_mem(fs);
@@ -88,9 +69,8 @@ fn names(fs: &MemFs) -> Vec<String> {
 fn goes_on(fs: &MemFs, opened: Opened<MemFs>) -> (i64, i64) {
     let (log_start, end) = (opened.log_start, opened.log_end.0);
     let (snapshots, mut store) = (opened.snapshots, opened.store);
-    let writes = [election(20), StoreWrite::Append(opening(end, 20))];
-    run(&mut store, 1, writes.into_iter().chain([StoreWrite::Append(data(end + 1, 20, 2, 9))]))
-        .unwrap();
+    let writes = [election(20), append(opening(end, 20)), append(data(end + 1, 20, 2, 9))];
+    run(&mut store, 1, writes).unwrap();
     store.close().unwrap();
     let again = start(&fs.crash(0)).unwrap();
     assert_eq!(again.notes, []);
@@ -102,7 +82,7 @@ fn goes_on(fs: &MemFs, opened: Opened<MemFs>) -> (i64, i64) {
 // KAFKA-14240, and the layouts that Kafka opens.
 #[test]
 fn a_log_that_begins_above_0_needs_a_snapshot() {
-    let log = untracked(with_log(&in_tens(&[(1, 0), (2, 30)], 60)));
+    let log = untracked(closed(9, &in_tens(&[(1, 0), (2, 30)], 60)));
     // The first segment, the snapshots, and where the log begins and ends then.
     type Case<'a> = (i64, &'a [OffsetAndEpoch], Option<(i64, i64)>);
     let cases: [Case<'_>; 9] = [
@@ -138,7 +118,7 @@ fn a_log_that_begins_above_0_needs_a_snapshot() {
 
 #[test]
 fn what_is_below_the_log_start_goes() {
-    let log = with_log(&in_tens(&[(1, 0)], 60));
+    let log = closed(9, &in_tens(&[(1, 0)], 60));
     let fs = with_snapshots(from(&log, 40), &[id(10, 1), id(39, 1), id(40, 1), id(50, 1)]);
     checkpoint::write(&fs, &log_dir(), checkpoint::BOOTSTRAP, &content(id(0, 0), 1)).unwrap();
     let opened = start(&fs).unwrap();
@@ -156,7 +136,7 @@ fn the_log_counts_from_the_snapshot_on() {
         let bytes = quorate_wire::batch::encode_control(base, 1, 0, &[level(0), level(1)]).unwrap();
         log.push(super::encoded(base, 2, 1, bytes));
     }
-    let fs = with_snapshots(with_log(&log), &[id(20, 1)]);
+    let fs = with_snapshots(closed(9, &log), &[id(20, 1)]);
     let offsets = |fs: &MemFs| -> Vec<i64> {
         start(fs).unwrap().control.iter().map(|(offset, _)| offset.0).collect()
     };
@@ -177,7 +157,7 @@ fn a_log_without_what_is_in_the_snapshot_is_replaced() {
         (in_tens(&[(1, 0)], 60), id(40, 2), "ends at offset 60 in epoch 1"),
     ];
     for (log, id, why) in cases {
-        let fs = with_snapshots(with_log(&log), &[id]);
+        let fs = with_snapshots(closed(9, &log), &[id]);
         let opened = start(&fs).unwrap();
         let [note] = opened.notes.as_slice() else { panic!("{:?}", opened.notes) };
         assert!(note.path == snapshot_file(id) && note.reason.contains(why), "{note}");
@@ -188,7 +168,7 @@ fn a_log_without_what_is_in_the_snapshot_is_replaced() {
     }
     // At a boundary and in the right epoch, it stays.
     for id in [id(30, 1), id(40, 2), id(60, 2)] {
-        let fs = with_snapshots(with_log(&in_tens(&[(1, 0), (2, 30)], 60)), &[id]);
+        let fs = with_snapshots(closed(9, &in_tens(&[(1, 0), (2, 30)], 60)), &[id]);
         let opened = start(&fs).unwrap();
         assert_eq!(opened.notes, []);
         assert_eq!(goes_on(&fs, opened), (0, 60));
@@ -203,7 +183,7 @@ fn a_snapshot_of_another_log_replaces_nothing() {
         (in_tens(&[(1, 0), (3, 45)], 60), id(40, 2), "epoch 1 at offset 39"),
     ];
     for (log, id, why) in cases {
-        let fs = with_snapshots(with_log(&log), &[id]);
+        let fs = with_snapshots(closed(9, &log), &[id]);
         let error = start(&fs).unwrap_err().to_string();
         assert!(error.contains(why) && error.contains("move it out"), "{error}");
         fs.remove(&snapshot_file(id)).unwrap();
@@ -213,25 +193,23 @@ fn a_snapshot_of_another_log_replaces_nothing() {
 
 #[test]
 fn zeros_behind_a_log_that_is_replaced_are_said_to_go_with_it() {
-    let fs = with_snapshots(with_log(&in_tens(&[(1, 0)], 30)), &[id(40, 2)]);
+    let fs = with_snapshots(closed(9, &in_tens(&[(1, 0)], 30)), &[id(40, 2)]);
     let last = log_file("00000000000000000020.log");
-    let mut content = fs.content(&last).unwrap();
-    content.extend([0; 4]);
-    fs.install(&last, &content);
+    let fs = edited(&fs, &last, |content| content.extend([0; 4]));
     let opened = start(&fs).unwrap();
     assert_eq!(goes_on(&fs, opened), (40, 40));
 }
 
 #[test]
 fn damage_below_the_snapshot_leaves_what_it_has() {
-    let fs = with_snapshots(with_log(&in_tens(&[(1, 0)], 60)), &[id(40, 1)]);
+    let fs = with_snapshots(closed(9, &in_tens(&[(1, 0)], 60)), &[id(40, 1)]);
     fs.damage(&log_file("00000000000000000020.log"), 100, 1);
     let opened = start(&fs).unwrap();
     let lost: Vec<bool> = opened.notes.iter().map(|note| note.bytes_lost > 0).collect();
     assert_eq!(lost, [false], "{:?}", opened.notes);
     assert_eq!(goes_on(&fs, opened), (40, 60));
 
-    let fs = with_snapshots(with_log(&in_tens(&[(1, 0)], 60)), &[id(40, 1)]);
+    let fs = with_snapshots(closed(9, &in_tens(&[(1, 0)], 60)), &[id(40, 1)]);
     fs.damage(&log_file("00000000000000000050.log"), 100, 1);
     assert_eq!(goes_on(&fs, start(&fs).unwrap()), (0, 50));
 }
@@ -239,7 +217,7 @@ fn damage_below_the_snapshot_leaves_what_it_has() {
 // KAFKA-15312: a file of no bytes is one kind of damage.
 #[test]
 fn a_damaged_snapshot_is_set_aside_or_needed() {
-    let log = with_log(&in_tens(&[(1, 0)], 60));
+    let log = closed(9, &in_tens(&[(1, 0)], 60));
     let whole = content(id(40, 1), 5).concat();
     let mut kinds: Vec<Vec<u8>> =
         (0..whole.len()).step_by(13).map(|len| whole[..len].to_vec()).collect();
@@ -257,7 +235,7 @@ fn a_damaged_snapshot_is_set_aside_or_needed() {
     };
     kinds.retain(is_damaged);
     assert!(kinds.len() > whole.len() / 5, "only {}", kinds.len());
-    let short = with_log(&in_tens(&[(1, 0)], 30));
+    let short = closed(9, &in_tens(&[(1, 0)], 30));
     for kind in &kinds {
         let with = |fs: MemFs, id: OffsetAndEpoch| {
             fs.install(&snapshot_file(id), kind);
@@ -298,9 +276,9 @@ fn a_damaged_snapshot_is_set_aside_or_needed() {
 
 #[test]
 fn damage_in_an_older_snapshot_does_not_matter() {
-    let fs = with_snapshots(with_log(&in_tens(&[(1, 0)], 60)), &[id(20, 1), id(40, 1)]);
+    let fs = with_snapshots(closed(9, &in_tens(&[(1, 0)], 60)), &[id(20, 1), id(40, 1)]);
     fs.damage(&snapshot_file(id(20, 1)), 80, 1);
-    let found = verify(&fs, Path::new(DIR), &mut |_| ()).unwrap();
+    let found = verified(&fs);
     assert_eq!(found.damage[0].at_start, AtStart::Ignores);
     assert_eq!(start(&fs).unwrap().notes, []);
     // Nor does a damaged 0-0 checkpoint, whose voters have long been in a snapshot. Alone it does.
@@ -314,7 +292,7 @@ fn damage_in_an_older_snapshot_does_not_matter() {
 
 #[test]
 fn names_that_cannot_be_are_refused() {
-    let log = with_log(&in_tens(&[(1, 0), (2, 30)], 60));
+    let log = closed(9, &in_tens(&[(1, 0), (2, 30)], 60));
     for ids in
         [vec![id(0, 5)], vec![id(9, 0)], vec![id(30, 1), id(30, 2)], vec![id(30, 2), id(40, 1)]]
     {
@@ -334,8 +312,7 @@ fn names_that_cannot_be_are_refused() {
 #[test]
 fn the_first_batch_after_a_snapshot_goes_on_from_its_epoch() {
     let of = |first: EncodedBatch| {
-        let fs = formatted();
-        fs.install(&log_file("00000000000000000040.log"), &first.bytes);
+        let fs = formatted_with("00000000000000000040.log", &first.bytes);
         let fs = with_snapshots(fs, &[id(40, 3)]);
         run(&mut open_mem(&fs).unwrap().store, 1, [election(9)]).unwrap();
         // The start may have cut it.
@@ -362,45 +339,6 @@ fn an_election_older_than_the_snapshot_is_refused() {
     assert!(error.contains("2 is below that of the snapshot 40@3"), "{error}");
 }
 
-/// A disk on which files vanish between the listing and the look, as beside Kafka's own cleaner.
-#[derive(Clone, Debug)]
-struct Vanishing(MemFs, &'static [&'static str]);
-
-impl FileSystem for Vanishing {
-    type File = MemFile;
-    type Lock = MemLock;
-
-    fn list(&self, path: &Path) -> io::Result<Vec<String>> {
-        let mut names = self.0.list(path)?;
-        names.extend(self.1.iter().map(ToString::to_string));
-        Ok(names)
-    }
-
-    fn open(&self, path: &Path, how: OpenHow) -> io::Result<MemFile> {
-        self.0.open(path, how)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.remove(path)
-    }
-
-    fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.create_dir(path)
-    }
-
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        self.0.sync_dir(path)
-    }
-
-    fn lock(&self, path: &Path) -> io::Result<Option<MemLock>> {
-        self.0.lock(path)
-    }
-}
-
 // KAFKA-13098
 #[test]
 fn files_may_vanish_while_they_are_listed() {
@@ -414,8 +352,8 @@ fn files_may_vanish_while_they_are_listed() {
         "00000000000000000070.log.deleted",
         "unknown.name",
     ];
-    let log = from(&with_log(&in_tens(&[(1, 0)], 60)), 10);
-    let fs = Vanishing(with_snapshots(log, &[id(40, 1)]), vanished);
+    let log = from(&closed(9, &in_tens(&[(1, 0)], 60)), 10);
+    let fs = Interrupted { vanished, ..Interrupted::new(with_snapshots(log, &[id(40, 1)])) };
     let found = verify(&fs, Path::new(DIR), &mut |_| ()).unwrap();
     assert_eq!((found.damage.as_slice(), found.checkpoints), (&[][..], 1));
     let opened = open(&fs, Path::new(DIR)).unwrap();
@@ -426,7 +364,7 @@ fn files_may_vanish_while_they_are_listed() {
 
 #[test]
 fn a_snapshot_of_an_epoch_that_was_never_known_is_refused_before_it_replaces_the_log() {
-    let fs = with_snapshots(with_log(&in_tens(&[(1, 0)], 60)), &[id(20, 1), id(40, 12)]);
+    let fs = with_snapshots(closed(9, &in_tens(&[(1, 0)], 60)), &[id(20, 1), id(40, 12)]);
     let error = start(&fs).unwrap_err().to_string();
     assert!(error.contains("9 is below that of the snapshot 40@12"), "{error}");
 }
@@ -434,12 +372,12 @@ fn a_snapshot_of_an_epoch_that_was_never_known_is_refused_before_it_replaces_the
 #[test]
 fn an_older_snapshot_of_another_log_is_refused() {
     for older in [id(30, 2), id(35, 2)] {
-        let fs = with_snapshots(with_log(&in_tens(&[(1, 0), (3, 20)], 60)), &[id(50, 3), older]);
+        let fs = with_snapshots(closed(9, &in_tens(&[(1, 0), (3, 20)], 60)), &[id(50, 3), older]);
         let error = start(&fs).unwrap_err();
         assert!(error.to_string().contains(&checkpoint::file_name(older)), "{error}");
     }
     // Inside a batch, as Kafka 3.9 may leave it.
-    let fs = with_snapshots(with_log(&in_tens(&[(1, 0), (3, 20)], 60)), &[id(50, 3), id(35, 3)]);
+    let fs = with_snapshots(closed(9, &in_tens(&[(1, 0), (3, 20)], 60)), &[id(50, 3), id(35, 3)]);
     assert_eq!(start(&fs).unwrap().log_end, Offset(60));
 }
 
@@ -466,7 +404,7 @@ fn a_start_remembers_the_removal_in_a_snapshot() {
         let sets = [(1, true), (2, false), (3, is_added_again)].map(|(at, has_me)| {
             super::encoded(at, 1, 1, encode_control(at, 1, 1001, &[voters(has_me)]).unwrap())
         });
-        let fs = with_log(&[&[opening(0, 1)], &sets[..]].concat());
+        let fs = closed(9, &[&[opening(0, 1)], &sets[..]].concat());
         freeze(&fs, id(3, 1), false);
         assert_eq!(open_mem(&fs).unwrap().removed_at, expected);
     }
@@ -479,10 +417,10 @@ fn a_start_remembers_the_removal_in_a_snapshot() {
     ] {
         for n in 0.. {
             let record = encode_control(1, 1, 1001, &[voters(in_log)]).unwrap();
-            let fs = with_log(&[opening(0, 1), super::encoded(1, 1, 1, record)]);
+            let fs = closed(9, &[opening(0, 1), super::encoded(1, 1, 1, record)]);
             freeze(&fs, id(1, 1), in_older);
             freeze(&fs, id(90, 2), in_latest);
-            fs.fail_at(n, crate::mem_fs::Fault::Forever(io::ErrorKind::Other));
+            fs.fail_at(n, Fault::Forever(ErrorKind::Other));
             let first = open_mem(&fs).map(|opened| opened.removed_at);
             assert_eq!(open_mem(&fs.crash(n as u64)).unwrap().removed_at, expected, "cut at {n}");
             if let Ok(removed_at) = first {

@@ -1,21 +1,13 @@
 //! Snapshots: made, received, read and removed.
 
-use std::io::{ErrorKind, IoSlice};
+use std::io::IoSlice;
 
-use bytes::Bytes;
-use quorate_core::{Offset, OffsetAndEpoch};
-use quorate_wire::batch::{Batch, BatchHeader, encode_control, encode_data};
-use quorate_wire::control::{ControlRecord, VotersRecord};
+use quorate_wire::batch::{Batch, BatchHeader};
+use quorate_wire::control::VotersRecord;
 
-use super::{
-    appends, content, data, election, formatted, freeze, id, in_tens, level, log_dir, log_file,
-    open_mem, opening, run, snapshot_file, snapshots,
-};
-use crate::mem_fs::{Fault, MemFs, OperationKind};
-use crate::{
-    BatchFile, ContentError, File, FileSystem, OpenHow, RealFs, Snapshot, SnapshotContent,
-    SnapshotFile, StorageError, StoreWrite, checkpoint,
-};
+use super::*;
+use crate::mem_fs::OperationKind;
+use crate::{BatchFile, ContentError, File, OpenHow, RealFs, SnapshotFile};
 
 fn names(fs: &MemFs) -> Vec<String> {
     let mut names = fs.list(&log_dir()).unwrap();
@@ -129,11 +121,7 @@ fn what_is_frozen_is_read_back() {
 
 #[test]
 fn the_last_kraft_version_and_voters_count() {
-    let voters = ControlRecord::Voters(VotersRecord {
-        version: 0,
-        voters: Vec::new(),
-        unknown: Default::default(),
-    });
+    let voters = ControlRecord::Voters(VotersRecord::default());
     let header = ControlRecord::SnapshotHeader(Default::default());
     let footer = ControlRecord::SnapshotFooter(Default::default());
     let batches = [
@@ -304,8 +292,7 @@ fn batches_that_make_no_snapshot_are_refused() {
     // A record that Kafka's reader stops at, with the right CRC: its third byte is its timestamp delta.
     let mut late = data(1).to_vec();
     late[quorate_wire::batch::HEADER_LEN + 2] = 2;
-    let crc = quorate_wire::crc::crc32c(&late[21..]);
-    late[17..21].copy_from_slice(&crc.to_be_bytes());
+    sign(&mut late);
     let cases: [(&[Bytes], &str); 9] = [
         (&[control(0, &header), late.into(), control(2, &footer)], "a timestamp delta"),
         (&[], "without a snapshot footer"),
@@ -390,15 +377,13 @@ fn a_start_removes_part_files() {
 
 #[test]
 fn a_snapshot_is_written_beside_the_commit_thread() {
-    let fs = formatted();
-    let mut store = open_mem(&fs).unwrap().store;
     let log = in_tens(&[(1, 0)], 40);
-    run(&mut store, 1, std::iter::once(election(1)).chain(appends(&log))).unwrap();
+    let (_, mut store) = with_log(1, &log);
     let all = store.snapshots();
     let mut writer = all.create(id(20, 1)).unwrap();
     for (batch, base) in content(id(20, 1), 5).iter().zip(40..) {
         writer.append(batch).unwrap();
-        run(&mut store, 9, [StoreWrite::Append(data(base, 1, 1, 10))]).unwrap();
+        run(&mut store, 9, [append(data(base, 1, 1, 10))]).unwrap();
     }
     let frozen = writer.freeze().unwrap();
     run(&mut store, 20, [StoreWrite::MoveStart { to: id(20, 1) }]).unwrap();
@@ -408,10 +393,8 @@ fn a_snapshot_is_written_beside_the_commit_thread() {
 #[test]
 fn a_log_whose_start_moves_to_its_end_keeps_no_epoch() {
     for next in [vec![opening(20, 2)], vec![data(20, 1, 1, 10), opening(21, 2)]] {
-        let fs = formatted();
-        let mut store = open_mem(&fs).unwrap().store;
         let log = in_tens(&[(1, 0)], 30);
-        run(&mut store, 1, std::iter::once(election(2)).chain(appends(&log))).unwrap();
+        let (fs, mut store) = with_log(2, &log);
         freeze(&fs, id(20, 1)).unwrap();
         let empty =
             [StoreWrite::Truncate { to: Offset(20) }, StoreWrite::MoveStart { to: id(20, 1) }];

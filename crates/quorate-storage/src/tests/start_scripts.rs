@@ -2,10 +2,10 @@
 
 use quorate_core::ReplicaKey;
 
-use super::repair::{crash_everywhere, edited, without};
+use super::repair::{crash_everywhere, without};
 use super::*;
 use crate::repair::{self, MARKER_FILE, Repair};
-use crate::{last_run, quorum_state, verify};
+use crate::{last_run, quorum_state};
 
 const STATE: &str = quorum_state::FILE_NAME;
 
@@ -21,11 +21,8 @@ fn vote(epoch: i32) -> ElectionState {
 
 /// A static voter that was killed with two records of epoch 1 and a vote in epoch 3.
 fn voter() -> MemFs {
-    let fs = formatted();
-    let appends = [opening(0, 1), data(1, 1, 1, 20)].map(StoreWrite::Append);
-    let writes =
-        [election(1)].into_iter().chain(appends).chain([StoreWrite::ElectionState(vote(3))]);
-    run(&mut open_mem(&fs).unwrap().store, 1, writes).unwrap();
+    let (fs, mut store) = with_log(1, &[opening(0, 1), data(1, 1, 1, 20)]);
+    run(&mut store, 4, [StoreWrite::ElectionState(vote(3))]).unwrap();
     fs.kill()
 }
 
@@ -45,12 +42,12 @@ fn after_kafka(fs: &MemFs, state: &ElectionState) -> MemFs {
 
 fn formatted_again(fs: &MemFs, id: &str) -> MemFs {
     let fs = deleted(fs);
-    fs.install(&Path::new(DIR).join("meta.properties"), META.replace("001", id).as_bytes());
+    fs.install(&meta_file(), META.replace("001", id).as_bytes());
     fs
 }
 
 fn assert_votes_unknown(fs: &MemFs) {
-    assert_eq!(verify::verify(fs, Path::new(DIR), &mut |_| ()).unwrap().damage, []);
+    assert_eq!(verified(fs).damage, []);
     let opened = open_mem(fs).unwrap();
     assert_eq!((opened.store.repair(), opened.log_end), (Some(&Repair::of_votes()), Offset(2)));
     assert!(fs.content(&log_file(MARKER_FILE)).is_none(), "Kafka could not start");
@@ -123,13 +120,13 @@ fn a_new_format_keeps_the_vote_and_the_synced_position() {
         assert_eq!((opened.election, opened.store.repair()), (Some(vote(3)), None));
     };
     crash_everywhere(&formatted_again(&voter(), "ONE"), |fs| open_mem(fs).is_ok(), check);
-    let segment = log_file("00000000000000000000.log");
+    let segment = log_file(FIRST_SEGMENT);
     assert_needs_a_leader(&formatted_again(&edited(&voter(), &segment, Vec::clear), "ONE"));
 }
 
 #[test]
 fn lost_records_need_a_leader_with_or_without_proof() {
-    let segment = log_file("00000000000000000000.log");
+    let segment = log_file(FIRST_SEGMENT);
     for fs in [voter(), after_kafka(&voter(), &vote(3))] {
         assert_needs_a_leader(&deleted(&edited(&fs, &segment, Vec::clear)));
         assert_needs_a_leader(&without(&fs, &fs.list(&log_dir()).unwrap()));

@@ -1,23 +1,9 @@
 //! Looking a directory over: what is said of a start is what a start does, and nothing is changed.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
-use quorate_core::{Epoch, Offset, OffsetAndEpoch};
-use quorate_wire::batch::{encode_control, encode_data};
-use quorate_wire::control::ControlRecord;
-use quorate_wire::crc::crc32c;
-
-use super::damage::small_log;
-use super::{DIR, formatted, log_dir, log_file, open_mem};
-use crate::mem_fs::MemFs;
-use crate::verify::{AtStart, Verified, verify};
-use crate::{FileSystem, SnapshotContent, checkpoint};
-
-fn look(fs: &MemFs) -> Verified {
-    verify(fs, Path::new(DIR), &mut |_| ()).unwrap()
-}
+use super::*;
+use crate::verify::AtStart;
 
 fn contents(fs: &MemFs) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     let of = |dir: &Path| fs.list(dir).unwrap().into_iter().map(|name| dir.join(name)).collect();
@@ -28,7 +14,7 @@ fn contents(fs: &MemFs) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
 #[test]
 fn a_closed_log_is_sound() {
     let fs = small_log();
-    let found = look(&fs);
+    let found = verified(&fs);
     assert_eq!((found.damage.as_slice(), found.remarks.as_slice()), (&[][..], &[][..]));
     assert_eq!((found.log_start, found.log_end), (Offset(0), Offset(12)));
     assert_eq!((found.batches, found.records), (9, 12));
@@ -37,18 +23,13 @@ fn a_closed_log_is_sound() {
 #[test]
 fn a_start_cuts_what_is_said_to_be_cut() {
     let fs = small_log();
-    let mut names = fs.list(&log_dir()).unwrap();
-    names.retain(|name| name.ends_with(".log"));
-    for name in names {
+    for name in segments(&fs) {
         let path = log_file(&name);
         let content = fs.content(&path).unwrap();
         for at in 0..content.len() {
-            let fs = fs.kill();
-            let mut damaged = content.clone();
-            damaged[at] ^= 1 << (at % 8);
-            fs.install(&path, &damaged);
+            let fs = edited(&fs, &path, |content| content[at] ^= 1 << (at % 8));
             let before = contents(&fs);
-            let found = look(&fs);
+            let found = verified(&fs);
             assert_eq!(contents(&fs), before);
 
             let what = format!("byte {at} of {name}");
@@ -77,7 +58,7 @@ fn small_files_are_looked_at_too() {
     let look_at = |name: &str, content: &[u8]| {
         let fs = super::untracked(small_log());
         fs.install(&log_file(name), content);
-        let [damage] = look(&fs).damage.try_into().unwrap();
+        let [damage] = verified(&fs).damage.try_into().unwrap();
         assert!(damage.path.ends_with(name), "{damage:?}");
         damage.at_start
     };
@@ -92,19 +73,18 @@ fn small_files_are_looked_at_too() {
     assert_eq!(look_at("00000000000000000000-0000000000.checkpoint", b"x"), AtStart::Refuses);
 
     let fs = small_log();
-    fs.remove(&Path::new(DIR).join("meta.properties")).unwrap();
-    let [damage] = look(&fs).damage.try_into().unwrap();
+    fs.remove(&meta_file()).unwrap();
+    let [damage] = verified(&fs).damage.try_into().unwrap();
     assert!(damage.path.ends_with("meta.properties"));
     fs.remove(&log_file("quorum-state")).unwrap();
-    let found = look(&fs);
+    let found = verified(&fs);
     assert!(found.remarks[0].contains("may have forgotten a vote"), "{:?}", found.remarks);
 }
 
 /// What a start and a look say of a log directory with this file.
 fn refusals(name: &str, content: &[u8]) -> Option<(String, String)> {
-    let fs = formatted();
-    fs.install(&log_file(name), content);
-    let seen = look(&fs);
+    let fs = formatted_with(name, content);
+    let seen = verified(&fs);
     let refused = seen.damage.iter().find(|damage| damage.at_start == AtStart::Refuses);
     match (open_mem(&fs), refused) {
         (Ok(_), None) => None,
@@ -148,7 +128,7 @@ fn a_damaged_bootstrap_file_counts_where_nothing_has_what_it_is_for() {
     let path = Path::new(DIR).join("bootstrap.checkpoint");
     let look_at = |fs: &MemFs, content: &[u8]| {
         fs.install(&path, content);
-        let found = look(fs);
+        let found = verified(fs);
         assert_eq!(
             found.bootstrap.as_ref().is_some_and(|read| read.contents.is_err()),
             !found.damage.is_empty()
@@ -166,11 +146,6 @@ fn a_damaged_bootstrap_file_counts_where_nothing_has_what_it_is_for() {
         assert!(reason.contains("empty the directory and run"), "{reason}");
     }
 
-    let with = |name: &str, content: &[u8]| {
-        let fs = formatted();
-        fs.install(&log_file(name), content);
-        fs
-    };
     let election = ControlRecord::LeaderChange(Default::default());
     let election = encode_control(0, 1, 0, &[election]).unwrap();
     let data = encode_data(1, 1, 0, &[Bytes::from_static(b"feature")]);
@@ -186,11 +161,11 @@ fn a_damaged_bootstrap_file_counts_where_nothing_has_what_it_is_for() {
         "00000000000000000009-0000000001.checkpoint",
     );
     for (fs, expected) in [
-        (with(log, &election), AtStart::Refuses),
-        (with(log, &[&election[..], &data].concat()), AtStart::Ignores),
-        (with(&zero, &none), AtStart::Refuses),
-        (with(&zero, &some), AtStart::Ignores),
-        (with(nine, &none), AtStart::Ignores),
+        (formatted_with(log, &election), AtStart::Refuses),
+        (formatted_with(log, &[&election[..], &data].concat()), AtStart::Ignores),
+        (formatted_with(&zero, &none), AtStart::Refuses),
+        (formatted_with(&zero, &some), AtStart::Ignores),
+        (formatted_with(nine, &none), AtStart::Ignores),
     ] {
         assert_eq!(look_at(&fs, &damaged).0, Some(expected));
     }
@@ -209,12 +184,6 @@ fn a_control_record_counts_within_its_batch_or_not_at_all() {
     assert!(at_start.contains("do not ascend") && seen.contains("do not ascend"), "{at_start}");
 }
 
-/// Corrects the checksum of a batch that was changed on purpose.
-fn sign(batch: &mut [u8]) {
-    let crc = crc32c(&batch[21..]);
-    batch[17..21].copy_from_slice(&crc.to_be_bytes());
-}
-
 #[test]
 fn damage_anywhere_in_a_checkpoint_is_found() {
     let control = |base, record| encode_control(base, 0, 0, std::slice::from_ref(&record)).unwrap();
@@ -228,7 +197,7 @@ fn damage_anywhere_in_a_checkpoint_is_found() {
     let look_at = |content: &[u8]| {
         let fs = small_log();
         fs.install(&log_file(name), content);
-        look(&fs).damage
+        verified(&fs).damage
     };
     assert_eq!(look_at(&content), []);
     let mut at = 0;
@@ -272,8 +241,8 @@ fn what_stops_kafkas_reader_is_said_though_a_start_takes_it() {
         sign(&mut batch);
         let fs = formatted();
         let log = [batch.as_slice(), &encode_data(2, 1, 1, &records)].concat();
-        fs.install(&log_file("00000000000000000000.log"), &log);
-        let seen = look(&fs);
+        fs.install(&log_file(FIRST_SEGMENT), &log);
+        let seen = verified(&fs);
         let [damage] = seen.damage.as_slice() else { panic!("{reason}: {seen:?}") };
         assert!(damage.reason.contains(reason) && damage.reason.contains("Kafka's"), "{damage:?}");
         assert_eq!((damage.position, damage.offset), (Some(0), Some(Offset(0))));
