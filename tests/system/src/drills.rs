@@ -8,7 +8,6 @@ mod runbook;
 mod site;
 mod topics;
 
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -55,10 +54,7 @@ enum Drill {
 
 /// The inputs of one drill.
 struct Setting<'a> {
-    /// The prefix of its output.
-    check: &'a str,
-    binary: &'a Path,
-    dir: &'a Path,
+    stage: &'a Stage,
     release: &'a Release,
 }
 
@@ -77,7 +73,7 @@ pub(crate) fn cases(options: &Options) -> Vec<Case> {
 
 fn run(drill: Drill, stage: &Stage, release: &Release) -> Result<String> {
     stdout_of(Command::new("kcat").arg("-V")).context("install kcat: apt-get install kcat")?;
-    let setting = &Setting { check: &stage.name, binary: &stage.binary, dir: &stage.dir, release };
+    let setting = &Setting { stage, release };
     let (quorate, java) = (NodeSpec::quorate(), NodeSpec::java(release));
     match drill {
         Drill::LostMajority => majority::lose_disks(setting, quorate),
@@ -87,7 +83,7 @@ fn run(drill: Drill, stage: &Stage, release: &Release) -> Result<String> {
         Drill::Restore => restore::after_changes(setting, vec![quorate; 3], BrokerLogs::Lost),
         Drill::RestoreJava => restore::after_changes(setting, vec![java], BrokerLogs::Kept),
         Drill::Addresses => addresses::change_all(setting),
-        Drill::DamagedBackup => restore::damaged(setting),
+        Drill::DamagedBackup => restore::damaged(stage),
     }?;
     Ok("the runbook works as written".to_owned())
 }

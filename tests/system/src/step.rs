@@ -6,6 +6,8 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
+use crate::case::Stage;
+
 /// Runs one step of a check and says how long it took. The error of a failed step begins with its name.
 pub fn step(check: &str, name: &str, work: impl FnOnce() -> Result<String>) -> Result<()> {
     println!("{check}: {name} ...");
@@ -21,6 +23,23 @@ pub fn step(check: &str, name: &str, work: impl FnOnce() -> Result<String>) -> R
         }
     }
     Ok(())
+}
+
+impl Stage {
+    /// Runs a step that returns a value beside its summary.
+    pub(crate) fn step_for<T>(
+        &self,
+        name: &str,
+        work: impl FnOnce() -> Result<(T, String)>,
+    ) -> Result<T> {
+        let mut result = None;
+        self.step(name, || {
+            let (value, summary) = work()?;
+            result = Some(value);
+            Ok(summary)
+        })?;
+        result.context("the step did not run")
+    }
 }
 
 /// The cargo that runs us, in the root of the workspace.

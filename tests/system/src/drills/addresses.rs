@@ -26,7 +26,7 @@ pub(super) fn change_all(setting: &Setting<'_>) -> Result<()> {
             });
             Ok(ports.all(|(id, port)| cluster.port(id).ok() == Some(port)).then_some(()))
         })?;
-        let mut runbook = Runbook::open(PAGE, setting.binary, setting.dir)?;
+        let mut runbook = Runbook::open(PAGE, setting.stage)?;
         let report = runbook.run("Steps", &[("CONTROLLERS", cluster.bootstrap())])?;
         for node in cluster.controllers() {
             ensure!(report.contains(&node.endpoint()), "no {} in {report}", node.endpoint());

@@ -60,7 +60,7 @@ fn outrun_survivor(setting: &Setting<'_>, site: &mut Site<'_>) -> Result<String>
     cluster.kill_all();
 
     let has = |id, topic| -> Result<bool> {
-        let mut command = Command::new(setting.binary);
+        let mut command = Command::new(&setting.stage.binary);
         command.args(["metadata", "topics", "--directory"]).arg(cluster.node(id)?.data());
         Ok(stdout_of(&mut command)?.contains(&format!("  {topic} ")))
     };
@@ -70,7 +70,7 @@ fn outrun_survivor(setting: &Setting<'_>, site: &mut Site<'_>) -> Result<String>
 }
 
 fn recover(setting: &Setting<'_>, site: &mut Site<'_>) -> Result<String> {
-    let mut runbook = Runbook::open(PAGE, setting.binary, setting.dir)?;
+    let mut runbook = Runbook::open(PAGE, setting.stage)?;
     let survivors = site.cluster.nodes().filter(|node| !LOST.contains(&node.id));
     let sources = [("SOURCES", survivors.map(data_dir).collect::<Vec<_>>().join(" "))];
     let summary =
@@ -85,8 +85,9 @@ pub(super) fn old_voters_return(setting: &Setting<'_>, old: NodeSpec) -> Result<
     site.step("change the metadata without the survivor", |site| outrun_survivor(setting, site))?;
     let mut retired = Vec::new();
     for id in LOST {
-        let dir = setting.dir.join(format!("old-{id}"));
-        let mut node = Node::new(setting.binary, &dir, id, old.clone().properties(SMALL_JVM))?;
+        let dir = setting.stage.dir.join(format!("old-{id}"));
+        let mut node =
+            Node::new(&setting.stage.binary, &dir, id, old.clone().properties(SMALL_JVM))?;
         node.set_port(site.cluster.port(id)?);
         node.configure(&site.cluster.quorum_property())?;
         copy_dir(&site.cluster.node(id)?.data(), &node.data())?;

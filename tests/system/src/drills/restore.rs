@@ -5,14 +5,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use quorate_testkit::{End, NodeSpec, ProcessCluster, TIMEOUT, wait_for};
+use quorate_testkit::{End, NodeSpec, TIMEOUT, wait_for};
 
 use super::Setting;
 use super::runbook::Runbook;
 use super::site::{PLAN, Site, plan_variables, take_inventories};
 use super::topics::{delete_topic, describe, reassign};
+use crate::case::Stage;
 use crate::monitoring::quorum::create_topic;
-use crate::step::step;
 
 const PAGE: &str = "docs/operating/backup.md";
 const BACKUP: &str = "metadata.backup";
@@ -33,7 +33,7 @@ pub(super) fn after_changes(
     broker_logs: BrokerLogs,
 ) -> Result<()> {
     let mut site = Site::start(setting, controllers, &[11, 12])?;
-    let mut runbook = Runbook::open(PAGE, setting.binary, setting.dir)?;
+    let mut runbook = Runbook::open(PAGE, setting.stage)?;
     let backup = [("BACKUP", BACKUP.to_owned())];
     site.step("take a backup", |Site { cluster, topics, .. }| {
         create_topic(cluster, "deleted", 1, &[12])?;
@@ -86,12 +86,11 @@ pub(super) fn after_changes(
 }
 
 /// Needs no JVM: the broker's directory is only formatted.
-pub(super) fn damaged(setting: &Setting<'_>) -> Result<()> {
-    let builder = ProcessCluster::builder(setting.binary, setting.dir);
-    let mut cluster = builder.controllers([NodeSpec::quorate()]).format()?;
+pub(super) fn damaged(stage: &Stage) -> Result<()> {
+    let mut cluster = stage.builder().controllers([NodeSpec::quorate()]).format()?;
     cluster.add_broker(11, NodeSpec::quorate())?;
     cluster.start_controllers()?;
-    let mut runbook = Runbook::open(PAGE, setting.binary, setting.dir)?;
+    let mut runbook = Runbook::open(PAGE, stage)?;
     let mut variables = vec![("BACKUP", BACKUP.to_owned()), ("CONTROLLERS", cluster.bootstrap())];
     // A new quorum has nothing to back up until its first metadata is committed.
     wait_for("a backup", TIMEOUT, || Ok(runbook.run("Take a backup", &variables).ok()))?;
@@ -99,7 +98,7 @@ pub(super) fn damaged(setting: &Setting<'_>) -> Result<()> {
     variables.extend(plan_variables(&cluster, take_inventories(&cluster, &mut runbook)?));
     variables.push(("RISKS", "lost-metadata".to_owned()));
 
-    let file = setting.dir.join(BACKUP);
+    let file = stage.dir.join(BACKUP);
     let intact = fs::read(&file)?;
     let mut copies = vec![[&intact[..], b"\n"].concat()];
     for at in [0, 15, 40, intact.len() / 2, intact.len() - 33, intact.len() - 32, intact.len() - 1]
@@ -108,23 +107,23 @@ pub(super) fn damaged(setting: &Setting<'_>) -> Result<()> {
         flipped[at] ^= 1;
         copies.extend([flipped, intact[..at].to_vec()]);
     }
-    step(setting.check, "restore damaged copies", || {
+    stage.step("restore damaged copies", || {
         for (index, copy) in copies.iter().enumerate() {
             fs::write(&file, copy)?;
-            let before = contents(setting.dir)?;
+            let before = contents(&stage.dir)?;
             for heading in ["Verify a backup", REVIEW, "Write the plan"] {
                 let output = runbook.attempt(heading, &variables)?;
                 let names_file = String::from_utf8_lossy(&output.stderr).contains(BACKUP);
                 ensure!(output.status.code() == Some(1) && names_file, "copy {index}: {output:?}");
             }
-            ensure!(contents(setting.dir)? == before, "copy {index} has changed a file");
+            ensure!(contents(&stage.dir)? == before, "copy {index} has changed a file");
         }
         Ok(format!("{} refused", copies.len()))
     })?;
-    step(setting.check, "restore the intact file", || {
+    stage.step("restore the intact file", || {
         fs::write(&file, &intact)?;
         runbook.run("Write the plan", &variables)?;
-        ensure!(setting.dir.join(PLAN).exists(), "no plan was written");
+        ensure!(stage.dir.join(PLAN).exists(), "no plan was written");
         Ok(String::new())
     })
 }

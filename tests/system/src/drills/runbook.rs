@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::{TIMEOUT, run};
 
+use crate::case::Stage;
 use crate::markdown::{Block, Page};
 use crate::step::root;
 
@@ -25,7 +26,7 @@ pub(super) struct Runbook {
 }
 
 impl Runbook {
-    pub(super) fn open(page: &'static str, binary: &Path, dir: &Path) -> Result<Runbook> {
+    pub(super) fn open(page: &'static str, Stage { binary, dir, .. }: &Stage) -> Result<Runbook> {
         let mut blocks = Page::read(&root().join(page))?.blocks;
         blocks.retain(|block| block.language == "sh");
         let link = dir.join("bin/quorate");

@@ -9,7 +9,6 @@ use super::Setting;
 use super::runbook::{Runbook, Variables};
 use super::topics::Topics;
 use crate::interop::audit::check_faults;
-use crate::step::step;
 
 pub(super) struct Site<'a> {
     setting: &'a Setting<'a>,
@@ -25,7 +24,7 @@ impl<'a> Site<'a> {
         controllers: Vec<NodeSpec>,
         brokers: &[i32],
     ) -> Result<Site<'a>> {
-        let builder = ProcessCluster::builder(setting.binary, setting.dir).release(setting.release);
+        let builder = setting.stage.builder().release(setting.release);
         let cluster = builder.properties(SMALL_JVM).controllers(controllers).format()?;
         let mut site =
             Site { setting, cluster, topics: Topics::default(), brokers: brokers.into() };
@@ -50,7 +49,7 @@ impl<'a> Site<'a> {
         work: impl FnOnce(&mut Self) -> Result<String>,
     ) -> Result<()> {
         let setting = self.setting;
-        step(setting.check, name, || work(self))
+        setting.stage.step(name, || work(self))
     }
 
     fn broker_spec(&self) -> NodeSpec {

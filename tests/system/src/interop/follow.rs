@@ -13,8 +13,7 @@ use quorate_wire::control::ControlRecord;
 
 use super::admin::{Admin, BROKER};
 use super::{dump_log, say_errors};
-use crate::case::Case;
-use crate::step::step;
+use crate::case::{Case, Stage};
 
 /// Flags of `cargo xtask interop follow`.
 #[derive(clap::Args)]
@@ -40,9 +39,7 @@ pub(super) fn cases(options: &Options) -> Vec<Case> {
     let cases = runs.map(|(version, is_static)| {
         let name = format!("interop::follow::{}", super::quorum_kind(is_static));
         Case::with_kafka(&name, version, move |stage, release| {
-            let (name, version) = (&stage.name, release.version());
-            let scenario = Scenario::format(name, version, is_static, &stage.binary, &stage.dir)?;
-            let compared = scenario.run(topics)?;
+            let compared = Scenario::format(stage, release, is_static)?.run(stage, topics)?;
             Ok(format!(
                 "{} topics, {} records and {} bytes identical below the high watermark, an \
                  election decided by Quorate's vote, directories exchanged both ways",
@@ -77,66 +74,49 @@ fn properties(release: Option<&Release>) -> String {
 }
 
 struct Scenario {
-    check: String,
     /// The release of [`OTHER`], of the broker, and of the tools.
     release: Release,
     quorum: ProcessCluster,
 }
 
 impl Scenario {
-    fn format(
-        name: &str,
-        version: &str,
-        is_static: bool,
-        binary: &Path,
-        dir: &Path,
-    ) -> Result<Scenario> {
+    fn format(stage: &Stage, other: &Release, is_static: bool) -> Result<Scenario> {
         let newest = Release::installed(VERSIONS[0])?;
-        let other = Release::installed(version)?;
         let java = |release| NodeSpec::java(release).properties(&properties(Some(release)));
         let quorate =
             NodeSpec::quorate().properties(&properties(None)).properties("quorate.campaign=never");
-        let check = format!("interop follow {name}");
-        let mut quorum = None;
-        step(&check, "format", || {
-            let controllers = vec![java(&newest), java(&other), quorate];
-            let builder = ProcessCluster::builder(binary, dir).controllers(controllers);
-            let quorum = quorum.insert(builder.static_voters(is_static).format()?);
-            quorum.add_broker(BROKER, NodeSpec::java(&other).properties(SMALL_JVM))?;
-            Ok(String::new())
-        })?;
-        Ok(Scenario { check, release: other, quorum: quorum.context("formatted")? })
+        let builder = stage.builder().controllers([java(&newest), java(other), quorate]);
+        let mut quorum = builder.static_voters(is_static).format()?;
+        quorum.add_broker(BROKER, NodeSpec::java(other).properties(SMALL_JVM))?;
+        Ok(Scenario { release: other.clone(), quorum })
     }
 
-    fn run(mut self, topics: u32) -> Result<Compared> {
-        let check = self.check.clone();
-        let mut admin = None;
-        step(&check, "start", || {
+    fn run(mut self, stage: &Stage, topics: u32) -> Result<Compared> {
+        let mut admin = stage.step_for("start", || {
             for id in [QUORATE, 1, 2] {
                 self.quorum.start(id)?;
             }
             let now = self.quorum.wait_for_leader(0)?;
-            admin = Some(Admin::start(&self.release, &mut self.quorum)?);
-            Ok(format!("{} leads epoch {}", self.quorum.node(now.leader)?.name(), now.epoch))
+            let summary =
+                format!("{} leads epoch {}", self.quorum.node(now.leader)?.name(), now.epoch);
+            Ok((Admin::start(&self.release, &mut self.quorum)?, summary))
         })?;
-        let mut admin = admin.context("started")?;
-        step(&check, "topics, Quorate killed and back", || {
-            self.churn_and_kill(&mut admin, topics)
-        })?;
-        step(&check, "Quorate's vote decides", || self.election(&mut admin))?;
+        stage
+            .step("topics, Quorate killed and back", || self.churn_and_kill(&mut admin, topics))?;
+        stage.step("Quorate's vote decides", || self.election(&mut admin))?;
         // Under the other leader now.
-        step(&check, "topics, Quorate killed and back", || {
+        stage.step("topics, Quorate killed and back", || {
             self.churn_and_kill(&mut admin, topics / 2)
         })?;
-        let mut compared = Compared::default();
-        step(&check, "logs compared", || {
-            compared = logs::compare_committed(&mut self.quorum)?;
-            Ok(format!("{} bytes below offset {}", compared.bytes, compared.records))
+        let compared = stage.step_for("logs compared", || {
+            let compared = logs::compare_committed(&mut self.quorum)?;
+            let summary = format!("{} bytes below offset {}", compared.bytes, compared.records);
+            Ok((compared, summary))
         })?;
         drop(admin);
-        step(&check, "kafka-dump-log", || self.dump(&compared))?;
-        step(&check, "directories exchanged", || self.exchange(&compared))?;
-        say_errors(&check, &self.quorum)?;
+        stage.step("kafka-dump-log", || self.dump(&compared))?;
+        stage.step("directories exchanged", || self.exchange(&compared))?;
+        say_errors(&stage.name, &self.quorum)?;
         Ok(compared)
     }
 

@@ -5,7 +5,6 @@
 //! never follow on a Java leader that was killed: in such a turn the other Java controller is killed too, and started
 //! again, when it has not fetched yet.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
@@ -15,7 +14,6 @@ use quorate_testkit::{Description, End, NodeSpec, ProcessCluster, Release, TIMEO
 
 use super::say_errors;
 use crate::case::{Case, Stage};
-use crate::step::step;
 
 /// Flags of `cargo xtask interop lead`.
 #[derive(clap::Args)]
@@ -50,10 +48,9 @@ pub(super) fn cases(options: &Options) -> Vec<Case> {
 
 fn run(stage: &Stage, release: &Release, is_static: bool, is_quick: bool) -> Result<String> {
     let (seconds, rounds) = if is_quick { (10, 2) } else { (60, 10) };
-    let check = &stage.name;
-    let mut lead = Lead::format(release, is_static, &stage.binary, &stage.dir)?;
-    step(check, "Quorate wins an election", || lead.win())?;
-    step(check, &format!("Quorate leads for {seconds} s"), || lead.lead(seconds))?;
+    let mut lead = Lead::format(stage, release, is_static)?;
+    stage.step("Quorate wins an election", || lead.win())?;
+    stage.step(&format!("Quorate leads for {seconds} s"), || lead.lead(seconds))?;
     let mut takeovers = 0;
     for round in 0..rounds {
         // In turn, so that each side ends in both ways.
@@ -61,18 +58,10 @@ fn run(stage: &Stage, release: &Release, is_static: bool, is_quick: bool) -> Res
         let (ours, theirs) = (how[round % 2], how[(round / 2 + round) % 2]);
         let step_name =
             format!("takeover {} of {rounds}, Quorate by {ours:?}, Java by {theirs:?}", round + 1);
-        step(check, &step_name, || {
-            let (more, figures) = lead.there_and_back(ours, theirs)?;
-            takeovers += more;
-            Ok(figures)
-        })?;
+        takeovers += stage.step_for(&step_name, || lead.there_and_back(ours, theirs))?;
     }
-    let mut figures = String::new();
-    step(check, "promises kept", || {
-        figures = lead.finish()?;
-        Ok(figures.clone())
-    })?;
-    say_errors(check, &lead.quorum)?;
+    let figures = stage.step_for("promises kept", || lead.finish().map(|it| (it.clone(), it)))?;
+    say_errors(&stage.name, &lead.quorum)?;
     Ok(format!(
         "Quorate led for {seconds} s, {rounds} times there and back in {takeovers} elections, {figures}"
     ))
@@ -85,17 +74,15 @@ struct Lead {
 }
 
 impl Lead {
-    fn format(release: &Release, is_static: bool, binary: &Path, dir: &Path) -> Result<Lead> {
+    fn format(stage: &Stage, release: &Release, is_static: bool) -> Result<Lead> {
         let java = NodeSpec::java(release)
             .properties("controller.quorum.election.timeout.ms=5000")
             .properties("controller.quorum.fetch.timeout.ms=4000");
         let quorate = NodeSpec::quorate()
             .args(&["--workload", WORKLOAD])
             .properties("controller.quorum.election.timeout.ms=300");
-        let quorum = ProcessCluster::builder(binary, dir)
-            .controllers([quorate, java.clone(), java])
-            .static_voters(is_static)
-            .format()?;
+        let builder = stage.builder().controllers([quorate, java.clone(), java]);
+        let quorum = builder.static_voters(is_static).format()?;
         Ok(Lead { quorum, epoch: 0 })
     }
 

@@ -60,10 +60,9 @@ pub(super) fn cases(options: &Options) -> Vec<Case> {
     let cases = runs.into_iter().map(|(version, quorum)| {
         let name = format!("interop::migrate::{}", name_of(&quorum));
         Case::with_kafka(&name, version, move |stage, release| {
-            let (check, binary, dir) = (&stage.name, &stage.binary, &stage.dir);
             let messages = match quorum {
-                Quorum::Combined => combined::run(check, release, binary, dir)?,
-                _ => in_place::run(check, release, quorum, brokers, binary, dir)?,
+                Quorum::Combined => combined::run(stage, release)?,
+                _ => in_place::run(stage, release, quorum, brokers)?,
             };
             Ok(format!(
                 "to Quorate and back with equal metadata, {messages} messages, none lost or \

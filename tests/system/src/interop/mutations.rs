@@ -6,7 +6,6 @@
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpStream};
-use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,8 +18,7 @@ use quorate_testkit::logs;
 use quorate_testkit::{NodeSpec, ProcessCluster, Tail};
 use quorate_wire::message::ApiKey;
 
-use crate::case::Case;
-use crate::step::step;
+use crate::case::{Case, Stage};
 
 /// Flags of `cargo xtask interop mutations`.
 #[derive(clap::Args)]
@@ -33,7 +31,6 @@ pub(super) struct Options {
     seed: u64,
 }
 
-const CHECK: &str = "interop mutations";
 const NODES: i32 = 3;
 const SENDERS: u64 = 16;
 /// How long a whole frame may wait for its answer before its sender hangs up: a parked Fetch waits longer.
@@ -46,29 +43,22 @@ const LONGEST_GAP: Duration = Duration::from_secs(60);
 const MOST_MEMORY_KIB: u64 = 256 << 10;
 
 pub(super) fn case(options: Options) -> Case {
-    Case::new("interop::mutations", move |stage| run(&options, &stage.binary, &stage.dir))
+    Case::new("interop::mutations", move |stage| run(&options, stage))
 }
 
-fn run(options: &Options, binary: &Path, dir: &Path) -> Result<String> {
-    let mut quorum = None;
-    step(CHECK, "start", || {
-        let args =
-            ["--workload", "inflight=4,size=100,rate=200", "--log", "error,quorate_node=info"];
-        let controllers = (0..NODES).map(|_| NodeSpec::quorate().args(&args));
-        let builder = ProcessCluster::builder(binary, dir).controllers(controllers);
-        let quorum = quorum.insert(builder.format()?);
-        quorum.start_controllers()?;
-        quorum.wait_for_leader(0)?;
-        Ok(String::new())
-    })?;
-    let mut quorum = quorum.context("started")?;
-    step(CHECK, "frames as they are", || as_they_are(&quorum))?;
+fn run(options: &Options, stage: &Stage) -> Result<String> {
+    let args = ["--workload", "inflight=4,size=100,rate=200", "--log", "error,quorate_node=info"];
+    let controllers = (0..NODES).map(|_| NodeSpec::quorate().args(&args));
+    let mut quorum = stage.builder().controllers(controllers).format()?;
+    quorum.start_controllers()?;
+    quorum.wait_for_leader(0)?;
+    stage.step("frames as they are", || as_they_are(&quorum))?;
     let mut figures = String::new();
-    step(CHECK, &format!("{} mutations", options.count), || {
+    stage.step(&format!("{} mutations", options.count), || {
         figures = attack(&mut quorum, options)?;
         Ok(figures.clone())
     })?;
-    step(CHECK, "logs compared", || {
+    stage.step("logs compared", || {
         let compared = logs::compare_committed(&mut quorum)?;
         quorum.end_all()?;
         Ok(format!("{} bytes below offset {}", compared.bytes, compared.records))

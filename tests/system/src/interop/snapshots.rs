@@ -9,7 +9,7 @@ mod download;
 mod state;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -22,8 +22,7 @@ use quorate_testkit::{
 use self::download::{Parties, Received};
 use super::admin::{Admin, BROKER};
 use super::{dump_log, say_errors};
-use crate::case::Case;
-use crate::step::step;
+use crate::case::{Case, Stage};
 
 /// Flags of `cargo xtask interop snapshots`.
 #[derive(clap::Args)]
@@ -72,7 +71,7 @@ pub(super) fn cases(options: &Options) -> Vec<Case> {
     let is_static = options.is_static;
     let name = format!("interop::snapshots::{}", super::quorum_kind(is_static));
     super::per_release(&name, &options.versions, move |stage, release| {
-        Scenario::format(release.version(), is_static, &stage.binary, &stage.dir)?.run()
+        Scenario::format(stage, release.clone(), is_static)?.run(stage)
     })
 }
 
@@ -117,7 +116,6 @@ fn leader() -> NodeSpec {
 }
 
 struct Scenario {
-    check: String,
     release: Release,
     quorum: ProcessCluster,
     leader: i32,
@@ -129,64 +127,48 @@ struct Scenario {
 }
 
 impl Scenario {
-    fn format(version: &str, is_static: bool, binary: &Path, dir: &Path) -> Result<Scenario> {
-        let release = Release::installed(version)?;
-        let check = format!("interop snapshots {version}");
-        let mut quorum = None;
-        step(&check, "format", || {
-            let controllers = vec![follower(), java(&release), java(&release)];
-            let builder = ProcessCluster::builder(binary, dir).controllers(controllers);
-            let quorum = quorum.insert(builder.static_voters(is_static).format()?);
-            quorum.add_broker(BROKER, NodeSpec::java(&release).properties(SMALL_JVM))?;
-            Ok(String::new())
-        })?;
-        let quorum = quorum.context("formatted")?;
+    fn format(stage: &Stage, release: Release, is_static: bool) -> Result<Scenario> {
+        let builder = stage.builder().controllers([follower(), java(&release), java(&release)]);
+        let mut quorum = builder.static_voters(is_static).format()?;
+        quorum.add_broker(BROKER, NodeSpec::java(&release).properties(SMALL_JVM))?;
         let seen = BTreeMap::new();
-        Ok(Scenario { check, release, quorum, leader: -1, epoch: 0, elections: 0, seen })
+        Ok(Scenario { release, quorum, leader: -1, epoch: 0, elections: 0, seen })
     }
 
-    fn run(mut self) -> Result<String> {
-        let check = self.check.clone();
-        let mut admin = None;
-        step(&check, "start, Java leads", || {
+    fn run(mut self, stage: &Stage) -> Result<String> {
+        let mut admin = stage.step_for("start, Java leads", || {
             [QUORATE, 2, 3].into_iter().try_for_each(|id| self.quorum.start(id))?;
             self.elected(&[2, 3])?;
-            admin = Some(Admin::start(&self.release, &mut self.quorum)?);
-            Ok(format!("{} leads epoch {}", self.quorum.node(self.leader)?.name(), self.epoch))
+            let leader = self.quorum.node(self.leader)?.name();
+            let summary = format!("{leader} leads epoch {}", self.epoch);
+            Ok((Admin::start(&self.release, &mut self.quorum)?, summary))
         })?;
-        let mut admin = admin.context("started")?;
-        step(&check, "the logs of all begin later", || self.begin_later(&mut admin))?;
-        let mut received = Vec::new();
-        step(&check, "Quorate without a disk gets Java's snapshot", || {
-            let (download, figures) = self.java_serves(&mut admin)?;
-            received.push(download);
-            Ok(figures)
+        stage.step("the logs of all begin later", || self.begin_later(&mut admin))?;
+        let from_java = stage.step_for("Quorate without a disk gets Java's snapshot", || {
+            self.java_serves(&mut admin)
         })?;
-        step(&check, "Java's leader is killed while it sends one", || self.leader_dies())?;
-        step(&check, "Quorate makes snapshots, and its log begins later", || {
+        stage.step("Java's leader is killed while it sends one", || self.leader_dies())?;
+        stage.step("Quorate makes snapshots, and its log begins later", || {
             self.quorate_goes_on(&mut admin)
         })?;
-        step(&check, "Quorate leads", || self.quorate_wins())?;
-        step(&check, "topics are created and deleted under Quorate", || {
+        stage.step("Quorate leads", || self.quorate_wins())?;
+        stage.step("topics are created and deleted under Quorate", || {
             admin.churn(PASSING, |_| self.look())?;
             Ok(format!("high watermark {}", self.steady()?))
         })?;
-        step(&check, "Java without a disk gets Quorate's snapshot", || {
-            let (download, figures) = self.quorate_serves()?;
-            received.push(download);
-            Ok(figures)
-        })?;
-        step(&check, "that Java controller leads", || self.wiped_leads(&mut admin))?;
-        step(&check, "each in the other's place", || self.change_places())?;
-        step(&check, "Java leads on Quorate's directory", || self.moved_leads(&mut admin))?;
+        let from_quorate = stage
+            .step_for("Java without a disk gets Quorate's snapshot", || self.quorate_serves())?;
+        stage.step("that Java controller leads", || self.wiped_leads(&mut admin))?;
+        stage.step("each in the other's place", || self.change_places())?;
+        stage.step("Java leads on Quorate's directory", || self.moved_leads(&mut admin))?;
         drop(admin);
         let mut dumped = String::new();
-        step(&check, "kafka-dump-log", || {
+        stage.step("kafka-dump-log", || {
             self.quorum.end_all()?;
             dumped = self.dump()?;
             Ok(dumped.clone())
         })?;
-        say_errors(&check, &self.quorum)?;
+        say_errors(&stage.name, &self.quorum)?;
         let unexpected = |line: &String| {
             !EXPECTED_ERRORS.iter().any(|parts| parts.iter().all(|part| line.contains(part)))
         };
@@ -194,7 +176,7 @@ impl Scenario {
             bail!("an error of Java's: {line}");
         }
         let made = |make| self.seen.values().filter(|seen| **seen == make).count();
-        let transfers: Vec<String> = received.iter().map(speed).collect();
+        let transfers = [&from_java, &from_quorate].map(speed);
         Ok(format!(
             "{} snapshots of Quorate's and {} of Java's seen, {}, {} elections and none unasked, {dumped}",
             made("Quorate"),

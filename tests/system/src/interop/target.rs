@@ -13,8 +13,7 @@ use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, TIMEOUT, stdout_of
 use quorate_wire::batch::control_records;
 
 use super::{BROKER_VERSIONS, say_errors};
-use crate::case::Case;
-use crate::step::step;
+use crate::case::{Case, Stage};
 use crate::voters::{reassign, transfer, wait_for_target};
 
 /// Flags of `cargo xtask interop target`.
@@ -36,45 +35,40 @@ const TARGET: [i32; 4] = [1, 2, JAVA, LATE];
 
 pub(super) fn cases(options: &Options) -> Vec<Case> {
     let count = if options.quick { 1 } else { options.versions.len() };
-    super::per_release("interop::target", &options.versions[..count], |stage, release| {
-        check_release(release.version(), &stage.binary, &stage.dir)?;
-        Ok("Java loaded, followed and cancelled a target".to_owned())
-    })
+    super::per_release("interop::target", &options.versions[..count], run)
 }
 
-fn check_release(version: &str, binary: &Path, dir: &Path) -> Result<()> {
-    let check = format!("interop target {version}");
-    let (ours, java) = (NodeSpec::quorate(), NodeSpec::java(&Release::installed(version)?));
+fn run(stage: &Stage, release: &Release) -> Result<String> {
+    let (ours, java) = (NodeSpec::quorate(), NodeSpec::java(release));
     // Leaders change only on request, even if a busy machine stalls a node.
     let patient = "controller.quorum.fetch.timeout.ms=20000";
     let specs = [ours.clone(), ours.clone(), java, ours].map(|spec| spec.properties(patient));
-    let builder = ProcessCluster::builder(binary, dir).controllers(specs);
-    let quorum = &mut builder.initial_voters(3).format()?;
+    let quorum = &mut stage.builder().controllers(specs).initial_voters(3).format()?;
 
-    step(&check, "the target survives the command and a restart of all nodes", || {
+    stage.step("the target survives the command and a restart of all nodes", || {
         QUORATE.into_iter().try_for_each(|id| quorum.start(id))?;
         quorum.wait_for_leader(0)?;
         let command = reassign(quorum, "1,2,3,4")?;
         wait_for_target(quorum, Some(&TARGET))?;
         command.end(End::Kill)?;
-        restart_from_snapshots(quorum, binary)?;
+        restart_from_snapshots(quorum, &stage.binary)?;
         wait_for_target(quorum, Some(&TARGET))?;
         Ok(String::new())
     })?;
-    step(&check, "Java loads a snapshot with the target", || {
+    stage.step("Java loads a snapshot with the target", || {
         quorum.start(JAVA)?;
         quorum.wait_for_voters()?;
         ensure!(snapshot_has_target(quorum, JAVA)?, "Java's snapshot is not the leader's");
         Ok(String::new())
     })?;
-    step(&check, "Java follows a leader that restates the target", || {
+    stage.step("Java follows a leader that restates the target", || {
         let leader = quorum.wait_for_leader(0)?.leader;
         let next = QUORATE.into_iter().find(|id| *id != leader).context("another voter")?;
         transfer::to_voter(quorum, next)?;
         wait_for_target(quorum, Some(&TARGET))?;
         Ok(format!("{} equal bytes", logs::compare_committed(quorum)?.bytes))
     })?;
-    step(&check, "a Java leader cancels the target", || {
+    stage.step("a Java leader cancels the target", || {
         quorum.wait_for_voters()?;
         let epoch = transfer::to_voter(quorum, JAVA)?;
         logs::compare_committed(quorum)?;
@@ -83,8 +77,8 @@ fn check_release(version: &str, binary: &Path, dir: &Path) -> Result<()> {
         wait_for_target(quorum, None)?;
         Ok(String::new())
     })?;
-    step(&check, "the old record in a snapshot does not revive it", || {
-        restart_from_snapshots(quorum, binary)?;
+    stage.step("the old record in a snapshot does not revive it", || {
+        restart_from_snapshots(quorum, &stage.binary)?;
         ensure!(snapshot_has_target(quorum, QUORATE[0])?, "the snapshot lacks the old record");
         quorum.start(LATE)?;
         // The new node has caught up, so a leader with the target would add it.
@@ -100,7 +94,8 @@ fn check_release(version: &str, binary: &Path, dir: &Path) -> Result<()> {
         Ok(String::new())
     })?;
     quorum.kill_all();
-    say_errors(&check, quorum)
+    say_errors(&stage.name, quorum)?;
+    Ok("Java loaded, followed and cancelled a target".to_owned())
 }
 
 /// Has both Quorate voters take a snapshot of the leader's whole log, then kills and restarts them.

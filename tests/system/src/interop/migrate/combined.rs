@@ -11,18 +11,18 @@ use quorate_testkit::{
 
 use super::view::View;
 use super::{AUTHORIZER, finish, migrate_check, wait_until_healthy};
+use crate::case::Stage;
 use crate::interop::brokers::clients::Clients;
 use crate::interop::history::{BrokerEvent, History};
-use crate::step::step;
 
 const OLD: i32 = 1;
 const NEW: [i32; 3] = [2, 3, 4];
 
 /// Returns the number of messages that the clients exchanged.
-pub(super) fn run(check: &str, release: &Release, binary: &Path, dir: &Path) -> Result<usize> {
+pub(super) fn run(stage: &Stage, release: &Release) -> Result<usize> {
+    let binary = &stage.binary;
     let broker = NodeSpec::broker(release, 1);
-    let builder = ProcessCluster::builder(binary, dir).properties(AUTHORIZER);
-    let builder = builder.controllers([broker.clone()]);
+    let builder = stage.builder().properties(AUTHORIZER).controllers([broker.clone()]);
     let mut cluster = builder.controllers(NEW.map(|_| NodeSpec::quorate())).unformatted()?;
     let (address, old) = (format!("127.0.0.1:{}", free_port()?), cluster.node(OLD)?.endpoint());
     let new: Vec<_> = cluster.controllers().skip(1).map(|node| node.endpoint()).collect();
@@ -42,7 +42,7 @@ pub(super) fn run(check: &str, release: &Release, binary: &Path, dir: &Path) -> 
     cluster.replace(OLD, original)?;
     format(&cluster, OLD, release.java(STORAGE), &[])?;
     cluster.start(OLD)?;
-    let clients = Clients::start(release, dir, &address)?;
+    let clients = Clients::start(release, &stage.dir, &address)?;
     let mut run = Run { binary, cluster, clients, history: History::default(), stops: Vec::new() };
     run.wait_for_broker()?;
     run.clients.execute("start-messages")?;
@@ -50,33 +50,33 @@ pub(super) fn run(check: &str, release: &Release, binary: &Path, dir: &Path) -> 
     run.clients.execute(&format!("populate kept {OLD} {OLD}"))?;
 
     check_readiness(binary, run.cluster.node(OLD)?)?;
-    step(check, "make the quorum dynamic", || {
+    stage.step("make the quorum dynamic", || {
         run.cluster.run_quorum_command(&["upgrade"]).map(|_| String::new())
     })?;
-    step(check, "start observers", || {
+    stage.step("start observers", || {
         for id in NEW {
             format(&run.cluster, id, Command::new(binary), &["--no-initial-controllers"])?;
             run.cluster.start(id)?;
         }
         Ok(String::new())
     })?;
-    step(check, "list all controllers", || run.restart(&combined))?;
+    stage.step("list all controllers", || run.restart(&combined))?;
     let before = run.view()?;
-    step(check, "move the quorum", || run.reassign(&NEW))?;
+    stage.step("move the quorum", || run.reassign(&NEW))?;
     wait_until_healthy(&mut run.cluster)?;
-    step(check, "remove the controller role", || run.restart(&broker_only))?;
-    step(check, "metadata", || before.compare(&run.view()?))?;
+    stage.step("remove the controller role", || run.restart(&broker_only))?;
+    stage.step("metadata", || before.compare(&run.view()?))?;
 
-    step(check, "restore the controller role", || run.restart(&combined))?;
-    step(check, "move the quorum back", || run.reassign(&[OLD]))?;
+    stage.step("restore the controller role", || run.restart(&combined))?;
+    stage.step("move the quorum back", || run.reassign(&[OLD]))?;
     NEW.into_iter().try_for_each(|id| run.cluster.end(id, End::Terminate))?;
-    step(check, "metadata", || before.compare(&run.view()?))?;
+    stage.step("metadata", || before.compare(&run.view()?))?;
     run.clients.execute(&format!("populate last {OLD} {OLD}"))?;
-    step(check, "messages", || run.clients.verify_messages())?;
+    stage.step("messages", || run.clients.verify_messages())?;
     run.history.update(&mut run.cluster)?.check_fencings(&run.stops)?;
     let messages = run.clients.ledger.acknowledged.len();
     drop(run.clients);
-    finish(check, &mut run.cluster)?;
+    finish(&stage.name, &mut run.cluster)?;
     Ok(messages)
 }
 

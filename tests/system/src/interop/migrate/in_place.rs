@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::view::View;
 use super::{AUTHORIZER, Quorum, finish, migrate_check, wait_until_healthy};
+use crate::case::Stage;
 use crate::interop::audit;
 use crate::interop::brokers::clients::Clients;
 use crate::interop::history::{BrokerEvent, History};
@@ -28,15 +29,14 @@ const SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=12000\n
 
 /// Returns the number of messages that the clients exchanged.
 pub(super) fn run(
-    check: &str,
+    stage: &Stage,
     release: &Release,
     quorum: Quorum,
     brokers: &[i32],
-    binary: &Path,
-    dir: &Path,
 ) -> Result<usize> {
+    let Stage { name: check, binary, dir } = stage;
     let java = NodeSpec::java(release);
-    let builder = ProcessCluster::builder(binary, dir).static_voters(quorum == Quorum::Static);
+    let builder = stage.builder().static_voters(quorum == Quorum::Static);
     let builder = builder.properties(AUTHORIZER).properties(SNAPSHOTS);
     let mut cluster = builder.controllers(CONTROLLERS.map(|_| java.clone())).format()?;
     cluster.start_controllers()?;
