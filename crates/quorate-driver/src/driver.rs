@@ -167,7 +167,7 @@ impl<R: Replies> Driver<R> {
         let now = Instant::default();
         let election = recovered.election.as_ref();
         let leader = election.and_then(|state| Some((state.epoch, state.leader?)));
-        let alarms = Alarms::new(leader, formatted_ms);
+        let alarms = Alarms::new(leader, formatted_ms, wall_ms);
         let log = Log::new(recovered.log_end, limits.tail_bytes);
         let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
         let (calls, handover) = (Calls::new(&core), Handover::new(core.shutdown_timeout));

@@ -16,6 +16,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const REPEAT_SECONDS: u64 = 30;
 /// The number of epochs whose leader is remembered.
 const MAX_LEADERS: usize = 64;
+/// The time after a quorum's first batch within which its other voters are expected to start.
+const FIRST_START_MS: i64 = 10_000;
+/// The longest that a vote with an empty log goes unreported while the log stays empty.
+const FIRST_FETCH: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct Alarms {
@@ -25,25 +29,33 @@ pub(super) struct Alarms {
     has_logged_setting: bool,
     /// Tools compare this across nodes to find two histories.
     leaders: BTreeMap<Epoch, NodeId>,
-    formatted_ms: Option<i64>,
+    /// The earliest creation time of a quorum for which this node counts as starting with it.
+    new_since_ms: Option<i64>,
+    empty_vote_at: Option<Instant>,
     /// The timestamp of the batch at offset 0, if it was appended since the start.
     first_batch_ms: Option<i64>,
 }
 
 impl Alarms {
-    pub(super) fn new(stored_leader: Option<(Epoch, NodeId)>, formatted_ms: Option<i64>) -> Alarms {
-        Alarms { leaders: stored_leader.into_iter().collect(), formatted_ms, ..Alarms::default() }
+    pub(super) fn new(
+        stored_leader: Option<(Epoch, NodeId)>,
+        formatted_ms: Option<i64>,
+        started_ms: i64,
+    ) -> Alarms {
+        let new_since_ms = formatted_ms.map(|ms| ms.max(started_ms.saturating_sub(FIRST_START_MS)));
+        Alarms { leaders: stored_leader.into_iter().collect(), new_since_ms, ..Alarms::default() }
     }
 
     /// Returns the replica's alarms, except for a harmless vote with an empty log.
     ///
-    /// To the replica, a voter of a new quorum that has not fetched yet looks like one whose disk
-    /// was replaced. But a directory that is older than the first batch cannot have replaced one
-    /// that held records. The alarm therefore waits for the first batch or snapshot.
+    /// To the replica, a voter of a new quorum that has not fetched yet looks like one that lost
+    /// its log. The vote is harmless if the node was formatted before the first batch and started
+    /// with the quorum. The format time alone proves nothing: `meta.properties` can outlive a log.
     fn active(&self, now: Instant, replica: &Replica) -> Vec<Alarm> {
-        let is_harmless = self.formatted_ms.is_some_and(|formatted_ms| match self.first_batch_ms {
-            Some(first_batch_ms) => formatted_ms <= first_batch_ms,
-            None => replica.log_end() == Offset::ZERO,
+        let is_harmless = self.new_since_ms.is_some_and(|since_ms| match self.first_batch_ms {
+            Some(first_batch_ms) => since_ms <= first_batch_ms,
+            None if replica.log_end() != Offset::ZERO => false,
+            None => self.empty_vote_at.is_none_or(|at| now < at + FIRST_FETCH),
         });
         let mut alarms = replica.alarms(now);
         alarms.retain(|alarm| !(is_harmless && alarm.kind == AlarmKind::EmptyLogVote));
@@ -64,6 +76,11 @@ impl Alarms {
             return;
         }
         self.next_check = now + CHECK_INTERVAL;
+        if replica.log_end() == Offset::ZERO
+            && replica.alarms(now).iter().any(|alarm| alarm.kind == AlarmKind::EmptyLogVote)
+        {
+            self.empty_vote_at.get_or_insert(now);
+        }
         for Alarm { kind, node, message, .. } in self.active(now, replica) {
             let is_due = match kind {
                 // These have their own log lines.

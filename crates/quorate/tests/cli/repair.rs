@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use quorate_admin::{FindingKind, block_on};
 use quorate_storage::{RealFs, read_log, repair};
-use quorate_testkit::{Description, End, Node, ProcessCluster};
+use quorate_testkit::{Description, End, Node, ProcessCluster, Signal};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -206,24 +206,39 @@ fn a_replaced_disk_in_a_static_quorum_is_repaired_before_it_votes() {
 }
 
 #[test]
-fn a_vote_with_an_empty_log_is_reported_after_a_lost_disk_but_not_after_a_late_start() {
+fn a_vote_with_an_empty_log_is_reported_after_a_lost_log_but_not_in_a_new_quorum() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = three_controllers(&dir).properties(BUSY).format().unwrap();
+    let mut cluster =
+        three_controllers(&dir).static_voters(true).properties(BUSY).format().unwrap();
+    cluster.start(3).unwrap();
+    wait_until("node 3 responds", || cluster.probe(3).unwrap().describe().is_ok());
+    cluster.process(3).unwrap().signal(Signal::STOP).unwrap();
     [1, 2].into_iter().for_each(|id| cluster.start(id).unwrap());
-    cluster.wait_for_leader(0).unwrap();
-    for is_disk_lost in [false, true] {
-        cluster.kill_all();
-        if is_disk_lost {
-            cluster.wipe(3).unwrap();
+    let views = || [1, 2].into_iter().filter_map(|id| cluster.probe(id).ok()?.describe().ok()?);
+    wait_until("a commit", || views().any(|view| view.high_watermark > 0));
+    for is_log_lost in [false, true] {
+        if is_log_lost {
+            // A node that starts within ten seconds of the first batch counts as new.
+            std::thread::sleep(std::time::Duration::from_secs(11));
+            cluster.kill_all();
+            let data = cluster.node(3).unwrap().data();
+            let entries = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path());
+            for path in entries.filter(|path| !path.ends_with("meta.properties")) {
+                fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path)).unwrap();
+            }
+            cluster.start(3).unwrap();
+        } else {
+            [1, 2].into_iter().for_each(|id| _ = cluster.end(id, End::Kill).unwrap());
+            cluster.process(3).unwrap().signal(Signal::CONT).unwrap();
         }
         // Node 3 cannot fetch until it has elected node 2.
-        [2, 3].into_iter().for_each(|id| cluster.start(id).unwrap());
+        cluster.start(2).unwrap();
         cluster.wait_for_leader(0).unwrap();
         let (survey, _) = block_on(cluster.admin().with_timeout(TIMEOUT).describe()).unwrap();
         let mut findings = survey.findings(None);
         findings.retain(|finding| finding.kind == FindingKind::EmptyLogVote);
-        assert_eq!(findings.len(), usize::from(is_disk_lost), "{findings:?}");
+        assert_eq!(findings.len(), usize::from(is_log_lost), "{findings:?}");
         let is_logged = || log(cluster.node(3).unwrap()).contains("empty-log-vote");
-        wait_until("the log agrees", || is_logged() == is_disk_lost);
+        wait_until("the log agrees", || is_logged() == is_log_lost);
     }
 }
