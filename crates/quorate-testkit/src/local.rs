@@ -233,8 +233,22 @@ impl<M, F: FileSystem> LocalCluster<M, F> {
         self.node(id).handle().describe().await.expect("the node is running")
     }
 
-    /// Waits for a leader that all running voters follow, and returns its id and token.
+    /// Waits for a leader that may append, and returns its id and token.
     pub async fn leader(&self) -> (i32, LeaderToken) {
+        loop {
+            for (id, member) in &self.members {
+                if let Some(node) = &member.node
+                    && let Some(token) = node.handle().leadership().borrow().token.clone()
+                {
+                    return (*id, token);
+                }
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits for a leader that all running voters follow, and returns its id and token.
+    pub async fn settled(&self) -> (i32, LeaderToken) {
         let nodes = self.members.values().filter_map(|member| member.node.as_ref());
         settled_leader(&nodes.collect::<Vec<_>>()).await
     }

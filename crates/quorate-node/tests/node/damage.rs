@@ -44,7 +44,7 @@ impl Quorum {
     async fn commit(&mut self) -> i32 {
         let end = self.committed.len() + 20;
         loop {
-            let (leader, token) = self.cluster.leader().await;
+            let (leader, token) = self.cluster.settled().await;
             if self.committed.len() == end {
                 return leader;
             }
@@ -123,7 +123,7 @@ fn a_damaged_voter_does_not_elect_a_lagging_one() {
             quorum.start(&[2]);
             quorum.cluster.stop(2).await;
             quorum.start(&[2, 3]);
-            let leader = tokio::time::timeout(Duration::from_secs(1), quorum.cluster.leader());
+            let leader = tokio::time::timeout(Duration::from_secs(1), quorum.cluster.settled());
             assert!(leader.await.is_err(), "a leader was elected without the sound copy");
             let status = |health: &StorageHealth| health.repair.as_ref().unwrap().to_string();
             quorum.health(2, |health| status(health).contains("2 of the voters 1, 3")).await;

@@ -90,7 +90,7 @@ fn log(fs: &MemFs) -> Vec<Bytes> {
 fn a_node_that_was_away_catches_up_from_its_leaders_disk() {
     run(async {
         let mut cluster = cluster(3).configure(|config| config.tail_bytes = 0).started();
-        let (leader, token) = cluster.leader().await;
+        let (leader, token) = cluster.settled().await;
         let away = leader % 3 + 1;
         cluster.stop(away).await;
         let values = values(600);
@@ -122,7 +122,7 @@ fn a_slow_state_machine_reads_from_disk_what_it_fell_behind_on() {
                 .configure(move |config| config.tail_bytes = tail_bytes);
             cluster.start(1);
             cluster.machine(1).set(Step::Apply, Behavior::Stall);
-            let (_, token) = cluster.leader().await;
+            let (_, token) = cluster.settled().await;
             let (before, after) = values.split_at(24);
             // The first holds the state machine, others wait in memory for it, if any; then come more at once than a
             // small memory keeps.
@@ -154,14 +154,14 @@ fn a_state_machine_learns_that_it_leads_when_it_has_applied_all_that_is_older() 
         // A node that has to apply its whole log first.
         let mut cluster = cluster(1);
         cluster.start_machine(1, Recorder::slow(Duration::from_millis(2)));
-        let (_, token) = cluster.leader().await;
+        let (_, token) = cluster.settled().await;
         let values = values(100);
         for value in &values {
             commit(&cluster, 1, &token, std::slice::from_ref(value)).await;
         }
         cluster.stop(1).await;
         cluster.start_machine(1, Recorder::slow(Duration::from_millis(2)));
-        let (_, token) = cluster.leader().await;
+        let (_, token) = cluster.settled().await;
         let events = cluster.machine(1).events();
         assert_eq!(events.len(), values.len() + 1);
         assert_eq!(events.last(), Some(&Event::Leads(token.epoch())));
@@ -171,13 +171,13 @@ fn a_state_machine_learns_that_it_leads_when_it_has_applied_all_that_is_older() 
         // A follower that is far behind when its leader goes.
         let mut cluster = cluster(3);
         (1..=3).for_each(|id| cluster.start_machine(id, Recorder::slow(Duration::from_millis(4))));
-        let (leader, token) = cluster.leader().await;
+        let (leader, token) = cluster.settled().await;
         let values = values(100);
         for value in &values {
             commit(&cluster, leader, &token, std::slice::from_ref(value)).await;
         }
         cluster.stop(leader).await;
-        let (next, next_token) = cluster.leader().await;
+        let (next, next_token) = cluster.settled().await;
         assert!(next_token.epoch() > token.epoch());
         assert_eq!(cluster.machine(next).events().last(), Some(&Event::Leads(next_token.epoch())));
         applied(&cluster, next, &values).await;
@@ -245,7 +245,7 @@ fn a_failing_disk_ends_a_node_and_nothing_that_it_committed_is_lost() {
                 let what = format!("{fault:?} at {n}");
                 run(async {
                     let cluster = cluster(1).started();
-                    let (_, token) = cluster.leader().await;
+                    let (_, token) = cluster.settled().await;
                     let fs = cluster.fs(1);
                     let fail = || fs.fail_at(n, fault);
                     let outcomes = append_until_it_ends(cluster.node(1), &token, fail).await;
@@ -278,14 +278,14 @@ fn a_leader_whose_disk_fails_makes_way_and_the_others_have_what_it_committed() {
         // Nobody would miss a silent leader during the test.
         let cluster = cluster(3).configure(|config| config.core.fetch_timeout = TIMEOUT * 2);
         let mut cluster = cluster.started();
-        let (leader, token) = cluster.leader().await;
+        let (leader, token) = cluster.settled().await;
         let fail = || cluster.fs(leader).fail_at(40, Fault::Forever(std::io::ErrorKind::Other));
         let outcomes = append_until_it_ends(cluster.node(leader), &token, fail).await;
         let reason = cluster.node(leader).stopped().await;
         assert!(matches!(reason, StopReason::StorageFailed(_)), "{reason:?}");
         drop(cluster.take(leader));
         let offsets = committed(&outcomes, "three voters");
-        let (next, next_token) = cluster.leader().await;
+        let (next, next_token) = cluster.settled().await;
         commit(&cluster, next, &next_token, &[Bytes::from_static(b"it goes on")]).await;
         assert_holds(log(cluster.fs(next)), &offsets, "the next leader");
         assert_in_order(cluster.machine(next));

@@ -77,7 +77,7 @@ async fn working(voters: i32, steps: usize, timeout: Duration) -> (LocalCluster,
         let worker = Worker { shared: shared.clone(), ..Worker::default() };
         cluster.start_with(id, |dir, config| Node::builder(dir, config).start_service(worker));
     }
-    let (leader, _) = cluster.leader().await;
+    let (leader, _) = cluster.settled().await;
     shared.requested.store(steps, SeqCst);
     until(|| shared.applied.load(SeqCst) > 0).await;
     (cluster, leader, shared)
@@ -110,7 +110,7 @@ fn endless_work_only_delays_a_shutdown_or_a_transfer() {
     run(async {
         let (cluster, leader, shared) = working(3, 1 << 30, Duration::from_millis(200)).await;
         transfer(&cluster, leader).await;
-        let (next, _) = cluster.leader().await;
+        let (next, _) = cluster.settled().await;
         let applied = shared.applied.load(SeqCst);
         shared.requested.store(1 << 30, SeqCst);
         until(|| shared.applied.load(SeqCst) > applied + 10).await;

@@ -42,7 +42,7 @@ fn a_leader_is_elected_although_lookups_take_longer_than_the_request_timeout() {
             });
             start_named(&mut cluster, id, resolver);
         }
-        let (leader, token) = cluster.leader().await;
+        let (leader, token) = cluster.settled().await;
         let outcome = cluster.node(leader).handle().append(&token, vec!["a".into()]).await;
         assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
     });
@@ -77,7 +77,7 @@ fn an_observer_keeps_the_bootstrap_address_if_the_advertised_one_fails() {
         });
         let mut cluster = LocalCluster::new(2).voters(1);
         start_named(&mut cluster, 1, resolver.clone());
-        let (_, token) = cluster.leader().await;
+        let (_, token) = cluster.settled().await;
         let leader = cluster.node(1).handle().clone();
         leader.append(&token, vec!["a".into()]).await;
         start_named(&mut cluster, 2, resolver);
@@ -108,7 +108,7 @@ fn a_voter_reaches_a_full_node_and_a_new_client_replaces_an_idle_one() {
         let _new = Client::connect(&endpoint, "new", TIMEOUT).await.unwrap();
         assert!(idle.call(&ApiVersionsRequest::default()).await.is_err());
         cluster.start(2);
-        let (leader, token) = cluster.leader().await;
+        let (leader, token) = cluster.settled().await;
         let outcome = cluster.node(leader).handle().append(&token, vec!["a".into()]).await;
         assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
     });

@@ -25,7 +25,7 @@ async fn applied(cluster: &LocalCluster<Recorder>, id: i32, count: usize) {
 fn appends_are_committed_and_applied_everywhere_in_order() {
     run(async {
         let mut cluster = cluster(3).started();
-        let (leader, token) = cluster.leader().await;
+        let (leader, token) = cluster.settled().await;
         // Enough for several segments, which are 64 KiB here.
         let pending: Vec<_> = (0..2000)
             .map(|i| {
@@ -55,14 +55,14 @@ fn appends_are_committed_and_applied_everywhere_in_order() {
 fn a_clean_shutdown_of_the_leader_hands_over() {
     run(async {
         let mut cluster = cluster(3).started();
-        let (leader, token) = cluster.leader().await;
+        let (leader, token) = cluster.settled().await;
         let committed = cluster.node(leader).handle().append(&token, vec![record(1)]).await;
         assert!(matches!(committed, Outcome::Committed { .. }));
         let node = cluster.take(leader);
         assert!(matches!(node.shutdown().await, StopReason::ShutDown));
         let refused = node.handle().append(&token, vec![record(2)]).await;
         assert_eq!(refused, Outcome::NotAppended(NotAppended::Stopped));
-        let (next, next_token) = cluster.leader().await;
+        let (next, next_token) = cluster.settled().await;
         assert!(next_token.epoch() > token.epoch());
         let refused = cluster.node(next).handle().append(&token, vec![record(2)]).await;
         assert!(
@@ -81,7 +81,7 @@ fn a_single_voter_leads_and_keeps_what_it_committed() {
     run(async {
         let mut cluster = cluster(1).started();
         for round in 0..3usize {
-            let (_, token) = cluster.leader().await;
+            let (_, token) = cluster.settled().await;
             let outcome = cluster.node(1).handle().append(&token, vec![record(round)]).await;
             assert!(matches!(outcome, Outcome::Committed { .. }));
             applied(&cluster, 1, round + 1).await;
@@ -100,7 +100,7 @@ fn observers_get_what_only_the_disk_has_and_what_comes_next() {
         let mut cluster = cluster(5).voters(1).configure(|config| config.tail_bytes = 0);
         cluster.start(1);
         cluster.start(2);
-        let (_, token) = cluster.leader().await;
+        let (_, token) = cluster.settled().await;
         for i in (0..RECORDS).step_by(5) {
             if i == RECORDS / 2 {
                 // These begin with the first segment, while the leader is busy.

@@ -12,7 +12,7 @@ fn start_slow(cluster: &mut LocalCluster<Recorder>, id: i32) {
 }
 
 async fn write(cluster: &LocalCluster<Recorder>) {
-    let (leader, token) = cluster.leader().await;
+    let (leader, token) = cluster.settled().await;
     let outcome = cluster.node(leader).handle().append(&token, vec![Bytes::from("x")]).await;
     assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
 }
@@ -34,7 +34,7 @@ fn a_read_on_any_node_sees_the_last_write_and_appends_nothing() {
             let id = i32::try_from(written % 4).unwrap() + 1;
             assert_eq!(read(&cluster, id).await, written, "node {id}");
         }
-        let (leader, _) = cluster.leader().await;
+        let (leader, _) = cluster.settled().await;
         let end = cluster.describe(leader).await.log_end.offset;
         let reads = (0..2000).map(|i| {
             let handle = cluster.node(i % 4 + 1).handle().clone();
@@ -54,11 +54,11 @@ fn a_read_outlasts_its_leader_but_needs_a_majority() {
             .configure(|config| config.core.shutdown_timeout = Duration::from_millis(1));
         (1..=3).for_each(|id| start_slow(&mut cluster, id));
         write(&cluster).await;
-        let (old, _) = cluster.leader().await;
+        let (old, _) = cluster.settled().await;
         cluster.stop(old).await;
         assert_eq!(read(&cluster, old % 3 + 1).await, 1);
 
-        let (leader, _) = cluster.leader().await;
+        let (leader, _) = cluster.settled().await;
         cluster.stop(6 - old - leader).await;
         let handle = cluster.node(leader).handle().clone();
         let mut alone = std::pin::pin!(handle.read_index());

@@ -40,14 +40,14 @@ fn the_token_is_withdrawn_while_the_state_machine_is_stuck() {
     run(async {
         let cluster = LocalCluster::<Recorder>::new(1).started();
         cluster.machine(1).set(Step::Apply, Behavior::Stall);
-        let (_, token) = cluster.leader().await;
+        let (_, token) = cluster.settled().await;
         let handle = cluster.node(1).handle();
         assert!(matches!(handle.append(&token, vec!["a".into()]).await, Outcome::Committed { .. }));
         handle.resign(&token).await;
         assert!(matches!(handle.append(&token, vec!["b".into()]).await, Outcome::NotAppended(_)));
         assert_eq!(handle.leadership().borrow().token, None);
         cluster.machine(1).set(Step::Apply, Behavior::Run);
-        assert!(cluster.leader().await.1.epoch() > token.epoch());
+        assert!(cluster.settled().await.1.epoch() > token.epoch());
     });
 }
 
@@ -55,14 +55,14 @@ fn the_token_is_withdrawn_while_the_state_machine_is_stuck() {
 fn the_token_is_withdrawn_after_a_shutdown_or_a_panic() {
     run(async {
         let mut cluster = LocalCluster::<Recorder>::new(1).started();
-        cluster.leader().await;
+        cluster.settled().await;
         let node = cluster.take(1);
         node.shutdown().await;
         assert_eq!(node.handle().leadership().borrow().token, None);
         assert!(!node.shutdown_timed_out());
 
         cluster.start(1);
-        let (_, token) = cluster.leader().await;
+        let (_, token) = cluster.settled().await;
         let node = cluster.node(1);
         cluster.machine(1).set(Step::Apply, Behavior::Panic);
         node.handle().append(&token, vec!["a".into()]).await;
@@ -79,7 +79,7 @@ fn a_hand_over_that_times_out_is_reported() {
             config.core.shutdown_timeout = Duration::from_millis(100);
         });
         let cluster = cluster.started();
-        cluster.leader().await;
+        cluster.settled().await;
         assert!(matches!(cluster.node(1).shutdown().await, StopReason::ShutDown));
         assert!(cluster.node(1).shutdown_timed_out());
     });

@@ -95,7 +95,7 @@ async fn write(cluster: &LocalCluster, id: i32, data: impl Into<Bytes>) -> i16 {
 fn a_request_of_ten_mebibytes_passes_a_full_queue_in_order_without_an_election() {
     run(async {
         let (cluster, applied) = start();
-        let (leader, token) = cluster.leader().await;
+        let (leader, token) = cluster.settled().await;
         let mut data = (0..105).map(|chunk| vec![chunk; CHUNK]).collect::<Vec<_>>().concat();
         // This small append would fit into the queue ahead of the others.
         data.push(0xff);
@@ -109,7 +109,7 @@ fn a_request_of_ten_mebibytes_passes_a_full_queue_in_order_without_an_election()
 fn a_service_calls_the_leader_and_the_replica_and_fails_held_responses() {
     run(async {
         let (mut cluster, applied) = start();
-        let (leader, token) = cluster.leader().await;
+        let (leader, token) = cluster.settled().await;
         let follower = 3 - leader;
         until(|| cluster.node(follower).handle().leadership().borrow().leader.is_some()).await;
         assert_eq!(write(&cluster, follower, "forwarded").await, 0);

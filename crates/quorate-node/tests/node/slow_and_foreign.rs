@@ -24,7 +24,7 @@ fn kafkas_snapshot_is_loaded_first_and_the_log_goes_on_exactly_at_its_end() {
             let log: Vec<_> = log.collect();
             let machine = Recorder::with_snapshots(Snapshots::All);
             cluster.start_machine(1, machine.clone());
-            let (node, (_, token)) = (cluster.node(1), cluster.leader().await);
+            let (node, (_, token)) = (cluster.node(1), cluster.settled().await);
             let events = machine.events();
             let Event::Loaded(id, records) = events[0] else { panic!("{tree}: {:?}", events[0]) };
             assert!(latest.is_none_or(|latest| id.offset == Offset(latest)), "{tree}: {id}");
@@ -58,7 +58,7 @@ fn a_snapshot_that_takes_its_time_holds_up_neither_commits_nor_the_next_one() {
         let machine = Recorder::with_snapshots(Snapshots::All);
         machine.set(Step::LastRecord, Behavior::Stall);
         cluster.start_machine(1, machine.clone());
-        let (node, (_, token)) = (cluster.node(1), cluster.leader().await);
+        let (node, (_, token)) = (cluster.node(1), cluster.settled().await);
         let handle = node.handle();
         // Three times as much as makes one due. The first is held open all the time.
         let mut last = Offset(0);

@@ -40,7 +40,7 @@ fn a_slice_that_takes_longer_than_the_timeouts_is_asked_for_in_parts() {
         let mut cluster = cluster.configure(move |config| configure(config, ports, slow_port));
         start(&mut cluster, 1);
         start(&mut cluster, 3);
-        let (_, token) = cluster.leader().await;
+        let (_, token) = cluster.settled().await;
         let leader = cluster.node(1).handle().clone();
         let append = || leader.append(&token, vec![Bytes::from("a record")]);
         assert!(matches!(append().await, Outcome::Committed { .. }));
@@ -72,7 +72,7 @@ async fn catch_up(batches: usize, size: usize, is_needed_for_majority: bool) -> 
     });
     start(&mut cluster, 1);
     start(&mut cluster, 3);
-    let (_, token) = cluster.leader().await;
+    let (_, token) = cluster.settled().await;
     for _ in 0..batches {
         let outcome = cluster.node(1).handle().append(&token, vec![vec![1; size].into()]).await;
         assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");

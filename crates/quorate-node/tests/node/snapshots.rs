@@ -123,7 +123,7 @@ fn a_node_starts_from_its_snapshot_and_goes_on_from_there() {
     run(async {
         let mut cluster = cluster(1, BY_HAND, KEEP_ALL);
         cluster.start_machine(1, new_table());
-        let leader = cluster.leader().await;
+        let leader = cluster.settled().await;
         let mut map = Map::new();
         commit(&cluster, &leader, 0..900, &mut map).await;
         has(cluster.machine(1), "before", &map).await;
@@ -138,7 +138,7 @@ fn a_node_starts_from_its_snapshot_and_goes_on_from_there() {
         cluster.stop(1).await;
         for _ in 0..2 {
             cluster.start_machine(1, new_table());
-            let leader = cluster.leader().await;
+            let leader = cluster.settled().await;
             let table = cluster.machine(1);
             assert_eq!((table.loaded(), map_of(table)), (vec![snapshot.id], map.clone()));
             let first = table.offsets().first().copied();
@@ -154,7 +154,7 @@ fn a_follower_without_a_log_gets_the_leaders_snapshot_and_what_came_since() {
     run(async {
         let mut cluster = cluster(3, BY_HAND, KEEP_ALL);
         (1..=3).for_each(|id| cluster.start_machine(id, new_table()));
-        let leader = cluster.leader().await;
+        let leader = cluster.settled().await;
         let wiped = if leader.0 == 1 { 2 } else { 1 };
         let mut map = Map::new();
         commit(&cluster, &leader, 0..1000, &mut map).await;
@@ -200,7 +200,7 @@ fn a_follower_whose_log_ends_below_the_leaders_start_loads_while_it_runs() {
         let retention = Retention { bytes: Some(0), age: None };
         let mut cluster = cluster(3, BY_HAND, retention);
         (1..=3).for_each(|id| cluster.start_machine(id, new_table()));
-        let leader = cluster.leader().await;
+        let leader = cluster.settled().await;
         let away = if leader.0 == 1 { 2 } else { 1 };
         let mut map = Map::new();
         commit(&cluster, &leader, 0..100, &mut map).await;
@@ -219,7 +219,7 @@ fn a_follower_whose_log_ends_below_the_leaders_start_loads_while_it_runs() {
 async fn overtake(is_begun: bool) {
     let mut cluster = cluster(2, BY_HAND, Retention { bytes: Some(0), age: None }).voters(1);
     (1..=2).for_each(|id| cluster.start_machine(id, new_table()));
-    let leader = cluster.leader().await;
+    let leader = cluster.settled().await;
     let mut map = Map::new();
     commit(&cluster, &leader, 0..100, &mut map).await;
     let table = cluster.machine(2).clone();
@@ -239,7 +239,7 @@ async fn overtake(is_begun: bool) {
     cluster.set_port(1, free_port().unwrap());
     cluster.stop(1).await;
     cluster.start_machine(1, new_table());
-    let leader = cluster.leader().await;
+    let leader = cluster.settled().await;
     let last = leave_behind(&cluster, &leader, &mut map).await;
     cluster.stop(1).await;
     cluster.set_port(1, port);
@@ -259,7 +259,7 @@ async fn overtake(is_begun: bool) {
     has(&table, "what the leader has sent", &map).await;
     assert_eq!(table.loaded(), [last]);
     // The next one is as good as if nothing had been.
-    let leader = cluster.leader().await;
+    let leader = cluster.settled().await;
     commit(&cluster, &leader, 5000..5001, &mut map).await;
     has(&table, "one more", &map).await;
     let next = cluster.node(2).handle().snapshot().await.unwrap();
@@ -281,7 +281,7 @@ fn observers_get_a_snapshot_while_records_are_committed() {
     run(async {
         let mut cluster = cluster(4, BY_HAND, KEEP_ALL).voters(1);
         cluster.start_machine(1, new_table());
-        let leader = cluster.leader().await;
+        let leader = cluster.settled().await;
         let mut map = Map::new();
         commit(&cluster, &leader, 0..1000, &mut map).await;
         has(cluster.machine(1), "the leader", &map).await;
@@ -303,7 +303,7 @@ fn a_snapshot_that_is_being_fetched_outlasts_cleaning() {
         let retention = Retention { bytes: None, age: Some(Duration::ZERO) };
         let mut cluster = cluster(1, BY_HAND, retention);
         cluster.start_machine(1, new_table());
-        let leader = cluster.leader().await;
+        let leader = cluster.settled().await;
         let endpoint = cluster.endpoint(1);
         let mut client = Client::connect(&endpoint, "test", TIMEOUT).await.unwrap();
         let mut map = Map::new();
@@ -347,7 +347,7 @@ fn the_log_stays_small_and_nothing_is_lost() {
         let retention = Retention { bytes: Some(400_000), age: None };
         let mut cluster = cluster(1, triggers, retention);
         cluster.start_machine(1, new_table());
-        let leader = cluster.leader().await;
+        let leader = cluster.settled().await;
         let mut map = Map::new();
         let mut last_start = Offset(0);
         for round in 0..200 {
@@ -364,7 +364,7 @@ fn the_log_stays_small_and_nothing_is_lost() {
         cluster.stop(1).await;
         assert!(files(&cluster, 1, "part").is_empty());
         cluster.start_machine(1, new_table());
-        cluster.leader().await;
+        cluster.settled().await;
         let table = cluster.machine(1);
         assert_eq!(map_of(table), map);
         let list =
@@ -382,7 +382,7 @@ fn who_has_no_snapshot_to_give_or_a_bad_one_says_so() {
         cluster.start_machine(1, new_table());
         let table = cluster.machine(1).clone();
         table.set_snapshots(Snapshots::Unavailable);
-        let leader = cluster.leader().await;
+        let leader = cluster.settled().await;
         let mut map = Map::new();
         commit(&cluster, &leader, 0..50, &mut map).await;
         has(&table, "all", &map).await;
@@ -423,7 +423,7 @@ fn a_formatters_records_reach_the_state_machine_first_and_once_there_is_a_snapsh
         let mut map = Map::new();
         for _ in 0..2 {
             cluster.start_machine(1, new_table());
-            let leader = cluster.leader().await;
+            let leader = cluster.settled().await;
             assert_eq!(cluster.machine(1).events()[0], Event::Bootstrap(vec![record.clone()]));
             commit(&cluster, &leader, 0..10, &mut map).await;
             has(cluster.machine(1), "its own records alone", &map).await;
@@ -431,11 +431,11 @@ fn a_formatters_records_reach_the_state_machine_first_and_once_there_is_a_snapsh
             cluster.stop(1).await;
         }
         cluster.start_machine(1, new_table());
-        cluster.leader().await;
+        cluster.settled().await;
         cluster.node(1).handle().snapshot().await.unwrap();
         cluster.stop(1).await;
         cluster.start_machine(1, new_table());
-        cluster.leader().await;
+        cluster.settled().await;
         assert!(matches!(cluster.machine(1).events()[0], Event::Loaded(..)));
         assert_eq!(map_of(cluster.machine(1)), map);
     });

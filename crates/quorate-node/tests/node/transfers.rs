@@ -14,7 +14,7 @@ fn any_node_transfers_and_no_outcome_is_unknown() {
         (1..=6).for_each(|id| cluster.start_machine(id, Recorder::slow(Duration::from_millis(1))));
         let mut caller = 1;
         while caller <= 6 {
-            let (leader, token) = cluster.leader().await;
+            let (leader, token) = cluster.settled().await;
             let (to, before) = (NodeId(leader % 5 + 1), token.epoch());
             let handle = cluster.node(leader).handle().clone();
             let writer = tokio::spawn(async move {
@@ -40,7 +40,7 @@ fn any_node_transfers_and_no_outcome_is_unknown() {
                 matches!(last, Outcome::NotAppended(NotAppended::NotLeader { .. })),
                 "{last:?}"
             );
-            let (leader, token) = cluster.leader().await;
+            let (leader, token) = cluster.settled().await;
             let unchanged = Transferred::new(NodeId(leader), token.epoch());
             assert_eq!(handle.transfer(NodeId(leader)).await, Ok(unchanged));
             caller += 1;
@@ -52,7 +52,7 @@ fn any_node_transfers_and_no_outcome_is_unknown() {
 fn the_leader_stays_if_the_target_cannot_take_over() {
     run(async {
         let mut cluster = LocalCluster::<Recorder>::new(4).voters(3).started();
-        let (leader, token) = cluster.leader().await;
+        let (leader, token) = cluster.settled().await;
         // The observer's only bootstrap server may be the node that is stopped.
         cluster.node(4).handle().read_barrier().await.expect("the observer finds the leader");
         let stopped = leader % 3 + 1;
@@ -74,12 +74,12 @@ fn the_winner_is_reported_if_the_target_does_not_campaign() {
                 config.core.election_backoff_max = Duration::from_millis(100);
             })
             .started();
-        let (old, token) = cluster.leader().await;
+        let (old, token) = cluster.settled().await;
         let result = cluster.node(old).handle().transfer(NodeId(3)).await;
         let Err(TransferError::OtherLeader { leader, epoch }) = result else {
             panic!("{result:?}")
         };
-        let (winner, now) = cluster.leader().await;
+        let (winner, now) = cluster.settled().await;
         assert!(epoch > token.epoch() && leader != NodeId(3), "{result:?}");
         assert!(epoch < now.epoch() || (epoch, leader) == (now.epoch(), NodeId(winner)));
     });

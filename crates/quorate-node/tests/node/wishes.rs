@@ -34,7 +34,7 @@ impl Alone {
         });
         let state = Recorder::with_snapshots(ending_with("third"));
         cluster.start_machine(1, state.clone());
-        let (_, token) = cluster.leader().await;
+        let (_, token) = cluster.settled().await;
         Alone { cluster, token, state }
     }
 
