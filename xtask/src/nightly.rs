@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use quorate_system_tests::checks::{self, Check};
 
-use crate::step::{cargo, output, succeed};
+use crate::step::{cargo, output};
 
 /// Flags of `cargo xtask nightly`.
 #[derive(Args)]
@@ -29,7 +29,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     output(cargo().args(["nextest", "--version"]))
         .context("install cargo-nextest: cargo install --locked cargo-nextest")?;
     let start = Instant::now();
-    succeed(Command::new(std::env::current_exe()?).args(["kafka", "get"]))?;
+    // Without Kafka, the checks that need it fail and say so. The others still run.
+    Command::new(std::env::current_exe()?).args(["kafka", "get"]).status()?;
     let mut nextest = cargo();
     nextest.args(["nextest", "run", "--locked", "--package", "xtask", "--test", "checks"]);
     nextest.args(["--profile", "nightly", "--run-ignored", "only", "--", "--exact"]);

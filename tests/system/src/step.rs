@@ -46,15 +46,20 @@ impl Stage {
 pub fn cargo() -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    // Cargo sets these for this program. Build scripts that read them would run again.
+    remove_package_variables(&mut command);
+    command.current_dir(root()).stdin(Stdio::null());
+    command
+}
+
+/// Removes the variables that Cargo sets for this program. In a nested build, they would make build
+/// scripts run again.
+pub fn remove_package_variables(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
             command.env_remove(&name);
         }
     }
-    command.current_dir(root()).stdin(Stdio::null());
-    command
 }
 
 /// Runs a command whose output goes to ours.

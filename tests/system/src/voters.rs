@@ -248,6 +248,7 @@ fn grow(stage: &Stage, round: u32) -> Result<Figures> {
     cluster.finish(&left)
 }
 
+/// The simulator scenario `second-voter` checks that the leader also outlasts its timeouts.
 fn join(stage: &Stage) -> Result<Figures> {
     let mut cluster = Cluster::start(stage, 2, 1, "controller.quorum.auto.join.enable=true\n")?;
     let first = cluster.leader()?;

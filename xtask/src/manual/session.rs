@@ -70,6 +70,7 @@ pub(super) fn run(page: &str, kafka: &Release, substitute: Option<&Path>) -> Res
 
     let mut bash = confine::command("bash", &tmp);
     bash.arg("-c").arg(script).stdin(Stdio::null());
+    crate::step::remove_package_variables(&mut bash);
     bash.env("SESSION", dir.path()).env("CHECKOUT", root());
     bash.env("CARGO", cargo().get_program()).env("CARGO_TARGET_DIR", target());
     bash.envs(substitute.map(|path| (binary::OVERRIDE, path)));
