@@ -39,7 +39,7 @@ struct Shared {
     requests: Budget,
     answers: Budget,
     table: Mutex<Table>,
-    complaints: Warnings,
+    warnings: Warnings,
     limit_warnings: Warnings,
 }
 
@@ -58,7 +58,7 @@ impl Limits {
             answers: Budget::new(answer_bytes),
             table: Mutex::new(Table::new(max_connections, max_connections_per_ip)),
             limit_warnings: Warnings::default(),
-            complaints: Warnings::default(),
+            warnings: Warnings::default(),
         }))
     }
 
@@ -166,13 +166,13 @@ impl Limits {
             self.table().close_idlest(Instant::now());
         }
         // No peer is at fault, so the unspecified address is the rate limit's key.
-        if self.0.complaints.admit(IpAddr::from([0; 4])).is_some() {
+        if self.0.warnings.admit(IpAddr::from([0; 4])).is_some() {
             warn!(%listener, %error, "cannot accept connections; check `ulimit -n`");
         }
     }
 
     pub(crate) fn complain(&self, listener: &ListenerName, peer: SocketAddr, reason: &str) {
-        match self.0.complaints.admit(peer.ip()) {
+        match self.0.warnings.admit(peer.ip()) {
             Some(0) => warn!(%listener, %peer, "connection closed: {reason}"),
             Some(suppressed) => {
                 warn!(%listener, %peer, suppressed, "connection closed: {reason}");

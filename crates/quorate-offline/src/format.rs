@@ -189,7 +189,7 @@ fn unformatted<'a>(
 
 /// Refuses to give a new identity to a log or an election state.
 ///
-/// Differs from Kafka: it formats over whatever it finds.
+/// Differs from Kafka, which formats over whatever it finds.
 fn check_unused(fs: &impl FileSystem, dir: &Path) -> Result<()> {
     let Some(file) = format::leftovers(fs, dir)?.into_iter().find(|it| it.has_state) else {
         return Ok(());

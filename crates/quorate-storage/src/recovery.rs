@@ -18,7 +18,7 @@
 //! | [`truncation`] | Quarantines and truncates the damaged part of the log |
 //! | [`indexes`] | Rebuilds the index files and `leader-epoch-checkpoint` |
 //!
-//! Differs from Kafka: it checks neither offsets nor epochs. Without an index file it truncates one
+//! Differs from Kafka, which checks neither offsets nor epochs. Without an index file it truncates one
 //! segment but keeps the later ones, which leaves a gap in the log.
 
 use std::path::Path;

@@ -65,7 +65,7 @@ fn parse_entry(entry: &str) -> Result<(NodeId, Endpoint, DirectoryId), String> {
     let port = port.parse().map_err(|_| part("Failed to parse port"))?;
     let bytes = meta_properties::parse_uuid(directory);
     let bytes = bytes.ok_or_else(|| part("Failed to parse directory ID"))?;
-    // Differs from Kafka: it formats with a reserved id, and refuses the directory at the start.
+    // Differs from Kafka, which formats with a reserved id, and refuses the directory at the start.
     let directory =
         DirectoryId::from_bytes(bytes).filter(|_| !meta_properties::is_reserved(&bytes));
     let directory = directory.ok_or_else(|| part("Reserved directory ID"))?;

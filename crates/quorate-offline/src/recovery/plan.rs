@@ -53,7 +53,7 @@ impl Margins {
 
 /// The operator's choices.
 #[allow(missing_docs)]
-pub struct Wanted<'a> {
+pub struct PlanOptions<'a> {
     pub voters: &'a [(NodeId, Endpoint)],
     pub listener: ListenerName,
     pub directories: &'a [Directory],
@@ -116,7 +116,7 @@ pub fn listener(replay: &Replay, given: Option<&str>) -> Result<ListenerName> {
 }
 
 /// Reconciles the metadata with the brokers' inventories. It reads and writes no file.
-pub fn build(mut base: Base, wanted: &Wanted<'_>) -> Result<Plan> {
+pub fn build(mut base: Base, wanted: &PlanOptions<'_>) -> Result<Plan> {
     wanted.directories.iter().try_for_each(|dir| review_inventory(&mut base, dir))?;
     let Base { cluster_id, mut replay, highest, newest_log, is_complete, mut risks, .. } = base;
     let (base, margins) = (Position::from(replay.end), wanted.margins);
@@ -221,7 +221,11 @@ fn review_inventory(base: &mut Base, dir: &Directory) -> Result<()> {
 
 /// Skips one margin for each generation since the metadata, because the quorum of each may have
 /// issued ids. It also stays a margin above the ids on the brokers' disks.
-fn next_producer_id(metadata: &Metadata, generations: i64, wanted: &Wanted<'_>) -> Result<i64> {
+fn next_producer_id(
+    metadata: &Metadata,
+    generations: i64,
+    wanted: &PlanOptions<'_>,
+) -> Result<i64> {
     let recorded = metadata.next_producer_id();
     let replicas = wanted.directories.iter().flat_map(|dir| &dir.replicas);
     let used = replicas.filter_map(|it| it.producer_id).fold(recorded, i64::max);

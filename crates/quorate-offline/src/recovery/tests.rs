@@ -16,7 +16,7 @@ use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord
 use quorate_wire::{Uuid, batch};
 
 use super::inventory::{Directory, Inventory};
-use super::plan::{self, Margins, Plan, Wanted};
+use super::plan::{self, Margins, Plan, PlanOptions};
 use super::risks::Kind;
 use super::sources::{Comparison, compare};
 use crate::{ErrorKind, Result};
@@ -127,7 +127,7 @@ impl Site {
         let (base, comparison) = compare(&self.0, &paths, &|_| ())?;
         let voters = &plan::parse_voters(&["7@c7:9093".to_owned()])?;
         let (listener, margins) = (ListenerName::new("CONTROLLER"), Margins::times(1));
-        let plan = plan::build(base, &Wanted { voters, listener, directories, margins })?;
+        let plan = plan::build(base, &PlanOptions { voters, listener, directories, margins })?;
         let path = self.write(7, LOG_DIR, "plan.checkpoint", &plan.file.snapshot);
         let values = checkpoint::read(&self.0, &path)?.unwrap().data;
         let records = values.into_iter().map(|it| MetadataRecord::decode(it).unwrap().0).collect();

@@ -8,7 +8,7 @@
 //! for it. That log must have all the snapshot's records, and start at 0 or at an older snapshot.
 //! Otherwise the replica would lose acknowledged records, so the directory is repaired or refused.
 //!
-//! Differs from Kafka: it stops at any damage in the latest snapshot. It also keeps a log that ends
+//! Differs from Kafka, which stops at any damage in the latest snapshot. It also keeps a log that ends
 //! below a snapshot of an older epoch, or that has another epoch at the end of the snapshot.
 
 use std::path::Path;

@@ -122,7 +122,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
 
 /// The line that the storage tool prints, as Java shows these records.
 ///
-/// Differs from Kafka: it prints the keys of SCRAM credentials.
+/// Differs from Kafka, which prints the keys of SCRAM credentials.
 fn describe(bootstrap: &Bootstrap) -> String {
     let levels = bootstrap
         .levels

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use quorate_offline::recovery::file::PlanFile;
 use quorate_offline::recovery::inventory::{Directory, Inventory};
-use quorate_offline::recovery::plan::{self, Margins, Wanted};
+use quorate_offline::recovery::plan::{self, Margins, PlanOptions};
 use quorate_offline::recovery::risks::Kind;
 use quorate_offline::recovery::{Base, install, probe, sources};
 use quorate_offline::replay::backup;
@@ -191,7 +191,7 @@ fn plan(
     }
     let directories = &Inventory::read(&RealFs, &args.broker_data, &printer())?.directories;
     let margins = Margins::times(args.margin_factor);
-    let plan = plan::build(base, &Wanted { voters: &voters, listener, directories, margins })?;
+    let plan = plan::build(base, &PlanOptions { voters: &voters, listener, directories, margins })?;
     let written = args.output.as_ref().map(|path| {
         plan.risks.check_accepted(&args.accept)?;
         write_new(path, &plan.file.encode()).map(|()| path.as_path())

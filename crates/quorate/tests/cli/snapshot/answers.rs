@@ -128,7 +128,7 @@ fn what_ends_it_has_a_next_step() {
 }
 
 #[test]
-fn a_node_that_says_nothing_is_not_waited_for_beyond_the_time() {
+fn a_silent_node_is_an_error_with_a_next_step() {
     let silent = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("bound");
     let endpoint = silent.local_addr().expect("its address").to_string();
     let args = ["snapshot", "create", "--timeout", "1", "--bootstrap-controller", &endpoint];
@@ -142,7 +142,7 @@ fn its_patience_has_an_end() {
     // It pauses between its questions, so it does not come to the end of these.
     let (output, asked) =
         create(vec![answer(SnapshotOutcome::Writing, 1); 500], &["--timeout", "5"]);
-    assert!(asked.len() < 500, "{}", asked.len());
+    assert!(asked.len() > 1 && asked.len() < 500, "{}", asked.len());
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stderr).contains("no snapshot after 5 s\n  the node keeps working on it"));
 }
