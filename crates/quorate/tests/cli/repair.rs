@@ -228,7 +228,7 @@ fn a_vote_with_an_empty_log_is_reported_after_a_lost_log_but_not_in_a_new_quorum
             }
             cluster.start(3).unwrap();
         } else {
-            [1, 2].into_iter().for_each(|id| _ = cluster.end(id, End::Kill).unwrap());
+            [1, 2].into_iter().for_each(|id| cluster.end(id, End::Kill).unwrap());
             cluster.process(3).unwrap().signal(Signal::CONT).unwrap();
         }
         // Node 3 cannot fetch until it has elected node 2.

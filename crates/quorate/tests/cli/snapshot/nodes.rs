@@ -156,7 +156,7 @@ fn a_download_shows_while_it_goes_on() {
     let log = follower.log();
     let begins = log.find("receiving a snapshot from the leader").expect("logged at its begin");
     let ends = log.find("verifying the received snapshot").expect("and at its end");
-    assert!(begins < ends && log[ends..].contains("bytes_per_second="), "{log}");
+    assert!(begins < ends && log[ends..].contains(&format!("bytes={}", seen.size)), "{log}");
     let installed = describe(&follower);
     let own = installed["replicas"].as_array().expect("views").iter();
     let own = own.clone().find(|view| view["nodeId"] == 2).expect("its own");
