@@ -72,7 +72,7 @@ fn clippy() -> Result<String> {
     ]))?;
     let mut fuzz = cargo();
     fuzz.args(["clippy", "--locked", "--manifest-path", FUZZ, "--target-dir"]);
-    fuzz.arg(target().join("fuzz-clippy")).args(["--", "-D", "warnings"]);
+    fuzz.arg(target()).args(["--", "-D", "warnings"]);
     // Nothing is linked, so that libFuzzer need not be built.
     succeed(fuzz.env("CUSTOM_LIBFUZZER_PATH", "/libfuzzer.a"))?;
     let mut floor = cargo();
