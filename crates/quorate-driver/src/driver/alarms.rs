@@ -18,8 +18,9 @@ const REPEAT_SECONDS: u64 = 30;
 const MAX_LEADERS: usize = 64;
 /// The time after a quorum's first batch within which its other voters are expected to start.
 const FIRST_START_MS: i64 = 10_000;
-/// The longest that a vote with an empty log goes unreported while the log stays empty.
-const FIRST_FETCH: Duration = Duration::from_secs(3);
+/// The longest that a vote with an empty log goes unreported while the log stays empty. The first
+/// fetch decides sooner, but can take seconds on a busy machine.
+const FIRST_FETCH: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Alarms {
