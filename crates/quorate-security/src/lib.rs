@@ -4,12 +4,14 @@
 //! them into rustls configurations. This crate has no runtime and accepts no connections.
 
 mod error;
+mod jvm;
 pub mod sasl;
 mod secret;
 mod settings;
 pub mod tls;
 
 pub use error::SecurityError;
+pub use jvm::JvmOptions;
 pub use rustls;
 pub use secret::Secret;
 pub use settings::Settings;

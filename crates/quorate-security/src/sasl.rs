@@ -29,7 +29,6 @@
 mod client;
 mod config;
 mod jaas;
-mod jvm;
 mod kerberos;
 mod oauth;
 mod plain;

@@ -4,9 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::config::{Config, Prefetch};
-use super::jvm::JvmOptions;
 use super::{Mechanism, kerberos, oauth, plain, scram};
-use crate::{SecurityError, Settings};
+use crate::{JvmOptions, SecurityError, Settings};
 
 /// One mechanism's state during one login.
 pub(super) type Steps = Box<dyn FnMut(&[u8]) -> Result<ClientStep, LoginError> + Send>;
@@ -30,14 +29,14 @@ impl ClientSasl {
         listener: &str,
         mechanism: &str,
     ) -> Result<Self, SecurityError> {
-        let jvm = JvmOptions::from_environment();
+        let jvm = JvmOptions::current();
         Self::with_options(&settings.for_listener(listener), mechanism, &jvm)
     }
 
     /// For a tool. Uses unprefixed keys, or the JAAS section `KafkaClient`. Reads files, but not
     /// the network.
     pub fn for_tool(settings: &Settings, mechanism: &str) -> Result<Self, SecurityError> {
-        Self::with_options(settings, mechanism, &JvmOptions::from_environment())
+        Self::with_options(settings, mechanism, &JvmOptions::current())
     }
 
     pub(super) fn with_options(

@@ -7,9 +7,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use super::jaas::{Entry, Jaas, Module};
-use super::jvm::JvmOptions;
 use super::{Mechanism, kerberos};
-use crate::{SecurityError, Settings};
+use crate::{JvmOptions, SecurityError, Settings};
 
 pub(super) const PACKAGE: &str = "org.apache.kafka.common.security.";
 pub(super) const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";

@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::config::JAAS_CONFIG;
-use super::jvm::JvmOptions;
 use super::read_text;
-use crate::{Secret, SecurityError, Settings};
+use crate::{JvmOptions, Secret, SecurityError, Settings};
 
 const FILE_PROPERTY: &str = "java.security.auth.login.config";
 const SYNTAX: &str = "write each entry as CLASS required name=\"value\" ...;";

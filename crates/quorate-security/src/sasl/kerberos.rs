@@ -12,8 +12,7 @@ mod rules;
 pub(super) use gssapi::{acceptor, initiator};
 
 use super::jaas::{Entry, Jaas, Module};
-use super::jvm::JvmOptions;
-use crate::{SecurityError, Settings};
+use crate::{JvmOptions, SecurityError, Settings};
 
 /// Variables and their values.
 type Environment = Vec<(&'static str, String)>;
@@ -40,7 +39,7 @@ pub fn kerberos_environment_for_tool(settings: &Settings) -> Vec<(&'static str, 
 /// `None` without a Kerberos entry. Errors are reported when the mechanism is configured.
 fn lacking(settings: &Settings) -> Option<Environment> {
     check_built("").ok()?;
-    let jvm = JvmOptions::from_environment();
+    let jvm = JvmOptions::current();
     let jaas = Jaas::load(settings, &jvm).ok()?;
     Some(not_yet_set(environment(jaas.entries_of(Module::Kerberos).next()?, &jvm)))
 }

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use super::config::{Config, Prefetch};
-use super::jvm::JvmOptions;
 use super::{CredentialSource, Mechanism, bounded, kerberos, oauth, plain, scram};
-use crate::{SecurityError, Settings};
+use crate::{JvmOptions, SecurityError, Settings};
 
 /// One mechanism's state during one login.
 pub(super) type Steps = Box<dyn FnMut(&[u8]) -> Result<ServerStep, Refusal> + Send>;
@@ -29,7 +28,7 @@ impl ServerSasl {
         listener: &str,
         credentials: Arc<dyn CredentialSource>,
     ) -> Result<Self, SecurityError> {
-        Self::with_options(settings, listener, &credentials, &JvmOptions::from_environment())
+        Self::with_options(settings, listener, &credentials, &JvmOptions::current())
     }
 
     pub(super) fn with_options(

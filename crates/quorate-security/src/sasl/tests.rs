@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use super::jvm::JvmOptions;
 use super::*;
-use crate::{SecurityError, Settings};
+use crate::{JvmOptions, SecurityError, Settings};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";

@@ -6,10 +6,9 @@ use quorate_testkit::IdentityProvider;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::Settings;
-use crate::sasl::jvm::JvmOptions;
 use crate::sasl::tests::{log_in, server};
 use crate::sasl::{ClientSasl, ServerSasl};
+use crate::{JvmOptions, Settings};
 
 const MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
 const VALIDATOR: (&str, &str) = (
