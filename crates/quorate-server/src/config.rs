@@ -5,6 +5,7 @@
 
 mod controller;
 mod directories;
+pub(crate) mod exporters;
 mod host_name;
 pub(crate) mod http;
 pub mod keys;

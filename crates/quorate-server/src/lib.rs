@@ -24,6 +24,7 @@ pub mod text;
 pub mod uuid;
 mod workload;
 
+pub use config::exporters::is_exporter_agent;
 pub use config::listeners::split_host_port;
 pub use config::report::Setting;
 pub use config::security::{client_kerberos_environment, load_connector};
