@@ -11,6 +11,8 @@
 //! Differs from Kafka, which truncates a damaged log and votes with the rest, and forgets its vote
 //! with the `quorum-state` file.
 
+mod empty;
+
 use alloc::collections::BTreeSet;
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -45,6 +47,8 @@ pub enum Loss {
     ElectionState,
     /// The stored epoch and vote, but no record. The stored epoch is a lower bound.
     Votes,
+    /// Nothing or everything: the directory is empty, and may replace a lost one.
+    Unknown,
 }
 
 /// The progress of a repair. Its `Display` form is a diagnosis for operators.
@@ -66,6 +70,10 @@ pub struct RepairStatus {
     pub needed_voters: Vec<NodeId>,
     /// The number of votes that elect a leader.
     pub majority: usize,
+    /// Whether the log is empty and no leader is known, so that the cluster may be new.
+    pub is_empty: bool,
+    /// Those of the `needed_voters` that have records, or are under repair, while `is_empty` holds.
+    pub used_voters: Vec<NodeId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -75,6 +83,8 @@ pub(crate) struct Repair {
     target: Option<OffsetAndEpoch>,
     /// The replicas that have reported, since the start, an epoch no higher than the local one.
     confirmed: BTreeSet<NodeId>,
+    /// The voters that refused to confirm that they have no records.
+    refused: BTreeSet<NodeId>,
     /// A candidate has requested this replica's vote since it last had a leader.
     is_vote_needed: bool,
     /// The epoch is above any in which this replica can have voted.
@@ -83,8 +93,14 @@ pub(crate) struct Repair {
 
 impl Repair {
     pub(crate) fn new(loss: Loss) -> Repair {
-        let confirmed = BTreeSet::new();
-        Repair { loss, target: None, confirmed, is_vote_needed: false, has_skipped_epochs: false }
+        Repair {
+            loss,
+            target: None,
+            confirmed: BTreeSet::new(),
+            refused: BTreeSet::new(),
+            is_vote_needed: false,
+            has_skipped_epochs: false,
+        }
     }
 }
 
@@ -96,7 +112,8 @@ impl Replica {
 
     /// The progress of the repair, if there is one.
     pub fn repair_status(&self) -> Option<RepairStatus> {
-        let is_log_intact = self.repair.as_ref()?.loss == Loss::Votes;
+        let repair = self.repair.as_ref()?;
+        let (is_log_intact, is_empty) = (repair.loss == Loss::Votes, self.is_empty_voter());
         let leader = self.responding_leader();
         Some(RepairStatus {
             is_election_state_lost: self.is_election_state_lost(),
@@ -104,11 +121,13 @@ impl Replica {
             leader,
             durable_end: self.log.durable_end(),
             target: self.repair_target(),
-            needed_voters: match leader.is_some() || is_log_intact {
+            needed_voters: match leader.is_some() || is_log_intact || is_empty {
                 true => self.unconfirmed_voters().collect(),
                 false => self.voters().ids().filter(|id| *id != self.config.node).collect(),
             },
             majority: self.voters().majority(),
+            is_empty,
+            used_voters: repair.refused.iter().copied().filter(|_| is_empty).collect(),
         })
     }
 
@@ -142,13 +161,15 @@ impl Replica {
                     self.lead_alone(turn);
                 }
             }
+        } else if self.is_empty_voter() {
+            self.check_empty_voter(turn);
         } else if self.repair_target().is_some_and(|target| self.is_repaired(target)) {
             self.repair = None;
         } else if self.recovers_votes_alone(turn.now) && self.unconfirmed_voters().next().is_none()
             // A Fetch that waited for the local disk says nothing about the leader.
             && !(matches!(self.role, Role::Follower(_)) && self.outbox.is_fetching())
         {
-            self.skip_epochs(turn);
+            self.skip_epochs(turn, EPOCH_MARGIN);
         }
     }
 
@@ -166,8 +187,8 @@ impl Replica {
             && !self.is_shutting_down()
     }
 
-    fn skip_epochs(&mut self, turn: &mut Turn<'_>) {
-        let epoch = Epoch(self.epoch.0.saturating_add(EPOCH_MARGIN)).min(Epoch::MAX);
+    fn skip_epochs(&mut self, turn: &mut Turn<'_>, count: i32) {
+        let epoch = Epoch(self.epoch.0.saturating_add(count)).min(Epoch::MAX);
         if let Some(repair) = self.repair.as_mut().filter(|_| epoch > self.epoch) {
             repair.has_skipped_epochs = true;
             self.become_unattached(turn, epoch, None, "its earlier votes are unknown");
@@ -184,6 +205,9 @@ impl Replica {
     pub(crate) fn send_repair_probes(&mut self, turn: &mut Turn<'_>) {
         if self.repair.is_none() || self.is_shutting_down() {
             return;
+        }
+        if self.is_empty_voter() {
+            return self.ask_for_empty_logs(turn);
         }
         match (self.responding_leader(), self.repair_target()) {
             (Some(leader), None) => self.send_repair_probe(turn, leader),
@@ -320,7 +344,24 @@ impl Replica {
 impl fmt::Display for RepairStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let RepairStatus { durable_end, needed_voters, majority, .. } = self;
-        let voters = needed_voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let list =
+            |ids: &[NodeId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let voters = list(needed_voters);
+        if self.is_empty && self.used_voters.is_empty() {
+            return write!(
+                f,
+                "empty and not voting: it helps to create a cluster only once every other voter \
+                 has responded that it has no records; waiting for the voters {voters}"
+            );
+        } else if self.is_empty {
+            return write!(
+                f,
+                "empty and not voting: the cluster exists (the voters {} have records or are under \
+                 repair), and needs {majority} voters with undamaged data to elect a leader. Start \
+                 them; if too few are left, see `quorate log repair --help`",
+                list(&self.used_voters)
+            );
+        }
         f.write_str("under repair and not voting: ")?;
         match (self.leader, self.target) {
             _ if self.is_log_intact && !needed_voters.is_empty() => write!(

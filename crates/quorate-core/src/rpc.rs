@@ -440,7 +440,7 @@ impl Replica {
     }
 
     /// A voter as a destination, under the default listener.
-    fn voter_destination(&self, id: NodeId) -> Option<Destination> {
+    pub(crate) fn voter_destination(&self, id: NodeId) -> Option<Destination> {
         Some(Destination { id, endpoint: self.voter_endpoint(id)?.clone() })
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_core::config::Recovered;
 use quorate_core::repair::Loss;
 use quorate_core::voters::VoterSet;
-use quorate_core::{DirectoryId, NodeId, Offset, OffsetAndEpoch};
+use quorate_core::{DirectoryId, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use quorate_rpc::records;
 use quorate_storage::checkpoint::{self, Checkpoint};
 use quorate_storage::fs::FileSystem;
@@ -27,6 +27,7 @@ pub struct Directory<F: FileSystem> {
     recovered: Recovered,
     bootstrap: Vec<Bytes>,
     has_data_records: bool,
+    is_empty_voter: bool,
     store: Store<F>,
     fs: F,
     options: Options,
@@ -145,6 +146,7 @@ impl<F: FileSystem> Directory<F> {
             recovered,
             bootstrap: data,
             has_data_records,
+            is_empty_voter: false,
             store,
             fs,
             options,
@@ -209,8 +211,26 @@ impl<F: FileSystem> Directory<F> {
         })
     }
 
+    /// Keeps an empty voter from voting until every other voter has responded that it has no
+    /// records, or a leader has restored its log. Use it where a script formats every empty disk as
+    /// a voter. It has no effect on a used directory, an observer or a sole voter.
+    ///
+    /// # Errors
+    /// An I/O error.
+    #[doc(hidden)]
+    pub fn guard_empty_voter(&mut self, static_voters: &VoterSet) -> Result<(), OpenError> {
+        let voters = self.voters().unwrap_or(static_voters);
+        if voters.len() > 1 && voters.contains(&ReplicaKey::new(self.node, Some(self.id))) {
+            self.is_empty_voter = self.store.await_other_voters()?;
+        }
+        Ok(())
+    }
+
     /// The synced data that the directory has lost, if it is under repair.
     pub fn loss(&self) -> Option<Loss> {
+        if self.is_empty_voter {
+            return Some(Loss::Unknown);
+        }
         let repair = self.store.repair()?;
         if repair.is_log_intact {
             return Some(Loss::Votes);

@@ -367,6 +367,8 @@ pub(crate) struct StartScript {
     pub(crate) formats: bool,
     /// The percentage of the starts that follow a run of Kafka.
     pub(crate) after_kafka: u64,
+    /// It formats an empty volume as a full voter, and the node is started with a guard against that.
+    pub(crate) formats_empty_volumes: bool,
 }
 
 /// A client's call that [`Action`] has no variant for.
@@ -390,13 +392,19 @@ impl Action {
 
     /// Installs a start script on all nodes.
     pub(crate) fn start_script(script: StartScript) -> Action {
-        let pick = script.after_kafka << 1 | u64::from(script.formats);
+        let pick = u64::from(script.formats_empty_volumes) << 8
+            | script.after_kafka << 1
+            | u64::from(script.formats);
         Action::Propose { pick, records: 0, size: START_SCRIPT }
     }
 
     pub(crate) fn as_start_script(self) -> Option<StartScript> {
         let Action::Propose { pick, records: 0, size: START_SCRIPT } = self else { return None };
-        Some(StartScript { formats: pick & 1 == 1, after_kafka: pick >> 1 })
+        Some(StartScript {
+            formats: pick & 1 == 1,
+            after_kafka: (pick >> 1) & 127,
+            formats_empty_volumes: pick >> 8 == 1,
+        })
     }
 
     pub(crate) fn as_call(self) -> Option<Call> {

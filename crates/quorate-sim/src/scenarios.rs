@@ -7,6 +7,7 @@ mod corruption;
 mod dead_disk;
 mod default;
 mod dying_connections;
+mod empty_volumes;
 mod failed_sync;
 mod flipping_partitions;
 mod former_leader;
@@ -144,6 +145,7 @@ pub const ALL: &[Scenario] = &[
     snapshot_faults::SCENARIO,
     snapshots::SCENARIO,
     start_scripts::SCENARIO,
+    empty_volumes::SCENARIO,
     timers::SCENARIO,
     reads::TRANSFERS,
     unaware_voter::SCENARIO,

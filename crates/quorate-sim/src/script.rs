@@ -51,6 +51,7 @@ impl Recording {
             None => "",
             Some(Loss::ElectionState) => " lost=election-state",
             Some(Loss::Votes) => " lost=votes",
+            Some(Loss::Unknown) => " lost=unknown",
             Some(_) => " lost=records",
         };
         let commands = vec![opening(config, recovered) + lost];

@@ -237,6 +237,9 @@ impl<'a, W: Workload> World<'a, W> {
         if plan.clock_rates.iter().any(|rate| *rate != 1_000_000) {
             world.count(Count::Drift);
         }
+        if let Some(script) = plan.schedule.iter().find_map(|(_, it)| it.as_start_script()) {
+            world.set_start_script(script);
+        }
         for node in 0..world.machines.len() {
             let at = world.draw(Draw::Start, node, 0).below(50_000);
             world.machines[node].is_starting = true;

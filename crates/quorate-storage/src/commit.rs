@@ -82,6 +82,8 @@ pub struct Committer<F: FileSystem> {
     log: Log<F>,
     synced: SyncedFile<F>,
     repair: Option<Repair>,
+    /// The repair has no marker yet, but needs one before the replica follows a leader.
+    is_awaiting_voters: bool,
     last_run: Option<LastRun>,
     failed: Option<StorageError>,
 }
@@ -92,7 +94,16 @@ const MAX_GROUP_BYTES: usize = 32 << 20;
 impl<F: FileSystem> Committer<F> {
     pub(crate) fn new(log: Log<F>, synced: SyncedFile<F>, repair: Option<Repair>) -> Committer<F> {
         let (fs, log_dir) = (log.fs().clone(), log.dir().to_owned());
-        Committer { fs, log_dir, log, synced, repair, last_run: None, failed: None }
+        Committer {
+            fs,
+            log_dir,
+            log,
+            synced,
+            repair,
+            is_awaiting_voters: false,
+            last_run: None,
+            failed: None,
+        }
     }
 
     pub(crate) fn repair(&self) -> Option<&Repair> {
@@ -170,10 +181,43 @@ impl<F: FileSystem> Committer<F> {
                 })?;
                 this.synced.sync()?;
                 repair::remove_marker(&this.fs, &this.log_dir)?;
-                this.repair = None;
+                (this.repair, this.is_awaiting_voters) = (None, false);
             }
             Ok(())
         })
+    }
+
+    /// See [`Store::await_other_voters`](crate::Store::await_other_voters). `is_new` tells that
+    /// Quorate has stored no election state since the format, or since Kafka ran.
+    pub(crate) fn await_other_voters(&mut self, is_new: bool) -> Result<bool, StorageError> {
+        let synced = self.synced.content();
+        let has_taken_part =
+            |state: &ElectionState| state.voted.is_some() || state.leader.is_some();
+        if synced.log.end.offset > Offset::ZERO
+            || synced.is_under_repair
+            || synced.election.as_ref().is_some_and(has_taken_part)
+            || !(is_new || synced.are_votes_unknown)
+        {
+            return Ok(false);
+        }
+        self.unless_failed(|this| {
+            this.synced.update(|synced| synced.are_votes_unknown = true)?;
+            this.synced.sync()
+        })?;
+        (self.repair, self.is_awaiting_voters) = (Some(Repair::of_empty_log()), true);
+        Ok(true)
+    }
+
+    /// Marks the directory, because a partly restored log must not pass for an intact one.
+    fn begin_replacement(&mut self) -> Result<(), StorageError> {
+        repair::write_marker(
+            &self.fs,
+            &self.log_dir,
+            self.repair.insert(Repair::of_replacement()),
+        )?;
+        self.is_awaiting_voters = false;
+        self.synced
+            .update(|synced| (synced.is_under_repair, synced.are_votes_unknown) = (true, false))
     }
 
     /// Moves to the next epoch if a vote in the stored one may have been forgotten.
@@ -189,6 +233,9 @@ impl<F: FileSystem> Committer<F> {
     }
 
     pub(crate) fn write_election(&mut self, state: ElectionState) -> Result<(), StorageError> {
+        if self.is_awaiting_voters && state.leader.is_some() {
+            self.begin_replacement()?;
+        }
         let sequence = self.synced.content().election_sequence.saturating_add(1);
         sealed::write(&self.fs, &self.log_dir, &state, sequence)?;
         self.synced.update(|synced| {

@@ -59,6 +59,17 @@ impl Repair {
         Repair { is_log_intact: true, ..Repair::new(reason, None, true) }
     }
 
+    /// The state of an empty directory that waits for the other voters.
+    pub(crate) fn of_empty_log() -> Repair {
+        let reason =
+            "the log is empty, and this replica does not know whether it had a directory before";
+        Repair { is_log_intact: true, ..Repair::new(reason, None, true) }
+    }
+
+    pub(crate) fn of_replacement() -> Repair {
+        Repair::new(REPLACEMENT, None, true)
+    }
+
     pub(crate) fn new(
         reason: &str,
         synced: Option<OffsetAndEpoch>,
@@ -105,7 +116,7 @@ pub fn begin<F: FileSystem>(fs: &F, dir: &Path) -> Result<(), StorageError> {
     let log_dir = dir.join(LOG_DIR);
     fs.create_dir(&log_dir).map_err(StorageError::io("create", &log_dir))?;
     small_file::sync_parent(fs, &log_dir)?;
-    write_marker(fs, &log_dir, &Repair::new(REPLACEMENT, None, true))
+    write_marker(fs, &log_dir, &Repair::of_replacement())
 }
 
 /// Returns the directory among `others` in which this node had its metadata log, if the data

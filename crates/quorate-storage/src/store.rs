@@ -72,6 +72,8 @@ pub struct Store<F: FileSystem> {
     dir: PathBuf,
     committer: Committer<F>,
     last_leader_change: Option<(Offset, ControlRecord)>,
+    /// The election state, if any, was not written by Quorate.
+    is_new: bool,
     lock: F::Lock,
 }
 
@@ -113,6 +115,7 @@ impl<F: FileSystem> Store<F> {
             None => {}
         }
         let last_leader_change = recovered.last_leader_change;
+        let is_new = !evidence.has_own_election();
         Ok(Opened {
             meta,
             election: recovered.election,
@@ -125,13 +128,34 @@ impl<F: FileSystem> Store<F> {
             snapshot_control: recovered.snapshot_control,
             bootstrap: recovered.bootstrap,
             notes: recovered.notes,
-            store: Store { committer: recovered.committer, fs, dir, last_leader_change, lock },
+            store: Store {
+                committer: recovered.committer,
+                fs,
+                dir,
+                last_leader_change,
+                is_new,
+                lock,
+            },
         })
     }
 
     /// The repair in progress. While there is one, the replica must not vote or campaign.
     pub fn repair(&self) -> Option<&Repair> {
         self.committer.repair()
+    }
+
+    /// Treats the directory as one that may replace a lost one, if it has no records and its replica
+    /// has not taken part in a quorum. Returns whether that is so. The replica must then start with
+    /// [`Loss::Unknown`](quorate_core::repair::Loss::Unknown), and must not be the only voter.
+    ///
+    /// Kafka can start on the directory until an election state with a leader is written.
+    ///
+    /// # Errors
+    ///
+    /// An I/O error.
+    #[doc(hidden)]
+    pub fn await_other_voters(&mut self) -> Result<bool, StorageError> {
+        self.committer.await_other_voters(self.is_new)
     }
 
     /// The last LeaderChange record that recovery found in the log, and its offset.

@@ -80,7 +80,8 @@ impl Replica {
             return self.answer_vote(turn, id, (from, via), ErrorCode::INVALID_VOTER_KEY, false);
         }
         self.on_vote_needed();
-        let granted = !self.is_under_repair() && self.can_grant(&request);
+        let may_vote = !self.is_under_repair() || self.confirms_empty_log(&request);
+        let granted = may_vote && self.can_grant(&request);
         self.audit_vote(turn.now, &request, granted);
         if request.pre_vote {
             self.adjust_turn(turn.now, &request, granted);
@@ -165,6 +166,9 @@ impl Replica {
         from: NodeId,
         response: VoteResponse,
     ) -> Handled {
+        if self.is_empty_voter() {
+            return self.on_empty_log_response(turn, from, &response);
+        }
         if !response.granted {
             self.note_answer(
                 from,

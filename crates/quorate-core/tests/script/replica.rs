@@ -228,7 +228,10 @@ pub(crate) fn description(words: &mut Words) -> Result<Description, String> {
         Some("records") => Some(Loss::Records),
         Some("election-state") => Some(Loss::ElectionState),
         Some("votes") => Some(Loss::Votes),
-        Some(other) => return Err(format!("lost={other}: records, election-state or votes")),
+        Some("unknown") => Some(Loss::Unknown),
+        Some(other) => {
+            return Err(format!("lost={other}: records, election-state, votes or unknown"));
+        }
     };
     Ok(Description { config, recovered, loss, is_disk_instant, is_by_hand })
 }

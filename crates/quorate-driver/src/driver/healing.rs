@@ -28,6 +28,9 @@ const SNAPSHOT_ATTEMPTS: u32 = 3;
 /// The interval between log lines about an unfinished repair.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
+/// An empty voter names the silent voters once the running ones have had time to respond.
+const FIRST_EMPTY_REPORT: Duration = Duration::from_secs(3);
+
 /// Reads for fetchers wait behind a scrub step, so it is kept short.
 const MAX_SCRUB_STEP_BYTES: u64 = 1 << 20;
 
@@ -62,7 +65,11 @@ impl HealthState {
             // Recovery has just checked the directory.
             scrub_at: (limits.scrub_bytes_per_second > 0).then(|| now + limits.scrub_interval),
             // With an intact log, the repair normally ends as soon as the other voters respond.
-            report_at: loss.map(|it| if it == Loss::Votes { now + REPORT_INTERVAL } else { now }),
+            report_at: loss.map(|loss| match loss {
+                Loss::Votes => now + REPORT_INTERVAL,
+                Loss::Unknown => now + FIRST_EMPTY_REPORT,
+                _ => now,
+            }),
         }
     }
 
@@ -263,8 +270,10 @@ impl<R: Replies> Driver<R> {
         let Some(report_at) = self.health.report_at else { return };
         match self.replica.repair_status() {
             None => {
-                let log_end = self.replica.log_end();
-                tracing::info!(target: TARGET, %log_end, "the repair is complete");
+                match self.replica.log_end() {
+                    Offset::ZERO => tracing::info!(target: TARGET, "all voters have responded"),
+                    log_end => tracing::info!(target: TARGET, %log_end, "the repair is complete"),
+                }
                 self.health.report_at = None;
                 self.actions.finishes_repair = true;
             }

@@ -25,7 +25,7 @@ impl Checker for OneVote {
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             // A candidacy ends with the candidate's election state, so its votes elect nobody.
-            Seen::Started { node, loss: Some(Loss::ElectionState), .. } => {
+            Seen::Started { node, loss: Some(Loss::ElectionState | Loss::Unknown), .. } => {
                 self.votes.retain(|_, voted| voted.id != facts.nodes[*node].id);
                 Ok(())
             }

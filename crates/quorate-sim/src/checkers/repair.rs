@@ -24,7 +24,7 @@ impl Checker for Repair {
 
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
-            Seen::Started { node, loss: Some(Loss::ElectionState | Loss::Votes), .. } => {
+            Seen::Started { node, loss: Some(loss), .. } if *loss != Loss::Records => {
                 let epochs = facts.nodes.iter().map(|it| (it.key, it.durable.election_epoch()));
                 self.epochs.insert(*node, epochs.collect());
                 for epochs in self.epochs.values_mut() {
@@ -38,8 +38,8 @@ impl Checker for Repair {
                     format!("n{} is {role} under repair", node + 1)
                 })
             }
-            Seen::Sent { node, message, .. } if facts.nodes[*node].loss.is_some() => {
-                check_message(&facts.nodes[*node], message)
+            Seen::Sent { node, message, asked } if facts.nodes[*node].loss.is_some() => {
+                check_message(&facts.nodes[*node], message, *asked)
             }
             Seen::Repaired { node } => {
                 let epochs = self.epochs.remove(node).unwrap_or_default();
@@ -60,10 +60,19 @@ impl Checker for Repair {
     }
 }
 
-fn check_message(node: &NodeFacts, message: &Message) -> Result<(), String> {
+fn check_message(
+    node: &NodeFacts,
+    message: &Message,
+    asked: Option<&Request>,
+) -> Result<(), String> {
     match message {
         Message::Response { response: Response::Vote(vote), .. } => {
-            ensure(!vote.granted, || format!("n{} grants a vote under repair", node.id))
+            // This is how an empty voter tells another that it has no records.
+            let is_report = node.loss == Some(Loss::Unknown)
+                && matches!(asked, Some(Request::Vote(it)) if it.pre_vote && it.log_end.offset.0 == 0);
+            ensure(!vote.granted || is_report, || {
+                format!("n{} grants a vote under repair", node.id)
+            })
         }
         Message::Request { request: Request::Fetch(fetch), .. } if fetch.replica.id == node.id => {
             ensure(node.promised.iter().all(|old| old.election_epoch() <= fetch.epoch), || {

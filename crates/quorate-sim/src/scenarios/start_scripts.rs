@@ -27,7 +27,8 @@ fn plan(random: &mut Random) -> Plan {
     // A new directory id makes a dynamic voter an observer, with Kafka too.
     let formats = !plan.is_dynamic && !plan.changes_voters && random.percent(40);
     let after_kafka = random.pick(&[0, 20, 50, 100]);
-    plan.at(0, Action::start_script(StartScript { formats, after_kafka }));
+    let script = StartScript { formats, after_kafka, formats_empty_volumes: false };
+    plan.at(0, Action::start_script(script));
     let mut at = 2 * SECOND;
     while at + SECOND < plan.quiet_at {
         let down = random.pick(&[5 * MS, 200 * MS, 2 * SECOND]);

@@ -34,8 +34,7 @@ impl<W: Workload> World<'_, W> {
     }
 
     pub(super) fn act(&mut self, action: Action) {
-        if let script @ Some(_) = action.as_start_script() {
-            self.start_script = script;
+        if action.as_start_script().is_some() {
             return;
         }
         match action.as_call() {
@@ -313,7 +312,10 @@ impl<W: Workload> World<'_, W> {
         facts.role_epoch = Epoch(0);
         if !machine::is_recorded(self.plan, node, directory) {
             // A static voter has no directory id to tell the disks apart.
-            repair::begin(&self.machines[node].disk.inner, &data_dir()).expect("the disk works");
+            if !self.guards_empty_voters() {
+                let disk = &self.machines[node].disk.inner;
+                repair::begin(disk, &data_dir()).expect("the disk works");
+            }
             self.mark_damaged(node);
         }
         self.start_in(node, down);

@@ -156,6 +156,13 @@ impl<W: Workload> World<'_, W> {
         machine.boot += 1;
         let boot = machine.boot;
         let opened = Directory::open(machine.disk.clone(), machine::options(self.plan, node));
+        let opened = opened.and_then(|mut directory| {
+            if self.guards_empty_voters() {
+                let config = machine::config(self.plan, node, directory.id(), 0);
+                directory.guard_empty_voter(&config.static_voters)?;
+            }
+            Ok(directory)
+        });
         let failures = self.count_disk_failures(node);
         let machine = &self.machines[node];
         let directory = match opened {

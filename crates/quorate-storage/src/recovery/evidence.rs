@@ -77,9 +77,12 @@ impl Evidence {
     /// Whether the directory is known to have been sound once. Otherwise it may be an incomplete
     /// copy, which is better refused than quarantined.
     pub(super) fn is_tracked(&self) -> bool {
-        self.stored != Stored::Missing
-            || self.marker.is_some()
-            || matches!(self.election, StoredElection::Sealed(..))
+        self.stored != Stored::Missing || self.marker.is_some() || self.has_own_election()
+    }
+
+    /// Whether Quorate wrote the election state.
+    pub(crate) fn has_own_election(&self) -> bool {
+        matches!(self.election, StoredElection::Sealed(..))
     }
 
     pub(super) fn synced(&self) -> Option<&Synced> {
@@ -209,7 +212,11 @@ impl Evidence {
             _ => None,
         };
         let new = reason.map(|reason| Repair::new(reason, None, true));
-        let votes = self.synced().filter(|it| it.are_votes_unknown).map(|_| Repair::of_votes());
+        let votes =
+            self.synced().filter(|it| it.are_votes_unknown).map(|it| match it.log.end.offset {
+                Offset::ZERO => Repair::of_empty_log(),
+                _ => Repair::of_votes(),
+            });
         self.marker.clone().into_iter().chain(new).chain(votes).reduce(Repair::merge)
     }
 

@@ -146,3 +146,36 @@ fn a_log_that_was_in_another_directory_is_found() {
     repair::begin(&fs, new).unwrap();
     assert_eq!(repair::former_directory(&fs, new, &all).unwrap(), None);
 }
+
+fn awaits_voters(fs: &MemFs) -> bool {
+    open_mem(fs).unwrap().store.await_other_voters().unwrap()
+}
+
+#[test]
+fn an_empty_voter_has_a_marker_only_once_it_follows_a_leader() {
+    let fs = formatted();
+    let mut store = open_mem(&fs).unwrap().store;
+    assert!(store.await_other_voters().unwrap());
+    let unattached = ElectionState { voted: None, ..vote(3) };
+    run(&mut store, 1, [StoreWrite::ElectionState(unattached.clone())]).unwrap();
+    assert!(fs.content(&log_file(MARKER_FILE)).is_none(), "Kafka could not start");
+    assert!(awaits_voters(&deleted(&fs)) && awaits_voters(&after_kafka(&fs, &unattached)));
+
+    let follower = ElectionState { leader: Some(NodeId(2)), ..unattached };
+    run(&mut store, 2, [StoreWrite::ElectionState(follower)]).unwrap();
+    assert_needs_a_leader(&fs.kill());
+    assert!(!awaits_voters(&fs.kill()));
+}
+
+#[test]
+fn a_voter_that_took_part_in_a_quorum_does_not_wait_again() {
+    let fs = formatted();
+    let mut store = open_mem(&fs).unwrap().store;
+    assert!(store.await_other_voters().unwrap());
+    let unattached = ElectionState { voted: None, ..vote(0) };
+    run(&mut store, 1, [StoreWrite::ElectionState(unattached)]).unwrap();
+    store.committer().finish_repair().unwrap();
+    for fs in [deleted(&fs), after_kafka(&fs, &vote(1)), voter()] {
+        assert!(!awaits_voters(&fs));
+    }
+}

@@ -76,7 +76,8 @@ impl Replica {
 
     /// A random server that may know the leader, if no answer is awaited from anyone.
     fn bootstrap_server(&mut self) -> Option<Destination> {
-        if self.outbox.is_awaiting() {
+        // An empty voter's requests to silent voters must not delay its search for a leader.
+        if self.outbox.is_awaiting() && !self.is_empty_voter() {
             return None;
         }
         let listener = &self.config.default_listener;

@@ -1,0 +1,85 @@
+//! A voter that starts with an empty directory, which may be new or may replace a lost one.
+//!
+//! It asks every other voter for a pre-vote. Only a voter without records grants one to an empty
+//! log, so a grant from all of them proves that the cluster is new. If it learns of a leader first,
+//! it repairs a lost election state instead.
+//!
+//! Differs from Kafka, where an empty voter votes at once.
+
+use super::Loss;
+use crate::ids::{Epoch, NodeId, Offset};
+use crate::message::{ErrorCode, Request, VoteRequest, VoteResponse};
+use crate::outbox::Turn;
+use crate::replica::Replica;
+use crate::role::Role;
+use crate::rpc::Handled;
+
+impl Replica {
+    /// Whether this replica does not know yet if it joins a cluster or helps to create one.
+    pub(crate) fn is_empty_voter(&self) -> bool {
+        self.repair.as_ref().is_some_and(|repair| repair.loss == Loss::Unknown)
+    }
+
+    /// Whether to tell another empty voter that this one has no records either.
+    pub(crate) fn confirms_empty_log(&self, request: &VoteRequest) -> bool {
+        self.is_empty_voter() && request.pre_vote && request.log_end.offset == Offset::ZERO
+    }
+
+    pub(super) fn check_empty_voter(&mut self, turn: &mut Turn<'_>) {
+        let has_leader = self.leader().is_some();
+        if let Some(repair) = self.repair.as_mut().filter(|_| has_leader) {
+            repair.loss = Loss::ElectionState;
+        } else if self.unconfirmed_voters().next().is_none() && self.takes_part() {
+            match self.epoch {
+                Epoch(0) => self.end_empty_wait(turn),
+                // A lost directory can have voted in this epoch.
+                _ => self.skip_epochs(turn, 1),
+            }
+        }
+    }
+
+    /// The other voters get an election timeout to finish, or a leader would send them into repair.
+    fn end_empty_wait(&mut self, turn: &mut Turn<'_>) {
+        self.repair = None;
+        let deadline = self.may_stand().then(|| self.fresh_election_deadline(turn.now));
+        if let Role::Unattached(role) = &mut self.role {
+            role.election_deadline = deadline;
+        }
+    }
+
+    pub(super) fn ask_for_empty_logs(&mut self, turn: &mut Turn<'_>) {
+        let ready = self.unconfirmed_voters().filter(|id| self.outbox.is_ready(*id));
+        for id in ready.collect::<alloc::vec::Vec<_>>() {
+            let Some(to) = self.voter_destination(id) else { continue };
+            let request = VoteRequest {
+                voter: self.voters().key(id),
+                replica: self.config.key(),
+                epoch: self.epoch,
+                log_end: self.log.end_and_epoch(),
+                pre_vote: true,
+            };
+            self.outbox.request(turn, to, Request::Vote(request), self.config.request_timeout);
+        }
+    }
+
+    pub(crate) fn on_empty_log_response(
+        &mut self,
+        turn: &mut Turn<'_>,
+        from: NodeId,
+        response: &VoteResponse,
+    ) -> Handled {
+        let handled = self.check_response(turn, from, response.error, &response.current);
+        let (Handled::GoOn, Some(repair)) = (&handled, &mut self.repair) else { return handled };
+        if response.error != ErrorCode::NONE {
+            return Handled::BackOff;
+        }
+        if response.granted {
+            repair.refused.remove(&from);
+            repair.confirmed.insert(from);
+        } else {
+            repair.refused.insert(from);
+            self.outbox.back_off(from, turn.now + self.config.election_timeout / 10);
+        }
+        Handled::Done
+    }
+}
