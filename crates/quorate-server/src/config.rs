@@ -57,6 +57,8 @@ pub struct Config {
     pub(crate) campaigns: bool,
     /// `controller.quorum.auto.join.enable`: this node adds itself to the voters.
     pub(crate) auto_join: bool,
+    /// See [`Config::guard_empty_voter`].
+    pub(crate) guards_empty_voter: bool,
     /// `controller.quorum.*`.
     pub(crate) quorum: QuorumSettings,
     /// `metadata.log.*`.
@@ -154,6 +156,7 @@ impl Config {
             bootstrap_servers,
             campaigns: campaigns(properties)?,
             auto_join: auto_join(properties, controller)?,
+            guards_empty_voter: false,
             quorum,
             storage: storage_settings(properties)?,
             unstable_features: properties.flag("unstable.feature.versions.enable")?,
@@ -166,6 +169,13 @@ impl Config {
     /// SASL settings are checked by [`Config::check`] and at startup.
     pub fn check_can_run(&self) -> Result<(), Error> {
         self.problems().into_iter().next().map_or(Ok(()), Err)
+    }
+
+    /// Keeps a voter with an empty directory from voting until every other voter has responded that
+    /// it has no records, or a leader has restored its log. Use it if a start script formats every
+    /// empty disk as a voter.
+    pub fn guard_empty_voter(&mut self) {
+        self.guards_empty_voter = true;
     }
 
     /// Returns the listener that the controllers use among themselves.

@@ -22,6 +22,18 @@ const COPY_DEPENDENCIES: &str =
 
 /// The class of a controller or broker.
 pub const SERVER: &str = "kafka.Kafka";
+/// The memory and performance options of Kafka's start script.
+pub(crate) const SERVER_OPTIONS: [&str; 9] = [
+    "-Xms1g",
+    "-Xmx1g",
+    "-server",
+    "-XX:+UseG1GC",
+    "-XX:MaxGCPauseMillis=20",
+    "-XX:InitiatingHeapOccupancyPercent=35",
+    "-XX:+ExplicitGCInvokesConcurrent",
+    "-XX:MaxInlineLevel=15",
+    "-Djava.awt.headless=true",
+];
 /// The class of kafka-storage.
 pub const STORAGE: &str = "kafka.tools.StorageTool";
 
@@ -195,17 +207,7 @@ impl Release {
 
     /// Returns a command that runs `class` with the JVM options of Kafka's own start script.
     pub fn server(&self, class: &str) -> Command {
-        let mut java = self.jvm_with(&[
-            "-Xms1g",
-            "-Xmx1g",
-            "-server",
-            "-XX:+UseG1GC",
-            "-XX:MaxGCPauseMillis=20",
-            "-XX:InitiatingHeapOccupancyPercent=35",
-            "-XX:+ExplicitGCInvokesConcurrent",
-            "-XX:MaxInlineLevel=15",
-            "-Djava.awt.headless=true",
-        ]);
+        let mut java = self.jvm_with(&SERVER_OPTIONS);
         java.arg(class);
         java
     }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::kafka::{Release, SERVER};
+use crate::kafka::{Release, SERVER, SERVER_OPTIONS};
 use crate::ports::free_port;
 use crate::process::{End, Process};
 
@@ -21,6 +21,16 @@ pub const NO_IDLE_WRITES: &str = "metadata.max.idle.interval.ms=0\n";
 /// broker, which has to wait for its previous session to expire.
 pub const SMALL_JVM: &str = "num.network.threads=1\nnum.io.threads=2\nbackground.threads=2\n\
     initial.broker.registration.timeout.ms=180000\n";
+
+/// The kinds of option that Kafka's start script adds to [`SERVER_OPTIONS`].
+const SCRIPT_OPTIONS: [&str; 6] = [
+    "-Xlog:gc*:file=logs/kafkaServer-gc.log:time,tags:filecount=10,filesize=100M",
+    "-Dcom.sun.management.jmxremote=true",
+    "-Dkafka.logs.dir=logs",
+    "-Dlog4j2.configurationFile=config/log4j2.yaml",
+    "-cp",
+    "libs/*",
+];
 
 /// The program that a node runs.
 #[derive(Clone, Debug)]
@@ -38,6 +48,7 @@ pub struct NodeSpec {
     properties: String,
     host: &'static str,
     kafka_opts: String,
+    uses_launcher: bool,
 }
 
 impl NodeSpec {
@@ -48,6 +59,7 @@ impl NodeSpec {
             properties: String::new(),
             host: "127.0.0.1",
             kafka_opts: String::new(),
+            uses_launcher: false,
         }
     }
 
@@ -77,6 +89,12 @@ impl NodeSpec {
     pub fn kafka_opts(mut self, options: &str) -> NodeSpec {
         self.kafka_opts.extend([options, " "]);
         self
+    }
+
+    /// Starts the node as `kafka-server-start.sh` does when `JAVA_HOME` names Quorate's launcher.
+    /// The launcher passes a Java broker on to Java.
+    pub fn through_launcher(self) -> NodeSpec {
+        NodeSpec { uses_launcher: true, ..self }
     }
 
     /// Adds lines to the configuration. The last value of a key wins.
@@ -120,6 +138,9 @@ impl Node {
             self.data().display(),
             self.spec.properties
         );
+        if self.spec.uses_launcher && !self.launcher().exists() {
+            std::os::unix::fs::symlink(fs::canonicalize(&self.binary)?, self.launcher())?;
+        }
         fs::write(self.config(), properties).with_context(|| self.config().display().to_string())
     }
 
@@ -184,14 +205,29 @@ impl Node {
         self.dir.join("node.properties")
     }
 
+    /// Returns the path under which a node that uses the launcher starts the binary.
+    pub fn launcher(&self) -> PathBuf {
+        self.dir.join("java")
+    }
+
     /// Returns the command that runs the node.
     pub fn command(&self) -> Command {
         let mut command;
         match self.implementation() {
             Implementation::Java(release) => {
                 command = release.jvm();
+                if self.spec.uses_launcher {
+                    let jvm = std::mem::replace(&mut command, Command::new(self.launcher()));
+                    command.args(jvm.get_args());
+                }
                 command.args(self.spec.kafka_opts.split_whitespace());
                 command.arg(SERVER).arg(self.config());
+            }
+            Implementation::Quorate(args) if self.spec.uses_launcher => {
+                command = Command::new(self.launcher());
+                command.env("NO_COLOR", "1").args(SERVER_OPTIONS).args(SCRIPT_OPTIONS);
+                command.args(self.spec.kafka_opts.split_whitespace());
+                command.arg(SERVER).arg(self.config()).args(args);
             }
             Implementation::Quorate(args) => {
                 command = Command::new(&self.binary);

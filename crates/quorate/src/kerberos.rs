@@ -15,8 +15,11 @@ pub(crate) fn restart_with(variables: Vec<(&str, String)>) {
     if variables.is_empty() || env::var_os(RESTARTED).is_some() {
         return;
     }
+    crate::memory::restore_huge_pages();
     let error = env::current_exe().map_or_else(std::convert::identity, |program| {
-        Command::new(program)
+        // The launcher depends on the name, and so does Kafka's stop script.
+        Command::new(&program)
+            .arg0(env::args_os().next().unwrap_or_else(|| program.clone().into()))
             .args(env::args_os().skip(1))
             .envs(variables)
             .env(RESTARTED, "1")

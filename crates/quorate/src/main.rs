@@ -7,6 +7,7 @@ mod commands;
 mod counts;
 mod failure;
 mod kerberos;
+mod launcher;
 mod memory;
 mod progress;
 mod terminal;
@@ -91,6 +92,9 @@ enum Command {
 
 fn main() -> ExitCode {
     memory::suspend_huge_pages();
+    if launcher::is_active() {
+        return exit_code(launcher::run());
+    }
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) if error.use_stderr() => {
@@ -126,7 +130,11 @@ fn main() -> ExitCode {
         Command::Snapshot(command) => snapshot::run(command, out),
         Command::Generate(command) => commands::generate::run(command, out),
     };
-    match done {
+    exit_code(done)
+}
+
+fn exit_code(result: Result<(), Failure>) -> ExitCode {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !failure.message.is_empty() {

@@ -20,6 +20,13 @@ pub(crate) fn suspend_huge_pages() {
     IS_SUSPENDED.store(set_disabled(true), Relaxed);
 }
 
+/// Undoes [`suspend_huge_pages`], because a program that this process executes would inherit it.
+pub(crate) fn restore_huge_pages() {
+    if IS_SUSPENDED.swap(false, Relaxed) {
+        set_disabled(false);
+    }
+}
+
 /// Enables huge pages again once the image is large.
 pub(crate) async fn resume_huge_pages(mut statistics: watch::Receiver<Statistics>) {
     while IS_SUSPENDED.load(Relaxed) && statistics.changed().await.is_ok() {

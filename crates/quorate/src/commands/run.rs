@@ -1,5 +1,6 @@
 //! `quorate run`: a controller, from its configuration until it is told to stop.
 
+mod empty_voter;
 mod levels;
 mod logging;
 mod queue;
@@ -75,8 +76,22 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     }
     let config = args.source.load()?;
     config.check_can_run()?;
+    run_logged(args, &config)
+}
+
+/// Like [`run`], for a directory that a start script has formatted if it was empty.
+pub(crate) fn run_for_launcher(args: &Args, warnings: Vec<String>) -> Result<(), Failure> {
+    let mut config = args.source.load()?;
+    config.check_can_run()?;
+    config.warnings.extend(warnings);
+    config.guard_empty_voter();
+    empty_voter::join_existing_cluster(&mut config)?;
+    run_logged(args, &config)
+}
+
+fn run_logged(args: &Args, config: &Config) -> Result<(), Failure> {
     let (log, levels) = logging::Log::start(&args.log, args.log_format)?;
-    log.finish(run_node(args, &config, levels))
+    log.finish(run_node(args, config, levels))
 }
 
 fn run_node(args: &Args, config: &Config, levels: Levels) -> Result<(), Failure> {

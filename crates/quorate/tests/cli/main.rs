@@ -13,6 +13,7 @@ mod embedded;
 mod format;
 mod generate;
 mod host;
+mod launcher;
 mod log;
 mod metadata;
 mod names;

@@ -4,10 +4,14 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::logs;
-use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, TIMEOUT, free_port, wait_for};
+use quorate_testkit::{
+    End, NodeSpec, ProcessCluster, Release, TIMEOUT, free_port, stdout_of, wait_for,
+};
 use quorate_wire::metadata::MetadataRecord;
 use serde_json::json;
 
@@ -41,6 +45,10 @@ pub(super) fn run(
     let mut cluster = builder.controllers(CONTROLLERS.map(|_| java.clone())).format()?;
     cluster.start_controllers()?;
     let spec = NodeSpec::broker(release, brokers.len().try_into()?).properties(AUTHORIZER);
+    // The other runs follow the runbook for `quorate run`.
+    let uses_launcher = quorum == Quorum::Dynamic && release.version() == VERSIONS[0];
+    let launched = |spec: NodeSpec| if uses_launcher { spec.through_launcher() } else { spec };
+    let spec = launched(spec);
     let target_login = start_broker(&mut cluster, TARGET, &spec)?;
     let logins = brokers.iter().map(|&id| start_broker(&mut cluster, id, &spec));
     let login = logins.collect::<Result<Vec<_>>>()?.join(",");
@@ -53,7 +61,10 @@ pub(super) fn run(
     clients.wait_for_traffic()?;
 
     let mut run = Run { binary, quorum, cluster, clients, history, stop, login, names: Vec::new() };
-    run.migrate(&format!("{check}, to Quorate"), "from-java", &NodeSpec::quorate())?;
+    run.migrate(&format!("{check}, to Quorate"), "from-java", &launched(NodeSpec::quorate()))?;
+    if uses_launcher {
+        step(check, "the scripts' other calls", || check_script_calls(&mut run.cluster))?;
+    }
     run.migrate(&format!("{check}, back to Java"), "from-quorate", &java)?;
     step(check, "complete the reassignments", || run.restart_target(&target_login))?;
     step(check, "messages", || run.clients.verify_messages())?;
@@ -61,6 +72,23 @@ pub(super) fn run(
     drop(run.clients);
     finish(check, &mut run.cluster)?;
     Ok(messages)
+}
+
+/// Checks that the start script gets Java's version, and that the stop script finds each controller.
+fn check_script_calls(cluster: &mut ProcessCluster) -> Result<String> {
+    let processes = stdout_of(Command::new("ps").arg("axww"))?;
+    let servers =
+        processes.lines().filter(|it| it.contains(" kafka.Kafka ") && it.contains("java"));
+    for id in CONTROLLERS {
+        let pid = cluster.process(id)?.id().to_string();
+        let node = cluster.node(id)?;
+        let line = servers.clone().find(|line| line.split_whitespace().next() == Some(&pid));
+        let file = node.config().display().to_string();
+        ensure!(line.is_some_and(|it| it.ends_with(&file)), "ps does not show controller {id}");
+        let version = quorate_testkit::run(Command::new(node.launcher()).arg("-version"), TIMEOUT)?;
+        ensure!(String::from_utf8_lossy(&version.stderr).contains(" version \""), "{version:?}");
+    }
+    Ok(String::new())
 }
 
 /// Starts a broker with an additional SCRAM listener, and returns that listener's address.

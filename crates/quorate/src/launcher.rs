@@ -1,0 +1,103 @@
+//! The launcher: under the name `java`, the binary replaces the JVM of a controller, and passes
+//! every other command line to the real Java. See `docs/operating/hosts.md`.
+
+mod command_line;
+mod options;
+mod real_java;
+
+use std::env;
+use std::ffi::OsString;
+use std::fs;
+use std::path::Path;
+
+use clap::Parser;
+use quorate_security::JvmOptions;
+use quorate_server::Config;
+use quorate_storage::properties;
+
+use self::command_line::ServerCommand;
+use crate::commands::run;
+use crate::failure::Failure;
+
+/// The size limit of a file that the launcher reads.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// Tells whether the program was started under the name `java`.
+pub(crate) fn is_active() -> bool {
+    env::args_os().next().is_some_and(|name| Path::new(&name).ends_with("java"))
+}
+
+/// Runs the controller, or replaces this process with Java.
+pub(crate) fn run() -> Result<(), Failure> {
+    let arguments: Vec<OsString> = env::args_os().skip(1).collect();
+    let command = ServerCommand::parse(&arguments, |name| env::var(name).ok())?;
+    match command {
+        Some(command) if is_controller(&command)? => run_controller(&command),
+        _ => Err(real_java::exec(&arguments)),
+    }
+}
+
+fn run_controller(command: &ServerCommand) -> Result<(), Failure> {
+    #[derive(Parser)]
+    struct Run {
+        #[command(flatten)]
+        args: run::Args,
+    }
+    let ignored = env::var(options::IGNORE_VARIABLE).unwrap_or_default();
+    let warnings = options::check(&command.jvm_options, &ignored)?;
+    JvmOptions::from_words(command.jvm_options.iter().map(String::as_str)).set_current();
+    let overrides =
+        command.overrides.iter().map(|(key, value)| format!("--override={key}={value}"));
+    let words = ["java".to_owned(), format!("--config={}", command.file)];
+    let Run { args } = Run::try_parse_from(words.into_iter().chain(overrides))
+        .map_err(|error| Failure::new(format!("invalid arguments: {}", error.kind())))?;
+    run::run_for_launcher(&args, warnings)
+}
+
+/// Reads only `process.roles`, because Quorate may not understand the rest of a broker's file.
+fn is_controller(command: &ServerCommand) -> Result<bool, Failure> {
+    const KEY: &str = "process.roles";
+    let file = &command.file;
+    let unknown = |reason: String| {
+        Failure::new(format!("cannot tell whether {file} configures a controller: {reason}")).next(
+            "correct the file; the launcher starts neither Quorate nor Java without its roles",
+        )
+    };
+    let bytes = read(Path::new(file)).map_err(unknown)?;
+    let parsed = properties::parse_latin1(&bytes)
+        .map_err(|error| unknown(format!("line {}: {error}", error.line)))?;
+    let in_file = parsed.iter().map(|property| (&property.key, &property.value));
+    let mut pairs = in_file.chain(command.overrides.iter().map(|(key, value)| (key, value)));
+    // Without the key, this is a ZooKeeper broker or a file that Kafka refuses.
+    let Some((_, roles)) = pairs.rfind(|(key, _)| *key == KEY) else { return Ok(false) };
+    if roles.contains("${") {
+        let overrides = command.overrides.iter().map(|(key, value)| (&**key, &**value));
+        return match Config::check(Path::new(file), &overrides.collect::<Vec<_>>()) {
+            (Some(config), _) => Ok(config.controller),
+            (None, errors) => Err(match errors.into_iter().next() {
+                Some(error) => error.into(),
+                None => unknown(format!("{KEY} has a variable")),
+            }),
+        };
+    }
+    let has = |role| roles.split(',').any(|it| it.trim() == role);
+    if has("controller") && has("broker") {
+        return Err(Failure::new(format!(
+            "{file}: process.roles has both broker and controller, and Quorate is only a controller"
+        ))
+        .next(
+            "to keep this node on Java, restore its JAVA_HOME or image. To use Quorate, first move \
+             the quorum to separate nodes: see \"Leave combined mode\" in the migration guide",
+        ));
+    }
+    Ok(has("controller"))
+}
+
+/// Reads a regular file. Reading a pipe would leave nothing for Java.
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    let metadata = fs::metadata(path).map_err(|error| error.to_string())?;
+    if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
+        return Err("it is not a regular file of at most 1 MiB".to_owned());
+    }
+    fs::read(path).map_err(|error| error.to_string())
+}
