@@ -1,26 +1,22 @@
 //! An OAuth identity provider on loopback: a token endpoint and a key set.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
+use crate::HttpStub;
 use crate::pki::Identity;
 
 /// Issues ES256 tokens. A client `NAME` has the secret `NAME-secret`, and is the token's subject.
 /// A request with an assertion gets the subject `asserted`; the assertion is not checked.
 pub struct IdentityProvider {
-    address: SocketAddr,
+    server: HttpStub,
     scheme: &'static str,
     state: Arc<Mutex<State>>,
 }
@@ -30,7 +26,6 @@ struct State {
     key_id: u32,
     lifetime: Duration,
     available: bool,
-    stopped: bool,
     /// The path and body of each request.
     requests: Vec<(String, String)>,
 }
@@ -43,34 +38,21 @@ impl IdentityProvider {
 
     /// Serves HTTPS with `identity`, or else HTTP. Tokens are valid for `lifetime`.
     pub fn start(identity: Option<&Identity>, lifetime: Duration) -> Result<Self> {
-        let tls = identity.map(tls_config).transpose()?;
-        let listener = TcpListener::bind("127.0.0.1:0")?;
         let (key, requests) = (new_key(), Vec::new());
-        let state = State { key, key_id: 1, lifetime, available: true, stopped: false, requests };
-        let provider = Self {
-            address: listener.local_addr()?,
-            scheme: if tls.is_some() { "https" } else { "http" },
-            state: Arc::new(Mutex::new(state)),
-        };
-        let state = provider.state.clone();
-        std::thread::spawn(move || {
-            for socket in listener.incoming().flatten().take_while(|_| !lock(&state).stopped) {
-                let (tls, state) = (tls.clone(), state.clone());
-                // A failure is the client's to report.
-                std::thread::spawn(move || match tls {
-                    None => serve(socket, &state),
-                    Some(tls) => {
-                        serve(StreamOwned::new(ServerConnection::new(tls)?, socket), &state)
-                    }
-                });
-            }
-        });
-        Ok(provider)
+        let state = State { key, key_id: 1, lifetime, available: true, requests };
+        let state = Arc::new(Mutex::new(state));
+        let shared = state.clone();
+        let server = HttpStub::start(identity, move |path, authorization, body| {
+            let basic = STANDARD.decode(authorization.strip_prefix("Basic ").unwrap_or_default());
+            let credentials = String::from_utf8(basic.unwrap_or_default()).unwrap_or_default();
+            lock(&shared).respond(path, &credentials, body)
+        })?;
+        Ok(Self { server, scheme: if identity.is_some() { "https" } else { "http" }, state })
     }
 
     /// The URL of `/token` or `/jwks`.
     pub fn url(&self, path: &str) -> String {
-        format!("{}://{}{path}", self.scheme, self.address)
+        format!("{}://{}{path}", self.scheme, self.server.address())
     }
 
     /// The bodies of the requests for `path` so far.
@@ -99,13 +81,6 @@ impl IdentityProvider {
     /// A token for `subject`, with the fields of `header` and `claims` replaced. A null removes one.
     pub fn token(&self, subject: &str, header: &Value, claims: &Value) -> String {
         lock(&self.state).token(subject, header, claims)
-    }
-}
-
-impl Drop for IdentityProvider {
-    fn drop(&mut self) {
-        lock(&self.state).stopped = true;
-        let _ = TcpStream::connect(self.address);
     }
 }
 
@@ -160,41 +135,6 @@ impl State {
             _ => (404, String::new()),
         }
     }
-}
-
-fn serve(stream: impl Read + Write, state: &Mutex<State>) -> Result<()> {
-    let mut reader = BufReader::new(stream);
-    let head = reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty());
-    let head: Vec<String> = head.collect();
-    let header = |name: &str| {
-        let mut fields = head.iter().filter_map(|line| line.split_once(": "));
-        fields.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
-    };
-    let path = head.first().and_then(|line| line.split(' ').nth(1)).context("no request line")?;
-    let mut body = String::new();
-    let length = header("content-length").unwrap_or("0").parse()?;
-    reader.by_ref().take(length).read_to_string(&mut body)?;
-    let basic = header("authorization").and_then(|value| value.strip_prefix("Basic "));
-    let credentials = String::from_utf8(STANDARD.decode(basic.unwrap_or_default())?)?;
-    let (status, body) = lock(state).respond(path, &credentials, body);
-    let response = format!(
-        "HTTP/1.1 {status} Status\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\
-         Connection: close\r\n\r\n{body}",
-        body.len()
-    );
-    reader.get_mut().write_all(response.as_bytes())?;
-    Ok(reader.get_mut().flush()?)
-}
-
-fn tls_config(identity: &Identity) -> Result<Arc<ServerConfig>> {
-    let chain = CertificateDer::pem_slice_iter(identity.chain_pem().as_bytes());
-    let key = PrivateKeyDer::from_pem_slice(identity.key_pem().as_bytes())?;
-    #[allow(deprecated, reason = "it only lacks post-quantum key exchange")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder =
-        ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let chain = chain.collect::<Result<_, _>>()?;
-    Ok(Arc::new(builder?.with_no_client_auth().with_single_cert(chain, key)?))
 }
 
 fn new_key() -> EcdsaKeyPair {

@@ -14,6 +14,7 @@ mod cluster;
 mod fake_broker;
 mod files;
 pub mod frames;
+mod http_stub;
 mod identity_provider;
 pub mod kafka;
 #[cfg(feature = "local")]
@@ -37,6 +38,8 @@ use std::path::Path;
 pub use cluster::{ClusterBuilder, ProcessCluster};
 pub use fake_broker::FakeBroker;
 pub use files::{contents, copy_dir, testdata};
+#[doc(hidden)]
+pub use http_stub::HttpStub;
 pub use identity_provider::IdentityProvider;
 pub use kafka::Release;
 pub use node::{Implementation, NO_IDLE_WRITES, NO_SNAPSHOTS, Node, NodeSpec, SMALL_JVM};
