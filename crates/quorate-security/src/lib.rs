@@ -4,6 +4,9 @@
 //! them into rustls configurations. This crate has no runtime and accepts no connections.
 
 mod error;
+#[cfg(feature = "http")]
+#[doc(hidden)]
+pub mod http;
 mod jvm;
 pub mod sasl;
 mod secret;

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use crate::{Secret, SecurityError};
+
+type Lookup = dyn Fn(&[&str]) -> Result<Vec<Secret>, String> + Send + Sync + RefUnwindSafe;
 
 /// Kafka's keys and values, as seen by a client, a listener, or one SASL mechanism of a listener.
 /// Cloning is cheap. `Debug` shows the keys, but no value.
@@ -21,15 +24,32 @@ pub struct Settings {
     values: Arc<BTreeMap<String, Secret>>,
     listener: Option<String>,
     mechanism: Option<String>,
+    lookup: Option<Arc<Lookup>>,
 }
 
 impl Settings {
     /// Values are trimmed, as in Kafka. The last value of a repeated key counts.
     pub fn new<K: Into<String>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (K, V)>) -> Self {
-        let values = pairs.into_iter().map(|(key, value)| {
-            (key.into(), Secret::new(value.as_ref().trim_matches(|c| c <= ' ')))
-        });
-        Self { values: Arc::new(values.collect()), listener: None, mechanism: None }
+        let values = pairs.into_iter().map(|(key, value)| (key.into(), trimmed(value.as_ref())));
+        Self { values: Arc::new(values.collect()), ..Self::default() }
+    }
+
+    /// Makes inline stores reload like files. `lookup` returns the present value of each of some
+    /// full keys, or a reason without secrets. Every reload calls it, and it may block.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_lookup(
+        self,
+        lookup: impl Fn(&[&str]) -> Result<Vec<Secret>, String> + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self {
+        Self { lookup: Some(Arc::new(lookup)), ..self }
+    }
+
+    /// The present values of keys that belong together, if they can change.
+    pub(crate) fn look_up(&self, keys: &[&str]) -> Option<Result<Vec<Secret>, String>> {
+        let full_keys: Vec<_> = keys.iter().map(|key| self.full_key(key)).collect();
+        let values = self.lookup.as_ref()?(&full_keys);
+        Some(values.map(|values| values.iter().map(|value| trimmed(value.expose())).collect()))
     }
 
     /// The view in which `listener.name.<name>.<key>` overrides `<key>`. The name has any case.
@@ -113,6 +133,10 @@ impl Settings {
             .find_map(|prefix| self.values.get_key_value(&(prefix + key)))
             .map(|(key, value)| (key.as_str(), value.expose()))
     }
+}
+
+fn trimmed(value: &str) -> Secret {
+    Secret::new(value.trim_matches(|c| c <= ' '))
 }
 
 impl fmt::Debug for Settings {

@@ -1,4 +1,4 @@
-//! The stores in use, and their replacement when the content of their files changes.
+//! The stores in use, and their replacement when their content changes.
 //!
 //! The two stores reload independently, so that a bad key store never delays the removal of a CA.
 
@@ -263,7 +263,7 @@ impl Watched {
         load: impl FnOnce(&Source, &[u8]) -> Result<ExpiryWatch, Problem>,
     ) -> Result<Self, SecurityError> {
         let about = |problem: Problem| problem.about(&source.label);
-        let in_use = source.read().map_err(about)?;
+        let in_use = source.initial().map_err(about)?;
         let expiry = load(&source, &in_use).map_err(about)?;
         Ok(Self { source, in_use, expiry, rejected: None })
     }

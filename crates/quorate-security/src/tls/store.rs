@@ -35,7 +35,12 @@ pub(super) struct Source {
 
 enum Origin {
     File(PathBuf),
-    Inline(Content),
+    /// The values of `keys`, and their text at startup.
+    Inline {
+        settings: Settings,
+        keys: &'static [&'static str],
+        initial: Content,
+    },
 }
 
 /// A password and its full key.
@@ -84,7 +89,7 @@ impl Source {
     fn new(
         settings: &Settings,
         store: &str,
-        inline: &[&str],
+        inline: &'static [&'static str],
     ) -> Result<Option<Self>, SecurityError> {
         let [location, kind, password] =
             ["location", "type", "password"].map(|name| format!("{store}.{name}"));
@@ -104,12 +109,12 @@ impl Source {
                 (format!("{}={path}", settings.full_key(&location)), Origin::File(path.into()))
             }
             (None, Some(key)) => {
-                let mut text = Content::default();
-                for part in inline {
-                    let missing = || settings.error(key, format!("{part} is missing"), "set both");
-                    text.extend(get(part).ok_or_else(missing)?.bytes().chain([b'\n']));
+                if let Some(part) = inline.iter().find(|part| get(part).is_none()) {
+                    return Err(settings.error(key, format!("{part} is missing"), "set both"));
                 }
-                (settings.full_key(key).to_owned(), Origin::Inline(text))
+                let initial = lines(inline.iter().filter_map(|part| get(part)));
+                let origin = Origin::Inline { settings: settings.clone(), keys: inline, initial };
+                (settings.full_key(key).to_owned(), origin)
             }
             (None, None) if get(&password).is_some() => {
                 let next_step = format!("set {location}, or remove the password");
@@ -122,10 +127,23 @@ impl Source {
         Ok(Some(Self { label, origin, password, key_password }))
     }
 
-    /// Opens the path again, so a replaced file or symbolic link is noticed.
+    /// The content to start with.
+    pub(super) fn initial(&self) -> Result<Content, Problem> {
+        match &self.origin {
+            Origin::Inline { initial, .. } => Ok(initial.clone()),
+            Origin::File(_) => self.read(),
+        }
+    }
+
+    /// Opens the path again, so a replaced file or symbolic link is noticed. Inline values are
+    /// looked up again.
     pub(super) fn read(&self) -> Result<Content, Problem> {
         match &self.origin {
-            Origin::Inline(content) => Ok(content.clone()),
+            Origin::Inline { settings, keys, initial } => match settings.look_up(keys) {
+                None => Ok(initial.clone()),
+                Some(Ok(values)) => Ok(lines(values.iter().map(Secret::expose))),
+                Some(Err(reason)) => Err(Problem::new(reason, "no restart is needed")),
+            },
             Origin::File(path) => read_file(path).map_err(|error| {
                 let next_step = "check the path, and that this user may read it";
                 Problem::new(format!("cannot read the file: {error}"), next_step)
@@ -180,6 +198,10 @@ pub(crate) fn private_key(
 ) -> Result<PrivateKeyDer<'static>, SecurityError> {
     let keys = pem::keys(content, &Password::read(settings, password_key));
     Ok(keys.map_err(|problem| problem.about(settings.full_key(file_key)))?.swap_remove(0).key)
+}
+
+fn lines<'a>(values: impl Iterator<Item = &'a str>) -> Content {
+    Content::new(values.flat_map(|value| value.bytes().chain([b'\n'])).collect())
 }
 
 fn read_file(path: &Path) -> io::Result<Content> {

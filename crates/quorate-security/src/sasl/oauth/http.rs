@@ -1,21 +1,14 @@
-//! Requests to an identity provider. Redirects and proxies are not used.
+//! Requests to an identity provider.
 
-use std::io::{Read, Write};
-
-use rustls::{ClientConnection, StreamOwned};
 use ureq::http::{Response, Uri};
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector,
-    Transport, TransportAdapter,
-};
 use ureq::{Agent, Body, Error};
 
 use super::endpoint::milliseconds;
+use crate::http::agent;
 use crate::sasl::config::Config;
 use crate::sasl::jaas::Module;
 use crate::sasl::{LoginError, bounded};
-use crate::tls::{ClientTls, Severity};
+use crate::tls::ClientTls;
 use crate::{Secret, SecurityError, Settings};
 
 const MAX_RESPONSE_BYTES: u64 = 1 << 20;
@@ -39,18 +32,7 @@ impl Http {
         };
         let connect = milliseconds(config, "sasl.login.connect.timeout.ms", 10_000)?;
         let read = milliseconds(config, "sasl.login.read.timeout.ms", 10_000)?;
-        let options = Agent::config_builder()
-            .timeout_connect(Some(connect))
-            .timeout_global(Some(connect + read))
-            .http_status_as_error(false)
-            .max_redirects(0)
-            .max_idle_connections(0)
-            .proxy(None)
-            .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
-            .accept("application/json");
-        let connector = TcpConnector::default().chain(TlsConnector(tls));
-        let agent = Agent::with_parts(options.build(), connector, DefaultResolver::default());
-        Ok(Self { agent, uri })
+        Ok(Self { agent: agent(tls, connect, connect + read), uri })
     }
 
     pub(super) fn get(&self) -> Result<Secret, LoginError> {
@@ -105,73 +87,4 @@ fn tls_settings(config: &Config) -> Settings {
         }
     }
     Settings::new(pairs)
-}
-
-/// Gives HTTPS the same stores and checks as Kafka connections.
-#[derive(Debug)]
-struct TlsConnector(Option<ClientTls>);
-
-impl<In: Transport> Connector<In> for TlsConnector {
-    type Out = Either<In, TlsTransport<In>>;
-
-    fn connect(
-        &self,
-        details: &ConnectionDetails<'_>,
-        socket: Option<In>,
-    ) -> Result<Option<Self::Out>, Error> {
-        let Some(socket) = socket else { return Ok(None) };
-        let Some(tls) = &self.0 else { return Ok(Some(Either::A(socket))) };
-        for notice in tls.reload() {
-            match notice.severity() {
-                Severity::Info => tracing::info!(%notice, "TLS for the identity provider"),
-                _ => tracing::warn!(%notice, "TLS for the identity provider"),
-            }
-        }
-        let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let name = tls.server_name(host).map_err(std::io::Error::other)?;
-        let connection =
-            ClientConnection::new(tls.config(), name).map_err(std::io::Error::other)?;
-        let socket = TransportAdapter::new(socket, details.current_time.clone());
-        let (input, output) =
-            (details.config.input_buffer_size(), details.config.output_buffer_size());
-        let stream = StreamOwned::new(connection, socket);
-        Ok(Some(Either::B(TlsTransport { buffers: LazyBuffers::new(input, output), stream })))
-    }
-}
-
-struct TlsTransport<T: Transport> {
-    buffers: LazyBuffers,
-    stream: StreamOwned<ClientConnection, TransportAdapter<T>>,
-}
-
-impl<T: Transport> Transport for TlsTransport<T> {
-    fn buffers(&mut self) -> &mut dyn Buffers {
-        &mut self.buffers
-    }
-
-    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), Error> {
-        self.stream.sock.set_timeout(timeout);
-        Ok(self.stream.write_all(&self.buffers.output()[..amount])?)
-    }
-
-    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
-        self.stream.sock.set_timeout(timeout);
-        let amount = self.stream.read(self.buffers.input_append_buf())?;
-        self.buffers.input_appended(amount);
-        Ok(amount > 0)
-    }
-
-    fn is_open(&mut self) -> bool {
-        self.stream.sock.get_mut().is_open()
-    }
-
-    fn is_tls(&self) -> bool {
-        true
-    }
-}
-
-impl<T: Transport> std::fmt::Debug for TlsTransport<T> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TlsTransport")
-    }
 }

@@ -1,0 +1,129 @@
+//! The HTTP client for identity providers and the Kubernetes API. It uses no redirect or proxy.
+
+use std::io::{Read, Write};
+use std::time::Duration;
+
+use rustls::{ClientConnection, StreamOwned};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{
+    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector,
+    Transport, TransportAdapter,
+};
+use ureq::{Agent, Error};
+
+use crate::Secret;
+use crate::tls::{ClientTls, Severity};
+
+/// Sends a GET request with a bearer token over TLS, and returns the status and the body. The
+/// error contains neither the token nor any part of the response.
+pub fn get(
+    tls: ClientTls,
+    url: &str,
+    token: &Secret,
+    timeout: Duration,
+    max_bytes: u64,
+) -> Result<(u16, Secret), String> {
+    let bearer = Secret::new(format!("Bearer {}", token.expose()));
+    let request = agent(Some(tls), timeout, timeout).get(url);
+    let response = request.header("Authorization", bearer.expose()).call();
+    let result = response.and_then(|mut response| {
+        let body = response.body_mut().with_config().limit(max_bytes).read_to_string()?;
+        Ok((response.status().as_u16(), Secret::new(body)))
+    });
+    result.map_err(|error| match error {
+        Error::Timeout(_) => format!("no complete response within {} s", timeout.as_secs()),
+        Error::BodyExceedsLimit(_) => format!("the response exceeds {max_bytes} bytes"),
+        Error::Protocol(_) => "the response is not valid HTTP".to_owned(),
+        Error::Io(error) => match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::InvalidCertificate(error)) => {
+                format!("the server's certificate is rejected: {error}")
+            }
+            _ => error.to_string(),
+        },
+        other => other.to_string(),
+    })
+}
+
+/// Creates a client that opens a connection for each request, with TLS if `tls` is given.
+pub(crate) fn agent(tls: Option<ClientTls>, connect: Duration, total: Duration) -> Agent {
+    let options = Agent::config_builder()
+        .timeout_connect(Some(connect))
+        .timeout_global(Some(total))
+        .http_status_as_error(false)
+        .max_redirects(0)
+        .max_idle_connections(0)
+        .proxy(None)
+        .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
+        .accept("application/json");
+    let connector = TcpConnector::default().chain(TlsConnector(tls));
+    Agent::with_parts(options.build(), connector, DefaultResolver::default())
+}
+
+/// Gives HTTPS the same stores and checks as Kafka connections.
+#[derive(Debug)]
+struct TlsConnector(Option<ClientTls>);
+
+impl<In: Transport> Connector<In> for TlsConnector {
+    type Out = Either<In, TlsTransport<In>>;
+
+    fn connect(
+        &self,
+        details: &ConnectionDetails<'_>,
+        socket: Option<In>,
+    ) -> Result<Option<Self::Out>, Error> {
+        let Some(socket) = socket else { return Ok(None) };
+        let Some(tls) = &self.0 else { return Ok(Some(Either::A(socket))) };
+        let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        for notice in tls.reload() {
+            match notice.severity() {
+                Severity::Info => tracing::info!(host, %notice, "TLS for HTTPS requests"),
+                _ => tracing::warn!(host, %notice, "TLS for HTTPS requests"),
+            }
+        }
+        let name = tls.server_name(host).map_err(std::io::Error::other)?;
+        let connection =
+            ClientConnection::new(tls.config(), name).map_err(std::io::Error::other)?;
+        let socket = TransportAdapter::new(socket, details.current_time.clone());
+        let (input, output) =
+            (details.config.input_buffer_size(), details.config.output_buffer_size());
+        let stream = StreamOwned::new(connection, socket);
+        Ok(Some(Either::B(TlsTransport { buffers: LazyBuffers::new(input, output), stream })))
+    }
+}
+
+struct TlsTransport<T: Transport> {
+    buffers: LazyBuffers,
+    stream: StreamOwned<ClientConnection, TransportAdapter<T>>,
+}
+
+impl<T: Transport> Transport for TlsTransport<T> {
+    fn buffers(&mut self) -> &mut dyn Buffers {
+        &mut self.buffers
+    }
+
+    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), Error> {
+        self.stream.sock.set_timeout(timeout);
+        Ok(self.stream.write_all(&self.buffers.output()[..amount])?)
+    }
+
+    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, Error> {
+        self.stream.sock.set_timeout(timeout);
+        let amount = self.stream.read(self.buffers.input_append_buf())?;
+        self.buffers.input_appended(amount);
+        Ok(amount > 0)
+    }
+
+    fn is_open(&mut self) -> bool {
+        self.stream.sock.get_mut().is_open()
+    }
+
+    fn is_tls(&self) -> bool {
+        true
+    }
+}
+
+impl<T: Transport> std::fmt::Debug for TlsTransport<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("TlsTransport")
+    }
+}
