@@ -138,6 +138,7 @@ impl Config {
         let listeners = Listeners::read(properties, controller, broker, own)?;
         let quorum = quorum_settings(properties)?;
         check_other_numbers(properties)?;
+        properties.kubernetes_refresh()?;
         let mut warnings = report::warnings(properties, &listeners.names);
         warnings.extend(security::warnings(properties, &listeners));
         warnings.extend(odd_values(&quorum));

@@ -27,7 +27,7 @@ impl Config {
         let mut errors = Vec::new();
         for key in properties.values.keys() {
             let value = properties.get(key).unwrap_or("");
-            config.report(key, if properties.is_secret(key) { "" } else { value });
+            config.report(key, if properties.looks_secret(key) { "" } else { value });
             let honoured = keys::TABLE.get(&**key).is_some_and(|k| k.support == Support::Honoured);
             // Quorate 0.1.0 may have used a variable as the name of a directory.
             if honoured

@@ -72,8 +72,13 @@ pub(super) const ENABLED_MECHANISMS: &str = "sasl.enabled.mechanisms";
 pub(super) const MECHANISMS: [&str; 5] =
     ["plain", "scram-sha-256", "scram-sha-512", "oauthbearer", "gssapi"];
 /// The prefixes of keys that Kafka passes on to broker and metrics plug-ins.
-const PLUGIN_PREFIXES: [&str; 4] =
-    ["metrics.context.", "remote.log.metadata.manager.impl.prefix.", "rlmm.config.", "rsm.config."];
+const PLUGIN_PREFIXES: &[&str] = &[
+    "client.quota.callback.static.",
+    "metrics.context.",
+    "remote.log.metadata.manager.impl.prefix.",
+    "rlmm.config.",
+    "rsm.config.",
+];
 
 /// Returns whether Kafka or Quorate defines the key, with or without a listener prefix.
 pub fn is_known(key: &str) -> bool {

@@ -10,7 +10,8 @@ use std::str::FromStr;
 
 use quorate_storage::properties;
 
-use super::{directories, keys, providers};
+use super::providers::Providers;
+use super::{directories, keys};
 use crate::Error;
 use crate::text::{HIDDEN, abbreviate};
 
@@ -29,6 +30,7 @@ pub(crate) struct Properties {
     pub(super) values: BTreeMap<String, Value>,
     /// The directory keys as Quorate 0.1.0 read them.
     pub(super) legacy: Option<BTreeMap<String, String>>,
+    pub(super) providers: Providers,
 }
 
 /// A value and its origin.
@@ -41,6 +43,15 @@ pub(super) struct Value {
     pub(super) template: Option<String>,
     /// The reason that a variable is still in the text.
     pub(super) unresolved: Option<String>,
+    /// Whether a part of the text comes from a Kubernetes Secret.
+    pub(super) is_from_secret: bool,
+}
+
+impl Value {
+    /// Returns the text with its variables.
+    pub(super) fn original(&self) -> &str {
+        self.template.as_ref().unwrap_or(&self.text)
+    }
 }
 
 /// Omits the values, which may be secret.
@@ -87,6 +98,17 @@ impl Properties {
         overrides: &[(&str, &str)],
         next_step: &str,
     ) -> Result<Properties, Error> {
+        let mut properties = Properties::read_unresolved(file, overrides, next_step)?;
+        properties.providers.resolve(properties.values.iter_mut());
+        Ok(properties)
+    }
+
+    /// Like [`Properties::read_as`], but leaves the variables in the values.
+    pub(super) fn read_unresolved(
+        file: &Path,
+        overrides: &[(&str, &str)],
+        next_step: &str,
+    ) -> Result<Properties, Error> {
         let name = file.display();
         let bytes = read_limited(file).map_err(|reason| Error::config(reason).next(next_step))?;
         if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, _, 0, ..] | [0, _, 0, _, ..] = bytes[..]
@@ -100,9 +122,9 @@ impl Properties {
         let mut values = BTreeMap::new();
         values.extend(parsed.into_iter().map(|p| (p.key, value(p.value, Some(p.line)))));
         values.extend(overrides.iter().map(|&(key, text)| (key.into(), value(text.into(), None))));
-        providers::resolve(&mut values);
+        let providers = Providers::new(&values);
         let legacy = directories::read_legacy(&bytes, overrides);
-        Ok(Properties { file: file.to_owned(), values, legacy })
+        Ok(Properties { file: file.to_owned(), values, legacy, providers })
     }
 
     /// Returns the value of a key that is set. It may be empty.
@@ -126,10 +148,12 @@ impl Properties {
     ///
     /// Differs from Kafka: it uses such a value literally, even as a directory name.
     pub(super) fn check_resolved(&self, key: &str) -> Result<(), Error> {
+        const PROBLEM: &str = "has a variable that cannot be resolved";
         match self.values.get(key).and_then(|value| value.unresolved.as_ref()) {
-            Some(reason) => {
-                Err(self.bad(key, "has a variable that cannot be resolved").next(reason))
+            Some(reason) if self.is_secret(key) => {
+                Err(self.about(key, format!("{key} {PROBLEM}")).next(reason))
             }
+            Some(reason) => Err(self.bad(key, PROBLEM).next(reason)),
             None => Ok(()),
         }
     }
@@ -184,9 +208,14 @@ impl Properties {
         }
     }
 
+    /// Returns whether a value must not be printed.
+    pub(super) fn is_secret(&self, key: &str) -> bool {
+        self.looks_secret(key) || self.values.get(key).is_some_and(|value| value.is_from_secret)
+    }
+
     /// Returns whether a value is secret, is a URL with credentials, or has absorbed a line with a
     /// secret because of a stray backslash.
-    pub(super) fn is_secret(&self, key: &str) -> bool {
+    pub(super) fn looks_secret(&self, key: &str) -> bool {
         let absorbed = self.get(key).and_then(|value| value.rsplit_once('='));
         let has_user = key.ends_with(".url") && self.get(key).is_some_and(|url| url.contains('@'));
         keys::is_secret(key) || has_user || absorbed.is_some_and(|(keys, _)| keys::is_secret(keys))
@@ -208,6 +237,10 @@ impl Properties {
             let hint = if is_literal { " (quotes and comments are part of the value)" } else { "" };
             format!("{key}={value} {}{hint}", abbreviate(&what.to_string()))
         };
+        self.about(key, text)
+    }
+
+    fn about(&self, key: &str, text: String) -> Error {
         match self.values.get(key) {
             Some(Value { line: None, .. }) => Error::config(format!("--override {text}")),
             _ => self.failure(text),

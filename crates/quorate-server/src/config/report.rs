@@ -4,9 +4,10 @@ use std::path::Path;
 
 use quorate_core::ListenerName;
 
+use super::directories;
 use super::keys::{self, Support};
+use super::listeners::Listeners;
 use super::properties::{BOM, BOM_ADVICE, Properties, Value};
-use super::{directories, providers};
 use crate::text::{HIDDEN, escape};
 use crate::{Config, Error};
 
@@ -64,7 +65,7 @@ impl Config {
                 break;
             }
         }
-        errors.extend(unsupported(&properties, &[]));
+        errors.extend(unsupported(&properties, None));
         (None, errors)
     }
 
@@ -79,7 +80,7 @@ impl Config {
                  process.roles=controller and its own node.id and directory",
             ));
         }
-        problems.extend(unsupported(properties, &self.listeners.names));
+        problems.extend(unsupported(properties, Some(&self.listeners)));
         problems.extend(self.unresolved_security_keys());
         problems.extend(self.controller_problems());
         problems
@@ -91,6 +92,9 @@ impl Config {
         let mut set = |key: &str, value: &str, origin: &str| {
             let support = match keys::support(key, &self.listeners.names) {
                 Support::Honoured if keys::is_security(key) && !self.uses_security_key(key) => {
+                    Support::Irrelevant
+                }
+                Support::Unsupported if is_for_brokers(key, value, Some(&self.listeners)) => {
                     Support::Irrelevant
                 }
                 support => support,
@@ -150,11 +154,29 @@ fn is_essential(key: &str) -> bool {
     KEYS.contains(&key) || directories::KEYS.contains(&key)
 }
 
-fn unsupported(properties: &Properties, listeners: &[ListenerName]) -> Vec<Error> {
+/// Returns whether Strimzi gives this class to all nodes although only brokers need it.
+fn is_for_brokers(key: &str, class: &str, listeners: Option<&Listeners>) -> bool {
+    match (keys::base_name(key), class) {
+        (Some("client.quota.callback.class"), "io.strimzi.kafka.quotas.StaticQuotaCallback") => {
+            true
+        }
+        // It differs from Kafka's builder only after a SASL login.
+        (
+            Some("principal.builder.class"),
+            "io.strimzi.kafka.oauth.server.OAuthKafkaPrincipalBuilder",
+        ) => listeners.is_none_or(|it| !it.protocols.values().any(|protocol| protocol.has_sasl())),
+        _ => false,
+    }
+}
+
+/// `listeners` is `None` if they are invalid.
+fn unsupported(properties: &Properties, listeners: Option<&Listeners>) -> Vec<Error> {
+    let names = listeners.map_or(&[][..], |listeners| &listeners.names);
     let classes = properties.values.keys().filter_map(|name| {
         let key = keys::find(name)?;
-        let refused = keys::support(name, listeners) == Support::Unsupported
-            && properties.list(name).iter().any(|class| *class != key.default);
+        let refused = keys::support(name, names) == Support::Unsupported
+            && properties.list(name).iter().any(|class| *class != key.default)
+            && !is_for_brokers(name, properties.get(name)?, listeners);
         refused.then(|| {
             let effect = key.description;
             properties
@@ -212,7 +234,7 @@ pub(super) fn warnings(properties: &Properties, listeners: &[ListenerName]) -> V
             warnings.push(format!("{name} is ignored: Quorate loads no Java classes; {effect}"));
         }
     }
-    warnings.extend(providers::warnings(properties));
+    warnings.extend(properties.providers.warnings());
     for key in directories::KEYS {
         let path = properties.get(key).unwrap_or("");
         if path.starts_with(['"', '\'', '~']) || path.contains(" #") || path.contains('$') {

@@ -41,7 +41,8 @@ pub fn load_connector(file: &Path) -> Result<Connector, Error> {
     if properties.get("security.protocol").is_none() && properties.get("process.roles").is_some() {
         return Err(properties.failure("this is a server's configuration").next(NEXT));
     }
-    Connector::new(&properties.settings()).map_err(|error| properties.security_error(&error))
+    Connector::new(&properties.reloading_settings())
+        .map_err(|error| properties.security_error(&error))
 }
 
 /// Returns the environment variables that this process lacks for the Kerberos settings in a file of
@@ -106,8 +107,18 @@ impl Properties {
         Settings::new(self.values.iter().map(|(key, value)| (key, &value.text)))
     }
 
+    /// Returns settings whose inline stores follow their config providers.
+    fn reloading_settings(&self) -> Settings {
+        let properties = self.clone();
+        self.settings().with_lookup(move |keys| properties.resolve_again(keys))
+    }
+
     fn security_error(&self, error: &SecurityError) -> Error {
         let (subject, cause, next_step) = error.parts();
+        // The cause can quote a value whose key does not look secret.
+        if self.is_secret(subject) && !self.looks_secret(subject) {
+            return self.bad(subject, cause).next(next_step);
+        }
         self.failure(format!("{subject}: {cause}")).next(next_step)
     }
 }
@@ -118,7 +129,8 @@ impl Config {
     pub fn connector(&self) -> Result<Connector, Error> {
         self.unresolved_security_keys().next().map_or(Ok(()), Err)?;
         let name = self.default_listener();
-        Connector::for_listener(&self.properties.settings(), name, self.listeners.protocols[name])
+        let settings = self.properties.reloading_settings();
+        Connector::for_listener(&settings, name, self.listeners.protocols[name])
             .map_err(|error| self.properties.security_error(&error))
     }
 
@@ -135,7 +147,7 @@ impl Config {
         &self,
         credentials: &CredentialView,
     ) -> impl Iterator<Item = Result<(ListenerName, ListenerSecurity), Error>> {
-        let settings = self.properties.settings();
+        let settings = self.properties.reloading_settings();
         let source = Arc::new(MetadataCredentials(credentials.clone()));
         self.listeners.protocols.iter().map(move |(name, protocol)| {
             let security = ListenerSecurity::new(&settings, name, *protocol, source.clone());

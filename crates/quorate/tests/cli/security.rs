@@ -2,6 +2,7 @@
 
 mod commands;
 mod outage;
+mod providers;
 mod raw;
 mod refusals;
 mod sessions;

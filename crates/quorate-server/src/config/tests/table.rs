@@ -83,6 +83,23 @@ fn java_plugins_are_refused_by_name() {
 }
 
 #[test]
+fn strimzis_classes_for_brokers_are_accepted() {
+    let quotas = "client.quota.callback.class=io.strimzi.kafka.quotas.StaticQuotaCallback";
+    let builder =
+        "principal.builder.class=io.strimzi.kafka.oauth.server.OAuthKafkaPrincipalBuilder";
+    let config =
+        with(&format!("{quotas}\nclient.quota.callback.static.fetch=1\n{builder}")).unwrap();
+    config.check_can_run().unwrap();
+    assert_eq!(config.warnings, [""; 0]);
+    assert!(config.settings().iter().all(|setting| setting.support != Support::Unsupported));
+    let sasl = "listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT";
+    runs(&format!("{sasl}\n{quotas}")).unwrap();
+    assert!(runs(&format!("{sasl}\n{builder}")).unwrap_err().contains("is not supported"));
+    let keycloak = "io.strimzi.kafka.oauth.server.authorizer.KeycloakAuthorizer";
+    assert!(runs(&format!("authorizer.class.name={keycloak}")).unwrap_err().contains(keycloak));
+}
+
+#[test]
 fn plugins_that_affect_neither_security_nor_data_cause_a_warning() {
     for key in ["metric.reporters", "kafka.metrics.reporters", "security.providers"] {
         let config = with(&format!("{key}=a.B")).unwrap();
