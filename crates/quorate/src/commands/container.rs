@@ -1,6 +1,7 @@
 //! `quorate container`: the image's entry point, which configures, formats and runs a controller.
 
 mod environment;
+mod unanimous;
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -27,14 +28,16 @@ KAFKA_NODE_ID sets node.id. In a name, _ is a dot, __ an underscore and ___ a da
 
 An empty volume joins the existing cluster CLUSTER_ID: as an observer, or under
 repair if controller.quorum.voters is set. Only QUORATE_NEW_CLUSTER creates a
-cluster. Remove that variable once every controller has started.
+cluster. Remove that variable once every controller has started, unless it is
+`unanimous`.
 
 The exit codes are those of `quorate run`.")]
 pub(crate) struct Args {
     /// The cluster id. Required for an empty volume.
     #[arg(long, value_name = "ID", env = "CLUSTER_ID", allow_hyphen_values = true)]
     cluster_id: Option<String>,
-    /// Create a cluster with these voters: `standalone`, `static` (controller.quorum.voters), or
+    /// Create a cluster with these voters: `standalone`, `static` (controller.quorum.voters),
+    /// `unanimous` (the first bootstrap server, once the others are empty), or
     /// ID@HOST:PORT:DIRECTORY-ID,...
     #[arg(long, value_name = "VOTERS", env = "QUORATE_NEW_CLUSTER")]
     new_cluster: Option<String>,
@@ -80,7 +83,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         let format_args =
             parse("quorate format", &args.final_config, &format_flags(args, &config)?)?;
         format::run(&format_args, &mut io::stderr())?;
-    } else if non_empty(&args.new_cluster).is_some() {
+    } else if non_empty(&args.new_cluster).is_some_and(|voters| voters != unanimous::NAME) {
         note(
             "warning: this node is formatted, but QUORATE_NEW_CLUSTER is still set. Remove it, or \
              an empty volume could create a second cluster while the other controllers are down.",
@@ -97,7 +100,12 @@ fn format_flags(args: &Args, config: &Config) -> Result<Vec<String>, Failure> {
             .next("check that the volume is mounted there; for a new volume, set CLUSTER_ID")
     })?;
     let is_static = !config.static_voters.is_empty();
-    let voters = non_empty(&args.new_cluster);
+    let voters = match non_empty(&args.new_cluster) {
+        Some(unanimous::NAME) if !is_static => {
+            unanimous::creates(config, cluster)?.then_some("standalone")
+        }
+        voters => voters,
+    };
     if let Some(voters) = voters.filter(|voters| (*voters == "static") != is_static) {
         return Err(Failure::new(format!(
             "QUORATE_NEW_CLUSTER={voters} does not match the configuration"

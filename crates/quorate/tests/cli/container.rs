@@ -117,6 +117,17 @@ fn standalone_creates_no_second_cluster_beside_a_running_one() {
 }
 
 #[test]
+fn unanimous_needs_another_controller_to_ask() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = three_controllers(&dir).unformatted().unwrap();
+    let mut command = entry_point(&cluster, 1, "unanimous");
+    command.env("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS", cluster.node(1).unwrap().endpoint());
+    let output = run(&mut command, TIMEOUT).unwrap();
+    assert!(text(&output.stderr).contains("needs at least two addresses"), "{output:?}");
+    assert!(!cluster.node(1).unwrap().data().exists());
+}
+
+#[test]
 fn variables_override_the_mounted_file_and_the_result_is_private() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = three_controllers(&dir).unformatted().unwrap();
