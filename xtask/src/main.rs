@@ -26,7 +26,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_system_tests::{
-    Group, binary, case, confine, demo, doctor, load, markdown, network, secure, step,
+    Group, binary, case, confine, demo, load, markdown, network, secure, step,
 };
 
 /// The load generator decodes millions of records.
@@ -75,7 +75,7 @@ enum Check {
 }
 
 fn main() -> ExitCode {
-    doctor::run_if_confined();
+    confine::run_if_confined();
     let check = Check::parse();
     let words: Vec<_> = std::env::args_os().skip(1).map(|it| it.display().to_string()).collect();
     let name = match &check {

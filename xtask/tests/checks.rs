@@ -6,10 +6,10 @@ use std::process::{Command, ExitCode};
 use anyhow::Result;
 use libtest_mimic::{Arguments, Trial};
 use quorate_system_tests::step::{root, succeed};
-use quorate_system_tests::{binary, checks, doctor};
+use quorate_system_tests::{binary, checks, confine};
 
 fn main() -> Result<ExitCode> {
-    doctor::run_if_confined();
+    confine::run_if_confined();
     let mut trials = Vec::new();
     for check in checks::all() {
         for (name, case) in check.tests()? {

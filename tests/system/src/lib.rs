@@ -11,11 +11,12 @@ pub mod checks;
 pub mod confine;
 pub mod demo;
 mod dirs;
-pub mod doctor;
+mod doctor;
 mod drills;
 mod embed;
 mod idle;
 pub mod interop;
+mod kubernetes;
 pub mod load;
 pub mod markdown;
 mod monitoring;
@@ -49,6 +50,9 @@ pub enum Group {
     /// Tests interoperability with Apache Kafka.
     #[command(subcommand)]
     Interop(interop::Options),
+    /// Runs the pods of the Kubernetes manifest, and Strimzi's configuration against a real API server.
+    #[command(subcommand)]
+    Kubernetes(kubernetes::Options),
     /// Runs a Kafka broker on three Quorate controllers, and kills the active one.
     Demo(demo::Options),
     /// Checks the memory of three controllers that hold a million partitions.
@@ -77,6 +81,7 @@ impl Group {
             Group::Embed(options) => vec![embed::case(options)],
             Group::Idle(options) => idle::cases(&options),
             Group::Interop(options) => interop::cases(options),
+            Group::Kubernetes(options) => kubernetes::cases(options),
             Group::Demo(options) => vec![demo::case(&options)],
             Group::Partitions(options) => vec![partitions::case(options)],
             Group::Monitoring(options) => monitoring::cases(options),
