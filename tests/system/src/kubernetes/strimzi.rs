@@ -27,7 +27,7 @@ const ARTIFACTS: [&str; 4] = [
     "org.slf4j:slf4j-simple:1.7.36",
     "io.strimzi:kafka-kubernetes-config-provider:1.2.2",
     "io.strimzi:kafka-quotas-plugin:0.4.0",
-    "io.strimzi:kafka-oauth-server:0.18.0",
+    "io.strimzi:kafka-oauth-server:0.17.1",
 ];
 /// The name of the service account, and the subject of every node's certificate.
 const KAFKA: &str = "my-cluster-kafka";
