@@ -1,17 +1,19 @@
+# Quorate's own image: one self-contained binary, without a shell.
 # Usage: docs/operating/containers.md
-FROM rust:1.95-slim-bookworm AS build
+ARG RUST=docker.io/library/rust:1.95-slim-bookworm
+
+FROM ${RUST} AS build
 WORKDIR /source
 COPY . .
-RUN CARGO_PROFILE_RELEASE_DEBUG=none CARGO_PROFILE_RELEASE_STRIP=symbols \
-    cargo install --locked --profile lto --path crates/quorate --root /install
+# The tests name a binary that they have already built.
+ARG BINARY=""
+RUN [ -n "$BINARY" ] || CARGO_PROFILE_LTO_DEBUG=none packaging/image/build.sh --profile lto
+RUN packaging/image/install.sh "${BINARY:-target/lto/quorate}" /out
 
-FROM debian:bookworm-slim
-# The user id and the volumes are those of the apache/kafka image. Group 0 may write too, for
-# platforms that assign the user id.
-RUN useradd --uid 1000 --no-create-home appuser \
-    && install -d -m 770 -o appuser -g root \
-        /var/lib/kafka/data /etc/kafka/secrets /mnt/shared/config /opt/kafka/config
-COPY --from=build /install/bin/quorate /usr/bin/quorate
+FROM scratch
+COPY --from=build /out/ /
+ENV PATH=/usr/bin
+# The user id and the volumes are those of the apache/kafka image.
 USER 1000
 VOLUME ["/var/lib/kafka/data", "/etc/kafka/secrets", "/mnt/shared/config"]
 EXPOSE 9093

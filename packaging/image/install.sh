@@ -1,0 +1,37 @@
+#!/bin/sh
+# Usage: install.sh BINARY DIR
+# Lays out the image's file system in DIR. It runs as root, on the Debian system that linked BINARY.
+set -eu
+binary=$1 root=$2
+source=$(dirname "$0")/../..
+# The overlay copies this directory. Its paths are those of the tarball.
+prefix=$root/opt/quorate
+doc=$prefix/share/doc/quorate
+
+install -d "$prefix/launcher/bin" "$root/usr/bin" "$root/etc"
+install -D --strip "$binary" "$prefix/bin/quorate"
+ln -s ../../bin/quorate "$prefix/launcher/bin/java"
+ln -s ../../opt/quorate/bin/quorate "$root/usr/bin/quorate"
+
+printf '%s\n' root:x:0:0::/: appuser:x:1000:1000::/: >"$root/etc/passwd"
+printf '%s\n' root:x:0: appuser:x:1000: >"$root/etc/group"
+install -d -m 1777 "$root/tmp"
+# Group 0 may write too, for platforms that assign the user id.
+for dir in var/lib/kafka/data etc/kafka/secrets mnt/shared/config opt/kafka/config; do
+    install -d -m 770 -o 1000 -g 0 "$root/$dir"
+done
+
+install -D -m 644 "$source/LICENSE" "$doc/LICENSE"
+"$source/packaging/licenses.sh" "$doc/third-party"
+install -D -m 644 -t "$doc/third-party/glibc" \
+    /usr/share/doc/libc6/copyright /usr/share/common-licenses/LGPL-2.1
+install -D -m 644 -t "$doc/third-party/libgcc" \
+    /usr/share/doc/libgcc-s1/copyright /usr/share/common-licenses/GPL-3
+cat >>"$doc/third-party/README" <<END
+libgcc: GPL-3.0-or-later WITH GCC-exception-3.1
+glibc: LGPL-2.1-or-later
+
+The GNU C Library is linked statically and unmodified. Its source is that of the package glibc in
+$(ldd --version | sed -n '1s/^ldd (\(.*\)).*/\1/p'). To use another version of the library, run
+packaging/image/build.sh in Quorate's source on a system that has that version.
+END
