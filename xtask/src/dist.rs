@@ -4,6 +4,7 @@ mod check;
 mod debian;
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -70,6 +71,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 fn stage(binary: &Path, prefix: &Path) -> Result<()> {
     let stripped = with_parents(prefix.join("bin/quorate"))?;
     succeed(Command::new("strip").arg(binary).arg("-o").arg(stripped))?;
+    // Not in `bin`, where it would hide the real Java.
+    symlink("../../bin/quorate", with_parents(prefix.join("launcher/bin/java"))?)?;
     let share = prefix.join("share");
     for (shell, path) in COMPLETIONS {
         let script = output(Command::new(binary).args(["generate", "completions", shell]))?;
@@ -81,6 +84,8 @@ fn stage(binary: &Path, prefix: &Path) -> Result<()> {
     let docs =
         ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "docs"];
     copy(&docs, &share.join("doc/quorate"))?;
+    let licenses = share.join("doc/quorate/third-party");
+    succeed(Command::new(root().join("packaging/licenses.sh")).arg(licenses))?;
     let results = ["bench/README.md", "bench/RESULTS.md", "bench/plots"];
     copy(&results, &share.join("doc/quorate/bench"))?;
     copy(&["packaging/monitoring"], &share.join("quorate"))?;

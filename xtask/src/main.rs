@@ -26,7 +26,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_system_tests::{
-    Group, binary, case, confine, demo, load, markdown, network, secure, step,
+    Group, binary, case, confine, demo, licenses, load, markdown, network, secure, step,
 };
 
 /// The load generator decodes millions of records.

@@ -1,10 +1,11 @@
 //! The `quorate` binary under test: built from this tree, unless `QUORATE_BIN` names another.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::step::{cargo, step, succeed, target};
+use crate::step::{cargo, remove_package_variables, root, step, succeed, target};
 
 /// The environment variable that replaces the binary in every check and benchmark.
 pub const OVERRIDE: &str = "QUORATE_BIN";
@@ -14,6 +15,10 @@ pub const POWER_CUT_SEED: &str = "QUORATE_POWER_CUT_SEED";
 
 /// The environment variable that replaces the power-cut build. It takes precedence over [`OVERRIDE`].
 const POWER_CUT_OVERRIDE: &str = "QUORATE_POWER_CUT_BIN";
+
+/// The environment variable that replaces the self-contained build, to which [`OVERRIDE`] does not
+/// apply.
+const SELF_CONTAINED_OVERRIDE: &str = "QUORATE_SELF_CONTAINED_BIN";
 
 const POWER_CUT: &[&str] = &["--features", "power-cut"];
 
@@ -65,6 +70,21 @@ pub fn power_cut(check: &str) -> Result<PathBuf> {
 pub fn gssapi(check: &str) -> Result<PathBuf> {
     let build = || build(check, None, &target().join("gssapi"), &["--features", "gssapi"]);
     overridden(check)?.map_or_else(build, Ok)
+}
+
+/// Returns the images' build, which needs no shared library. It has its own target directory too.
+pub(crate) fn self_contained(check: &str) -> Result<PathBuf> {
+    if let Some(path) = named_by(SELF_CONTAINED_OVERRIDE, check)? {
+        return Ok(path);
+    }
+    let dir = target().join("self-contained");
+    step(check, "build", || {
+        let mut build = Command::new(root().join("packaging/image/build.sh"));
+        remove_package_variables(&mut build);
+        build.args(["--profile", "lto", "--target-dir"]).arg(&dir);
+        succeed(build.env("CARGO_BUILD_BUILD_DIR", target())).map(|()| String::new())
+    })?;
+    Ok(dir.join("lto/quorate"))
 }
 
 /// Builds the power-cut binary of another source tree, regardless of [`OVERRIDE`].

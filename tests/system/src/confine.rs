@@ -10,7 +10,7 @@ use quorate_testkit::{Process, stdout_of};
 
 use crate::case::Stage;
 use crate::step::root;
-use crate::{doctor, kubernetes, network};
+use crate::{doctor, images, kubernetes, network};
 
 /// The environment variables that give a confined copy of this process its case and directory.
 const CASE: &str = "QUORATE_CONFINED_CASE";
@@ -24,7 +24,6 @@ pub(crate) type Confined = (&'static str, fn(&Stage) -> Result<()>);
 pub(crate) enum Users {
     OnlyRoot,
     /// A caller other than root needs a range in /etc/subuid and /etc/subgid.
-    #[allow(dead_code)]
     All,
 }
 
@@ -92,7 +91,7 @@ pub fn run_if_confined() {
     let dir = PathBuf::from(dir);
     let stage = Stage { name, binary: dir.join("quorate"), dir: dir.join("tmp/case") };
     let run = || {
-        let mut cases = doctor::CASES.iter().chain(kubernetes::CASES);
+        let mut cases = doctor::CASES.iter().chain(images::CASES).chain(kubernetes::CASES);
         let (_, case) = cases.find(|(name, _)| *name == stage.name).context("no such case")?;
         network::create()?;
         fs::create_dir_all(&stage.dir)?;

@@ -15,8 +15,10 @@ mod doctor;
 mod drills;
 mod embed;
 mod idle;
+mod images;
 pub mod interop;
 mod kubernetes;
+pub mod licenses;
 pub mod load;
 pub mod markdown;
 mod monitoring;
@@ -47,6 +49,8 @@ pub enum Group {
     Embed(embed::Options),
     /// Measures the CPU time, wake-ups and memory of an idle node.
     Idle(idle::Options),
+    /// Builds the images with buildah, and runs them and the Compose file with bubblewrap.
+    Images(images::Options),
     /// Tests interoperability with Apache Kafka.
     #[command(subcommand)]
     Interop(interop::Options),
@@ -80,6 +84,7 @@ impl Group {
             Group::Doctor(options) => doctor::cases(&options),
             Group::Embed(options) => vec![embed::case(options)],
             Group::Idle(options) => idle::cases(&options),
+            Group::Images(options) => images::cases(&options),
             Group::Interop(options) => interop::cases(options),
             Group::Kubernetes(options) => kubernetes::cases(options),
             Group::Demo(options) => vec![demo::case(&options)],

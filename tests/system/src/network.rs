@@ -12,6 +12,9 @@ use serde_json::Value;
 /// The ids of the nodes.
 pub const NODES: [u8; 5] = [1, 2, 3, 4, 5];
 
+/// The last byte of the bridge's own address.
+pub(crate) const HUB: u8 = 254;
+
 const RAFT_PORT: u16 = 9093;
 
 /// The way in which a link fails, as seen by the receiver.
@@ -26,7 +29,7 @@ pub enum Cut {
 }
 
 /// Returns an address from a range that is reserved for documentation.
-fn ip(node: u8) -> Ipv4Addr {
+pub(crate) fn ip(node: u8) -> Ipv4Addr {
     Ipv4Addr::new(192, 0, 2, node)
 }
 
@@ -51,19 +54,22 @@ pub fn create() -> Result<()> {
         "mount -t tmpfs tmpfs /run
          ip link add name hub up type bridge
          ip address add {}/24 dev hub",
-        ip(254)
+        ip(HUB)
     ))?;
-    for node in NODES {
-        shell(&format!(
-            "ip netns add node{node}
-             ip link add name node{node} up master hub type veth peer name eth0 netns node{node}
-             ip -n node{node} address add {}/24 dev eth0
-             ip -n node{node} link set eth0 up
-             ip -n node{node} link set lo up",
-            ip(node)
-        ))?;
-    }
-    Ok(())
+    NODES.into_iter().try_for_each(add)
+}
+
+/// Creates a node's namespace, and joins it to the bridge.
+pub(crate) fn add(node: u8) -> Result<()> {
+    shell(&format!(
+        "ip netns add node{node}
+         ip link add name node{node} up master hub type veth peer name eth0 netns node{node}
+         ip -n node{node} address add {}/24 dev eth0
+         ip -n node{node} link set eth0 up
+         ip -n node{node} link set lo up",
+        ip(node)
+    ))
+    .map(drop)
 }
 
 /// Returns a command that runs its arguments in a node's namespace, under the same process id.

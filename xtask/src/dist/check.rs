@@ -7,9 +7,10 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use quorate_testkit::kafka::VERSIONS;
-use quorate_testkit::{NodeSpec, ProcessCluster, Release, TIMEOUT, Tools, run};
+use quorate_testkit::{NodeSpec, ProcessCluster, Release, TIMEOUT, Tools, run, stdout_of};
 
 use crate::demo::round_trip;
+use crate::licenses;
 use crate::step::{cargo, root, succeed};
 
 /// Checks the Debian package, and that the tarball holds the same binary.
@@ -25,6 +26,11 @@ pub(super) fn archives(tarball: &Path, package: &Path) -> Result<String> {
     for prefix in [dir, &dir.join("usr")] {
         let rules = prefix.join("share/quorate/monitoring/alerts.yml");
         ensure!(rules.exists(), "{} is missing", rules.display());
+        licenses::check(&binary, &prefix.join("share/doc/quorate/third-party"))?;
+        ensure!(!prefix.join("bin/java").exists(), "the launcher would hide the real Java");
+    }
+    for java_home in ["usr/lib/quorate", "launcher"] {
+        verify_launcher(&dir.join(java_home))?;
     }
     verify_unit(dir)?;
     serve_broker(&binary, &dir.join("etc/quorate/controller.properties"), dir)
@@ -44,6 +50,13 @@ pub(super) fn cargo_install() -> Result<String> {
     install.args(["install", "--locked", "--git", &format!("file://{}", root().display())]);
     succeed(install.args(["quorate", "--root"]).arg(dir).current_dir(dir))?;
     serve_broker(&dir.join("bin/quorate"), &root().join("packaging/controller.properties"), dir)
+}
+
+fn verify_launcher(java_home: &Path) -> Result<()> {
+    let version = |java: &Path| stdout_of(Command::new(java).arg("--version"));
+    let (launched, real) = (version(&java_home.join("bin/java"))?, version(Path::new("java"))?);
+    ensure!(launched == real, "{} does not start the real Java: {launched}", java_home.display());
+    Ok(())
 }
 
 fn verify_unit(dir: &Path) -> Result<()> {

@@ -1,6 +1,7 @@
 //! The Debian package.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -14,6 +15,8 @@ use crate::step::succeed;
 pub(super) fn build(prefix: &Path, work: &Path, out: &Path) -> Result<PathBuf> {
     let tree = work.join("debian/quorate");
     fs::rename(prefix, with_parents(tree.join("usr"))?)?;
+    fs::remove_dir_all(tree.join("usr/launcher"))?;
+    symlink("../../../bin/quorate", with_parents(tree.join("usr/lib/quorate/bin/java"))?)?;
     let doc = tree.join("usr/share/doc/quorate");
     fs::rename(doc.join("LICENSE"), doc.join("copyright"))?;
     let zsh = tree.join("usr/share/zsh");
