@@ -8,6 +8,8 @@ mod error;
 #[doc(hidden)]
 pub mod http;
 mod jvm;
+#[doc(hidden)]
+pub mod pattern;
 pub mod sasl;
 mod secret;
 mod settings;

@@ -1,10 +1,8 @@
 //! `ssl.principal.mapping.rules`: from a distinguished name to a principal's name.
 
-mod pattern;
-
 use regex::Regex;
 
-use self::pattern::Pattern;
+use crate::pattern::{Pattern, Replacement};
 use crate::{SecurityError, Settings};
 
 const KEY: &str = "ssl.principal.mapping.rules";
@@ -27,7 +25,7 @@ pub struct PrincipalRules {
 #[derive(Debug, Clone)]
 enum Rule {
     Default,
-    Replace { pattern: Pattern, replacement: Vec<Piece>, case: Case },
+    Replace { pattern: Pattern, replacement: Replacement, case: Case },
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -35,12 +33,6 @@ enum Case {
     Keep,
     Lower,
     Upper,
-}
-
-#[derive(Debug, Clone, Copy)]
-enum Piece {
-    Literal(char),
-    Group(usize),
 }
 
 impl PrincipalRules {
@@ -107,7 +99,7 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
             _ => (Case::Keep, rest),
         };
         let pattern = Pattern::new(pattern)?;
-        let replacement = parse_replacement(replacement, &pattern.search)?;
+        let replacement = Replacement::new(replacement, &pattern.search)?;
         (Rule::Replace { pattern, replacement, case }, rest)
     };
     match rest.trim_start_matches(is_space) {
@@ -128,53 +120,14 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// The syntax of Java's `Matcher.appendReplacement`. As in Kafka, a reference to a group that does
-/// not exist is literal text, unless the pattern has no group.
-fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
-    let groups = pattern.captures_len() - 1;
-    let digit = |c: &char| c.to_digit(10).map(|digit| digit as usize);
-    let (mut chars, mut pieces) = (text.chars().peekable(), Vec::new());
-    while let Some(c) = chars.next() {
-        pieces.push(match (c, chars.peek().and_then(digit)) {
-            ('\\', _) => Piece::Literal(chars.next().ok_or("ends with a backslash")?),
-            ('$', Some(first)) if first <= groups => {
-                let mut group = 0;
-                while let Some(next) = chars.peek().and_then(digit)
-                    && group * 10 + next <= groups
-                {
-                    group = group * 10 + next;
-                    chars.next();
-                }
-                Piece::Group(group)
-            }
-            ('$', Some(_)) if groups > 0 => Piece::Literal('$'),
-            ('$', _) => {
-                let rest: String = chars.clone().collect();
-                let name = rest.strip_prefix('{').and_then(|rest| Some(rest.split_once('}')?.0));
-                let group =
-                    pattern.capture_names().position(|known| known.is_some() && known == name);
-                chars.find(|&c| c == '}');
-                Piece::Group(group.ok_or("has a $ that refers to no group")?)
-            }
-            (c, _) => Piece::Literal(c),
-        });
-    }
-    Ok(pieces)
-}
-
 /// Java's `String.replaceAll`, which also replaces an empty match right after another match.
-fn replace_all(pattern: &Regex, text: &str, replacement: &[Piece]) -> String {
+fn replace_all(pattern: &Regex, text: &str, replacement: &Replacement) -> String {
     let mut result = String::new();
     let (mut copied, mut next) = (0, Some(0));
     while let Some(groups) = next.and_then(|start| pattern.captures_at(text, start)) {
         let found = groups.get_match();
         result.push_str(&text[copied..found.start()]);
-        for piece in replacement {
-            match *piece {
-                Piece::Literal(c) => result.push(c),
-                Piece::Group(index) => result.extend(groups.get(index).map(|group| group.as_str())),
-            }
-        }
+        result += &replacement.expand(&groups);
         copied = found.end();
         next = match found.is_empty() {
             true => text[copied..].chars().next().map(|c| copied + c.len_utf8()),

@@ -1,10 +1,10 @@
 //! Java's regular expressions, translated for the `regex` crate. A construct that would match
-//! differently is rewritten or refused, because the result decides who a peer is.
+//! differently is rewritten or refused, because the result can decide who a peer is.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-use regex::{Regex, RegexBuilder};
+use regex::{Captures, Regex, RegexBuilder};
 
 const MAX_COMPILED_BYTES: usize = 1 << 20;
 
@@ -14,44 +14,124 @@ const POSIX_CLASSES: [&str; 13] = [
 ];
 
 #[derive(Debug, Clone)]
-pub(super) struct Pattern {
-    pub(super) search: Regex,
-    pub(super) whole: Regex,
+pub(crate) struct Pattern {
+    pub(crate) search: Regex,
+    pub(crate) whole: Regex,
     ignores_case: bool,
 }
 
 impl Pattern {
     /// The error continues "the rule".
-    pub(super) fn new(java: &str) -> Result<Self, String> {
-        let mut translator = Translator {
-            input: java.chars().peekable(),
-            output: String::new(),
-            ignores_case: false,
-            dot_all: vec![false],
-        };
-        translator.run()?;
-        let Translator { output, ignores_case, .. } = translator;
-        if ignores_case && !java.is_ascii() {
-            return Err(unsupported("(?i) with letters outside ASCII"));
-        }
-        let compile = |text: &str| {
-            RegexBuilder::new(text).size_limit(MAX_COMPILED_BYTES).build().map_err(|error| {
-                let error = error.to_string();
-                let cause = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
-                format!("has an invalid or unsupported pattern ({cause})")
-            })
-        };
+    pub(crate) fn new(java: &str) -> Result<Self, String> {
+        let (output, ignores_case) = translate(java)?;
         Ok(Self {
-            search: compile(&output)?,
-            whole: compile(&format!(r"\A(?:{output})\z"))?,
+            search: compile(&output, MAX_COMPILED_BYTES)?,
+            whole: compile(&format!(r"\A(?:{output})\z"), MAX_COMPILED_BYTES)?,
             ignores_case,
         })
     }
 
     /// Java's `(?i)` covers only ASCII. Here it also equates the Kelvin sign with k, and ſ with s.
-    pub(super) fn folds_unlike_java(&self, text: &str) -> bool {
+    pub(crate) fn folds_unlike_java(&self, text: &str) -> bool {
         self.ignores_case && text.contains(['\u{212a}', 'ſ'])
     }
+}
+
+/// Compiles a pattern that must match a whole text, within `max_bytes` of memory. The error
+/// continues "the rule".
+pub fn whole(java: &str, max_bytes: usize) -> Result<Regex, String> {
+    compile(&format!(r"\A(?:{})\z", translate(java)?.0), max_bytes)
+}
+
+/// A template in the syntax of Java's `Matcher.appendReplacement`.
+#[derive(Debug, Clone)]
+pub struct Replacement(Vec<Piece>);
+
+#[derive(Debug, Clone, Copy)]
+enum Piece {
+    Literal(char),
+    Group(usize),
+    /// A `$` in front of the number of a group that does not exist.
+    MissingGroup,
+}
+
+impl Replacement {
+    /// As in Kafka, a reference to a group that does not exist is literal text, unless the pattern
+    /// has no group. The error continues "the rule".
+    pub fn new(text: &str, pattern: &Regex) -> Result<Self, String> {
+        let groups = pattern.captures_len() - 1;
+        let digit = |c: &char| c.to_digit(10).map(|digit| digit as usize);
+        let (mut chars, mut pieces) = (text.chars().peekable(), Vec::new());
+        while let Some(c) = chars.next() {
+            pieces.push(match (c, chars.peek().and_then(digit)) {
+                ('\\', _) => Piece::Literal(chars.next().ok_or("ends with a backslash")?),
+                ('$', Some(first)) if first <= groups => {
+                    let mut group = 0;
+                    while let Some(next) = chars.peek().and_then(digit)
+                        && group * 10 + next <= groups
+                    {
+                        group = group * 10 + next;
+                        chars.next();
+                    }
+                    Piece::Group(group)
+                }
+                ('$', Some(_)) if groups > 0 => Piece::MissingGroup,
+                ('$', _) => {
+                    let rest: String = chars.clone().collect();
+                    let name =
+                        rest.strip_prefix('{').and_then(|rest| Some(rest.split_once('}')?.0));
+                    let group =
+                        pattern.capture_names().position(|known| known.is_some() && known == name);
+                    chars.find(|&c| c == '}');
+                    Piece::Group(group.ok_or("has a $ that refers to no group")?)
+                }
+                (c, _) => Piece::Literal(c),
+            });
+        }
+        Ok(Self(pieces))
+    }
+
+    /// Returns whether the template refers to a group that the pattern lacks.
+    pub fn has_missing_group(&self) -> bool {
+        self.0.iter().any(|piece| matches!(piece, Piece::MissingGroup))
+    }
+
+    /// Fills in the groups of a match.
+    pub fn expand(&self, groups: &Captures<'_>) -> String {
+        let mut text = String::new();
+        for piece in &self.0 {
+            match *piece {
+                Piece::Literal(c) => text.push(c),
+                Piece::Group(index) => text.extend(groups.get(index).map(|group| group.as_str())),
+                Piece::MissingGroup => text.push('$'),
+            }
+        }
+        text
+    }
+}
+
+/// Returns the translation, and whether it ignores case anywhere.
+fn translate(java: &str) -> Result<(String, bool), String> {
+    let mut translator = Translator {
+        input: java.chars().peekable(),
+        output: String::new(),
+        ignores_case: false,
+        dot_all: vec![false],
+    };
+    translator.run()?;
+    if translator.ignores_case && !java.is_ascii() {
+        return Err(unsupported("(?i) with letters outside ASCII"));
+    }
+    Ok((translator.output, translator.ignores_case))
+}
+
+fn compile(text: &str, max_bytes: usize) -> Result<Regex, String> {
+    let regex = RegexBuilder::new(text).size_limit(max_bytes).dfa_size_limit(max_bytes).build();
+    regex.map_err(|error| {
+        let error = error.to_string();
+        let cause = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
+        format!("has an invalid or unsupported pattern ({cause})")
+    })
 }
 
 fn unsupported(what: &str) -> String {
