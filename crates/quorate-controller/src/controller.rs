@@ -198,7 +198,9 @@ impl Controller {
             && reporter.deadline().is_some_and(|due| due <= now)
         {
             let (statistics, counters) = (self.reported.clone(), &self.requests.counters);
-            reporter.report(now, Overview::new(now, statistics, &self.image, &self.role, counters));
+            let (config, image) = (&self.config, &self.image);
+            reporter
+                .report(now, Overview::new(now, config, statistics, image, &self.role, counters));
         }
     }
 

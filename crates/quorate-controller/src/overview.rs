@@ -1,6 +1,7 @@
 //! Brokers, offline partitions and counters, for monitoring.
 
 use std::cell::Cell;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use quorate_core::Instant;
@@ -8,8 +9,8 @@ use quorate_driver::Histogram;
 use quorate_metadata::{Broker, Metadata, MetadataImage, PartitionId, PartitionSet};
 use quorate_wire::metadata::MetadataRecord;
 
-use crate::Statistics;
 use crate::activation::Role;
+use crate::{ControllerConfig, Statistics, features};
 
 /// The shortest time between two reports.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -37,6 +38,10 @@ pub struct Overview {
     pub imbalanced_partitions: usize,
     /// The finalized feature levels, except for `kraft.version`.
     pub features: Vec<(String, i16)>,
+    /// The feature levels that this controller supports.
+    pub supported_features: Vec<(&'static str, RangeInclusive<i16>)>,
+    /// The time without a heartbeat after which a broker is fenced.
+    pub broker_session_timeout: Duration,
     /// The timestamp of the last applied batch, in milliseconds since 1970.
     pub applied_timestamp_ms: Option<i64>,
     /// The time that requests waited before the controller started on them.
@@ -145,6 +150,7 @@ impl Reporter {
 impl Overview {
     pub(crate) fn new(
         now: Instant,
+        config: &ControllerConfig,
         statistics: Statistics,
         image: &MetadataImage,
         role: &Role,
@@ -185,6 +191,8 @@ impl Overview {
             offline_partitions: offline.collect(),
             imbalanced_partitions: committed.imbalanced_partition_count(),
             features: features.map(|(name, level)| (shorten(name), level)).collect(),
+            supported_features: features::supported(config).collect(),
+            broker_session_timeout: config.broker_session_timeout,
             applied_timestamp_ms: counters.applied_timestamp_ms,
             queue_time: counters.queue_time.clone(),
             events: counters.events,

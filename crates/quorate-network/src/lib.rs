@@ -28,6 +28,7 @@ mod route;
 #[cfg(feature = "security")]
 mod security;
 mod stream;
+mod traffic;
 mod transfer;
 mod warn;
 
@@ -43,3 +44,4 @@ pub use protocol::SecurityProtocol;
 pub use quorate_security::{SecurityError, Settings, sasl, tls::Expiry};
 pub use resolver::Resolver;
 pub use route::{ServiceReply, ServiceRoute};
+pub use traffic::Traffic;

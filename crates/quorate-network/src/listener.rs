@@ -37,6 +37,7 @@ use crate::frame::{Budget, Frame, FrameError, FrameReader, OWN_BUFFER, with_size
 use crate::limits::{Admission, Limits};
 use crate::route::ServiceRoute;
 use crate::stream::{Stream, configure};
+use crate::traffic::{Counters, Traffic};
 
 /// How long the listener rests when the system has no socket to give.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -115,7 +116,9 @@ impl Reply {
 /// A running listener. Dropping it closes its socket and all its connections.
 #[derive(Debug)]
 pub struct Listener {
+    name: ListenerName,
     address: SocketAddr,
+    traffic: Arc<Counters>,
     task: JoinHandle<()>,
 }
 
@@ -185,16 +188,30 @@ impl Listener {
         if security.protocol.has_sasl() {
             apis.extend([ApiKey::SaslHandshake, ApiKey::SaslAuthenticate].map(ApiSpec::new));
         }
-        let task = tokio::spawn(accept(
-            socket,
-            Server { config, limits, context, inbox, snapshots, service, security, apis },
-        ));
-        Ok(Listener { address, task })
+        let (name, traffic) = (config.name.clone(), Arc::default());
+        let server =
+            Server { config, limits, context, inbox, snapshots, service, security, apis, traffic };
+        Ok(Listener {
+            name,
+            address,
+            traffic: server.traffic.clone(),
+            task: tokio::spawn(accept(socket, server)),
+        })
+    }
+
+    /// The listener name.
+    pub fn name(&self) -> &ListenerName {
+        &self.name
     }
 
     /// The bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Returns the counters of the connections that were admitted.
+    pub fn traffic(&self) -> Traffic {
+        self.traffic.read()
     }
 }
 
@@ -250,6 +267,7 @@ struct Server {
     security: ListenerSecurity,
     /// The APIs that ApiVersions lists besides those of the Raft layer.
     apis: Vec<ApiSpec>,
+    traffic: Arc<Counters>,
 }
 
 /// The service API of a request, or `None` for a request to the replica.
@@ -327,6 +345,7 @@ impl Server {
         evicted: oneshot::Receiver<()>,
     ) {
         let (name, peer) = (&self.config.name, caller.peer);
+        let _open = self.traffic.open();
         let result = tokio::select! {
             biased;
             _ = evicted => Ok("its slot was needed for another connection"),
@@ -369,6 +388,7 @@ impl Server {
                     ));
                 }
             };
+            self.traffic.on_received(&frame.bytes);
             if !known {
                 let start = admission.start(frame.bytes.clone(), &self.config.name, peer);
                 match while_connected(&mut reader, &mut stream, start).await {
@@ -513,6 +533,7 @@ impl Server {
         // Small responses, such as votes and heartbeats, pass while large ones wait unread.
         let share = (bytes > OWN_BUFFER).then(|| budget.try_take(bytes).ok_or_else(is_full));
         let _share = share.transpose()?;
+        self.traffic.on_sent(&slices);
         match write_all(stream, &slices, Some(self.config.patience)).await {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                 Err(format!("the client did not read its response for {:?}", self.config.patience))

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
+use crate::SecurityProtocol;
 use crate::clock::now_ms;
 use crate::connection::{Connection, Failure};
 use crate::connector::Connector;
@@ -23,6 +24,7 @@ use crate::links::Links;
 use crate::peers::{Denials, PeerEvent, PeersConfig};
 use crate::resolver::Resolver;
 use crate::rotation::{FoundVoters, Recipient, Rotation};
+use crate::traffic::{Counters, Open};
 use crate::transfer::Transfer;
 use crate::warn::Warnings;
 
@@ -66,6 +68,7 @@ pub(crate) struct Peer {
     denials: Denials,
     links: Links,
     found: FoundVoters,
+    traffic: Arc<Counters>,
     rotation: Rotation,
     may_switch_at: Instant,
     progress: watch::Sender<Option<CorrelationId>>,
@@ -88,18 +91,7 @@ struct Link {
     address: SocketAddr,
     /// Whether the latest request for the leader found none here.
     missed_leader: bool,
-}
-
-impl Link {
-    fn new(endpoint: &Endpoint, (connection, address): (Connection, SocketAddr)) -> Link {
-        Link {
-            endpoint: endpoint.clone(),
-            connection,
-            proven: false,
-            address,
-            missed_leader: false,
-        }
-    }
+    _open: Open,
 }
 
 /// A row of failures to get an answer from an endpoint.
@@ -138,7 +130,7 @@ impl Peer {
         events: mpsc::Sender<PeerEvent>,
         newest: Newest,
         (resolver, connector): (Resolver, Connector),
-        (denials, links, found): (Denials, Links, FoundVoters),
+        (denials, links, found, traffic): (Denials, Links, FoundVoters, Arc<Counters>),
         progress: watch::Sender<Option<CorrelationId>>,
     ) -> Peer {
         // Only to spread reconnects: a number that differs between processes and peers.
@@ -150,6 +142,7 @@ impl Peer {
             denials,
             links,
             found,
+            traffic,
             rotation: Rotation::default(),
             may_switch_at: Instant::now(),
             progress,
@@ -239,10 +232,14 @@ impl Peer {
             response_max_bytes,
             deadline,
         };
-        if let Some(link) = &mut self.link
-            && !dialer.renew(&mut link.connection).await
-        {
-            self.link = None;
+        if let Some(link) = &mut self.link {
+            let due = link.connection.renew_at;
+            if !dialer.renew(&mut link.connection).await {
+                self.traffic.failed_renewals.add(1);
+                self.link = None;
+            } else if link.connection.renew_at != due {
+                self.traffic.renewals.add(1);
+            }
         }
         if self.link.is_none() {
             if let Some(trouble) = &self.trouble
@@ -268,7 +265,7 @@ impl Peer {
                 },
                 end = moved(&mut self.newest, endpoint) => return end,
             };
-            self.link = Some(Link::new(endpoint, opened));
+            self.use_connection(endpoint, opened);
         }
         let recipient = Recipient::of(&outgoing.request);
         if recipient == Recipient::Leader && self.link.as_ref().is_some_and(|it| it.missed_leader) {
@@ -293,6 +290,18 @@ impl Peer {
                 return End::Answered(response);
             }
         }
+    }
+
+    fn use_connection(&mut self, endpoint: &Endpoint, opened: (Connection, SocketAddr)) {
+        self.traffic.logins.add((self.connector.protocol != SecurityProtocol::Plaintext).into());
+        self.link = Some(Link {
+            endpoint: endpoint.clone(),
+            connection: opened.0,
+            proven: false,
+            address: opened.1,
+            missed_leader: false,
+            _open: self.traffic.open(),
+        });
     }
 
     /// Remembers whether the current address has led to the recipient of a request.
@@ -342,7 +351,7 @@ impl Peer {
         match opened {
             Ok(opened) => {
                 debug!(peer = %self.to, %endpoint, address = %opened.1, "trying another address");
-                self.link = Some(Link::new(endpoint, opened));
+                self.use_connection(endpoint, opened);
                 true
             }
             Err(failure) => {
@@ -388,12 +397,14 @@ impl Peer {
             let mut talk = pin!(async {
                 let connection = &mut link.connection;
                 timeout_at(deadline, connection.write(&slices)).await.map_err(timed_out)??;
-                if api == ApiKey::Fetch {
+                self.traffic.on_sent(&slices);
+                let frame = if api == ApiKey::Fetch {
                     timeout_at(deadline, connection.wait()).await.map_err(timed_out)??;
                     self.transfer.receive(connection, correlation, deadline, on_progress).await
                 } else {
                     timeout_at(deadline, connection.read(correlation)).await.map_err(timed_out)?
-                }
+                };
+                frame.inspect(|frame| self.traffic.on_received(frame))
             });
             tokio::select! {
                 biased;
@@ -499,6 +510,7 @@ impl Peer {
     }
 
     fn note_denial(&mut self, endpoint: &Endpoint, failure: &Failure) {
+        self.traffic.failed_logins.add(1);
         self.denials.record(self.to, format!("{endpoint}: {failure}"));
         if self.warnings.admit(Warning::Denied).is_some() {
             warn!(peer = %self.to, %endpoint, reason = %failure, "cannot authenticate with peer");

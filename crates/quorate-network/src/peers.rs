@@ -22,6 +22,7 @@ use crate::links::{self, Links};
 use crate::peer::{Outgoing, Peer};
 use crate::resolver::Resolver;
 use crate::rotation::FoundVoters;
+use crate::traffic::{Counters, Traffic};
 
 /// The size of the largest batch that every replica can fetch. It is fixed in Kafka.
 pub const MAX_BATCH_BYTES: usize = 8 << 20;
@@ -118,6 +119,7 @@ pub struct Peers {
     denials: Denials,
     links: Links,
     found: FoundVoters,
+    traffic: Arc<Counters>,
     progress: watch::Sender<Option<CorrelationId>>,
     sends: u64,
 }
@@ -193,6 +195,7 @@ impl Peers {
             denials: Denials::default(),
             links: Links::default(),
             found: FoundVoters::default(),
+            traffic: Arc::default(),
             progress: watch::Sender::new(None),
             sends: 0,
         };
@@ -214,6 +217,11 @@ impl Peers {
     /// Describes the latest attempt to reach each destination that was contacted recently.
     pub fn links(&self) -> Vec<DescribedLink> {
         self.links.describe()
+    }
+
+    /// Returns the counters of all connections for requests.
+    pub fn traffic(&self) -> Traffic {
+        self.traffic.read()
     }
 
     /// Notes an incoming request, so that [`Peers::links`] can tell which peers reach this node.
@@ -269,7 +277,12 @@ impl Peers {
                     self.events.clone(),
                     receiver,
                     (self.resolver.clone(), self.connector.clone()),
-                    (self.denials.clone(), self.links.clone(), self.found.clone()),
+                    (
+                        self.denials.clone(),
+                        self.links.clone(),
+                        self.found.clone(),
+                        self.traffic.clone(),
+                    ),
                     self.progress.clone(),
                 );
                 let task = tokio::spawn(peer.run());

@@ -257,6 +257,8 @@ impl DriverThread {
             driver_busy: self.meters.driver.total(),
             apply_busy: self.meters.apply.total(),
             apply_task_age: apply.task_age,
+            outbound: self.peers.traffic(),
+            inbound: self.listeners.iter().map(|it| (it.name().clone(), it.traffic())).collect(),
         }
     }
 

@@ -66,7 +66,7 @@ pub use quorate_driver::{
     service,
 };
 pub use quorate_network::{
-    Connector, Limits, ListenerConfig, ListenerSecurity, Resolver, SecurityProtocol,
+    Connector, Limits, ListenerConfig, ListenerSecurity, Resolver, SecurityProtocol, Traffic,
 };
 #[cfg(feature = "security")]
 pub use quorate_network::{SecurityError, Settings, sasl};

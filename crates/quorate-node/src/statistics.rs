@@ -4,10 +4,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use quorate_core::{Instant, Offset};
+use quorate_core::{Instant, ListenerName, Offset};
 use quorate_driver::Histogram;
 use quorate_driver::damage::StorageHealth;
 use quorate_driver::driver::RaftStatistics;
+use quorate_network::Traffic;
 use quorate_wire::message::DescribeReplicaResponse;
 
 /// The state and counters of a node at one moment. Counters start at zero with the node.
@@ -39,6 +40,10 @@ pub struct NodeStatistics {
     /// The age of the apply thread's current task, or the time for which it has been due to start
     /// one.
     pub apply_task_age: Option<Duration>,
+    /// The traffic of the replica's connections to other replicas.
+    pub outbound: Traffic,
+    /// The traffic of each listener.
+    pub inbound: Vec<(ListenerName, Traffic)>,
 }
 
 /// The measurements of a node's threads. Each has one writer.

@@ -29,6 +29,10 @@ pub struct RaftStatistics {
     pub commit_latency: Histogram,
     /// The [durations](Election::duration) of elections, except for the first since the start.
     pub election_latency: Histogram,
+    /// The longest commit latency since the previous request for statistics.
+    pub slowest_commit: Option<Duration>,
+    /// The longest election latency since the previous request for statistics.
+    pub slowest_election: Option<Duration>,
     /// The last 32 elections, oldest first.
     pub elections: VecDeque<Election>,
     /// The time since the oldest uncommitted record entered the local log. On a follower this is a
@@ -99,7 +103,9 @@ impl Recorder {
         match *event {
             Event::HighWatermark(committed) => {
                 while let Some((_, at)) = self.appends.pop_front_if(|(end, _)| *end <= committed) {
-                    self.totals.commit_latency.record(now.since(at));
+                    let (totals, latency) = (&mut self.totals, now.since(at));
+                    totals.commit_latency.record(latency);
+                    totals.slowest_commit = totals.slowest_commit.max(Some(latency));
                 }
             }
             Event::Role { role, reason, .. } => {
@@ -149,6 +155,7 @@ impl Recorder {
         totals.leader_changes += 1;
         if previous.is_some() {
             totals.election_latency.record(duration);
+            totals.slowest_election = totals.slowest_election.max(Some(duration));
         }
         if totals.elections.len() == MAX_ELECTIONS {
             totals.elections.pop_front();
@@ -162,7 +169,7 @@ impl Recorder {
 impl<R: Replies> Driver<R> {
     /// Returns the statistics as of the last [flush](Driver::flush).
     pub fn statistics(&mut self, now: Instant) -> RaftStatistics {
-        let recorder = &self.recorder;
+        let recorder = &mut self.recorder;
         let oldest = recorder.appends.front().or(recorder.uncommitted.as_ref());
         let behind_for = recorder.behind_since.map_or(Duration::ZERO, |since| now.since(since));
         let responding = self.replica.responding_leader().and(self.replica.leader_endpoint());
@@ -174,6 +181,8 @@ impl<R: Replies> Driver<R> {
             ignores_static_voters: self.replica.ignores_static_voters(),
             is_retired: self.replica.is_retired(now),
             quorum: self.replica.describe_quorum(now),
+            slowest_commit: recorder.totals.slowest_commit.take(),
+            slowest_election: recorder.totals.slowest_election.take(),
             ..recorder.totals.clone()
         }
     }
@@ -270,5 +279,6 @@ mod tests {
         recorder.on_event(at(9), 0, &Event::HighWatermark(Offset(9)));
         let latency = &recorder.totals.commit_latency;
         assert_eq!((latency.count(), latency.sum().as_millis()), (1, 7));
+        assert_eq!(recorder.totals.slowest_commit, Some(Duration::from_millis(7)));
     }
 }
