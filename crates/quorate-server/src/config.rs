@@ -12,7 +12,7 @@ pub mod keys;
 pub(crate) mod listeners;
 pub(crate) mod network;
 mod node;
-mod properties;
+pub(crate) mod properties;
 mod providers;
 mod quorum;
 pub(crate) mod report;

@@ -11,6 +11,7 @@ use quorate_node::StateMachine as _;
 use quorate_storage::FileSystem;
 
 use self::disk::ScratchFs;
+use crate::config::http::KEY;
 use crate::server::{Prepared, start_error};
 use crate::{Config, Error, http};
 
@@ -46,17 +47,27 @@ impl DryRun {
 }
 
 fn check_http(config: &Config) -> Result<(), Error> {
-    let Some(endpoint) = &config.http_listener else { return Ok(()) };
+    let own = config.http_listener.clone().map(|endpoint| (KEY, endpoint));
+    let exporters = config.exporters()?.into_iter().map(|it| (it.setting, it.endpoint));
+    let listeners = config.listeners.bind.iter();
+    let mut taken: Vec<_> =
+        listeners.map(|it| ("a controller listener", Endpoint::new(&it.host, it.port))).collect();
     let is_wildcard = |host: &str| matches!(host, "" | "0.0.0.0" | "::");
-    let is_taken = config.listeners.bind.iter().any(|listener| {
-        (listener.port == endpoint.port && endpoint.port != 0)
-            && (*listener.host == *endpoint.host
-                || is_wildcard(&listener.host)
-                || is_wildcard(&endpoint.host))
-    });
-    let bound = match is_taken {
-        true => Err(io::Error::new(ErrorKind::AddrInUse, "a controller listener has this port")),
-        false => http::bind(&Endpoint::new(&endpoint.host, 0)).map(drop),
-    };
-    bound.map_err(|error| http::bind_error(endpoint, &error))
+    for (setting, endpoint) in own.into_iter().chain(exporters) {
+        let holder = taken.iter().find(|(_, other)| {
+            (other.port == endpoint.port && endpoint.port != 0)
+                && (other.host == endpoint.host
+                    || is_wildcard(&other.host)
+                    || is_wildcard(&endpoint.host))
+        });
+        let bound = match holder {
+            Some((name, _)) => {
+                Err(io::Error::new(ErrorKind::AddrInUse, format!("{name} has this port")))
+            }
+            None => http::bind(&Endpoint::new(&endpoint.host, 0)).map(drop),
+        };
+        bound.map_err(|error| http::bind_error(setting, &endpoint, &error))?;
+        taken.push((setting, endpoint));
+    }
+    Ok(())
 }

@@ -1,10 +1,12 @@
-//! The read-only HTTP listener: metrics, health checks and the status page.
+//! The read-only HTTP listeners: metrics, health checks and the status page, and Kafka's metrics
+//! for existing dashboards.
 //!
-//! It runs on the thread `quorate-http`. A sampler asks the node for its statistics twice per
+//! They run on the thread `quorate-http`. A sampler asks the node for its statistics twice per
 //! second, and requests are served from the latest sample. No request reaches the Raft thread or
 //! waits for it, so the listener can report a thread or a disk that is stuck.
 
 mod connections;
+pub(crate) mod export;
 mod health;
 mod metrics;
 mod progress;
@@ -22,9 +24,10 @@ use axum::routing::get;
 use axum::{Json, Router, middleware};
 use quorate_core::Endpoint;
 use tokio::sync::{oneshot, watch};
-use tracing::info;
+use tracing::{info, warn};
 
-use self::connections::BoundedListener;
+use self::connections::{BoundedListener, Connections};
+use self::export::Exporter;
 use self::health::Reason;
 pub(crate) use self::sample::Sources;
 use self::sample::{Sample, Sampler};
@@ -46,10 +49,11 @@ const HEADERS: [(HeaderName, &str); 5] = [
     (header::CONNECTION, "close"),
 ];
 
-/// The listener's thread. Dropping this closes the listener.
+/// The listeners' thread. Dropping this closes the listeners.
 #[derive(Debug)]
 pub(crate) struct HttpServer {
-    address: SocketAddr,
+    /// The address of `quorate.http.listener`.
+    address: Option<SocketAddr>,
     sources: Option<oneshot::Sender<Sources>>,
     thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
@@ -63,15 +67,40 @@ struct Shared {
 }
 
 impl HttpServer {
-    /// Starts the listener, if one is configured. It reports that the node is starting until
+    /// Starts the listeners, if any is configured. They report that the node is starting until
     /// [`attach`](HttpServer::attach) is called.
     pub(crate) fn start(config: &Config) -> Result<Option<HttpServer>, Error> {
-        let Some(endpoint) = &config.http_listener else { return Ok(None) };
-        let listener = bind(endpoint).map_err(|error| bind_error(endpoint, &error))?;
-        let server = HttpServer::spawn(config, listener)
+        let exporters = config.exporters()?;
+        if config.http_listener.is_none() && exporters.is_empty() {
+            return Ok(None);
+        }
+        let fetch_timeout = config.quorum.fetch_timeout;
+        let (sampler, samples) = Sampler::new(config.node, fetch_timeout, !exporters.is_empty());
+        let (viewed, views) = watch::channel(());
+        let (mut listeners, mut own_address) = (Vec::new(), None);
+        let mut listen = |setting: &str, endpoint: &Endpoint, router: Router| {
+            let failed = |error| bind_error(setting, endpoint, &error);
+            let listener = bind(endpoint).map_err(failed)?;
+            listener.set_nonblocking(true).map_err(failed)?;
+            let address = listener.local_addr().map_err(failed)?;
+            listeners.push((listener, router.layer(middleware::map_response(add_headers))));
+            Ok::<_, Error>(address)
+        };
+        if let Some(endpoint) = &config.http_listener {
+            let address =
+                listen(KEY, endpoint, router(Shared { samples: samples.clone(), viewed }))?;
+            info!(%address, "serving HTTP");
+            own_address = Some(address);
+        }
+        for Exporter { setting, endpoint, format } in exporters {
+            format.warnings().iter().for_each(|warning| warn!("{warning}"));
+            let address = listen(setting, &endpoint, export::router(format, samples.clone()))?;
+            info!(%address, setting, "serving Kafka's metrics");
+        }
+        let (sources, attached) = oneshot::channel();
+        let thread = spawn(sampler.run(attached, views), listeners)
             .map_err(|error| Error::internal(format!("cannot start the HTTP listener: {error}")))?;
-        info!(address = %server.address, "serving HTTP");
-        Ok(Some(server))
+        Ok(Some(HttpServer { address: own_address, sources: Some(sources), thread: Some(thread) }))
     }
 
     pub(crate) fn attach(&mut self, sources: Sources) {
@@ -80,40 +109,44 @@ impl HttpServer {
         }
     }
 
-    pub(crate) fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.address
     }
+}
 
-    fn spawn(config: &Config, listener: TcpListener) -> std::io::Result<HttpServer> {
-        let address = listener.local_addr()?;
-        listener.set_nonblocking(true)?;
-        let (sampler, samples) = Sampler::new(config.node, config.quorum.fetch_timeout);
-        let (viewed, views) = watch::channel(());
-        let (sources, attached) = oneshot::channel();
-        let (stop, stopped) = oneshot::channel();
-        let (started, has_started) = std::sync::mpsc::channel();
-        // The runtime is created on its thread, because it cannot be dropped inside another.
-        let serve = move || -> std::io::Result<()> {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            runtime.block_on(async {
-                let listener = BoundedListener::new(tokio::net::TcpListener::from_std(listener)?);
-                tokio::spawn(sampler.run(attached, views));
-                tokio::spawn(
-                    axum::serve(listener, router(Shared { samples, viewed })).into_future(),
-                );
-                let _ = started.send(());
-                let _ = stopped.await;
-                Ok(())
-            })
-        };
-        let thread = thread::Builder::new().name("quorate-http".to_owned()).spawn(|| {
-            if let Err(error) = serve() {
-                tracing::error!(%error, "the HTTP listener has failed");
+fn spawn(
+    sampler: impl Future<Output = ()> + Send + 'static,
+    listeners: Vec<(TcpListener, Router)>,
+) -> std::io::Result<(oneshot::Sender<()>, JoinHandle<()>)> {
+    let (stop, stopped) = oneshot::channel();
+    let (started, has_started) = std::sync::mpsc::channel();
+    // The runtime is created on its thread, because it cannot be dropped inside another.
+    let serve = move || -> std::io::Result<()> {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().thread_name("quorate-export").build()?;
+        let result = runtime.block_on(async {
+            tokio::spawn(sampler);
+            let open = Connections::default();
+            for (listener, router) in listeners {
+                let listener = tokio::net::TcpListener::from_std(listener)?;
+                let listener = BoundedListener::new(listener, open.clone());
+                tokio::spawn(axum::serve(listener, router).into_future());
             }
-        })?;
-        has_started.recv().map_err(|_| std::io::Error::other("its thread has ended"))?;
-        Ok(HttpServer { address, sources: Some(sources), thread: Some((stop, thread)) })
-    }
+            let _ = started.send(());
+            let _ = stopped.await;
+            Ok(())
+        });
+        // A scrape in progress does not delay the shutdown.
+        runtime.shutdown_background();
+        result
+    };
+    let thread = thread::Builder::new().name("quorate-http".to_owned()).spawn(|| {
+        if let Err(error) = serve() {
+            tracing::error!(%error, "the HTTP listener has failed");
+        }
+    })?;
+    has_started.recv().map_err(|_| std::io::Error::other("its thread has ended"))?;
+    Ok((stop, thread))
 }
 
 impl Drop for HttpServer {
@@ -125,9 +158,9 @@ impl Drop for HttpServer {
     }
 }
 
-pub(crate) fn bind_error(endpoint: &Endpoint, error: &std::io::Error) -> Error {
-    Error::config(format!("cannot listen on {KEY}={endpoint}: {error}"))
-        .next(format!("free the port, or correct {KEY}"))
+pub(crate) fn bind_error(setting: &str, endpoint: &Endpoint, error: &std::io::Error) -> Error {
+    Error::config(format!("cannot listen on {setting}={endpoint}: {error}"))
+        .next(format!("free the port, or correct {setting}"))
 }
 
 pub(crate) fn bind(endpoint: &Endpoint) -> std::io::Result<TcpListener> {
@@ -151,7 +184,6 @@ fn router(shared: Shared) -> Router {
         .route("/live", get(live))
         .route("/ready", get(ready))
         .fallback((StatusCode::NOT_FOUND, unknown))
-        .layer(middleware::map_response(add_headers))
         .with_state(shared)
 }
 

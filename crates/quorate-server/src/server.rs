@@ -80,7 +80,7 @@ impl Server {
     /// Returns the address of `quorate.http.listener`, if it is set. The listener closes when the
     /// server is dropped.
     pub fn http_address(&self) -> Option<SocketAddr> {
-        self.http.as_ref().map(HttpServer::address)
+        self.http.as_ref()?.address()
     }
 
     /// Returns the Raft node, to shut it down or wait for it to stop.

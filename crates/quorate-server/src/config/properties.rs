@@ -62,7 +62,7 @@ impl fmt::Debug for Properties {
 }
 
 /// Reads a file or pipe up to the size limit.
-pub(super) fn read_limited(path: &Path) -> Result<Vec<u8>, String> {
+pub(crate) fn read_limited(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes))

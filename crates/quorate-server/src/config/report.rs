@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use quorate_core::ListenerName;
+use quorate_security::JvmOptions;
 
-use super::directories;
 use super::keys::{self, Support};
 use super::listeners::Listeners;
 use super::properties::{BOM, BOM_ADVICE, Properties, Value};
+use super::{directories, exporters};
 use crate::text::{HIDDEN, escape};
 use crate::{Config, Error};
 
@@ -32,7 +33,7 @@ pub struct Setting {
 
 impl Config {
     /// Loads a configuration and lists everything in it that prevents a controller from starting.
-    /// This reads the key stores and trust stores.
+    /// This reads the key stores, the trust stores and the JMX exporter's rule files.
     ///
     /// An invalid value is reported and replaced by its default, so that checking can continue.
     /// Do not run the returned configuration if there are errors. It is `None` if the node's
@@ -53,6 +54,17 @@ impl Config {
                         .all(|error| !error.key.as_deref().is_some_and(keys::is_security))
                     {
                         errors.extend(config.check_security());
+                    }
+                    match config.jmx_exporters(&JvmOptions::current()) {
+                        Ok(all) => config
+                            .warnings
+                            .extend(all.iter().flat_map(|it| it.format.warnings()).cloned()),
+                        Err(error)
+                            if !errors.iter().any(|it| it.key.is_some() && it.key == error.key) =>
+                        {
+                            errors.push(error)
+                        }
+                        Err(_) => {}
                     }
                     return (Some(config), errors);
                 }
@@ -83,6 +95,7 @@ impl Config {
         problems.extend(unsupported(properties, Some(&self.listeners)));
         problems.extend(self.unresolved_security_keys());
         problems.extend(self.controller_problems());
+        problems.extend(self.strimzi_reporter().err());
         problems
     }
 
@@ -234,6 +247,7 @@ pub(super) fn warnings(properties: &Properties, listeners: &[ListenerName]) -> V
             warnings.push(format!("{name} is ignored: Quorate loads no Java classes; {effect}"));
         }
     }
+    warnings.extend(exporters::warnings(properties));
     warnings.extend(properties.providers.warnings());
     for key in directories::KEYS {
         let path = properties.get(key).unwrap_or("");

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -21,9 +22,11 @@ const MAX_REQUEST_BYTES: usize = 32 << 10;
 /// At the limit, a new connection replaces the oldest, so that idle clients cannot lock out probes.
 pub(super) struct BoundedListener {
     listener: TcpListener,
-    /// Dropping a sender closes its connection. The oldest comes first.
-    open: VecDeque<oneshot::Sender<()>>,
+    open: Connections,
 }
+
+/// The connections of all HTTP listeners, oldest first. Dropping a sender closes its connection.
+pub(super) type Connections = Arc<Mutex<VecDeque<oneshot::Sender<()>>>>;
 
 pub(super) struct BoundedStream {
     stream: TcpStream,
@@ -33,8 +36,8 @@ pub(super) struct BoundedStream {
 }
 
 impl BoundedListener {
-    pub(super) fn new(listener: TcpListener) -> BoundedListener {
-        BoundedListener { listener, open: VecDeque::new() }
+    pub(super) fn new(listener: TcpListener, open: Connections) -> BoundedListener {
+        BoundedListener { listener, open }
     }
 }
 
@@ -46,12 +49,13 @@ impl Listener for BoundedListener {
         // The last connection reads its request, and a replaced one closes, before the next.
         tokio::task::yield_now().await;
         let (stream, address) = Listener::accept(&mut self.listener).await;
-        self.open.retain(|connection| !connection.is_closed());
-        if self.open.len() >= MAX_CONNECTIONS {
-            self.open.pop_front();
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.retain(|connection| !connection.is_closed());
+        if open.len() >= MAX_CONNECTIONS {
+            open.pop_front();
         }
         let (close, closed) = oneshot::channel();
-        self.open.push_back(close);
+        open.push_back(close);
         let end = Some(Box::pin(timeout(MAX_LIFETIME, closed)));
         (BoundedStream { stream, end, bytes_read: 0 }, address)
     }

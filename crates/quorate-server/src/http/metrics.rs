@@ -1,5 +1,7 @@
 //! `/metrics`: encodes the [table](table::GROUPS) in Prometheus's text format.
 
+mod history;
+pub(super) mod mbean;
 mod process;
 #[cfg(test)]
 mod reference;
@@ -15,6 +17,8 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use quorate_node::Histogram;
 
+pub(super) use self::history::History;
+use self::mbean::MBean;
 use super::sample::Sample;
 
 /// Every scraper and `promtool` read this format, which is not true of OpenMetrics.
@@ -24,9 +28,8 @@ pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8"
 struct Metric {
     name: &'static str,
     help: &'static str,
-    /// The Kafka metrics that it replaces, as `GROUP:NAME`, separated by spaces.
-    #[cfg_attr(not(test), expect(dead_code, reason = "only the reference page lists them"))]
-    jmx: &'static str,
+    /// The Kafka metrics that derive from it.
+    mbeans: &'static [MBean],
     source: Source,
 }
 
@@ -37,6 +40,8 @@ enum Source {
     Histogram(fn(&Sample) -> Option<&Histogram>),
     /// A gauge with these label names.
     Family(&'static [&'static str], fn(&Sample) -> Option<Vec<Series>>),
+    /// A counter with these label names.
+    Counters(&'static [&'static str], fn(&Sample) -> Option<Vec<Series>>),
 }
 
 /// The label values and the value of one series.
@@ -47,6 +52,14 @@ pub(super) fn render(sample: Arc<Sample>) -> Result<String, fmt::Error> {
     registry.register_collector(Box::new(sample));
     encode_registry(&mut text, &registry)?;
     Ok(text)
+}
+
+/// Lists the name, help, type and value of each `process_` metric.
+pub(super) fn process(
+    sample: &Sample,
+) -> impl Iterator<Item = (&'static str, &'static str, MetricType, f64)> {
+    let metrics = table::PROCESS.iter().filter(|metric| metric.labels().is_empty());
+    metrics.filter_map(|it| Some((it.name, it.help, it.kind(), it.series(sample).pop()?.1)))
 }
 
 impl Collector for Sample {
@@ -60,9 +73,32 @@ impl Metric {
     fn kind(&self) -> MetricType {
         match self.source {
             Source::Gauge(_) | Source::Family(..) => MetricType::Gauge,
-            Source::Counter(_) => MetricType::Counter,
+            Source::Counter(_) | Source::Counters(..) => MetricType::Counter,
             Source::Histogram(_) => MetricType::Histogram,
         }
+    }
+
+    fn labels(&self) -> &'static [&'static str] {
+        match self.source {
+            Source::Family(names, _) | Source::Counters(names, _) => names,
+            _ => &[],
+        }
+    }
+
+    /// Reads all series. The value of a histogram is its count.
+    fn series(&self, sample: &Sample) -> Vec<Series> {
+        let single = |value| vec![(Vec::new(), value)];
+        match self.source {
+            Source::Gauge(read) | Source::Counter(read) => read(sample).map(single),
+            Source::Histogram(read) => read(sample).map(|it| single(it.count() as f64)),
+            Source::Family(_, read) | Source::Counters(_, read) => read(sample),
+        }
+        .unwrap_or_default()
+    }
+
+    fn histogram<'a>(&self, sample: &'a Sample) -> Option<&'a Histogram> {
+        let Source::Histogram(read) = self.source else { return None };
+        read(sample)
     }
 
     fn describe<'a>(
@@ -88,7 +124,7 @@ impl Metric {
                 let mut encoder = self.describe(encoder)?;
                 encoder.encode_histogram::<NoLabelSet>(sum, histogram.count(), &buckets, None)
             }
-            Source::Family(names, read) => {
+            Source::Family(names, read) | Source::Counters(names, read) => {
                 let Some(series) = read(sample).filter(|it| !it.is_empty()) else { return Ok(()) };
                 let mut encoder = self.describe(encoder)?;
                 series.iter().try_for_each(|(values, value)| {

@@ -14,6 +14,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::health::{self, Health, Reason};
+use super::metrics::History;
 use super::progress::{self, Progress};
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -23,6 +24,9 @@ const HISTORY_STEP_MS: u64 = 1000;
 const HISTORY_POINTS: usize = 300;
 /// The most voters that are reported.
 pub(super) const MAX_VOTERS: usize = 64;
+
+/// The listener name that stands for connections to other controllers. Real names are upper case.
+pub(super) const OUTBOUND: &str = "outbound";
 
 /// The parts of a running server that are sampled.
 pub(crate) struct Sources {
@@ -58,6 +62,8 @@ pub(super) struct Sample {
     pub(super) voters: Vec<Progress>,
     pub(super) lag_history: VecDeque<Arc<LagPoint>>,
     pub(super) certificates: Vec<StoreExpiry>,
+    /// Empty unless Kafka's metrics are served.
+    pub(super) history: History,
 }
 
 /// The lag of each voter whose progress was known at one time.
@@ -79,12 +85,15 @@ pub(super) struct Sampler {
     samples: watch::Sender<Arc<Sample>>,
     health: Health,
     lag_history: VecDeque<Arc<LagPoint>>,
+    /// The start of the history, if one is kept.
+    history: Option<(Instant, History)>,
 }
 
 impl Sampler {
     pub(super) fn new(
         node: NodeId,
         fetch_timeout: Duration,
+        keeps_history: bool,
     ) -> (Sampler, watch::Receiver<Arc<Sample>>) {
         let now_ms = unix_ms(SystemTime::now());
         let (samples, receiver) = watch::channel(Arc::new(Sample {
@@ -95,7 +104,8 @@ impl Sampler {
             ..Sample::default()
         }));
         let health = Health::new(fetch_timeout);
-        (Sampler { samples, health, lag_history: VecDeque::new() }, receiver)
+        let history = keeps_history.then(|| (Instant::now(), History::default()));
+        (Sampler { samples, health, lag_history: VecDeque::new(), history }, receiver)
     }
 
     pub(super) async fn run(
@@ -178,6 +188,10 @@ impl Sampler {
             self.lag_history.push_back(Arc::new(LagPoint { taken_ms: sample.taken_ms, lags }));
         }
         sample.lag_history = self.lag_history.clone();
+        if let Some((start, history)) = &mut self.history {
+            history.record(start.elapsed(), &sample);
+            sample.history = history.clone();
+        }
         self.samples.send_replace(Arc::new(sample));
     }
 }
@@ -185,7 +199,7 @@ impl Sampler {
 fn certificates(sources: &Sources) -> Vec<StoreExpiry> {
     let listeners = sources.listeners.iter().map(|(name, it)| (name.as_str(), it.expiries()));
     let mut stores = Vec::new();
-    for (listener, expiries) in listeners.chain([("outbound", sources.connector.expiries())]) {
+    for (listener, expiries) in listeners.chain([(OUTBOUND, sources.connector.expiries())]) {
         for (store, trusted) in [("key", false), ("trust", true)] {
             let of_store = expiries.iter().filter(|expiry| expiry.trusted == trusted);
             stores.extend(of_store.map(|expiry| expiry.not_after).min().map(|not_after| {

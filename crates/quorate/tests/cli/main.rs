@@ -10,6 +10,7 @@ mod connection_limits;
 mod container;
 mod disk_failure;
 mod embedded;
+mod exporters;
 mod format;
 mod generate;
 mod host;

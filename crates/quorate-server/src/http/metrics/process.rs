@@ -12,8 +12,25 @@ pub(super) fn cpu_seconds() -> Option<f64> {
     Some(times.map(|ticks| ticks.parse::<f64>().ok()).sum::<Option<f64>>()? / TICKS_PER_SECOND)
 }
 
-pub(super) fn resident_bytes() -> Option<f64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    Some(line.split_whitespace().next()?.parse::<f64>().ok()? * 1024.0)
+pub(super) fn memory_bytes(key: &str) -> Option<f64> {
+    Some(field("/proc/self/status", key)? * 1024.0)
+}
+
+pub(super) fn disk_bytes(key: &str) -> Option<f64> {
+    field("/proc/self/io", key)
+}
+
+pub(super) fn open_files() -> Option<f64> {
+    // The listing includes its own descriptor.
+    Some(fs::read_dir("/proc/self/fd").ok()?.count() as f64 - 1.0)
+}
+
+pub(super) fn max_files() -> Option<f64> {
+    field("/proc/self/limits", "Max open files")
+}
+
+/// Reads the number that follows `key` at the start of a line.
+fn field(file: &str, key: &str) -> Option<f64> {
+    let text = fs::read_to_string(file).ok()?;
+    text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()
 }

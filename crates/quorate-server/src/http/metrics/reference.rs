@@ -1,37 +1,14 @@
 //! Generates `docs/reference/metrics.md`, and checks the metric names in `packaging/monitoring`.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::table::GROUPS;
-use super::{Metric, Source};
+use super::Metric;
+use super::table::{GROUPS, MBEANS_ONLY};
 
 const MARKER: &str =
     "<!-- The rest is generated from crates/quorate-server/src/http/metrics. -->\n";
-
-/// The short name and the MBean of each group of Kafka's metrics.
-const MBEANS: [(&str, &str); 6] = [
-    ("raft", "kafka.server:type=raft-metrics"),
-    ("controller", "kafka.controller:type=KafkaController"),
-    ("events", "kafka.controller:type=ControllerEventManager"),
-    ("stats", "kafka.controller:type=ControllerStats"),
-    ("loader", "kafka.server:type=MetadataLoader"),
-    ("emitter", "kafka.server:type=SnapshotEmitter"),
-];
-
-/// The metrics of those groups that have no equivalent, and what to use instead.
-const WITHOUT_EQUIVALENT: [(&str, &str); 3] = [
-    (
-        "raft:current-vote-directory-id",
-        "`quorate quorum describe --json` reports each node's vote.",
-    ),
-    ("raft:number-unknown-voter-connections", "See `quorate_alarm{code=\"missing-listener\"}`."),
-    (
-        "controller:TimedOutBrokerHeartbeatCount",
-        "Heartbeats go first, and never expire in the queue. See \
-         `quorate_controller_broker_heartbeat_age_seconds`.",
-    ),
-];
 
 fn metrics() -> impl Iterator<Item = &'static Metric> {
     GROUPS.iter().flat_map(|(_, metrics)| *metrics)
@@ -45,28 +22,31 @@ fn render() -> String {
     let mut page = String::new();
     for (title, metrics) in GROUPS {
         page += &format!("\n## {title}\n\n| Metric | Type | Meaning |\n|---|---|---|\n");
-        for metric @ Metric { name, help, source, .. } in *metrics {
-            let labels = match source {
-                Source::Family(names, _) => format!("{{{}}}", names.join(",")),
-                _ => String::new(),
+        for metric @ Metric { name, help, .. } in *metrics {
+            let labels = match metric.labels() {
+                [] => String::new(),
+                names => format!("{{{}}}", names.join(",")),
             };
             page += &format!("| `{name}{labels}` | {} | {help} |\n", metric.kind().as_str());
         }
     }
-    let replaced = metrics().flat_map(|metric| {
-        metric.jmx.split_whitespace().map(|jmx| (jmx, format!("`{}`", metric.name)))
-    });
-    let missing = WITHOUT_EQUIVALENT.map(|(jmx, note)| (jmx, format!("No equivalent. {note}")));
-    let mut rows: Vec<_> = replaced.chain(missing).collect();
-    rows.sort();
-    page += "\n## From JMX names\n";
-    for (group, mbean) in MBEANS {
-        page += &format!("\n### `{mbean}`\n\n| Kafka | Quorate |\n|---|---|\n");
-        for (jmx, ours) in rows.extract_if(.., |(jmx, _)| jmx.split(':').next() == Some(group)) {
-            page += &format!("| `{}` | {ours} |\n", &jmx[group.len() + 1..]);
+    let shared = metrics().map(|metric| (metric, format!("`{}`", metric.name)));
+    let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (metric, ours) in shared.chain(MBEANS_ONLY.iter().map(|it| (it, it.help.to_owned()))) {
+        for mbean in metric.mbeans {
+            let rows = groups.entry((mbean.group.domain, mbean.group.kind)).or_default();
+            assert!(
+                rows.insert(mbean.name, ours.clone()).is_none(),
+                "{} is listed twice",
+                mbean.name
+            );
         }
     }
-    assert!(rows.is_empty(), "unknown groups: {rows:?}");
+    page += "\n## From JMX names\n";
+    for ((domain, kind), rows) in groups {
+        page += &format!("\n### `{domain}:type={kind}`\n\n| Kafka | Quorate |\n|---|---|\n");
+        page.extend(rows.iter().map(|(name, ours)| format!("| `{name}` | {ours} |\n")));
+    }
     page
 }
 

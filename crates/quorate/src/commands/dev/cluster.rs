@@ -231,6 +231,8 @@ impl Node {
             .args(["--workload", WORKLOAD, "--die-with-parent", &std::process::id().to_string()])
             .arg("--counts-file")
             .arg(&self.counts_file)
+            // The nodes would compete for the port of a JMX exporter.
+            .env_remove("KAFKA_OPTS")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
