@@ -1,5 +1,8 @@
 //! `cargo xtask monitoring`: Prometheus scrapes a quorum, with the shipped rules and dashboard.
+//! Kafka's metrics are compared with the real exporters', and watched through a migration.
 
+mod exporters;
+mod migration;
 mod prometheus;
 pub(crate) mod quorum;
 
@@ -7,6 +10,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::{End, FakeBroker, NodeSpec, ProcessCluster, Signal};
 use serde_json::Value;
 
@@ -21,15 +25,24 @@ const NO_QUORUM: &str = r#"ALERTS{alertname="QuorateNoQuorum",alertstate="firing
 /// Flags of `cargo xtask monitoring`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Skip the second outage, in which a leader loses its followers without a closed connection.
+    /// Skip the migration, and the second outage, in which a leader loses its followers without a
+    /// closed connection.
     #[arg(long)]
     quick: bool,
 }
 
 pub(crate) fn cases(options: Options) -> Vec<Case> {
-    let quorum = Case::new("monitoring::quorum", move |stage| run(&options, stage));
-    let rules = Case::new("monitoring::rules", |_| test_rules());
-    vec![rules.without_binary(), quorum.built_by(crate::binary::debug)]
+    let version = VERSIONS[0];
+    let mut cases = vec![
+        Case::with_kafka("monitoring::exporter", version, exporters::check_exporter),
+        Case::with_kafka("monitoring::reporter", version, exporters::check_reporter),
+    ];
+    if !options.quick {
+        cases.push(Case::with_kafka("monitoring::migration", version, migration::run));
+    }
+    cases.push(Case::new("monitoring::quorum", move |stage| run(&options, stage)));
+    let rules = Case::new("monitoring::rules", |_| test_rules()).without_binary();
+    cases.into_iter().map(|case| case.built_by(crate::binary::debug)).chain([rules]).collect()
 }
 
 fn run(options: &Options, stage: &Stage) -> Result<String> {
@@ -39,7 +52,7 @@ fn run(options: &Options, stage: &Stage) -> Result<String> {
     let (mut cluster, _) = pki::format(stage.builder(), dir, specs)?;
     cluster.start_controllers()?;
     cluster.wait_for_clean_start()?;
-    let mut prometheus = Prometheus::start(dir, &listeners)?;
+    let mut prometheus = Prometheus::start(dir, &listeners, &shipped("alerts.yml"), 1)?;
     listeners.wait_until_ready()?;
     let broker = FakeBroker::start(&cluster, 101)?;
     create_topic(&cluster, "orders", 6, &[101])?;
@@ -96,6 +109,8 @@ fn check_values(prometheus: &mut Prometheus) -> Result<String> {
         r#"count(quorate_controller_broker_state{broker="101",state="active"}) == 3"#,
         "count(quorate_storage_scrub_passes_total > 0) == 3",
         r#"count(quorate_certificate_expiry_timestamp_seconds{listener="CONTROLLER"} > time()) == 6"#,
+        r#"count(quorate_network_connections{listener="CONTROLLER"} >= 2) >= 1"#,
+        r#"count(rate(quorate_network_received_bytes_total{listener="outbound"}[1m]) > 0) >= 2"#,
         "sum(quorate_raft_appended_records_total) >= max(quorate_raft_high_watermark)",
     ];
     facts.iter().try_for_each(|fact| prometheus.wait_for(fact))?;

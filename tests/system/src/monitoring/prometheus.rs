@@ -1,4 +1,4 @@
-//! A Prometheus server with the shipped alert rules, and `promtool`.
+//! A Prometheus server with alert rules, and `promtool`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,12 +32,17 @@ pub(super) fn promtool(configure: impl FnOnce(&mut Command) -> &mut Command) -> 
 }
 
 impl Prometheus {
-    pub(super) fn start(dir: &Path, listeners: &Listeners) -> Result<Prometheus> {
+    pub(super) fn start(
+        dir: &Path,
+        listeners: &Listeners,
+        alerts: &Path,
+        scrape_seconds: u32,
+    ) -> Result<Prometheus> {
         let targets = [1, 2, 3].map(|id| listeners.address(id));
         // JSON is valid YAML.
         let config = json!({
-            "global": { "scrape_interval": "1s", "evaluation_interval": "1s" },
-            "rule_files": [shipped("alerts.yml")],
+            "global": { "scrape_interval": format!("{scrape_seconds}s"), "evaluation_interval": "1s" },
+            "rule_files": [alerts],
             "scrape_configs": [{ "job_name": JOB, "static_configs": [{ "targets": targets }] }],
         });
         fs::write(dir.join("prometheus.yml"), config.to_string())?;
