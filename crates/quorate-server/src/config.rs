@@ -128,6 +128,17 @@ impl Config {
         Config::new(&Properties::read(file, overrides)?)
     }
 
+    /// Reads only `process.roles`, so the rest of the file can be a broker's. The list is empty if
+    /// the key is not set.
+    #[doc(hidden)]
+    pub fn read_roles(file: &Path, overrides: &[(&str, &str)]) -> Result<Vec<String>, Error> {
+        const KEY: &str = "process.roles";
+        let mut properties = Properties::read_unresolved(file, overrides, "check its path")?;
+        properties.providers.resolve(properties.values.iter_mut().filter(|(key, _)| *key == KEY));
+        properties.check_resolved(KEY)?;
+        Ok(properties.list(KEY).into_iter().map(str::to_owned).collect())
+    }
+
     fn new(properties: &Properties) -> Result<Config, Error> {
         let (controller, broker) = roles(properties)?;
         let node = node_id(properties)?;

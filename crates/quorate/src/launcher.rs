@@ -13,7 +13,6 @@ use std::path::Path;
 use clap::Parser;
 use quorate_security::JvmOptions;
 use quorate_server::Config;
-use quorate_storage::properties;
 
 use self::command_line::ServerCommand;
 use crate::commands::run;
@@ -54,33 +53,17 @@ fn run_controller(command: &ServerCommand) -> Result<(), Failure> {
     run::run_for_launcher(&args, warnings)
 }
 
-/// Reads only `process.roles`, because Quorate may not understand the rest of a broker's file.
+/// Without `process.roles`, the file is a ZooKeeper broker's, or one that Kafka refuses.
 fn is_controller(command: &ServerCommand) -> Result<bool, Failure> {
-    const KEY: &str = "process.roles";
-    let file = &command.file;
-    let unknown = |reason: String| {
-        Failure::new(format!("cannot tell whether {file} configures a controller: {reason}")).next(
-            "correct the file; the launcher starts neither Quorate nor Java without its roles",
-        )
-    };
-    let bytes = read(Path::new(file)).map_err(unknown)?;
-    let parsed = properties::parse_latin1(&bytes)
-        .map_err(|error| unknown(format!("line {}: {error}", error.line)))?;
-    let in_file = parsed.iter().map(|property| (&property.key, &property.value));
-    let mut pairs = in_file.chain(command.overrides.iter().map(|(key, value)| (key, value)));
-    // Without the key, this is a ZooKeeper broker or a file that Kafka refuses.
-    let Some((_, roles)) = pairs.rfind(|(key, _)| *key == KEY) else { return Ok(false) };
-    if roles.contains("${") {
-        let overrides = command.overrides.iter().map(|(key, value)| (&**key, &**value));
-        return match Config::check(Path::new(file), &overrides.collect::<Vec<_>>()) {
-            (Some(config), _) => Ok(config.controller),
-            (None, errors) => Err(match errors.into_iter().next() {
-                Some(error) => error.into(),
-                None => unknown(format!("{KEY} has a variable")),
-            }),
-        };
+    let (file, path) = (&command.file, Path::new(&command.file));
+    // Reading a pipe would leave nothing for the server.
+    if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
+        return Err(Failure::new(format!("{file} is not a regular file"))
+            .next("write the configuration to a file, so that the launcher can read its roles"));
     }
-    let has = |role| roles.split(',').any(|it| it.trim() == role);
+    let overrides = command.overrides.iter().map(|(key, value)| (&**key, &**value));
+    let roles = Config::read_roles(path, &overrides.collect::<Vec<_>>())?;
+    let has = |role| roles.iter().any(|it| it == role);
     if has("controller") && has("broker") {
         return Err(Failure::new(format!(
             "{file}: process.roles has both broker and controller, and Quorate is only a controller"
@@ -93,7 +76,7 @@ fn is_controller(command: &ServerCommand) -> Result<bool, Failure> {
     Ok(has("controller"))
 }
 
-/// Reads a regular file. Reading a pipe would leave nothing for Java.
+/// Reads a file that a JVM option names. Reading a pipe would leave nothing for Java.
 fn read(path: &Path) -> Result<Vec<u8>, String> {
     let metadata = fs::metadata(path).map_err(|error| error.to_string())?;
     if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {

@@ -45,7 +45,9 @@ impl Host {
 #[test]
 fn brokers_and_tools_get_the_real_java_with_the_same_arguments() {
     let host = Host::new("echo \"$@\"");
-    fs::write(host.path("broker"), "process.roles = broker\nnode.id=${other:id}\n").unwrap();
+    let broker = "process.roles=${env:ROLE}\nnode.id=${other:id}\nconfig.providers=env\n\
+        config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider";
+    fs::write(host.path("broker"), broker).unwrap();
     fs::write(host.path("controller"), "process.roles=controller\n").unwrap();
     for line in [
         "-version",
@@ -53,7 +55,7 @@ fn brokers_and_tools_get_the_real_java_with_the_same_arguments() {
         "-javaagent:any.jar kafka.Kafka broker",
         "kafka.Kafka controller --override process.roles=broker",
     ] {
-        assert_eq!(success(&host.java(&[], line)), format!("{line}\n"));
+        assert_eq!(success(&host.java(&[("ROLE", "broker")], line)), format!("{line}\n"));
     }
     assert_eq!(
         success(&host.java(&[("PATH", "none"), ("QUORATE_JAVA_HOME", "jdk")], "-h")),
@@ -76,7 +78,7 @@ fn nothing_falls_back_to_java_and_the_launcher_never_runs_itself() {
     fs::write(host.path("controller"), "process.roles=controller\n").unwrap();
     for (variables, line, reason) in [
         (&[][..], "kafka.Kafka combined", "Leave combined mode"),
-        (&[], "kafka.Kafka missing", "cannot tell whether missing configures a controller"),
+        (&[], "kafka.Kafka missing", "cannot read missing"),
         (&[], "kafka.Kafka controller", "node.id is missing"),
         (
             &[("JAVA_TOOL_OPTIONS", "-javaagent:a.jar")],
