@@ -162,7 +162,7 @@ fn a_sole_voter_starts_but_joins_its_grown_quorum_after_it_lost_its_volume() {
     cluster.start_controllers().unwrap();
     wait_until("three voters", || cluster.wait_for_voters().unwrap().voters.len() == 3);
     let before = cluster.wait_for_voters().unwrap();
-    cluster.end(1, End::Terminate).unwrap();
+    cluster.end_all().unwrap();
     let committed = batches_below(cluster.node(2).unwrap(), before.high_watermark);
 
     let node = cluster.node(1).unwrap();
@@ -170,7 +170,30 @@ fn a_sole_voter_starts_but_joins_its_grown_quorum_after_it_lost_its_volume() {
     let mut format = Command::new(BINARY);
     format.args(["format", "--standalone", "-t", cluster.cluster_id(), "-c"]).arg(node.config());
     success(&run(&mut format, TIMEOUT).unwrap());
+    fs::write(node.log(), "").unwrap();
     cluster.start(1).unwrap();
+    wait_for_log(&cluster, 1, "s for the bootstrap servers");
+    cluster.start_controllers().unwrap();
     wait_for_log(&cluster, 1, "the repair is complete");
     assert_eq!(batches_below(cluster.node(1).unwrap(), before.high_watermark), committed);
+}
+
+#[test]
+fn an_empty_sole_voter_creates_no_cluster_beside_a_controller_that_refuses_its_login() {
+    let dir = tempfile::tempdir().unwrap();
+    let specs = ["stale", "right"].map(|password| {
+        NodeSpec::quorate().through_launcher().properties(&format!(
+            "listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT\n\
+             sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.controller.protocol=PLAIN\n\
+             listener.name.controller.plain.sasl.jaas.config=\
+             org.apache.kafka.common.security.plain.PlainLoginModule required \
+             username=node password={password} user_node=right;"
+        ))
+    });
+    let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path()).controllers(specs);
+    let mut cluster = builder.initial_voters(1).format().unwrap();
+    cluster.start(2).unwrap();
+    wait_for_log(&cluster, 2, "started");
+    let message = refusal(&run(&mut cluster.node(1).unwrap().command(), TIMEOUT).unwrap());
+    assert!(message.contains("cannot tell whether the cluster exists"), "{message}");
 }
