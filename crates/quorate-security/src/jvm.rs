@@ -36,6 +36,12 @@ impl JvmOptions {
         COMMAND_LINE.get_or_init(|| self);
     }
 
+    /// Tells whether [`JvmOptions::set_current`] was called, so that this process replaces a JVM.
+    #[doc(hidden)]
+    pub fn are_from_command_line() -> bool {
+        COMMAND_LINE.get().is_some()
+    }
+
     /// Reads one option from each word, and skips options of other kinds.
     pub fn from_words<'a>(words: impl IntoIterator<Item = &'a str>) -> Self {
         let split = |text: &str| {
@@ -63,6 +69,15 @@ impl JvmOptions {
     /// Returns the path of each agent's jar, and the agent's arguments.
     pub fn agents(&self) -> impl Iterator<Item = (&str, &str)> {
         self.agents.iter().map(|(jar, arguments)| (jar.as_str(), arguments.as_str()))
+    }
+
+    /// Returns the JVM's default trust store as `ssl.truststore.*` settings.
+    pub(crate) fn trust_store(&self) -> impl Iterator<Item = (String, &str)> {
+        let names = [("", "location"), ("Password", "password"), ("Type", "type")].into_iter();
+        names.filter_map(|(suffix, key)| {
+            let value = self.get(&format!("javax.net.ssl.trustStore{suffix}"))?;
+            Some((format!("ssl.truststore.{key}"), value))
+        })
     }
 
     /// Enforces the list in the property `name`, if it is set.

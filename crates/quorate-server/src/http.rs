@@ -70,7 +70,14 @@ impl HttpServer {
     /// Starts the listeners, if any is configured. They report that the node is starting until
     /// [`attach`](HttpServer::attach) is called.
     pub(crate) fn start(config: &Config) -> Result<Option<HttpServer>, Error> {
-        let exporters = config.exporters()?;
+        let tolerate = |error: Error| {
+            if config.requires_exporters() {
+                return Err(error);
+            }
+            warn!("Kafka's metrics are not served: {error}");
+            Ok(())
+        };
+        let exporters = config.exporters().or_else(|it| tolerate(it).map(|()| Vec::new()))?;
         if config.http_listener.is_none() && exporters.is_empty() {
             return Ok(None);
         }
@@ -94,8 +101,10 @@ impl HttpServer {
         }
         for Exporter { setting, endpoint, format } in exporters {
             format.warnings().iter().for_each(|warning| warn!("{warning}"));
-            let address = listen(setting, &endpoint, export::router(format, samples.clone()))?;
-            info!(%address, setting, "serving Kafka's metrics");
+            match listen(setting, &endpoint, export::router(format, samples.clone())) {
+                Ok(address) => info!(%address, setting, "serving Kafka's metrics"),
+                Err(error) => tolerate(error)?,
+            }
         }
         let (sources, attached) = oneshot::channel();
         let thread = spawn(sampler.run(attached, views), listeners)

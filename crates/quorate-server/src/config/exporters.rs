@@ -63,6 +63,12 @@ impl Config {
         Ok(exporters)
     }
 
+    /// Whether a listener that cannot start stops the node. Outside the launcher, the agent and the
+    /// reporter may be leftovers of a Java controller, which earlier releases ignored.
+    pub(crate) fn requires_exporters(&self) -> bool {
+        JvmOptions::are_from_command_line() || self.properties.get(KEY).is_some()
+    }
+
     pub(super) fn jmx_exporters(&self, options: &JvmOptions) -> Result<Vec<Exporter>, Error> {
         const ADVICE: &str = "write [HOST:]PORT:RULE_FILE, such as 9404:/etc/kafka/metrics.yml";
         let load = |setting, (endpoint, path): (Endpoint, &str)| {

@@ -3,12 +3,14 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Output};
 
 use quorate_testkit::{NodeSpec, Process, ProcessCluster, free_port, run};
 
 use crate::support::{BINARY, Home, TIMEOUT, success, text, wait_until};
 
+const AGENT: &str = "-javaagent:/none/jmx_prometheus_javaagent.jar";
 const RULES: &str = "rules: [{pattern: 'name=ActiveControllerCount', name: active}]\nusername: a";
 
 fn scrape(port: u16) -> String {
@@ -21,10 +23,12 @@ fn scrape(port: u16) -> String {
 }
 
 fn with_agent(home: &Home, command: &[&str], arguments: &str) -> Output {
-    let mut quorate = Command::new(BINARY);
-    quorate.args(command).arg(home.config());
-    quorate.env("KAFKA_OPTS", format!("-javaagent:/none/jmx_prometheus_javaagent.jar={arguments}"));
-    run(&mut quorate, TIMEOUT).unwrap()
+    let (mut quorate, agent) = (Command::new(BINARY), format!("{AGENT}={arguments}"));
+    match command {
+        ["java"] => quorate.arg0("java").args([&agent, "kafka.Kafka"]),
+        _ => quorate.args(command).env("KAFKA_OPTS", agent),
+    };
+    run(quorate.arg(home.config()), TIMEOUT).unwrap()
 }
 
 #[test]
@@ -47,7 +51,7 @@ fn the_key_replaces_the_agent_and_unsupported_keys_are_named() {
 
 #[test]
 fn a_bad_agent_gives_one_error_in_the_check_and_at_startup() {
-    let (dir, home) = (tempfile::tempdir().unwrap(), Home::formatted(""));
+    let (dir, mut home) = (tempfile::tempdir().unwrap(), Home::formatted(""));
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let agent = |name: &str, contents: Option<&str>| {
         let path = dir.path().join(name);
@@ -60,7 +64,7 @@ fn a_bad_agent_gives_one_error_in_the_check_and_at_startup() {
         (agent("tls.yml", Some("httpServer: {ssl: {}}")), "httpServer.ssl is not supported"),
         ("rules.yml".to_owned(), "=rules.yml has no port or no rule file"),
     ] {
-        for command in [&["config", "check"][..], &["run"]] {
+        for command in [&["config", "check"][..], &["java"]] {
             let output = with_agent(&home, command, &arguments);
             let stderr = text(&output.stderr);
             assert!(!output.status.success() && stderr.matches(expected).count() == 1, "{stderr}");
@@ -68,8 +72,20 @@ fn a_bad_agent_gives_one_error_in_the_check_and_at_startup() {
         // The tools that do not run the node ignore the agent.
         success(&with_agent(&home, &["info", "-c"], &arguments));
     }
-    let stderr = text(&with_agent(&home, &["run"], &agent("good.yml", Some(RULES))).stderr);
+    let stderr = text(&with_agent(&home, &["java"], &agent("good.yml", Some(RULES))).stderr);
     assert!(stderr.contains("cannot listen on -javaagent=127.0.0.1:"), "{stderr}");
+
+    // Earlier releases of `quorate run` ignored the option, so it must not stop them now.
+    for arguments in [agent("good.yml", None), agent("absent.yml", None)] {
+        let option = format!("{AGENT}={arguments}");
+        fs::write(home.node.log(), "").unwrap();
+        home.node
+            .start_with(|name, run, log| Process::start(name, run.env("KAFKA_OPTS", option), log))
+            .unwrap();
+        home.wait_for("Kafka's metrics are not served");
+        home.wait_for("started");
+        home.stop();
+    }
 }
 
 #[test]
