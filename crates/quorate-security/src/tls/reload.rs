@@ -16,7 +16,7 @@ use super::notice::{Expiry, ExpiryWatch, Notice, Severity};
 use super::options::{ALLOW_DN_CHANGES, ALLOW_SAN_CHANGES, ClientAuth, Options};
 use super::store::{Content, Source};
 use super::trust::Trust;
-use crate::{SecurityError, Settings};
+use crate::{JvmOptions, SecurityError, Settings};
 
 /// A rejected file is tried again, because a certificate can become valid.
 const RETRY: Duration = Duration::from_secs(10);
@@ -104,10 +104,17 @@ impl Stores {
             identities: Arc::default(),
             trust: Arc::default(),
         };
-        if let Some(source) = Source::trust_store(settings)? {
+        let verifies_peers = !is_server || auth != ClientAuth::None;
+        let source = match Source::trust_store(settings)? {
+            None if verifies_peers => {
+                Source::trust_store(&Settings::new(JvmOptions::current().trust_store()))?
+            }
+            source => source,
+        };
+        if let Some(source) = source {
             stores.trust_file =
                 Some(Watched::open(source, |source, content| stores.load_trust(source, content))?);
-        } else if !is_server || auth != ClientAuth::None {
+        } else if verifies_peers {
             stores.trust = Arc::new(Trust::system());
             if is_server {
                 let cause =

@@ -127,3 +127,26 @@ fn connect(endpoint: &Endpoint, client: &Pairs) -> quorate_admin::Result<Blockin
     let connector = Connector::new(&Settings::new(client.iter().cloned())).unwrap();
     BlockingConnection::open_with(&connector, endpoint, TIMEOUT)
 }
+
+#[test]
+fn the_jvms_trust_store_applies_where_none_is_configured() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let mut pairs = authority.settings(dir.path(), "node").unwrap();
+    let (_, path) = pairs.pop().unwrap();
+    let more = "listener.security.protocol.map=CONTROLLER:SSL\nssl.client.auth=required";
+    let mut home = Home::formatted(&(lines(&pairs) + more));
+    let options = format!("-Djavax.net.ssl.trustStore={path} -Djavax.net.ssl.trustStoreType=PEM");
+    let start = |name: &str, run: &mut std::process::Command, log: &std::path::Path| {
+        quorate_testkit::Process::start(name, run.env("KAFKA_OPTS", options), log)
+    };
+    home.node.start_with(start).unwrap();
+    home.wait_for("started");
+    let mut client = authority.settings(dir.path(), "client").unwrap();
+    client.push(("security.protocol".into(), "SSL".into()));
+    let file = dir.path().join("client.properties");
+    fs::write(&file, lines(&client)).unwrap();
+    let (file, endpoint) = (file.display().to_string(), home.endpoint());
+    let args =
+        ["quorum", "describe", "--command-config", &file, "--bootstrap-controller", &endpoint];
+    crate::support::success(&quorate(args));
+}

@@ -81,10 +81,7 @@ fn tls_settings(config: &Config) -> Settings {
     let options = entry.into_iter().flat_map(|entry| entry.with_prefix("ssl."));
     let mut pairs: Vec<_> = options.map(|(key, value)| (format!("ssl.{key}"), value)).collect();
     if !pairs.iter().any(|(key, _)| key.starts_with("ssl.truststore.")) {
-        for (suffix, key) in [("", "location"), ("Password", "password"), ("Type", "type")] {
-            let value = config.jvm.get(&format!("javax.net.ssl.trustStore{suffix}"));
-            pairs.extend(value.map(|value| (format!("ssl.truststore.{key}"), value)));
-        }
+        pairs.extend(config.jvm.trust_store());
     }
     Settings::new(pairs)
 }
