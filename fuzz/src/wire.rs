@@ -119,7 +119,7 @@ apis! {
 }
 
 fn other_message(which: u8, version: u8, bytes: &Bytes) {
-    match which % 9 {
+    match which % 11 {
         0 => check_any_version::<RequestHeader>(version, bytes),
         1 => check_any_version::<ResponseHeader>(version, bytes),
         2 => check_any_version::<DefaultPrincipalData>(version, bytes),
@@ -128,7 +128,9 @@ fn other_message(which: u8, version: u8, bytes: &Bytes) {
         5 => check_any_version::<control::SnapshotHeaderRecord>(version, bytes),
         6 => check_any_version::<control::SnapshotFooterRecord>(version, bytes),
         7 => check_any_version::<control::KRaftVersionRecord>(version, bytes),
-        _ => check_any_version::<control::VotersRecord>(version, bytes),
+        8 => check_any_version::<control::VotersRecord>(version, bytes),
+        9 => check_any_version::<DescribeBrokersRequest>(version, bytes),
+        _ => check_any_version::<DescribeBrokersResponse>(version, bytes),
     }
 }
 

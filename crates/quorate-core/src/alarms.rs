@@ -137,6 +137,8 @@ kinds! {
     RemovedVoter = "removed-voter",
     /// A stored config has a value that a newer Kafka release rejects.
     InvalidConfig = "invalid-config",
+    /// A broker was repeatedly fenced early although it was alive.
+    FalseFencing = "false-fencing",
 }
 
 /// Recent incidents, each with its expiry time and message.

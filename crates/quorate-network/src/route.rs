@@ -93,7 +93,7 @@ impl ServiceRoute {
     }
 
     pub(crate) fn find(&self, key: i16) -> Option<&ApiSpec> {
-        self.apis.iter().find(|spec| spec.api.code() == key)
+        self.apis.iter().find(|spec| spec.key() == key)
     }
 
     /// Delivers a request and waits for its response; `None` if the service closes it.

@@ -13,6 +13,7 @@ use quorate_wire::message::{
 };
 
 use crate::client::decode_answer;
+use crate::extension::belongs_to_service;
 use crate::service::{ApiSpec, Features};
 
 /// The highest supported ApiVersions version. A new connection tries it first.
@@ -73,7 +74,10 @@ pub(crate) fn answer(
     let ours = request.client_software_name == SOFTWARE_NAME;
     // A service's entry replaces the Raft layer's.
     let specs = SERVED.into_iter().map(ApiSpec::new).chain(service_apis.iter().cloned());
-    let specs: BTreeMap<ApiKey, ApiSpec> = specs.map(|spec| (spec.api, spec)).collect();
+    let extensions = ExtensionApi::ALL.iter().filter(|api| ours && !belongs_to_service(**api));
+    let extensions = extensions.copied().map(ApiSpec::extension);
+    let specs = specs.filter(|spec| ours || !spec.api.is_private()).chain(extensions);
+    let specs: BTreeMap<i16, ApiSpec> = specs.map(|spec| (spec.key(), spec)).collect();
     let ends = |levels: &RangeInclusive<i16>| (*levels.start(), *levels.end());
     let always = [
         (
@@ -87,17 +91,7 @@ pub(crate) fn answer(
     let mut finalized = features.finalized.clone();
     finalized.insert(KRAFT_VERSION.to_owned(), kraft_version.0);
     ApiVersionsResponse {
-        api_keys: specs
-            .values()
-            .filter(|spec| ours || !spec.api.is_private())
-            .map(listed)
-            .chain(
-                ExtensionApi::ALL
-                    .iter()
-                    .filter(|_| ours)
-                    .map(|api| ApiVersion { api_key: api.code(), ..Default::default() }),
-            )
-            .collect(),
+        api_keys: specs.values().map(listed).collect(),
         supported_features: always
             .into_iter()
             .chain(others)
@@ -124,9 +118,9 @@ pub(crate) fn answer(
     }
 }
 
-fn listed(ApiSpec { api, versions, .. }: &ApiSpec) -> ApiVersion {
+fn listed(spec @ ApiSpec { versions, .. }: &ApiSpec) -> ApiVersion {
     ApiVersion {
-        api_key: api.code(),
+        api_key: spec.key(),
         min_version: *versions.start(),
         max_version: *versions.end(),
         ..Default::default()

@@ -1,4 +1,4 @@
-//! The private APIs that a node serves beside the replica.
+//! The private APIs that a node or its service serves beside the replica.
 
 use std::time::Duration;
 
@@ -8,17 +8,18 @@ use quorate_core::transfer::{TransferError, Transferred};
 use quorate_core::{Epoch, NodeId, Offset};
 pub use quorate_wire::message::ExtensionApi;
 use quorate_wire::message::{
-    ApiKey, ChecksumLogRequest, ChecksumLogResponse, DescribedLink, ProbePeersRequest,
-    ProbePeersResponse, ReadIndexRequest, ReadIndexResponse, RequestHeader, ResponseHeader,
-    TransferLeaderRequest, TransferLeaderResponse,
+    ApiKey, ChecksumLogRequest, ChecksumLogResponse, DescribeBrokersRequest,
+    DescribeBrokersResponse, DescribedLink, ProbePeersRequest, ProbePeersResponse,
+    ReadIndexRequest, ReadIndexResponse, RequestHeader, ResponseHeader, TransferLeaderRequest,
+    TransferLeaderResponse,
 };
 use quorate_wire::{DecodeError, EncodeError, Message};
 
 use crate::api_versions::Versions;
 use crate::common::check_cluster;
 
-const VERSION: i16 = 0;
-const REQUEST_HEADER_VERSION: i16 = 2;
+pub(crate) const VERSION: i16 = 0;
+pub(crate) const REQUEST_HEADER_VERSION: i16 = 2;
 const RESPONSE_HEADER_VERSION: i16 = 1;
 
 /// The longest time that a leader gives the target of a transfer to catch up.
@@ -49,6 +50,11 @@ pub enum ExtensionRequest {
     },
     /// Makes the node try to connect to each other voter.
     ProbePeers,
+    /// Requests the active controller's view of the brokers.
+    DescribeBrokers {
+        /// The only broker to describe.
+        only: Option<NodeId>,
+    },
 }
 
 /// The response to an [`ExtensionRequest`].
@@ -63,6 +69,8 @@ pub enum ExtensionResponse {
     ChecksumLog(Result<ChecksumLogResponse, ErrorCode>),
     /// The result for each other voter.
     ProbePeers(Result<Vec<DescribedLink>, ErrorCode>),
+    /// The brokers.
+    DescribeBrokers(Result<DescribeBrokersResponse, ErrorCode>),
 }
 
 /// The API of a request frame without its size prefix, if it is a supported extension API.
@@ -70,6 +78,11 @@ pub fn api_of(frame: &[u8]) -> Option<ExtensionApi> {
     let &[k1, k2, v1, v2] = frame.first_chunk()?;
     ExtensionApi::from_code(i16::from_be_bytes([k1, k2]))
         .filter(|_| i16::from_be_bytes([v1, v2]) == VERSION)
+}
+
+/// Whether a node serves this API only if its service lists it.
+pub(crate) fn belongs_to_service(api: ExtensionApi) -> bool {
+    api == ExtensionApi::DescribeBrokers
 }
 
 /// Whether a peer serves this API.
@@ -82,7 +95,7 @@ pub fn authorized_as(api: ExtensionApi) -> ApiKey {
     match api {
         // The checksum of a single record can reveal a secret in it.
         ExtensionApi::ReadIndex | ExtensionApi::ChecksumLog => ApiKey::Fetch,
-        ExtensionApi::ProbePeers => ApiKey::DescribeReplica,
+        ExtensionApi::ProbePeers | ExtensionApi::DescribeBrokers => ApiKey::DescribeReplica,
         _ => ApiKey::AlterQuorum,
     }
 }
@@ -95,6 +108,7 @@ impl ExtensionRequest {
             ExtensionRequest::TransferLeader { .. } => ExtensionApi::TransferLeader,
             ExtensionRequest::ChecksumLog { .. } => ExtensionApi::ChecksumLog,
             ExtensionRequest::ProbePeers => ExtensionApi::ProbePeers,
+            ExtensionRequest::DescribeBrokers { .. } => ExtensionApi::DescribeBrokers,
         }
     }
 
@@ -137,6 +151,11 @@ impl ExtensionRequest {
             ExtensionRequest::ProbePeers => {
                 let mut body = ProbePeersRequest::default();
                 body.cluster_id = cluster_id;
+                frame(REQUEST_HEADER_VERSION, &header, &body)
+            }
+            ExtensionRequest::DescribeBrokers { only } => {
+                let mut body = DescribeBrokersRequest::default();
+                body.broker_id = only.map_or(-1, |id| id.0);
                 frame(REQUEST_HEADER_VERSION, &header, &body)
             }
         }
@@ -215,6 +234,13 @@ impl ExtensionRequest {
                     error => Err(error),
                 })
             }
+            ExtensionRequest::DescribeBrokers { .. } => {
+                let body = DescribeBrokersResponse::decode_exact(VERSION, frame)?;
+                ExtensionResponse::DescribeBrokers(match ErrorCode(body.error_code) {
+                    ErrorCode::NONE => Ok(body),
+                    error => Err(error),
+                })
+            }
         })
     }
 }
@@ -228,6 +254,7 @@ impl ExtensionResponse {
             }
             ExtensionApi::ChecksumLog => ExtensionResponse::ChecksumLog(Err(error)),
             ExtensionApi::ProbePeers => ExtensionResponse::ProbePeers(Err(error)),
+            ExtensionApi::DescribeBrokers => ExtensionResponse::DescribeBrokers(Err(error)),
             _ => ExtensionResponse::ReadIndex(Err(error)),
         }
     }
@@ -261,6 +288,11 @@ impl ExtensionResponse {
                     Ok(links) => body.links.clone_from(links),
                     Err(error) => body.error_code = error.0,
                 }
+                frame(RESPONSE_HEADER_VERSION, &header, &body)
+            }
+            ExtensionResponse::DescribeBrokers(result) => {
+                let mut body = result.clone().unwrap_or_default();
+                body.error_code = result.as_ref().err().map_or(0, |error| error.0);
                 frame(RESPONSE_HEADER_VERSION, &header, &body)
             }
         }

@@ -15,6 +15,8 @@ use quorate_core::{Instant, ListenerName};
 use quorate_wire::message::{ApiKey, RequestHeader, ResponseHeader, response_header_version};
 use quorate_wire::{DecodeError, EncodeError, Message};
 
+use crate::extension::{self, ExtensionApi, authorized_as, belongs_to_service};
+
 /// The size limit of a request for the Raft replica. These name one partition, and are decoded on
 /// the Raft thread.
 pub const MAX_RAFT_REQUEST_BYTES: usize = 64 << 10;
@@ -32,12 +34,28 @@ pub struct ApiSpec {
     /// Whether requests overtake those of other APIs, and are handled even while the service has
     /// no append capacity.
     pub is_priority: bool,
+    /// If set, `api` is only the name under which this extension API is authorized.
+    extension: Option<ExtensionApi>,
 }
 
 impl ApiSpec {
     /// Describes `api` at all versions of the codec, with normal priority and no limit of its own.
     pub fn new(api: ApiKey) -> ApiSpec {
-        ApiSpec { api, versions: api.versions(), max_bytes: usize::MAX, is_priority: false }
+        let versions = api.versions();
+        ApiSpec { api, versions, max_bytes: usize::MAX, is_priority: false, extension: None }
+    }
+
+    /// Describes an extension API that a service handles.
+    #[doc(hidden)]
+    pub fn extension(api: ExtensionApi) -> ApiSpec {
+        let versions = extension::VERSION..=extension::VERSION;
+        ApiSpec { versions, extension: Some(api), ..ApiSpec::new(authorized_as(api)) }
+    }
+
+    /// The key on the wire.
+    #[doc(hidden)]
+    pub fn key(&self) -> i16 {
+        self.extension.map_or(self.api.code(), ExtensionApi::code)
     }
 
     /// Sets [`is_priority`](ApiSpec::is_priority). Use it for small requests such as heartbeats.
@@ -141,6 +159,7 @@ pub trait Authorizer: Send + Sync {
 #[derive(Clone)]
 pub struct ServiceRequest {
     context: RequestContext,
+    key: i16,
     format: ResponseFormat,
     client_id: Option<String>,
     frame: Bytes,
@@ -155,14 +174,22 @@ impl ServiceRequest {
     /// The API key is unknown, or the header does not decode.
     pub fn parse(frame: Bytes, context: RequestContext) -> Result<ServiceRequest, DecodeError> {
         let mut body = frame.clone();
-        let header = RequestHeader::read(&mut body)?;
+        let extension = extension::api_of(&frame).filter(|api| belongs_to_service(*api));
+        let header = match extension {
+            Some(_) => RequestHeader::decode(extension::REQUEST_HEADER_VERSION, &mut body)?,
+            None => RequestHeader::read(&mut body)?,
+        };
+        let key = header.request_api_key;
+        // An extension API has the same headers as the API under whose name it is authorized.
+        let api = extension.map(authorized_as).or(ApiKey::from_code(key));
         let format = ResponseFormat {
-            api: ApiKey::from_code(header.request_api_key).expect("`read` rejects unknown keys"),
+            api: api.expect("`read` rejects unknown keys"),
             version: header.request_api_version,
             correlation_id: header.correlation_id,
         };
         Ok(ServiceRequest {
             context,
+            key,
             format,
             client_id: header.client_id,
             frame,
@@ -188,6 +215,13 @@ impl ServiceRequest {
     /// The API key.
     pub fn api(&self) -> ApiKey {
         self.format.api
+    }
+
+    /// The key on the wire. For an [extension API](ApiSpec::extension), it is not that of
+    /// [`ServiceRequest::api`].
+    #[doc(hidden)]
+    pub fn key(&self) -> i16 {
+        self.key
     }
 
     /// The API version.

@@ -16,6 +16,8 @@ pub enum ExtensionApi {
     ChecksumLog = 31005,
     /// Makes a node try to connect to each other voter.
     ProbePeers = 31006,
+    /// Requests the active controller's view of the brokers. A service handles it, not the node.
+    DescribeBrokers = 31007,
 }
 
 impl ExtensionApi {
@@ -25,6 +27,7 @@ impl ExtensionApi {
         ExtensionApi::TransferLeader,
         ExtensionApi::ChecksumLog,
         ExtensionApi::ProbePeers,
+        ExtensionApi::DescribeBrokers,
     ];
 
     /// Returns the API with this key.
@@ -44,6 +47,7 @@ impl ExtensionApi {
             ExtensionApi::TransferLeader => "TransferLeader",
             ExtensionApi::ChecksumLog => "ChecksumLog",
             ExtensionApi::ProbePeers => "ProbePeers",
+            ExtensionApi::DescribeBrokers => "DescribeBrokers",
         }
     }
 }
