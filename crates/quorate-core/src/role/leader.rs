@@ -94,11 +94,13 @@ pub(crate) struct Reassignment {
     /// When the next step is tried, and what it waited for last time.
     pub(crate) next_at: Instant,
     pub(crate) waits_for: Option<String>,
+    /// The observer whose addition began last. If that failed, the others go first.
+    pub(crate) last_tried: Option<NodeId>,
 }
 
 impl Reassignment {
     pub(crate) fn new(target: BTreeSet<NodeId>, now: Instant) -> Reassignment {
-        Reassignment { target, since: now, next_at: now, waits_for: None }
+        Reassignment { target, since: now, next_at: now, waits_for: None, last_tried: None }
     }
 }
 

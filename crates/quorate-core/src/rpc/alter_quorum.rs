@@ -151,7 +151,11 @@ impl Replica {
         let Some(reassignment) = &mut leader.reassignment else { return };
         reassignment.next_at = turn.now + PAUSE;
         let voters: BTreeSet<NodeId> = self.voters.voters().ids().collect();
-        let steps = plan(&voters, &reassignment.target, Some(self.config.node));
+        let mut steps = plan(&voters, &reassignment.target, Some(self.config.node));
+        // An observer that fetches but cannot be reached must not hold up the others.
+        if let Some(failed) = reassignment.last_tried.filter(|id| !voters.contains(id)) {
+            steps.sort_by_key(|step| !matches!(step, Step::Add(id) if *id > failed));
+        }
         let outcome = self.take_one(turn, &steps).err().unwrap_or(Changed::DONE);
         self.note_reassignment(turn.now, outcome);
     }
@@ -205,7 +209,13 @@ impl Replica {
             return waits(format!("{voter} has not caught up with the log yet"));
         }
         let request = AddVoterRequest { voter, endpoints, ack_when_committed: true };
-        self.begin_add(turn, None, request)
+        self.begin_add(turn, None, request)?;
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(reassignment) = &mut leader.reassignment
+        {
+            reassignment.last_tried = Some(id);
+        }
+        Ok(())
     }
 
     /// Takes the first of these steps that can be taken: who is to come may be away, and a voter may have to stay until another
