@@ -58,6 +58,10 @@ impl Active {
         self.brokers.on_appended(ticket, offsets);
     }
 
+    pub(crate) fn is_demoted(&self, broker: i32) -> bool {
+        self.brokers.removals().is_demoted(broker)
+    }
+
     /// Whether a broker can be in the ISR of a new partition.
     pub(crate) fn is_active_broker(&self, broker: &Broker) -> bool {
         self.brokers.is_active(broker)

@@ -52,7 +52,7 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         Route::new(envelope::open),
         any_node(controllers::describe_cluster),
         deferred(brokers::register),
-        active(brokers::heartbeat).priority(),
+        deferred(brokers::heartbeat).priority(),
         deferred(brokers::unregister).forwardable(),
         active(producer_ids::allocate).forwardable(),
         active(controllers::register),

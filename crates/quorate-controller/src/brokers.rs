@@ -4,11 +4,15 @@
 //! steps. A new leader needs none of that state: it reads the log, and brokers repeat their
 //! requests until they see the result. The exception is [`Replaced`].
 
+mod demotion;
+mod detector;
+mod evidence;
 mod heartbeat;
 mod offsets;
 mod registration;
 mod removal;
 mod sessions;
+mod state;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -20,6 +24,9 @@ use quorate_metadata::{Broker, Metadata};
 use quorate_wire::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
 use tracing::error;
 
+pub(crate) use self::demotion::{DEMOTED, check_demotion, is_demoted};
+use self::detector::Detector;
+pub use self::evidence::{EarlyFencing, Evidence};
 pub(crate) use self::heartbeat::heartbeat;
 use self::offsets::Offsets;
 pub(crate) use self::registration::{register, unregister};
@@ -36,6 +43,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The soft state of brokers and their partitions.
 pub(crate) struct Brokers {
     sessions: Sessions,
+    detector: Detector,
     /// The epoch in which each broker last got permission to shut down.
     stopped: BTreeMap<i32, i64>,
     offsets: Offsets,
@@ -64,6 +72,7 @@ impl Brokers {
     pub(crate) fn new(turn: &mut Turn<'_, '_>) -> Brokers {
         Brokers {
             sessions: Sessions::new(turn),
+            detector: Detector::new(turn),
             stopped: BTreeMap::new(),
             offsets: Offsets::new(turn.next_offset()),
             removals: Removals::new(turn.latest()),
@@ -79,7 +88,7 @@ impl Brokers {
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let work = self.rotation.iter().filter_map(|&work| self.due(work));
-        work.chain([self.sessions.deadline()]).min()
+        work.chain([self.sessions.deadline()]).chain(self.detector.deadline()).min()
     }
 
     /// Whether the log holds only a part of a pass over partitions. A Java leader would not resume
@@ -93,14 +102,31 @@ impl Brokers {
         self.sessions.last_contact(broker)
     }
 
-    /// Starts fencing the brokers whose sessions have expired, then runs one step.
+    /// Whether a probe's connection to the broker is open.
+    pub(crate) fn is_probed(&self, broker: i32) -> bool {
+        self.detector.is_probed(broker)
+    }
+
+    pub(crate) fn early_fencing(&self, now: Instant, broker: i32) -> Option<EarlyFencing> {
+        self.detector.last_fencing(now, broker)
+    }
+
+    /// Called when a broker's connection has closed, or its listener has started to refuse.
+    pub(crate) fn on_wake(&mut self, now: Instant) {
+        self.detector.wake(now);
+    }
+
+    /// Starts fencing the brokers that have failed or whose sessions have expired, then runs one
+    /// step.
     pub(crate) fn on_tick(&mut self, turn: &mut Turn<'_, '_>) {
         let now = turn.now();
         for id in self.sessions.expire(now) {
+            self.detector.on_session_ended(id);
             if turn.latest().broker(id).is_some_and(|broker| !broker.is_fenced()) {
                 self.removals.fence(id, FenceReason::SessionExpired);
             }
         }
+        self.detector.check(turn, &self.sessions, &mut self.removals);
         let is_due = |&work: &Work| self.due(work).is_some_and(|due| due <= now);
         let Some(index) = self.rotation.iter().position(is_due) else { return };
         let work = self.rotation[index];
@@ -174,6 +200,11 @@ impl Brokers {
 
     pub(crate) fn continue_later(&mut self, alteration: PendingAlteration) {
         self.alterations.push_back(alteration);
+    }
+
+    fn end_session(&mut self, broker: i32) {
+        self.sessions.end(broker);
+        self.detector.on_session_ended(broker);
     }
 
     fn due(&self, work: Work) -> Option<Instant> {

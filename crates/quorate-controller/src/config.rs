@@ -56,6 +56,15 @@ pub struct ControllerConfig {
     /// The properties as text. The values of sensitive keys are empty.
     pub(crate) properties: BTreeMap<String, String>,
     pub(crate) security: SecurityConfig,
+    pub(crate) early_fencing: EarlyFencingConfig,
+}
+
+/// The keys `quorate.broker.*`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EarlyFencingConfig {
+    pub(crate) is_enabled: bool,
+    pub(crate) probes: bool,
+    pub(crate) silence_timeout: Option<Duration>,
 }
 
 /// A property with an invalid value.
@@ -72,6 +81,18 @@ type Setter = fn(&mut ControllerConfig, &str) -> Result<(), String>;
 const SETTERS: &[(&str, Setter)] = &[
     ("broker.session.timeout.ms", |config, text| {
         millis(text, 1).map(|value| config.broker_session_timeout = value)
+    }),
+    ("quorate.broker.early.fencing.enable", |config, text| {
+        boolean(text).map(|value| config.early_fencing.is_enabled = value)
+    }),
+    ("quorate.broker.probes.enable", |config, text| {
+        boolean(text).map(|value| config.early_fencing.probes = value)
+    }),
+    ("quorate.broker.silence.timeout.ms", |config, text| {
+        // A healthy broker is silent for up to 500 ms between its Fetch requests.
+        let timeout = (parse_int(text) != Some(0)).then(|| millis(text, 1000)).transpose();
+        config.early_fencing.silence_timeout = timeout.map_err(|reason| reason + ", or 0")?;
+        Ok(())
     }),
     ("metadata.max.idle.interval.ms", |config, text| {
         millis(text, 0).map(|value| config.max_idle_interval = value)
@@ -131,6 +152,11 @@ impl ControllerConfig {
             step_partitions: 1000,
             properties: BTreeMap::new(),
             security: SecurityConfig::default(),
+            early_fencing: EarlyFencingConfig {
+                is_enabled: true,
+                probes: true,
+                silence_timeout: None,
+            },
         }
     }
 

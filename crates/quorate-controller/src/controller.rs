@@ -14,6 +14,7 @@ use tracing::{error, info};
 use crate::activation::{Activation, Role};
 use crate::configs::connection_limits::ConnectionLimits;
 use crate::controllers::Registrar;
+use crate::monitor::{BrokerMonitor, Monitor};
 use crate::overview::{Overview, Reporter};
 use crate::request::Requests;
 use crate::turn::Turn;
@@ -130,6 +131,12 @@ impl Controller {
         self.requests.loggers = Some(loggers);
     }
 
+    /// Lets the controller fence brokers before their sessions end, unless that is turned off.
+    #[doc(hidden)]
+    pub fn set_broker_monitor(&mut self, monitor: Box<dyn BrokerMonitor>) {
+        self.requests.monitor = self.config.early_fencing.is_enabled.then(|| Monitor::new(monitor));
+    }
+
     /// Keeps `view` up to date, so that listeners can check SCRAM logins.
     pub fn publish_credentials(&mut self, view: CredentialView) {
         self.credentials = Some(view);
@@ -213,6 +220,9 @@ impl Controller {
         if let Some(limits) = self.connection_limits.as_mut().filter(|_| is_loaded) {
             limits.report_changes(&self.image);
         }
+        if let Some(monitor) = self.requests.monitor.as_mut().filter(|_| self.has_caught_up) {
+            monitor.on_replayed();
+        }
         if let Some(view) = &self.credentials {
             view.publish(is_loaded.then(|| committed.credentials().clone()));
         }
@@ -245,6 +255,10 @@ impl Controller {
 
     fn has_new_features(&self) -> bool {
         self.features_offset != self.image.committed_summary().features_offset()
+    }
+
+    fn probe_deadline(&self) -> Option<Instant> {
+        self.requests.monitor.as_ref()?.deadline()
     }
 
     fn registration_deadline(&self) -> Option<Instant> {
@@ -337,6 +351,7 @@ impl Service for Controller {
         }
         let (committed, has_failed) = (self.committed_end(), self.has_failed_while_active());
         let should_register = self.registration_deadline().is_some_and(|due| due <= cx.now());
+        let should_probe = self.probe_deadline().is_some_and(|due| due <= now);
         let Controller { config, image, requests, role, activation, registrar, .. } = self;
         let leader = self.leadership.leader.map(|leader| leader.0);
         let turn = &mut Turn { config, image, requests, cx, leader };
@@ -378,7 +393,15 @@ impl Service for Controller {
                 if should_register {
                     registrar.attempt(role.active(turn).ok(), turn);
                 }
+                if should_probe {
+                    turn.update_probes();
+                }
                 role.on_tick(turn);
+            }
+            ServiceEvent::Wake => {
+                if let Role::Active(active) = role {
+                    active.brokers.on_wake(now);
+                }
             }
             _ => {}
         }
@@ -395,6 +418,9 @@ impl Service for Controller {
             return Some(Instant::default());
         }
         let report = self.reporter.as_ref().and_then(Reporter::deadline);
-        [self.role.deadline(), self.registration_deadline(), report].into_iter().flatten().min()
+        [self.role.deadline(), self.registration_deadline(), self.probe_deadline(), report]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }

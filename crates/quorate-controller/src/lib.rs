@@ -28,6 +28,8 @@ mod envelope;
 mod error;
 mod features;
 mod hash_order;
+#[doc(hidden)]
+pub mod monitor;
 mod overview;
 mod partitions;
 mod placement;
@@ -42,6 +44,7 @@ mod topics;
 mod turn;
 
 pub use apis::unimplemented_apis;
+pub use brokers::{EarlyFencing, Evidence};
 pub use config::{ConfigError, ControllerConfig};
 pub use configs::Loggers;
 #[doc(hidden)]

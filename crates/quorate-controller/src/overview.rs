@@ -1,6 +1,7 @@
 //! Brokers, offline partitions and counters, for monitoring.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -10,7 +11,9 @@ use quorate_metadata::{Broker, Metadata, MetadataImage, PartitionId, PartitionSe
 use quorate_wire::metadata::MetadataRecord;
 
 use crate::activation::Role;
-use crate::{ControllerConfig, Statistics, features};
+use crate::active::Active;
+use crate::brokers::is_demoted;
+use crate::{ControllerConfig, EarlyFencing, Evidence, Statistics, features};
 
 /// The shortest time between two reports.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -54,6 +57,10 @@ pub struct Overview {
     pub unclean_elections: u64,
     /// The partition leaders that this controller elected from the ELR.
     pub elr_elections: u64,
+    /// The brokers that this controller fenced before their sessions ended, by evidence.
+    pub early_fencings: BTreeMap<Evidence, u64>,
+    /// Those of them that proved to be alive before their sessions would have ended.
+    pub false_fencings: u64,
 }
 
 /// A registered broker.
@@ -74,6 +81,35 @@ pub struct BrokerOverview {
     pub led_partitions: usize,
     /// The time since its last heartbeat, if it has a session on this controller.
     pub heartbeat_age: Option<Duration>,
+    /// Whether it leads only the partitions that no other in-sync replica can lead.
+    pub is_demoted: bool,
+    /// Whether this is the active controller, and its probe's connection to the broker is open.
+    pub is_probed: bool,
+    /// Its latest early fencing, if this controller did that and has been active since.
+    pub early_fencing: Option<EarlyFencing>,
+}
+
+impl BrokerOverview {
+    pub(crate) fn new(
+        now: Instant,
+        latest: &Metadata,
+        active: Option<&Active>,
+        broker: &Broker,
+    ) -> BrokerOverview {
+        let (id, brokers) = (broker.id(), active.map(|active| &active.brokers));
+        BrokerOverview {
+            id,
+            endpoint: broker.record().end_points.first().map(|at| (shorten(&at.host), at.port)),
+            rack: broker.rack().map(shorten),
+            is_fenced: broker.is_fenced(),
+            in_controlled_shutdown: broker.in_controlled_shutdown(),
+            led_partitions: latest.leader_count(id),
+            heartbeat_age: brokers.and_then(|it| it.last_contact(id)).map(|at| now.since(at)),
+            is_demoted: is_demoted(latest, id),
+            is_probed: brokers.is_some_and(|it| it.is_probed(id)),
+            early_fencing: brokers.and_then(|it| it.early_fencing(now, id)),
+        }
+    }
 }
 
 /// A partition without a leader.
@@ -97,6 +133,8 @@ pub(crate) struct Counters {
     pub(crate) events: u64,
     pub(crate) timed_out_operations: Cell<u64>,
     pub(crate) applied_timestamp_ms: Option<i64>,
+    pub(crate) early_fencings: BTreeMap<Evidence, u64>,
+    pub(crate) false_fencings: u64,
     unclean_elections: u64,
     elr_elections: u64,
 }
@@ -157,19 +195,11 @@ impl Overview {
         counters: &Counters,
     ) -> Overview {
         let (latest, committed) = (image.latest(), image.committed_summary());
-        let describe = |broker: &Broker| BrokerOverview {
-            id: broker.id(),
-            endpoint: broker.record().end_points.first().map(|at| (shorten(&at.host), at.port)),
-            rack: broker.rack().map(shorten),
-            is_fenced: broker.is_fenced(),
-            in_controlled_shutdown: broker.in_controlled_shutdown(),
-            led_partitions: latest.leader_count(broker.id()),
-            heartbeat_age: match role {
-                Role::Active(active) => active.brokers.last_contact(broker.id()),
-                _ => None,
-            }
-            .map(|contact| now.since(contact)),
+        let active = match role {
+            Role::Active(active) => Some(&**active),
+            _ => None,
         };
+        let describe = |broker| BrokerOverview::new(now, latest, active, broker);
         let offline = latest.partitions_in(PartitionSet::Leaderless, None).take(MAX_PARTITIONS);
         let offline = offline.map(|partition| {
             let (id, eligible) = (partition.id(), partition.isr().iter().chain(partition.elr()));
@@ -199,6 +229,10 @@ impl Overview {
             timed_out_operations: counters.timed_out_operations.get(),
             unclean_elections: counters.unclean_elections,
             elr_elections: counters.elr_elections,
+            early_fencings: Evidence::ALL
+                .map(|kind| (kind, counters.early_fencings.get(&kind).copied().unwrap_or(0)))
+                .into(),
+            false_fencings: counters.false_fencings,
         }
     }
 }

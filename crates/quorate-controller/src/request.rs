@@ -43,6 +43,7 @@ pub(crate) struct Requests {
     pub(crate) buckets: Buckets,
     pub(crate) counters: crate::overview::Counters,
     pub(crate) loggers: Option<Box<dyn Loggers>>,
+    pub(crate) monitor: Option<crate::monitor::Monitor>,
     /// Requests that a handler of the active controller has not responded to yet.
     pub(crate) open: BTreeMap<ReplyId, Reply>,
     /// Requests that wait for the Raft layer.

@@ -112,6 +112,9 @@ pub enum ServiceEvent {
     /// The [deadline](Service::deadline) has passed. Queued priority requests are handled first,
     /// and ticks wait while there is no [append capacity](Context::append_capacity).
     Tick,
+    /// Something outside the node that the service reads has changed. A leader change can drop it.
+    #[doc(hidden)]
+    Wake,
 }
 
 /// Identifies a request that awaits its response.

@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_core::{ListenerName, NodeId};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use crate::pending::Pending;
 
 /// The idle time after which a client may lose its slot. Brokers send heartbeats every 2 s.
 const MIN_IDLE: Duration = Duration::from_secs(3);
+/// The time for which Kafka lets a leader hold a Fetch request.
+const FETCH_WAIT: Duration = Duration::from_millis(500);
 const DEFAULT_RESERVE: usize = 64;
 /// Bounds the memory of handshakes, however high the connection limit is.
 const MAX_PENDING: usize = 3000;
@@ -71,6 +74,10 @@ struct Entry {
     listener: ListenerName,
     /// The node that the client id of the first request names.
     replica: Option<NodeId>,
+    /// The node that this client id names, also on a broker's connections other than for Fetch.
+    node: Option<NodeId>,
+    opened: Instant,
+    last_request: Instant,
     has_sent_request: bool,
     is_busy: bool,
     last_active: Instant,
@@ -96,6 +103,21 @@ pub(crate) struct Table {
     by_address: HashMap<IpAddr, usize>,
     by_listener: HashMap<ListenerName, usize>,
     last_id: u64,
+    /// Notified when a connection of a node closes.
+    pub(crate) node_closed: Arc<Notify>,
+}
+
+/// The open connections whose client id names one node.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct NodeConnections {
+    /// The time at which the oldest was opened.
+    pub opened: Instant,
+    /// The time of the last request, or later if the node had to wait for a Fetch response.
+    pub last_heard: Instant,
+    /// Whether one of them belongs to the node's Raft client.
+    pub has_raft_client: bool,
 }
 
 impl Table {
@@ -158,6 +180,9 @@ impl Table {
             address: address.to_canonical(),
             listener,
             replica: None,
+            node: None,
+            opened: now,
+            last_request: now,
             has_sent_request: false,
             is_busy: false,
             last_active: now,
@@ -214,10 +239,41 @@ impl Table {
     pub(crate) fn set_busy(&mut self, now: Instant, id: u64, is_busy: bool) {
         if let Some(entry) = self.entry(id) {
             (entry.is_busy, entry.last_active) = (is_busy, now);
+            if is_busy {
+                entry.last_request = now;
+            }
         }
     }
 
+    pub(crate) fn set_node(&mut self, id: u64, node: Option<NodeId>) {
+        if let Some(entry) = self.entry(id) {
+            entry.node = node;
+        }
+    }
+
+    pub(crate) fn nodes(&self, now: Instant) -> BTreeMap<NodeId, NodeConnections> {
+        let mut nodes = BTreeMap::new();
+        for entry in self.admitted.values().chain(self.reserve.values()) {
+            let Some(node) = entry.node else { continue };
+            let (opened, has_raft_client) = (entry.opened, entry.replica.is_some());
+            let responded = if entry.is_busy && has_raft_client { now } else { entry.last_active };
+            let due = responded.checked_sub(FETCH_WAIT).unwrap_or(opened);
+            let last_heard = entry.last_request.max(due);
+            let all = nodes.entry(node).or_insert(NodeConnections {
+                opened,
+                last_heard,
+                has_raft_client,
+            });
+            (all.opened, all.last_heard) = (all.opened.min(opened), all.last_heard.max(last_heard));
+            all.has_raft_client |= has_raft_client;
+        }
+        nodes
+    }
+
     pub(crate) fn close(&mut self, id: u64) {
+        if self.entry(id).is_some_and(|entry| entry.node.is_some()) {
+            self.node_closed.notify_one();
+        }
         self.reserve.remove(&id);
         let Some(entry) = self.admitted.remove(&id) else { return };
         self.by_listener.entry(entry.listener).and_modify(|count| *count -= 1);

@@ -21,6 +21,7 @@ mod listener;
 mod peer;
 mod peers;
 mod pending;
+mod probe;
 mod protocol;
 mod resolver;
 mod rotation;
@@ -32,6 +33,8 @@ mod traffic;
 mod transfer;
 mod warn;
 
+#[doc(hidden)]
+pub use admission::NodeConnections;
 pub use caller::ListenerSecurity;
 pub use client::{Client, ClientError};
 pub use connector::{ConnectError, Connector};
@@ -39,6 +42,8 @@ pub use extension::{ExtensionCalls, ExtensionResult};
 pub use limits::Limits;
 pub use listener::{Incoming, Listener, ListenerConfig, Reply, SnapshotWanted};
 pub use peers::{MAX_BATCH_BYTES, PeerEvent, Peers, PeersConfig, response_max_bytes};
+#[doc(hidden)]
+pub use probe::{Probe, ProbeState};
 pub use protocol::SecurityProtocol;
 #[cfg(feature = "security")]
 pub use quorate_security::{SecurityError, Settings, sasl, tls::Expiry};

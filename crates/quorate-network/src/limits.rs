@@ -1,5 +1,6 @@
 //! Limits on connections and buffers, shared by all listeners of a process.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,10 +9,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_core::{ListenerName, NodeId};
 use quorate_wire::message::RequestHeader;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tracing::{debug, warn};
 
-use crate::admission::{Exceeded, Rate, Table};
+use crate::admission::{Exceeded, NodeConnections, Rate, Table};
 use crate::frame::Budget;
 use crate::warn::Warnings;
 
@@ -106,6 +107,18 @@ impl Limits {
     /// The number of open connections, including those in the reserve.
     pub fn connections(&self) -> usize {
         self.table().len()
+    }
+
+    /// Returns the open connections by node. Kafka's client ids are `ID` and `raft-client-ID`.
+    #[doc(hidden)]
+    pub fn node_connections(&self) -> BTreeMap<NodeId, NodeConnections> {
+        self.table().nodes(Instant::now())
+    }
+
+    /// Returns the signal that one of these connections has closed.
+    #[doc(hidden)]
+    pub fn node_closed(&self) -> Arc<Notify> {
+        self.table().node_closed.clone()
     }
 
     pub(crate) fn requests(&self) -> &Budget {
@@ -216,7 +229,10 @@ impl Admission {
         peer: SocketAddr,
     ) -> Result<(), Exceeded> {
         let client_id = RequestHeader::read(&mut request).ok().and_then(|header| header.client_id);
-        let replica = client_id.and_then(|id| id.strip_prefix("raft-client-")?.parse().ok());
+        let client_id = client_id.unwrap_or_default();
+        let replica = client_id.strip_prefix("raft-client-").and_then(|id| id.parse().ok());
+        let node = replica.or_else(|| client_id.parse().ok());
+        self.limits.table().set_node(self.id, node.map(NodeId));
         loop {
             let result = self.limits.table().start(Instant::now(), self.id, replica.map(NodeId));
             match result {

@@ -231,6 +231,9 @@ impl DriverThread {
             Command::Snapshot(reply) => self.driver.on_snapshot_request(reply),
             Command::StorageHealth(reply) => drop(reply.send(self.driver.storage_health())),
             Command::Statistics(reply) => drop(reply.send(self.statistics(now))),
+            Command::WakeService => {
+                self.driver.on_service_input(quorate_driver::service::ServiceInput::Wake);
+            }
             Command::Shutdown => {
                 self.monitor.on_shutdown(now);
                 self.driver.on_shutdown(now);

@@ -29,6 +29,7 @@ pub(crate) enum Command {
     Snapshot(oneshot::Sender<Result<Snapshot, NotTaken>>),
     StorageHealth(oneshot::Sender<StorageHealth>),
     Statistics(oneshot::Sender<NodeStatistics>),
+    WakeService,
     Shutdown,
 }
 
@@ -67,6 +68,12 @@ impl Handle {
             }
         }
         pending
+    }
+
+    /// Sends the service a `ServiceEvent::Wake`, unless the node has stopped.
+    #[doc(hidden)]
+    pub async fn wake_service(&self) {
+        drop(self.commands.send(Command::WakeService).await);
     }
 
     /// Subscribes to the end of the last batch or snapshot that the state machine has applied.

@@ -14,6 +14,7 @@
 //! # }
 //! ```
 
+mod broker_monitor;
 mod config;
 mod connections;
 mod dry_run;

@@ -14,6 +14,7 @@ use quorate_storage::{StorageError, repair};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use crate::broker_monitor::Monitor;
 use crate::http::{HttpServer, Sources};
 use crate::workload::drive;
 use crate::{Config, Error, ErrorKind, RunningWorkload, Workload, connections};
@@ -45,6 +46,8 @@ impl Server {
     ) -> Result<Server, Error> {
         let Prepared { builder, mut controller, listeners, connector, limits, mut http, .. } =
             Prepared::new(config, disk, HttpServer::start)?;
+        let (monitor, attach_monitor) = Monitor::start(limits.clone())?;
+        controller.set_broker_monitor(Box::new(monitor));
         controller.on_connection_limits(connections::follow(config.clone(), limits)?);
         if let Some(loggers) = loggers {
             controller.set_loggers(loggers);
@@ -69,6 +72,7 @@ impl Server {
             .scrub(config.storage.scrub_bytes_per_second.into(), config.storage.scrub_interval)
             .start_service(controller);
         let node = node.map_err(start_error)?;
+        drop(attach_monitor.send(node.handle().clone()));
         if let Some(http) = &mut http {
             http.attach(Sources { node: node.handle().clone(), overview, listeners, connector });
         }

@@ -262,9 +262,8 @@ impl Load {
     }
 
     fn register(&mut self, id: i32, previous_epoch: i64) -> Result<()> {
-        // Controllers never connect to brokers.
-        let (client, host) = (self.client.fork(), format!("broker-{id}.invalid"));
-        let broker = FakeBroker::register(client, id, (&host, 9092), None, previous_epoch)?;
+        let (client, address) = (self.client.fork(), ("127.0.0.1", quorate_testkit::closed_port()));
+        let broker = FakeBroker::register(client, id, address, None, previous_epoch)?;
         self.brokers.insert(id, broker);
         Ok(())
     }

@@ -45,7 +45,9 @@ fn run(options: &Options, stage: &Stage) -> Result<String> {
     // Chromium's socket paths are limited in length, so its directory is not the stage's.
     let (dir, listeners) = (tempfile::tempdir()?, Listeners::reserve()?);
     let specs = listeners.specs(&NodeSpec::quorate().args(&["--workload", "size=64,rate=20"]));
-    let mut cluster = stage.builder().controllers(specs).format()?;
+    // The brokers advertise other hosts.
+    let builder = stage.builder().properties("quorate.broker.probes.enable=false");
+    let mut cluster = builder.controllers(specs).format()?;
     cluster.start_controllers()?;
     cluster.wait_for_clean_start()?;
     let browser = Browser::start(dir.path())?;

@@ -5,16 +5,18 @@
 
 use std::collections::BTreeSet;
 
+use quorate_core::Instant;
 use quorate_metadata::{Broker, Metadata};
 use quorate_wire::Uuid;
 use quorate_wire::message::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use tracing::info;
 
 use super::offsets::Mark;
-use super::removal::FenceReason;
+use super::state::{Report, State, Transition, transition};
 use super::{Brokers, registration_change};
 use crate::active::Active;
 use crate::error::ApiError;
+use crate::request::Responder;
 use crate::turn::Turn;
 
 const UNFENCE: i8 = -1;
@@ -23,48 +25,78 @@ const ENTER_CONTROLLED_SHUTDOWN: i8 = 1;
 pub(crate) fn heartbeat(
     active: &mut Active,
     turn: &mut Turn<'_, '_>,
-    request: &BrokerHeartbeatRequest,
-) -> Result<BrokerHeartbeatResponse, ApiError> {
-    let brokers = &mut active.brokers;
-    let (id, epoch) = (request.broker_id, request.broker_epoch);
-    let applied = request.current_metadata_offset;
-    let broker = brokers.check_epoch(turn.latest(), id, epoch)?;
-    brokers.sessions.renew(id, turn.now(), applied);
-    let is_caught_up = applied >= broker.registration_offset().0
-        && !brokers.offsets.is_ahead_of(Mark::Registered(id), applied);
-    // Only a new incarnation ends a controlled shutdown. A delayed heartbeat does not.
-    let is_stopping = request.want_shut_down
-        || broker.in_controlled_shutdown()
-        || brokers.stopped.get(&id) == Some(&epoch);
-
-    let has_storage = brokers.fail_directories(broker, &request.offline_log_dirs);
-    if !broker.is_fenced() {
-        if !has_storage {
-            brokers.removals.fence(id, FenceReason::NoDirectories);
-        } else if request.want_fence && !broker.in_controlled_shutdown() {
-            brokers.removals.fence(id, FenceReason::Requested);
-        } else if is_stopping {
-            brokers.continue_shutdown(turn, request)?;
-        }
-    }
-    brokers.step_new_removal(turn, id)?;
-    if is_caught_up && has_storage && !request.want_fence && !is_stopping {
-        brokers.unfence(turn, request)?;
-    }
-    brokers.update_cordoned(turn, request)?;
-
-    let is_fenced = brokers.check_epoch(turn.latest(), id, epoch)?.is_fenced();
-    let should_shut_down = is_stopping && is_fenced;
-    if should_shut_down {
-        // The next incarnation need not wait for the session to expire.
-        brokers.sessions.end(id);
-        // The log has no controlled shutdown for a broker that led no partition.
-        brokers.stopped.insert(id, epoch);
-    }
-    Ok(BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, ..Default::default() })
+    responder: Responder<BrokerHeartbeatRequest>,
+) {
+    let result = active.brokers.heartbeat(turn, responder.request(), responder.arrival());
+    responder.respond(turn, result);
 }
 
 impl Brokers {
+    fn heartbeat(
+        &mut self,
+        turn: &mut Turn<'_, '_>,
+        request: &BrokerHeartbeatRequest,
+        arrival: Instant,
+    ) -> Result<BrokerHeartbeatResponse, ApiError> {
+        let (id, epoch) = (request.broker_id, request.broker_epoch);
+        let applied = request.current_metadata_offset;
+        let broker = self.check_epoch(turn.latest(), id, epoch)?;
+        self.sessions.renew(id, turn.now(), applied);
+        let is_alive = self.detector.on_heartbeat(turn.now(), broker, arrival);
+        self.removals.end_suspicion(id);
+        let is_caught_up = applied >= broker.registration_offset().0
+            && !self.offsets.is_ahead_of(Mark::Registered(id), applied);
+        let report = Report {
+            has_storage: self.fail_directories(broker, &request.offline_log_dirs),
+            is_ready: is_caught_up && is_alive,
+            wants_fence: request.want_fence,
+            wants_shutdown: request.want_shut_down,
+        };
+
+        match transition(self.state(turn.latest(), broker), report) {
+            Transition::Fence(reason) => self.removals.fence(id, reason),
+            Transition::BeginShutdown => self.begin_shutdown(turn, request)?,
+            Transition::Stay | Transition::Unfence | Transition::Release => {}
+        }
+        // A small removal ends here, so the broker can take a second transition at once.
+        self.step_new_removal(turn, id)?;
+        let broker = self.check_epoch(turn.latest(), id, epoch)?;
+        let next = transition(self.state(turn.latest(), broker), report);
+        if next == Transition::Unfence {
+            self.unfence(turn, request)?;
+        }
+        self.update_cordoned(turn, request)?;
+        let should_shut_down = next == Transition::Release;
+        if should_shut_down {
+            // The next incarnation need not wait for the session to expire.
+            self.end_session(id);
+            // The log has no controlled shutdown for a broker that led no partition.
+            self.stopped.insert(id, epoch);
+        }
+        let is_fenced = self.check_epoch(turn.latest(), id, epoch)?.is_fenced();
+        Ok(BrokerHeartbeatResponse {
+            is_caught_up,
+            is_fenced,
+            should_shut_down,
+            ..Default::default()
+        })
+    }
+
+    fn state(&self, latest: &Metadata, broker: &Broker) -> State {
+        let id = broker.id();
+        let is_being_removed = self.removals.contains(id);
+        match (broker.is_fenced(), broker.in_controlled_shutdown()) {
+            (false, false) => State::Active { leads: latest.leader_count(id) > 0 },
+            (false, true) => State::ShuttingDown {
+                is_handed_over: !is_being_removed && self.others_have_taken_over(latest, id),
+            },
+            (true, false) if self.stopped.get(&id) != Some(&broker.epoch()) => {
+                State::Fenced { is_being_removed }
+            }
+            (true, _) => State::Stopped,
+        }
+    }
+
     /// Starts removing the replicas in offline directories. Returns false if no directory is
     /// left: no record can express that, so the broker must be fenced instead.
     fn fail_directories(&mut self, broker: &Broker, offline: &[Uuid]) -> bool {
@@ -80,8 +112,8 @@ impl Brokers {
         has_storage
     }
 
-    /// Moves an unfenced broker to the next stage of its shutdown, if it is ready.
-    fn continue_shutdown(
+    /// Records the start of a controlled shutdown, and starts moving the leaderships.
+    fn begin_shutdown(
         &mut self,
         turn: &mut Turn<'_, '_>,
         request: &BrokerHeartbeatRequest,
@@ -89,20 +121,12 @@ impl Brokers {
         let (latest, id) = (turn.latest(), request.broker_id);
         let broker = self.check_epoch(latest, id, request.broker_epoch)?;
         let leaderships = latest.leader_count(id);
-        if broker.in_controlled_shutdown() {
-            if !self.removals.contains(id) && self.others_have_taken_over(latest, id) {
-                self.removals.fence(id, FenceReason::Shutdown);
-            }
-        } else if leaderships == 0 {
-            self.removals.fence(id, FenceReason::Shutdown);
-        } else {
-            let record = registration_change(broker, |record| {
-                record.in_controlled_shutdown = ENTER_CONTROLLED_SHUTDOWN;
-            });
-            self.append(turn, vec![record])?;
-            self.removals.shut_down(id);
-            info!(broker = id, leaderships, "broker started a controlled shutdown");
-        }
+        let record = registration_change(broker, |record| {
+            record.in_controlled_shutdown = ENTER_CONTROLLED_SHUTDOWN;
+        });
+        self.append(turn, vec![record])?;
+        self.removals.shut_down(id);
+        info!(broker = id, leaderships, "broker started a controlled shutdown");
         Ok(())
     }
 
@@ -113,7 +137,6 @@ impl Brokers {
         })
     }
 
-    /// Unfences a fenced broker once its removal has ended.
     fn unfence(
         &mut self,
         turn: &mut Turn<'_, '_>,
@@ -121,12 +144,11 @@ impl Brokers {
     ) -> Result<(), ApiError> {
         let id = request.broker_id;
         let broker = self.check_epoch(turn.latest(), id, request.broker_epoch)?;
-        if broker.is_fenced() && !self.removals.contains(id) {
-            let mut records = vec![registration_change(broker, |record| record.fenced = UNFENCE)];
-            records.extend(self.sweeps.on_unfence(turn, &self.removals, id));
-            self.append(turn, records)?;
-            info!(broker = id, epoch = request.broker_epoch, "unfenced broker");
-        }
+        let mut records = vec![registration_change(broker, |record| record.fenced = UNFENCE)];
+        records.extend(self.sweeps.on_unfence(turn, &self.removals, id));
+        self.append(turn, records)?;
+        info!(broker = id, epoch = request.broker_epoch, "unfenced broker");
+        self.detector.on_unfenced(turn, id);
         Ok(())
     }
 

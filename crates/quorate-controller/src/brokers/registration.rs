@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use quorate_metadata::Metadata;
 use quorate_metadata::features::{KRAFT_VERSION, METADATA_VERSION};
 use quorate_wire::message::{
-    BrokerRegistrationRequest, BrokerRegistrationResponse, UnregisterBrokerRequest,
+    BrokerRegistrationRequest, BrokerRegistrationResponse, RegisteredListener,
+    UnregisterBrokerRequest,
 };
 use quorate_wire::metadata::{MetadataRecord, RegisterBrokerRecord};
 use quorate_wire::{UnknownTags, Uuid};
@@ -14,6 +15,7 @@ use tracing::{info, warn};
 
 use super::Brokers;
 use super::offsets::Mark;
+use super::removal::FenceReason;
 use crate::active::Active;
 use crate::error::{ApiError, code};
 use crate::request::Responder;
@@ -28,7 +30,11 @@ pub(crate) fn register(
     responder: Responder<BrokerRegistrationRequest>,
 ) {
     let (brokers, request) = (&mut active.brokers, responder.request());
-    if let Err(error) = brokers.check_registration(turn, request) {
+    let previous = turn.latest().broker(request.broker_id);
+    let has_restarted = previous.is_some_and(|previous| {
+        is_restart(previous.record(), request) && brokers.detector.has_ended(turn.now(), previous)
+    });
+    if let Err(error) = brokers.check_registration(turn, request, has_restarted) {
         // The response has no message field, so only the log can give the reason.
         if brokers.rejections.admit(turn.now(), error.code).is_some() {
             let reason = error.message.as_deref().unwrap_or_default();
@@ -36,7 +42,13 @@ pub(crate) fn register(
         }
         return responder.respond(turn, Err(error));
     }
-    let previous = turn.latest().broker(request.broker_id);
+    if has_restarted {
+        brokers.end_session(request.broker_id);
+        // The registration can still fail, and an unfenced broker must have a session.
+        if previous.is_some_and(|it| !it.is_fenced()) {
+            brokers.removals.fence(request.broker_id, FenceReason::Restarted);
+        }
+    }
     if previous.is_some_and(|it| it.record().incarnation_id == request.incarnation_id) {
         let result = brokers.append_registration(turn, request);
         return responder.respond(turn, result);
@@ -71,7 +83,7 @@ impl Brokers {
         request: &BrokerRegistrationRequest,
     ) -> Result<BrokerRegistrationResponse, ApiError> {
         // Features and directory owners can change during a removal.
-        self.check_registration(turn, request)?;
+        self.check_registration(turn, request, false)?;
         let broker = request.broker_id;
         let mut record = new_record(turn, request);
         let event = match turn.latest().broker(broker).map(|broker| broker.record()) {
@@ -95,22 +107,26 @@ impl Brokers {
             self.append(turn, vec![MetadataRecord::RegisterBroker(record)])?;
             self.offsets.set(Mark::Registered(broker));
             info!(broker, epoch, "{event}");
+            // The config outlives an unregistration.
+            self.update_demotion(turn, broker);
         }
         Ok(BrokerRegistrationResponse { broker_epoch: epoch, ..Default::default() })
     }
 
-    /// Validates a request in Kafka's order.
+    /// Validates a request in Kafka's order. With `has_restarted`, the session does not count.
     fn check_registration(
         &self,
         turn: &Turn<'_, '_>,
         request: &BrokerRegistrationRequest,
+        has_restarted: bool,
     ) -> Result<(), ApiError> {
         let (id, expected) = (request.broker_id, &turn.config().cluster_id);
         if request.cluster_id != *expected {
             let message = format!("expected cluster id {expected}, got {}", request.cluster_id);
             return Err(ApiError::new(code::INCONSISTENT_CLUSTER_ID, message));
         }
-        let live = turn.latest().broker(id).filter(|_| self.sessions.contains(id));
+        let live =
+            turn.latest().broker(id).filter(|_| self.sessions.contains(id) && !has_restarted);
         let pending = self.removals.registration(id).map(|pending| pending.incarnation_id);
         let holder = pending.or(live.map(|broker| broker.record().incarnation_id));
         if holder.is_some_and(|incarnation| incarnation != request.incarnation_id) {
@@ -132,6 +148,17 @@ impl Brokers {
         // The record is written last, after the previous incarnation has left its ISRs.
         turn.check_atomic(vec![MetadataRecord::RegisterBroker(new_record(turn, request))])
     }
+}
+
+/// Whether a request comes from another process with the same listeners and directories.
+fn is_restart(previous: &RegisterBrokerRecord, request: &BrokerRegistrationRequest) -> bool {
+    fn addresses(listeners: &[RegisteredListener]) -> BTreeSet<(&str, &str, u16)> {
+        listeners.iter().map(|it| (&*it.name, &*it.host, it.port)).collect()
+    }
+    previous.incarnation_id != request.incarnation_id
+        && !previous.log_dirs.is_empty()
+        && BTreeSet::from_iter(&previous.log_dirs) == BTreeSet::from_iter(&request.log_dirs)
+        && addresses(&previous.end_points) == addresses(&request.listeners)
 }
 
 /// The record of a new incarnation.

@@ -6,7 +6,10 @@
 //! - A broker has at most one removal. A further cause joins it and restarts the pass.
 //! - The record that fences the broker, drops the directory or registers the new incarnation comes
 //!   last. After a failover without it, the cause recurs at the next leader, Java or Quorate.
+//! - A fencing without proof is abandoned as soon as a partition needs the broker.
+//! - A demotion is a pass without another cause. It moves only leaderships.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_metadata::{Broker, Metadata, PartitionId, PartitionSet};
@@ -15,8 +18,9 @@ use quorate_wire::message::{BrokerRegistrationRequest, UnregisterBrokerRequest};
 use quorate_wire::metadata::{MetadataRecord, UnregisterBrokerRecord};
 use tracing::{info, warn};
 
+use super::evidence::Grounds;
 use super::offsets::Mark;
-use super::{Brokers, registration_change};
+use super::{Brokers, is_demoted, registration_change};
 use crate::error::ApiError;
 use crate::partitions::Planner;
 use crate::request::Responder;
@@ -24,12 +28,21 @@ use crate::turn::Turn;
 
 const FENCE: i8 = 1;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum FenceReason {
     SessionExpired,
     Requested,
     Shutdown,
     NoDirectories,
+    Early(Grounds),
+    /// The broker has restarted before its session ended.
+    Restarted,
+}
+
+impl FenceReason {
+    fn is_suspicion(self) -> bool {
+        matches!(self, FenceReason::Early(grounds) if !grounds.evidence().is_proof())
+    }
 }
 
 /// The removals in progress.
@@ -39,6 +52,7 @@ pub(crate) struct Removals {
     /// The brokers in the order of their next steps. They take turns.
     queue: VecDeque<i32>,
     started: u64,
+    demoted: BTreeSet<i32>,
 }
 
 #[derive(Default)]
@@ -52,6 +66,8 @@ struct Removal {
     unregistrations: Vec<Responder<UnregisterBrokerRequest>>,
     /// The previous incarnation did not shut down cleanly, so the broker may have lost messages.
     is_unclean: bool,
+    /// Set by a planner that has kept a suspected broker available for a partition.
+    is_needed: Cell<bool>,
     /// Whether the log can hold some of its records.
     has_begun: bool,
     /// The set being visited and the last partition visited in it. `None` before the first step.
@@ -68,7 +84,62 @@ impl Removals {
                 removals.start(broker.id()).has_begun = true;
             }
         }
+        removals.demoted =
+            latest.brokers().map(Broker::id).filter(|&id| is_demoted(latest, id)).collect();
+        removals.start_demotions(latest);
         removals
+    }
+
+    pub(crate) fn is_demoted(&self, broker: i32) -> bool {
+        self.demoted.contains(&broker)
+    }
+
+    /// A promotion starts passes too, because the broker can take over from those still demoted.
+    pub(super) fn set_demoted(&mut self, latest: &Metadata, broker: i32, is_demoted: bool) {
+        match is_demoted {
+            true => self.demoted.insert(broker),
+            false => self.demoted.remove(&broker),
+        };
+        self.start_demotions(latest);
+    }
+
+    fn start_demotions(&mut self, latest: &Metadata) {
+        for broker in self.demoted.clone().into_iter().filter(|&id| latest.leader_count(id) > 0) {
+            self.start(broker);
+        }
+    }
+
+    /// The brokers that would be active, but are being fenced without proof.
+    pub(crate) fn suspects(&self, latest: &Metadata) -> Vec<i32> {
+        let suspected = self.by_broker.iter().filter(|(_, removal)| {
+            removal.is_suspected()
+                && removal.registration.is_none()
+                && removal.unregistrations.is_empty()
+        });
+        let is_active = |id: &i32| latest.broker(*id).is_some_and(Broker::is_active);
+        suspected.map(|(id, _)| *id).filter(is_active).collect()
+    }
+
+    /// Records that a partition needs a suspected broker, which ends the suspicion at its next step.
+    pub(crate) fn keep(&self, broker: i32) {
+        self.by_broker.get(&broker).into_iter().for_each(|removal| removal.is_needed.set(true));
+    }
+
+    /// Abandons a fencing without proof. The partitions' leaders add the broker to the ISRs again.
+    pub(super) fn end_suspicion(&mut self, broker: i32) {
+        if let Some(removal) = self.by_broker.get_mut(&broker).filter(|it| it.is_suspected()) {
+            removal.fence = None;
+            removal.is_needed.set(false);
+            info!(
+                broker,
+                "abandoned an early fencing: the broker is alive, or a partition needs it"
+            );
+        }
+    }
+
+    /// Whether a broker is being fenced, other than on suspicion.
+    pub(super) fn is_fencing(&self, broker: i32) -> bool {
+        self.by_broker.get(&broker).is_some_and(|it| it.fence.is_some() && !it.is_suspected())
     }
 
     /// Whether a broker is unfenced, not in controlled shutdown, and not being fenced or removed.
@@ -144,7 +215,8 @@ impl Removals {
     }
 
     pub(super) fn fence(&mut self, broker: i32, reason: FenceReason) {
-        if self.by_broker.get(&broker).is_none_or(|removal| removal.fence.is_none()) {
+        let current = self.by_broker.get(&broker).and_then(|removal| removal.fence);
+        if current.is_none_or(|current| current.is_suspicion() && !reason.is_suspicion()) {
             self.start(broker).fence = Some(reason);
         }
     }
@@ -238,8 +310,11 @@ impl Brokers {
             None => None,
         };
         let mut records = planner.into_records();
+        if removal.is_needed.get() {
+            self.removals.end_suspicion(id);
+        }
         if let (None, Some(broker)) = (cursor, turn.latest().broker(id)) {
-            records.extend(removal.final_records(broker));
+            records.extend(self.removals.by_broker[&id].final_records(broker));
         }
         self.append(turn, records)?;
 
@@ -265,10 +340,13 @@ impl Brokers {
             }
             Some(FenceReason::Requested) => info!(broker, "fenced broker at its request"),
             Some(FenceReason::Shutdown) => info!(broker, "fenced broker: it can now shut down"),
+            Some(FenceReason::Early(grounds)) => self.detector.on_fenced(turn, broker, grounds),
+            Some(FenceReason::Restarted) => info!(broker, "fenced broker: it has restarted"),
             None => {}
         }
         if !removal.unregistrations.is_empty() {
-            self.sessions.end(broker);
+            self.end_session(broker);
+            self.detector.on_unregistered(broker);
             self.stopped.remove(&broker);
             self.offsets.forget(broker);
             info!(broker, "unregistered broker");
@@ -286,6 +364,10 @@ impl Brokers {
 }
 
 impl Removal {
+    fn is_suspected(&self) -> bool {
+        self.fence.is_some_and(FenceReason::is_suspicion)
+    }
+
     fn final_records(&self, broker: &Broker) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         let mut online = broker.directories().to_vec();

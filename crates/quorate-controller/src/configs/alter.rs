@@ -16,6 +16,7 @@ use super::resource::{ResourceType, Target, invalid_request};
 use super::schema::MIN_INSYNC_REPLICAS;
 use crate::activation::Role;
 use crate::authorizer::{Access, Operation};
+use crate::brokers::DEMOTED;
 use crate::error::{ApiError, code};
 use crate::partitions::StaleElrs;
 use crate::records::Records;
@@ -92,9 +93,10 @@ pub(crate) fn alter<R: Alteration>(
     let Screened { mut results, changes, levels } = screen(turn, &responder.access(turn), request);
     let is_local = changes.is_empty();
     if !is_local {
-        if let Err(error) = role.active(turn) {
-            return responder.respond_now(turn, Err(error));
-        }
+        let active = match role.active(turn) {
+            Ok(active) => active,
+            Err(error) => return responder.respond_now(turn, Err(error)),
+        };
         let is_forwarded = responder.reply.envelope.is_some();
         let mode = Mode { replaces_all: R::REPLACES_ALL, is_forwarded };
         let written =
@@ -106,6 +108,10 @@ pub(crate) fn alter<R: Alteration>(
             });
         if let Err(error) = written {
             return responder.respond(turn, Err(error));
+        }
+        let brokers = changes.iter().filter(|(target, _)| target.kind == ResourceType::Broker);
+        for broker in brokers.filter_map(|(target, _)| target.name.parse().ok()) {
+            active.brokers.update_demotion(turn, broker);
         }
     }
     if !request.validate_only() {
@@ -155,7 +161,7 @@ fn screen<'a, R: Alteration>(turn: &Turn<'_, '_>, access: &Access, request: &'a 
             (_, ResourceType::Logger) => {
                 Err(invalid_request("Unexpected resource type BROKER_LOGGER."))
             }
-            (Some(edits), _) => target.authorize(access, Operation::AlterConfigs).map(|()| edits),
+            (Some(edits), _) => authorize::<R>(turn, access, target, &edits).map(|()| edits),
         };
         match edits {
             Ok(edits) => screened.changes.push((target, edits)),
@@ -163,6 +169,20 @@ fn screen<'a, R: Alteration>(turn: &Turn<'_, '_>, access: &Access, request: &'a 
         }
     }
     screened
+}
+
+/// Demoting or promoting a broker elects leaders, so it also needs the permission for ElectLeaders.
+fn authorize<R: Alteration>(
+    turn: &Turn<'_, '_>,
+    access: &Access,
+    target: Target<'_>,
+    edits: &[Edit<'_>],
+) -> Result<(), ApiError> {
+    target.authorize(access, Operation::AlterConfigs)?;
+    let is_stored = || turn.latest().config(target.kind as i8, target.name, DEMOTED).is_some();
+    let elects = target.kind == ResourceType::Broker
+        && (edits.iter().any(|edit| edit.name == DEMOTED) || (R::REPLACES_ALL && is_stored()));
+    if elects { target.authorize(access, Operation::Alter) } else { Ok(()) }
 }
 
 fn generate(

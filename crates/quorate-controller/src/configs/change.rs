@@ -15,6 +15,7 @@ use super::schema::MIN_INSYNC_REPLICAS;
 use super::validation::check_topic_change;
 use super::values::{Kind, parse_list};
 use super::{client_metrics, groups};
+use crate::brokers::{DEMOTED, check_demotion};
 use crate::error::{ApiError, code};
 use crate::hash_order;
 use crate::turn::Turn;
@@ -85,7 +86,13 @@ pub(super) fn plan<'a>(
             None => new.remove(name),
         };
     }
-    check_resource(turn, target, &old, &new)?;
+    // A broker that has been unregistered can still be promoted.
+    let only_promotes = target.kind == ResourceType::Broker
+        && old.contains_key(DEMOTED)
+        && matches!(updates[..], [(DEMOTED, None)]);
+    if !only_promotes {
+        check_resource(turn, target, &old, &new)?;
+    }
     Ok(updates)
 }
 
@@ -151,6 +158,7 @@ fn check_broker_update(
             let result = Kind::Int(i32::MIN, i32::MAX).check(name, value);
             return result.map_err(|invalid| invalid.message(name));
         }
+        (DEMOTED, Some(value)) => return check_demotion(turn.latest(), target.name, value),
         ("cordoned.log.dirs", _) if !turn.metadata_version().supports_cordoned_directories() => {
             format!(
                 "The {name} configuration value cannot be set because it requires \

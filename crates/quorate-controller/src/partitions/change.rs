@@ -140,14 +140,23 @@ impl<'a> Change<'a> {
     }
 
     /// Keeps the leader or elects another. With `prefers_first`, the first replica takes over.
-    pub(super) fn elect(&mut self, prefers_first: bool, can_lead: impl Fn(i32) -> bool) {
+    /// A demoted replica leads only if no other with the same claim can.
+    pub(super) fn elect(
+        &mut self,
+        prefers_first: bool,
+        can_lead: impl Fn(i32) -> bool,
+        is_demoted: impl Fn(i32) -> bool,
+    ) {
         let can_lead =
             |replica: &i32| self.assignment.replicas.contains(replica) && can_lead(*replica);
         let complete = if self.isr.is_empty() { &self.elr } else { &self.isr };
         let preferred = self.assignment.replicas.first().filter(|_| prefers_first);
-        let mut candidates =
+        let candidates =
             preferred.into_iter().chain(Some(&self.leader)).chain(&self.assignment.replicas);
-        if let Some(&leader) = candidates.find(|id| complete.contains(id) && can_lead(id)) {
+        let mut candidates = candidates.filter(|id| complete.contains(id) && can_lead(id));
+        let first = candidates.next();
+        let promoted = first.into_iter().chain(candidates).find(|id| !is_demoted(**id));
+        if let Some(&leader) = promoted.or(first) {
             self.leader = leader;
             self.last_known.clear();
             if self.isr.is_empty() {
@@ -160,6 +169,7 @@ impl<'a> Change<'a> {
             _ => None,
         };
         let others = self.assignment.replicas.iter().filter(|_| self.rules.allows_unclean);
+        let others = others.clone().filter(|id| !is_demoted(**id)).chain(others);
         let Some(leader) = last_known.into_iter().chain(others).copied().find(can_lead) else {
             self.leader = NO_LEADER;
             // A cancelled reassignment can remove the whole ISR, which only the ELR feature allows.

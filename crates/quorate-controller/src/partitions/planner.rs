@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::hint::black_box;
 
-use quorate_metadata::{Broker, Partition, PartitionId, TOPIC_RESOURCE};
+use quorate_metadata::{Broker, Partition, PartitionId, PartitionSet, TOPIC_RESOURCE};
 use quorate_wire::Uuid;
 use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord};
 use tracing::warn;
@@ -64,6 +64,8 @@ pub(crate) struct Planner<'t, 'a, 'b> {
     removals: &'t Removals,
     /// A broker whose unfencing record will precede these records.
     unfenced: Option<i32>,
+    /// The brokers that are being fenced without proof.
+    suspects: Vec<i32>,
     /// The rules of the most recent topic.
     rules: Option<(Uuid, Rules)>,
     /// The rules of topics without configs.
@@ -79,6 +81,7 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             turn,
             removals,
             unfenced: None,
+            suspects: removals.suspects(turn.latest()),
             rules: None,
             inherited_rules: None,
             replicas: Default::default(),
@@ -151,9 +154,19 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             target.directory.and_then(|(id, to)| self.is_emptied(partition, id, to).then_some(id));
         let is_lost = |id| emptied == Some(id) || self.is_lost(id, directory(id));
         let is_intact = |id| !is_lost(id) && !self.may_lack_messages(id, directory(id));
-        let is_available = |id| self.is_available(id, directory(id));
+        let isr = target.isr.unwrap_or(partition.isr());
+        // Suspicion alone never takes a partition below its minimum ISR.
+        let mut kept = self.suspects.clone();
+        kept.retain(|id| {
+            let others = isr.iter().filter(|&&id| self.is_available(id, directory(id)));
+            change.assignment.replicas.contains(id)
+                && others.count() < rules.min_isr.min(partition.replicas().len())
+        });
+        kept.iter().for_each(|&id| self.removals.keep(id));
+        let is_available =
+            |id| self.is_available(id, directory(id)) || (kept.contains(&id) && !is_lost(id));
 
-        change.set_isr(target.isr.unwrap_or(partition.isr()).to_vec());
+        change.set_isr(isr.to_vec());
         change.recovery_state = target.recovery_state.unwrap_or(change.recovery_state);
 
         // The last replicas to leave stay electable, so those that may have lost data go first.
@@ -181,7 +194,7 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             change.restore(replica);
         }
         let prefers_first = target.election == Election::Preferred;
-        change.elect(prefers_first, is_available);
+        change.elect(prefers_first, is_available, |id| self.removals.is_demoted(id));
 
         let version = self.turn.metadata_version();
         let mut record = change.to_record(version);
@@ -221,6 +234,33 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             Some(MetadataRecord::PartitionChange(record)) => Some(record),
             _ => None,
         }
+    }
+
+    /// Returns the topic and index of a partition that would be below its minimum ISR without a
+    /// broker. It visits all partitions of the broker, but changes none.
+    pub(crate) fn first_that_needs(&mut self, broker: i32) -> Option<(&'t str, i32)> {
+        let turn = self.turn;
+        let needs =
+            turn.latest().partitions_in(PartitionSet::Isr(broker), None).find(|partition| {
+                let min_isr =
+                    self.rules(partition.id().topic).min_isr.min(partition.replicas().len());
+                self.others_in_sync(*partition, broker).count() < min_isr
+            })?;
+        Some((self.topic_name(needs.id().topic), needs.id().index))
+    }
+
+    /// Counts the partitions that a broker leads although another in-sync replica, which is not
+    /// demoted, could.
+    pub(crate) fn movable_leaderships(&self, broker: i32) -> usize {
+        let partitions = self.turn.latest().partitions_in(PartitionSet::Isr(broker), None);
+        let can_move = |it| self.others_in_sync(it, broker).any(|id| !self.removals.is_demoted(id));
+        partitions.filter(|&it| it.leader() == broker && can_move(it)).count()
+    }
+
+    fn others_in_sync(&self, partition: Partition<'t>, broker: i32) -> impl Iterator<Item = i32> {
+        partition.isr().iter().copied().filter(move |&id| {
+            id != broker && self.is_available(id, partition.directory_of(id).unwrap_or_default())
+        })
     }
 
     /// Whether a broker's replica in this directory may be in an ISR.

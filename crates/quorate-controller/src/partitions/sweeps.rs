@@ -63,6 +63,12 @@ impl Sweeps {
         self.leaderless.is_unfinished || self.reassigning.is_unfinished
     }
 
+    /// Brings the next rebalance forward, if rebalances are enabled.
+    pub(crate) fn rebalance_now(&mut self, now: Instant) {
+        self.preferred.repeats = self.preferred.cursor.is_some();
+        self.preferred.due = self.preferred.due.map(|due| due.min(now));
+    }
+
     /// Starts the elections that unfencing a broker allows. Append the returned records together
     /// with the unfencing record, after it.
     pub(crate) fn on_unfence(

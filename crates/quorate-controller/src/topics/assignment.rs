@@ -29,6 +29,7 @@ pub(super) struct Layout<'a> {
 pub(crate) struct Assigner {
     /// Sorted by id.
     brokers: Vec<Registered>,
+    demoted: Vec<i32>,
     has_directories: bool,
     placer: Placer,
     /// The last partition, whose lists the next one reuses.
@@ -74,6 +75,11 @@ impl Assigner {
         let partition =
             PartitionRecord { leader_epoch: 0, partition_epoch: 0, ..Default::default() };
         Assigner {
+            demoted: brokers
+                .iter()
+                .map(|it| it.id)
+                .filter(|&id| controller.is_demoted(id))
+                .collect(),
             brokers,
             has_directories: turn.metadata_version().supports_directories(),
             placer: Placer::new(candidates.into_iter(), seed),
@@ -141,7 +147,8 @@ impl Assigner {
                     record.directories.extend(self.has_directories.then_some(broker.directory));
                 }
                 (record.topic_id, record.partition_id) = (topic_id, index);
-                record.leader = record.isr[0];
+                let promoted = record.isr.iter().find(|id| !self.demoted.contains(id));
+                record.leader = *promoted.unwrap_or(&record.isr[0]);
             }
             sink(&self.partition)?;
         }

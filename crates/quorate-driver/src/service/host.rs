@@ -82,6 +82,9 @@ pub enum ServiceInput {
     KRaftVersion(KRaftVersion),
     /// The ids of the latest voter set, committed or not.
     Voters(Vec<NodeId>),
+    /// Causes a [`ServiceEvent::Wake`]. The caller bounds their number.
+    #[doc(hidden)]
+    Wake,
 }
 
 /// An action that the owner of a [`ServiceHost`] carries out, in order.
@@ -198,6 +201,7 @@ impl<S: Service> ServiceHost<S> {
             }
             ServiceInput::KRaftVersion(version) => self.state.kraft_version = version,
             ServiceInput::Voters(voters) => self.state.voters = voters,
+            ServiceInput::Wake => self.internal.push_back(ServiceEvent::Wake),
         }
     }
 

@@ -1,0 +1,144 @@
+//! The kinds of evidence for an early fencing, and the backoff after false alarms.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use quorate_core::Instant;
+
+const MIN_BACKOFF: Duration = Duration::from_secs(60);
+const MAX_BACKOFF: Duration = Duration::from_secs(3600);
+
+/// The reason why a broker was fenced before its session ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Evidence {
+    /// It had no connection, and a listener that had accepted a probe refused the next one.
+    Refused,
+    /// Its connections stayed closed for longer than a running broker needs to reconnect.
+    Disconnected,
+    /// It sent no request for `quorate.broker.silence.timeout.ms`.
+    Silent,
+}
+
+impl Evidence {
+    pub(crate) const ALL: [Evidence; 3] =
+        [Evidence::Refused, Evidence::Disconnected, Evidence::Silent];
+
+    /// The name in logs and metrics: `refused`, `disconnected` or `silent`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Evidence::Refused => "refused",
+            Evidence::Disconnected => "disconnected",
+            Evidence::Silent => "silent",
+        }
+    }
+
+    pub(super) fn is_proof(self) -> bool {
+        self == Evidence::Refused
+    }
+}
+
+impl fmt::Display for Evidence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Evidence::Refused => "its listener refused connections",
+            Evidence::Disconnected => "its connections stayed closed",
+            Evidence::Silent => "it sent no requests",
+        })
+    }
+}
+
+/// [`Evidence`] with its details, for the log.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Grounds {
+    Refused(SocketAddr),
+    Disconnected(Duration),
+    Silent(Duration),
+}
+
+impl Grounds {
+    pub(super) fn evidence(self) -> Evidence {
+        match self {
+            Grounds::Refused(_) => Evidence::Refused,
+            Grounds::Disconnected(_) => Evidence::Disconnected,
+            Grounds::Silent(_) => Evidence::Silent,
+        }
+    }
+}
+
+impl fmt::Display for Grounds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Grounds::Refused(address) => {
+                write!(f, "it has no connection, and its listener {address} refuses connections")
+            }
+            Grounds::Disconnected(time) => {
+                write!(f, "its connections have been closed for {} ms", time.as_millis())
+            }
+            Grounds::Silent(time) => write!(f, "it has sent nothing for {} ms", time.as_millis()),
+        }
+    }
+}
+
+/// The latest early fencing of a broker by the current leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EarlyFencing {
+    /// The evidence.
+    pub evidence: Evidence,
+    /// The time since the fencing.
+    pub age: Duration,
+    /// Whether the broker proved to be alive before its session would have ended.
+    pub was_false: bool,
+    /// The remaining time for which false alarms suspend its early fencing.
+    pub backoff: Duration,
+}
+
+/// The early fencings of one broker id.
+#[derive(Default)]
+pub(super) struct History {
+    /// The time and evidence of the latest, and whether it was a false alarm.
+    latest: Option<(Instant, Evidence, bool)>,
+    backoff: Duration,
+    /// Weak evidence is ignored until then.
+    weak_from: Instant,
+    /// Proof is ignored until then. Only a false proof moves it.
+    proof_from: Instant,
+}
+
+impl History {
+    pub(super) fn allows(&self, now: Instant, evidence: Evidence) -> bool {
+        now >= if evidence.is_proof() { self.proof_from } else { self.weak_from }
+    }
+
+    pub(super) fn on_fenced(&mut self, now: Instant, evidence: Evidence) {
+        self.latest = Some((now, evidence, false));
+    }
+
+    /// Starts and returns the backoff. It doubles until [`MAX_BACKOFF`] passes without an alarm.
+    pub(super) fn on_false_alarm(&mut self, now: Instant) -> Duration {
+        self.backoff = match now.since(self.weak_from) < MAX_BACKOFF {
+            true => (self.backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF),
+            false => MIN_BACKOFF,
+        };
+        self.weak_from = now + self.backoff;
+        if let Some((_, evidence, was_false)) = &mut self.latest {
+            *was_false = true;
+            if evidence.is_proof() {
+                self.proof_from = self.weak_from;
+            }
+        }
+        self.backoff
+    }
+
+    pub(super) fn describe(&self, now: Instant) -> Option<EarlyFencing> {
+        let (at, evidence, was_false) = self.latest?;
+        Some(EarlyFencing {
+            evidence,
+            age: now.since(at),
+            was_false,
+            backoff: self.weak_from.since(now),
+        })
+    }
+}
