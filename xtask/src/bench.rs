@@ -9,6 +9,7 @@ mod failover;
 mod growth;
 mod harness;
 mod kv;
+mod outage;
 mod sizing;
 mod snapshot;
 mod soak;
@@ -37,6 +38,8 @@ enum What {
     Growth(growth::Options),
     /// Measures writes and linearizable reads of examples/kv, against etcd.
     Kv(kv::Options),
+    /// Measures how long producers wait after the loss of a broker, against Apache Kafka.
+    Outage(outage::Options),
     /// Measures how the controller scales with partitions, topics, brokers, ACLs and clients.
     Sizing(sizing::Options),
     /// Checks that the controller's memory, file descriptors and disk use level off under churn.
@@ -54,6 +57,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         What::Failover(options) => failover::run(options),
         What::Growth(options) => growth::run(options),
         What::Kv(options) => kv::run(options),
+        What::Outage(options) => outage::run(options),
         What::Sizing(options) => sizing::run(options),
         What::Soak(options) => soak::run(options),
         What::Snapshot(options) => snapshot::run(options),

@@ -15,6 +15,7 @@ use quorate_wire::message::{Request, ResponseHeader, response_header_version};
 
 use crate::{ProcessCluster, TIMEOUT};
 
+const CLIENT_ID: &str = "load";
 const MAX_RESPONSE_BYTES: usize = 100 << 20;
 
 /// Whether a client would send the request again after this error.
@@ -29,7 +30,11 @@ pub fn back_off(start: Instant) {
 }
 
 pub fn encode<R: Request>(request: &R) -> Result<Vec<u8>> {
-    Ok(encode_request(*R::VERSIONS.end(), 1, "load", request)?.concat())
+    encode_as(CLIENT_ID, request)
+}
+
+fn encode_as<R: Request>(client_id: &str, request: &R) -> Result<Vec<u8>> {
+    Ok(encode_request(*R::VERSIONS.end(), 1, client_id, request)?.concat())
 }
 
 pub fn decode<R: Request>(mut frame: Bytes) -> Result<R::Response> {
@@ -84,6 +89,8 @@ pub fn exchange(connections: &mut [Connection], frames: &[Vec<u8>]) -> Result<Ve
 /// A connection that follows the active controller.
 pub struct Client {
     pub cluster_id: String,
+    /// The client id in the request headers.
+    pub id: String,
     ports: Vec<u16>,
     connection: Option<Connection>,
     admin: Option<Admin>,
@@ -92,7 +99,8 @@ pub struct Client {
 impl Client {
     pub fn new(cluster: &ProcessCluster) -> Client {
         let ports = cluster.controllers().map(|node| node.port()).collect();
-        Client { cluster_id: cluster.cluster_id().to_owned(), ports, connection: None, admin: None }
+        let (cluster_id, id) = (cluster.cluster_id().to_owned(), CLIENT_ID.to_owned());
+        Client { cluster_id, id, ports, connection: None, admin: None }
     }
 
     /// Returns a client that negotiates versions and supports TLS and SASL, but connects for each
@@ -104,7 +112,13 @@ impl Client {
     /// Returns a client with its own connection, which tries the same controller first.
     pub fn fork(&self) -> Client {
         let (ports, admin) = (self.ports.clone(), self.admin.clone());
-        Client { cluster_id: self.cluster_id.clone(), ports, connection: None, admin }
+        Client {
+            cluster_id: self.cluster_id.clone(),
+            id: self.id.clone(),
+            ports,
+            connection: None,
+            admin,
+        }
     }
 
     /// Sends a request to one controller after another, until `retry` accepts the response.
@@ -116,7 +130,7 @@ impl Client {
         if let Some(admin) = &self.admin {
             return Ok(block_on(admin.send_to_controller_with(request, retry))?);
         }
-        let (frame, start) = (encode(request)?, Instant::now());
+        let (frame, start) = (encode_as(&self.id, request)?, Instant::now());
         let mut attempts = 0_usize;
         loop {
             let error = match self.attempt(&frame) {

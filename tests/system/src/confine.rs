@@ -47,15 +47,29 @@ pub fn command(program: &str, tmp: &Path) -> Command {
 }
 
 fn command_with(users: Users, program: &str, tmp: &Path) -> Command {
+    let mut unshare = unshare(users);
+    unshare.args(["--net", "--uts", "--pid", "--mount-proc", "--kill-child"]);
+    unshare.args(["sh", "-euc", CONFINE, "sh", program]);
+    unshare.env("RESOURCES", root().join("xtask/kafka-tests/resources")).env("TMPDIR", tmp);
+    unshare
+}
+
+/// Returns a command that has only a network of its own. It keeps its process id, and can switch
+/// to other user and group ids.
+pub fn network_only(program: &Path) -> Command {
+    let script = r#"PATH=$PATH:/usr/sbin:/sbin; ip link set lo up; exec "$@""#;
+    let mut unshare = unshare(Users::All);
+    unshare.args(["--net", "sh", "-euc", script, "sh"]).arg(program);
+    unshare
+}
+
+fn unshare(users: Users) -> Command {
     let mut unshare = Command::new("unshare");
     unshare.args::<&[&str], _>(match users {
         Users::OnlyRoot => &["--map-root-user"],
         Users::All if rustix::process::geteuid().is_root() => &[],
         Users::All => &["--map-root-user", "--map-auto"],
     });
-    unshare.args(["--net", "--uts", "--pid", "--mount-proc", "--kill-child"]);
-    unshare.args(["sh", "-euc", CONFINE, "sh", program]);
-    unshare.env("RESOURCES", root().join("xtask/kafka-tests/resources")).env("TMPDIR", tmp);
     unshare
 }
 

@@ -4,7 +4,7 @@
 
 mod admin;
 pub mod audit;
-mod brokers;
+pub(crate) mod brokers;
 mod dump_log;
 mod eligibility;
 mod follow;

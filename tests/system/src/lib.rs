@@ -23,6 +23,7 @@ pub mod load;
 pub mod markdown;
 mod monitoring;
 pub mod network;
+pub mod outage;
 mod page;
 mod partitions;
 mod properties;

@@ -3,9 +3,11 @@
 
 mod observer;
 mod view;
+mod watch;
 mod work;
 
 use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::thread;
@@ -20,6 +22,8 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use self::observer::{Fetched, Observer};
 use self::view::View;
+pub use self::watch::Commits;
+pub(crate) use self::watch::Watch;
 
 /// The id of the first simulated broker. The others follow it.
 pub const FIRST_BROKER: i32 = 11;
@@ -33,6 +37,8 @@ pub struct Load {
     pub cluster: ProcessCluster,
     client: Client,
     brokers: BTreeMap<i32, FakeBroker>,
+    /// The advertised listeners. The probes of Quorate controllers wait in their backlogs.
+    listeners: BTreeMap<i32, TcpListener>,
     /// For each broker that fetches: its task, and the end of the fetched records.
     fetchers: BTreeMap<i32, (Option<Task>, Arc<AtomicI64>)>,
     observer: Observer,
@@ -60,7 +66,7 @@ pub struct Departure {
 impl Load {
     /// Starts formatted controllers, and registers brokers that send heartbeats but do not fetch.
     pub fn start(mut cluster: ProcessCluster, brokers: usize) -> Result<Load> {
-        // A broker has three connections. The controllers inherit the limit.
+        // A broker has a listener and three connections. The controllers inherit the limit.
         let mut limit = getrlimit(Resource::Nofile);
         limit.current = limit.maximum.or(limit.current);
         setrlimit(Resource::Nofile, limit).context("cannot raise the limit on open files")?;
@@ -72,6 +78,7 @@ impl Load {
             cluster,
             client,
             brokers: BTreeMap::new(),
+            listeners: BTreeMap::new(),
             fetchers: BTreeMap::new(),
             view: View::default(),
             committed: 0,
@@ -129,6 +136,26 @@ impl Load {
         let longest_wait = Task::stop_all([probe])?;
         self.absent = Some(id);
         Ok(Departure { elapsed, longest_wait, partitions: self.verify()? })
+    }
+
+    /// Closes all sockets of a broker that does not fetch, like SIGKILL, and verifies the fencing.
+    pub fn kill_broker(&mut self, id: i32) -> Result<Commits> {
+        self.verify()?;
+        let partitions = self.view.topics.values().flatten();
+        let changes = i64::try_from(partitions.filter(|it| it.isr.contains(&id)).count())?;
+        let watch = Watch::start(&mut self.cluster)?;
+        let end = self.cluster.wait_for_leader(0)?.high_watermark + changes;
+        let start = Instant::now();
+        self.silence(id)?;
+        drop((self.brokers.remove(&id), self.listeners.remove(&id)));
+        wait_for("the fencing", TIMEOUT, || {
+            self.settle()?;
+            Ok(self.cluster.describe()?.filter(|now| now.high_watermark > end))
+        })?;
+        let commits = watch.finish(&mut self.cluster, start)?;
+        self.mark_committed()?;
+        self.absent = Some(id);
+        self.verify().map(|_| commits)
     }
 
     /// Unfences a broker. It stays out of the ISRs until [`Load::expand_isrs`].
@@ -262,8 +289,13 @@ impl Load {
     }
 
     fn register(&mut self, id: i32, previous_epoch: i64) -> Result<()> {
-        let (client, address) = (self.client.fork(), ("127.0.0.1", quorate_testkit::closed_port()));
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let address = ("127.0.0.1", listener.local_addr()?.port());
+        let mut client = self.client.fork();
+        // A Quorate controller recognizes a broker's connections by Kafka's client id.
+        client.id = id.to_string();
         let broker = FakeBroker::register(client, id, address, None, previous_epoch)?;
+        self.listeners.insert(id, listener);
         self.brokers.insert(id, broker);
         Ok(())
     }

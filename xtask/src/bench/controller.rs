@@ -218,16 +218,7 @@ impl Bench<'_> {
 
     fn single(&self, system: System, dir: &Path, mut sample: Sample) -> Result<Sample> {
         let mut load = self.start(system, dir, 1)?;
-        for _ in 0..2 {
-            let warm_up = load.plan(self.partitions / 10, self.options.per_topic);
-            load.create(&warm_up)?;
-            load.remove_broker(FIRST_BROKER, false)?;
-            load.unfence(FIRST_BROKER)?;
-            load.expand_isrs()?;
-            load.delete(&warm_up)?;
-            load.verify()?;
-        }
-        load.settle()?;
+        warm_up(&mut load, self.partitions, self.options.per_topic)?;
         let topics = load.plan(self.partitions, self.options.per_topic);
         let created = load.create_over(&topics, self.options.in_flight)?;
         sample = sample.with(CREATE, created.seconds).with("Its CPU time, s", created.cpu_seconds);
@@ -300,6 +291,20 @@ impl Bench<'_> {
         load.finish()?;
         Ok(sample.with(RATE, count / cost.seconds).with(CPU, cost.cpu_seconds * 1e6 / count))
     }
+}
+
+/// Runs creation and fencing twice, at a tenth of the size.
+pub(super) fn warm_up(load: &mut Load, partitions: usize, per_topic: usize) -> Result<()> {
+    for _ in 0..2 {
+        let topics = load.plan(partitions / 10, per_topic);
+        load.create(&topics)?;
+        load.remove_broker(FIRST_BROKER, false)?;
+        load.unfence(FIRST_BROKER)?;
+        load.expand_isrs()?;
+        load.delete(&topics)?;
+        load.verify()?;
+    }
+    load.settle()
 }
 
 /// Returns the size of the objects that survive a full collection, in MiB.

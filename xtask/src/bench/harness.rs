@@ -104,13 +104,15 @@ impl Report {
 
     /// Runs one measurement in an empty directory, which remains only after a failure.
     pub(super) fn in_dir<T>(&self, work: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
-        let dir = &self.dir;
-        fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
-        // Writes that the previous measurement left behind must not slow this one down.
-        rustix::fs::sync();
-        let result = work(dir).with_context(|| format!("see {}", dir.display()))?;
-        fs::remove_dir_all(dir).with_context(|| dir.display().to_string())?;
-        Ok(result)
+        in_dir(&self.dir, work)
+    }
+
+    /// Like [`Report::in_dir`], for a measurement that adds samples as it goes.
+    pub(super) fn add_in_dir<T>(
+        &mut self,
+        work: impl FnOnce(&mut Report, &Path) -> Result<T>,
+    ) -> Result<T> {
+        in_dir(&self.dir.clone(), |dir| work(self, dir))
     }
 
     /// Returns the rows of a table, in the order in which they were first measured.
@@ -178,6 +180,15 @@ pub(super) fn build(check: &str, package: &str, program: &str) -> Result<PathBuf
 
 pub(super) fn mib(kib: u64) -> f64 {
     kib as f64 / 1024.0
+}
+
+fn in_dir<T>(dir: &Path, work: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
+    fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
+    // Writes that the previous measurement left behind must not slow this one down.
+    rustix::fs::sync();
+    let result = work(dir).with_context(|| format!("see {}", dir.display()))?;
+    fs::remove_dir_all(dir).with_context(|| dir.display().to_string())?;
+    Ok(result)
 }
 
 fn write(file: &Path, text: &str) -> Result<()> {

@@ -3,8 +3,8 @@
 //! Controllers run with default settings. Their kills are spread over the shutdowns and starts of
 //! the brokers, so that a new leader finds controlled shutdowns and registrations under way.
 
-pub(super) mod clients;
-mod ledger;
+pub(crate) mod clients;
+pub(crate) mod ledger;
 pub(super) mod upgrade;
 
 use std::collections::BTreeSet;

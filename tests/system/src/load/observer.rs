@@ -34,12 +34,17 @@ pub(super) struct Observer {
     last_epoch: i32,
     /// The offset of the next record.
     pub(super) offset: i64,
-    high_watermark: i64,
+    pub(super) high_watermark: i64,
 }
 
 impl Observer {
     pub(super) fn new(client: Client, id: i32) -> Observer {
         Observer { client, id, leader_epoch: 0, last_epoch: 0, offset: 0, high_watermark: -1 }
+    }
+
+    /// Continues after a record of the current leader.
+    pub(super) fn skip_to(&mut self, offset: i64, epoch: i32) {
+        (self.offset, self.last_epoch, self.leader_epoch) = (offset, epoch, epoch);
     }
 
     /// Fetches the log in the background. Also returns the end of the fetched records.

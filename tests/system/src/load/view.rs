@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use quorate_wire::Uuid;
 use quorate_wire::metadata::MetadataRecord;
 
-const NO_LEADER_CHANGE: i32 = -2;
+pub(super) const NO_LEADER_CHANGE: i32 = -2;
 
 #[derive(Debug)]
 pub(super) struct Partition {

@@ -8,6 +8,8 @@ use super::{Report, median, number};
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
+type Pair = ([String; 2], [f64; 2]);
+
 const WIDTH: u32 = 720;
 const FONT: (&str, u32) = ("sans-serif", 16);
 const COLORS: [RGBColor; 4] =
@@ -17,6 +19,8 @@ const COLORS: [RGBColor; 4] =
 pub(in crate::bench) enum Plot {
     /// One bar for each label and value.
     Bars { name: String, title: String, bars: Vec<(String, f64)> },
+    /// Two bars of seconds for each label, which has two lines. `series` names the bars.
+    Pairs { name: String, title: String, series: [String; 2], pairs: Vec<Pair> },
     /// Figures over the rows of a table, which are evenly spaced. Each panel lists its figures.
     Lines { name: String, table: String, panels: Vec<Vec<&'static str>> },
 }
@@ -28,13 +32,14 @@ impl Plot {
     }
 
     pub(super) fn name(&self) -> &str {
-        let (Plot::Bars { name, .. } | Plot::Lines { name, .. }) = self;
+        let (Plot::Bars { name, .. } | Plot::Pairs { name, .. } | Plot::Lines { name, .. }) = self;
         name
     }
 
     pub(super) fn svg(&self, report: &Report) -> Result<String> {
         let (title, height) = match self {
             Plot::Bars { title, bars, .. } => (title, 30 * bars.len()),
+            Plot::Pairs { title, pairs, .. } => (title, 56 * pairs.len() + 40),
             Plot::Lines { table, panels, .. } => (table, 220 * panels.len()),
         };
         let mut svg = String::new();
@@ -45,6 +50,7 @@ impl Plot {
             let area = root.titled(title, ("sans-serif", 20))?;
             match self {
                 Plot::Bars { bars, .. } => draw_bars(&area, bars)?,
+                Plot::Pairs { series, pairs, .. } => draw_pairs(&area, series, pairs)?,
                 Plot::Lines { table, panels, .. } => {
                     for (area, figures) in area.split_evenly((panels.len(), 1)).iter().zip(panels) {
                         draw_lines(area, report, table, figures)?;
@@ -67,6 +73,31 @@ fn draw_bars(area: &Area<'_>, bars: &[(String, f64)]) -> Result<()> {
         chart.draw_series([Rectangle::new([(0.0, top), (*value, bottom)], COLORS[0].filled())])?;
         let texts = [(label.clone(), -0.7 * most), (number(*value), value + 0.01 * most)];
         chart.draw_series(texts.map(|(text, x)| Text::new(text, (x, top + 0.1), FONT)))?;
+    }
+    Ok(())
+}
+
+fn draw_pairs(area: &Area<'_>, series: &[String; 2], pairs: &[Pair]) -> Result<()> {
+    let most = pairs.iter().flat_map(|(_, values)| *values).fold(1e-3, f64::max);
+    let left = -0.65 * most;
+    let mut chart = ChartBuilder::on(area)
+        .margin(10)
+        .build_cartesian_2d(left..1.15 * most, pairs.len() as f64..-0.6)?;
+    for (side, color) in [RGBColor(160, 160, 160), COLORS[0]].into_iter().enumerate() {
+        let mut bar = |(x, y): (f64, f64), length: f64, text: String| -> Result<()> {
+            let end = x + length;
+            chart.draw_series([Rectangle::new([(x, y), (end, y + 0.36)], color.filled())])?;
+            chart.draw_series([Text::new(text, (end + 0.015 * most, y + 0.08), FONT)])?;
+            Ok(())
+        };
+        let top = |index: usize| index as f64 + 0.1 + 0.38 * side as f64;
+        bar((0.55 * most * side as f64, -0.55), 0.05 * most, series[side].clone())?;
+        for (index, (_, values)) in pairs.iter().enumerate() {
+            bar((0.0, top(index)), values[side], format!("{:.2} s", values[side]))?;
+        }
+        chart.draw_series(pairs.iter().enumerate().map(|(index, (label, _))| {
+            Text::new(label[side].clone(), (left, top(index) + 0.08), FONT)
+        }))?;
     }
     Ok(())
 }

@@ -26,18 +26,7 @@ pub(crate) struct Clients {
 impl Clients {
     /// Compiles and starts the program, which then waits for commands.
     pub(crate) fn start(release: &Release, dir: &Path, brokers: &str) -> Result<Clients> {
-        let mut javac = Command::new("javac");
-        javac.args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-cp"]);
-        javac.arg(release.libs().join(format!("kafka-clients-{}.jar", release.version())));
-        for (name, text) in SOURCES {
-            let source = dir.join(name);
-            fs::write(&source, text).with_context(|| source.display().to_string())?;
-            javac.arg(source);
-        }
-        stdout_of(&mut javac)?;
-
-        let mut java = release.jvm();
-        java.arg("-cp").arg(std::env::join_paths([&release.libs().join("*"), dir])?);
+        let mut java = java_program(release, dir, &SOURCES)?;
         java.args(["Clients", brokers]);
         let mut process = Process::start_piped("the clients", &mut java, &dir.join("clients.log"))?;
         let lines = process.stdout_lines()?;
@@ -91,6 +80,27 @@ impl Clients {
         }
         Ok(())
     }
+}
+
+/// Compiles sources, given by name and text, into `dir`. Returns a command that lacks the class.
+pub(crate) fn java_program(
+    release: &Release,
+    dir: &Path,
+    sources: &[(&str, &str)],
+) -> Result<Command> {
+    let mut javac = Command::new("javac");
+    javac.args(["-J-XX:TieredStopAtLevel=1", "-Xlint:all", "-Werror", "-cp"]);
+    javac.arg(release.libs().join(format!("kafka-clients-{}.jar", release.version())));
+    for (name, text) in sources {
+        let source = dir.join(name);
+        fs::write(&source, text).with_context(|| source.display().to_string())?;
+        javac.arg(source);
+    }
+    stdout_of(&mut javac)?;
+
+    let mut java = release.jvm();
+    java.arg("-cp").arg(std::env::join_paths([&release.libs().join("*"), dir])?);
+    Ok(java)
 }
 
 /// Fails if kcat is not installed.

@@ -38,7 +38,7 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     /// Records one line of output.
-    pub(super) fn record(&mut self, line: &str) -> Result<()> {
+    pub(crate) fn record(&mut self, line: &str) -> Result<()> {
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["done"] => self.done += 1,
             ["entity", ref fields @ ..] => _ = self.entities.insert(fields.join(" ")),
@@ -70,19 +70,28 @@ impl Ledger {
     /// Checks that the topic holds, and the group received, every message at its acknowledged
     /// offset and nothing else, in the order of sending.
     pub(super) fn check_messages(&self) -> Result<()> {
+        self.check_stored()?;
+        self.check_complete("consumer group", &self.consumed)
+    }
+
+    /// Like [`Ledger::check_messages`], without a consumer group.
+    pub(crate) fn check_stored(&self) -> Result<()> {
         let sent = self.sent.filter(|&sent| sent > 0).context("the producer sent nothing")?;
         let acknowledged = &self.acknowledged;
         ensure!(acknowledged.len() == sent, "{} of {sent} acknowledged", acknowledged.len());
-        for (place, found) in [("topic", &self.stored), ("consumer group", &self.consumed)] {
-            if let Some(message) = acknowledged.difference(found).next() {
-                bail!("the {place} lost {message:?}");
-            }
-            if let Some(message) = found.difference(acknowledged).next() {
-                bail!("the {place} has a duplicate: {message:?}");
-            }
-        }
+        self.check_complete("topic", &self.stored)?;
         for (a, b) in acknowledged.iter().zip(acknowledged.iter().skip(1)) {
             ensure!(a.partition != b.partition || a.value < b.value, "reordered: {a:?} and {b:?}");
+        }
+        Ok(())
+    }
+
+    fn check_complete(&self, place: &str, found: &BTreeSet<Message>) -> Result<()> {
+        if let Some(message) = self.acknowledged.difference(found).next() {
+            bail!("the {place} lost {message:?}");
+        }
+        if let Some(message) = found.difference(&self.acknowledged).next() {
+            bail!("the {place} has a duplicate: {message:?}");
         }
         Ok(())
     }

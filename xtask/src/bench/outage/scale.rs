@@ -1,0 +1,55 @@
+//! The kill of a simulated broker among a million partitions, against a requested fencing.
+
+use std::path::Path;
+
+use anyhow::Result;
+use quorate_testkit::{NodeSpec, ProcessCluster};
+
+use super::ms;
+use crate::bench::controller::{PROPERTIES, warm_up};
+use crate::bench::harness::{Bound, Report, Sample, Target, number, ratios};
+use crate::load::{FIRST_BROKER, Load};
+
+const TABLE: &str = "One broker of ten";
+const PER_TOPIC: usize = 100;
+const FIRST: &str = "Kill to first move, ms";
+const LAST: &str = "Kill to last move, ms";
+const REQUESTED: &str = "Requested fencing, ms";
+
+pub(super) fn run(
+    report: &mut Report,
+    binary: &Path,
+    partitions: usize,
+    rounds: u32,
+) -> Result<()> {
+    let start = |dir: &Path| -> Result<Load> {
+        let builder = ProcessCluster::builder(binary, dir).properties(PROPERTIES);
+        let cluster =
+            builder.controllers([NodeSpec::quorate().args(&["--log", "warn"])]).format()?;
+        let mut load = Load::start(cluster, 10)?;
+        warm_up(&mut load, partitions, PER_TOPIC)?;
+        let topics = load.plan(partitions, PER_TOPIC);
+        load.create(&topics)?;
+        load.verify()?;
+        load.settle().map(|()| load)
+    };
+    let label = number(partitions as f64);
+    for round in 1..=rounds {
+        let requested = report.in_dir(|dir| start(dir)?.remove_broker(FIRST_BROKER, false))?;
+        let killed = report.in_dir(|dir| start(dir)?.kill_broker(FIRST_BROKER))?;
+        let sample = Sample::default()
+            .label("Partitions", &label)
+            .with(FIRST, ms(killed.first_move))
+            .with(LAST, ms(killed.last_move))
+            .with("Kill to last ISR change, ms", ms(killed.last_change))
+            .with(REQUESTED, ms(requested.elapsed));
+        report.add(TABLE, round, sample);
+    }
+    let [first, last, requested] =
+        [FIRST, LAST, REQUESTED].map(|figure| report.series(TABLE, &[&label], figure));
+    report.targets.extend([
+        Target::new(FIRST, Bound::AtMost(100.0), first.into_values()),
+        Target::new("Last move / requested fencing", Bound::AtMost(1.3), ratios(&last, &requested)),
+    ]);
+    Ok(())
+}
