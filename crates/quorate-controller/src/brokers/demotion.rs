@@ -3,14 +3,12 @@
 //! The log holds it as a dynamic config of the broker, which Kafka stores and ignores.
 
 use quorate_metadata::{BROKER_RESOURCE, Metadata};
+pub(crate) use quorate_wire::message::DEMOTED_CONFIG as DEMOTED;
 use tracing::info;
 
 use super::Brokers;
 use crate::configs::values::parse_bool;
 use crate::turn::Turn;
-
-/// The dynamic broker config that demotes a broker.
-pub(crate) const DEMOTED: &str = "quorate.demoted";
 
 pub(crate) fn is_demoted(metadata: &Metadata, broker: i32) -> bool {
     metadata.config(BROKER_RESOURCE, &broker.to_string(), DEMOTED).and_then(parse_bool)

@@ -27,6 +27,8 @@ const SILENCE_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest time between checks, however often clients disconnect.
 const MIN_INTERVAL: Duration = Duration::from_millis(2);
+/// A refusal this long before a leader became active was its predecessor's to judge.
+const FAILOVER: Duration = Duration::from_millis(1500);
 /// A check that is this late shows that the controller itself has stalled.
 const STALL: Duration = Duration::from_millis(300);
 
@@ -37,6 +39,7 @@ pub(super) struct Detector {
     watches: BTreeMap<i32, Watch>,
     /// Outlives sessions and restarts, and ends with the registration.
     histories: BTreeMap<i32, History>,
+    activated: Instant,
     last_check: Instant,
     next_check: Option<Instant>,
     /// The last time at which the fault seemed to be ours. Weak evidence counts from then.
@@ -75,7 +78,7 @@ impl Watch {
         self.heartbeat.map_or(Duration::ZERO, |(_, gap)| gap).max(HEARTBEAT_INTERVAL) + RECONNECT
     }
 
-    fn update(&mut self, now: Instant, seen: Observation, session_timeout: Duration) {
+    fn update(&mut self, now: Instant, seen: Observation, active_for: Duration) {
         let heartbeat = self.last_heartbeat();
         let is_after_heartbeat = |age| heartbeat.is_none_or(|at| age < now.since(at));
         let since = |start: Option<Instant>| start.unwrap_or(now).max(heartbeat.unwrap_or(now));
@@ -86,12 +89,11 @@ impl Watch {
         self.closed = is_closed.then(|| since(self.closed));
         self.accepts = seen.listener == Listener::Accepts;
         match seen.listener {
-            // A broker that has outlived a whole session of refusals is behind a firewall.
             Listener::Refuses { age, .. }
                 if is_disconnected
                     && (self.was_connected || heartbeat.is_none())
                     && is_after_heartbeat(age)
-                    && age < session_timeout =>
+                    && age < active_for + FAILOVER =>
             {
                 self.refused
                     .get_or_insert(Instant::from_start(now.since_start().saturating_sub(age)));
@@ -106,7 +108,13 @@ impl Detector {
     pub(super) fn new(turn: &Turn<'_, '_>) -> Detector {
         let now = turn.now();
         let next_check = turn.requests.monitor.as_ref().map(|_| now);
-        Detector { next_check, last_check: now, last_doubt: now, ..Detector::default() }
+        Detector {
+            next_check,
+            activated: now,
+            last_check: now,
+            last_doubt: now,
+            ..Detector::default()
+        }
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -206,7 +214,7 @@ impl Detector {
         for broker in turn.latest().brokers().filter(|broker| sessions.contains(broker.id())) {
             let seen = observations.get(&broker.id()).copied().unwrap_or_default();
             let watch = watch(&mut self.watches, broker);
-            watch.update(now, seen, config.broker_session_timeout);
+            watch.update(now, seen, now.since(self.activated));
             if broker.is_active() || watch.is_fenced_early {
                 census.count(seen, silence);
             }
