@@ -2,7 +2,9 @@
 
 mod alter_partition;
 mod cluster;
+mod demotion;
 mod directories;
+mod early_fencing;
 mod elections;
 mod eligibility;
 mod heartbeats;

@@ -129,6 +129,10 @@ impl Harness {
         self.controller().image().committed()
     }
 
+    pub(crate) fn now(&self) -> Instant {
+        self.now
+    }
+
     pub(crate) fn end_offset(&self) -> i64 {
         self.end
     }
@@ -170,8 +174,13 @@ impl Harness {
 
     /// Queues a request frame, if its header decodes.
     pub(crate) fn send_frame(&mut self, frame: Bytes) -> Option<ReplyId> {
+        self.send_frame_from(self.now, frame)
+    }
+
+    /// Queues a request frame that arrived earlier.
+    pub(crate) fn send_frame_from(&mut self, arrival: Instant, frame: Bytes) -> Option<ReplyId> {
         let listener = ListenerName::new("CONTROLLER");
-        let context = RequestContext::anonymous(listener, Ipv4Addr::LOCALHOST.into(), self.now);
+        let context = RequestContext::anonymous(listener, Ipv4Addr::LOCALHOST.into(), arrival);
         let request = ServiceRequest::parse(frame, context).ok()?;
         self.requests += 1;
         let id = ReplyId::new(self.requests);

@@ -119,6 +119,18 @@ fn forwarded_requests_are_decided_for_the_clients_principal_and_address() {
 }
 
 #[test]
+fn a_demotion_or_promotion_needs_the_permissions_for_configs_and_for_elections() {
+    for (operations, is_allowed) in [(&[7][..], false), (&[11], false), (&[7, 11], true)] {
+        let mut h = secured(&[]);
+        add(&mut h, operations.iter().map(|op| format!("4 kafka-cluster 3 User:app * {op} 3")));
+        for edit in ["quorate.demoted=true", "quorate.demoted!"] {
+            let error = user("app").call(&mut h, &edits(4, "1", &[edit])).responses[0].error_code;
+            assert_eq!(error != CLUSTER_AUTHORIZATION_FAILED, is_allowed, "{operations:?} {edit}");
+        }
+    }
+}
+
+#[test]
 fn only_committed_acls_count_and_a_denial_implies_no_other() {
     let mut h = secured(&[]);
     let acls = ["4 kafka-cluster 3 User:app * 2 3", "4 kafka-cluster 3 User:app * 7 2"];

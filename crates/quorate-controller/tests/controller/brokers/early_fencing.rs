@@ -1,0 +1,379 @@
+//! Early fencing, with four brokers whose connections and listeners the test controls.
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use quorate_controller::monitor::{BrokerMonitor, Listener, Observation, ProbeTarget};
+use quorate_core::message::code::DUPLICATE_BROKER_REGISTRATION;
+use quorate_driver::service::ServiceInput;
+use quorate_wire::message::BrokerRegistrationRequest;
+
+use self::Is::*;
+use super::cluster::*;
+use crate::harness::{self, FEATURES, Harness};
+
+const SILENCE: (&str, &str) = ("quorate.broker.silence.timeout.ms", "1500");
+
+#[derive(Clone, Copy, PartialEq)]
+enum Is {
+    Running,
+    /// Running, but its listener refuses the probes.
+    Firewalled,
+    Dead,
+    /// Without connections, and out of the probes' reach.
+    Gone,
+    /// Without connections, but its listener accepts.
+    Disconnected,
+    Paused,
+    /// Another process has connected with its id, and sends no heartbeats.
+    Restarting,
+}
+
+#[derive(Default)]
+struct Outside {
+    now_ms: u64,
+    /// Each broker's state, and its start.
+    brokers: BTreeMap<i32, (Is, u64)>,
+    probed: Vec<i32>,
+}
+
+struct Monitor(Arc<Mutex<Outside>>);
+
+impl BrokerMonitor for Monitor {
+    fn probe(&mut self, targets: BTreeMap<i32, ProbeTarget>) {
+        self.0.lock().unwrap().probed = targets.into_keys().collect();
+    }
+
+    fn recheck(&mut self, _: i32) {}
+
+    fn observe(&mut self) -> BTreeMap<i32, Observation> {
+        let outside = self.0.lock().unwrap();
+        let observe = |(&id, &(state, since)): (&i32, &(Is, u64))| {
+            let (mut seen, age) = (Observation::default(), ms(outside.now_ms - since));
+            (seen.connected_for, seen.silent_for) = match state {
+                Running | Firewalled => (Some(Duration::MAX), Some(ms(500))),
+                Paused => (Some(Duration::MAX), Some(age)),
+                Restarting => (Some(age), Some(ms(0))),
+                Dead | Gone | Disconnected => (None, None),
+            };
+            seen.listener = match state {
+                _ if !outside.probed.contains(&id) => Listener::Unreachable,
+                Running | Paused | Disconnected => Listener::Accepts,
+                Dead | Firewalled => Listener::Refuses { address: ([127, 0, 0, 1], 1).into(), age },
+                Gone | Restarting => Listener::Unreachable,
+            };
+            (id, seen)
+        };
+        outside.brokers.iter().map(observe).collect()
+    }
+}
+
+fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+struct Watched(Cluster, Arc<Mutex<Outside>>);
+
+impl Deref for Watched {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.0
+    }
+}
+
+impl DerefMut for Watched {
+    fn deref_mut(&mut self) -> &mut Cluster {
+        &mut self.0
+    }
+}
+
+impl Watched {
+    /// Three partitions on the brokers 1 to 3 with a minimum ISR of 2, and one step for each.
+    fn new(properties: &[(&str, &str)]) -> Watched {
+        let mut config = harness::config();
+        config.step_partitions = 1;
+        properties.iter().for_each(|(key, value)| assert!(config.set(key, value).unwrap()));
+        let brokers = ALL.map(|id| (id, (Running, 0))).into();
+        let outside = Arc::new(Mutex::new(Outside { brokers, ..Outside::default() }));
+        let mut controller = harness::formatted(FEATURES, config);
+        controller.set_broker_monitor(Box::new(Monitor(outside.clone())));
+        let mut harness = Harness::start(controller, 8 << 20);
+        harness.elect();
+        let mut cluster = Watched(Cluster::on(harness), outside);
+        cluster.create(2, vec![partition(&[1, 2, 3], &[1, 2, 3]); 3]);
+        cluster.wait(4100);
+        cluster
+    }
+
+    fn set(&mut self, ids: &[i32], state: Is) {
+        let mut outside = self.1.lock().unwrap();
+        let now = outside.now_ms;
+        outside.brokers.extend(ids.iter().map(|id| (*id, (state, now))));
+        self.0.host.push(ServiceInput::Wake);
+    }
+
+    /// Moves both clocks without running the controller.
+    fn skip(&mut self, millis: u64) {
+        self.1.lock().unwrap().now_ms += millis;
+        self.jump(ms(millis));
+    }
+
+    /// Passes time. The running brokers send heartbeats at every multiple of 2 s.
+    fn wait(&mut self, millis: u64) {
+        for _ in 0..millis / 10 {
+            self.settle();
+            self.skip(10);
+            let outside = self.1.lock().unwrap();
+            let is_due = |id: &i32| {
+                outside.now_ms.is_multiple_of(2000)
+                    && matches!(outside.brokers[id].0, Running | Firewalled)
+            };
+            let due: Vec<_> = ALL.into_iter().filter(is_due).collect();
+            drop(outside);
+            due.into_iter().for_each(|id| drop(self.beat(id, |_| {})));
+        }
+        self.settle();
+    }
+
+    fn fenced(&self) -> Vec<i32> {
+        ALL.into_iter().filter(|id| self.is_fenced(*id)).collect()
+    }
+
+    /// Asserts that nothing is written for a time.
+    #[track_caller]
+    fn stays_calm(&mut self, millis: u64) {
+        self.take_records();
+        self.wait(millis);
+        assert_eq!(self.take_records(), []);
+    }
+
+    /// Asserts that a broker is fenced after this time, and nothing is written much earlier.
+    #[track_caller]
+    fn fences_after(&mut self, millis: u64, id: i32) {
+        self.stays_calm(millis.saturating_sub(10));
+        self.wait(120);
+        assert!(self.is_fenced(id));
+    }
+
+    fn is_duplicate(&mut self, id: i32, set: impl FnOnce(&mut BrokerRegistrationRequest)) -> bool {
+        let mut request = self.registration(id);
+        set(&mut request);
+        let error = self.call(&request).error_code;
+        assert!([0, DUPLICATE_BROKER_REGISTRATION].contains(&error));
+        error != 0
+    }
+}
+
+#[test]
+fn proof_fences_within_milliseconds_even_below_the_minimum_isr() {
+    let mut cluster = Watched::new(&[]);
+    cluster.alter(0, &[1, 2]);
+    cluster.set(&[1], Dead);
+    cluster.wait(10);
+    assert_eq!(cluster.fenced(), [1]);
+    assert_eq!(cluster.show(0), "leader 2 isr [2] elr [1]");
+    cluster.wait(200);
+    assert_eq!(cluster.1.lock().unwrap().probed, [2, 3, 4]);
+}
+
+#[test]
+fn a_standby_probes_and_uses_the_proof_as_soon_as_it_leads() {
+    let mut cluster = Watched::new(&[]);
+    cluster.depose();
+    cluster.set(&[1], Dead);
+    cluster.set(&[2, 3, 4], Disconnected);
+    cluster.wait(100);
+    cluster.elect();
+    assert_eq!(cluster.fenced(), [1]);
+}
+
+#[test]
+fn a_new_leader_waits_for_brokers_that_have_not_found_it() {
+    for state in [Gone, Disconnected, Paused] {
+        let mut cluster = Watched::new(&[SILENCE]);
+        cluster.depose();
+        cluster.set(&[1], state);
+        cluster.elect();
+        cluster.fences_after(9000, 1);
+    }
+}
+
+#[test]
+fn a_refusal_proves_nothing_about_a_broker_that_has_outlived_it() {
+    let mut cluster = Watched::new(&[]);
+    cluster.set(&[1], Firewalled);
+    cluster.stays_calm(2000);
+    // Its connections close, first at this leader and then at a new one.
+    cluster.1.lock().unwrap().brokers.get_mut(&1).unwrap().0 = Dead;
+    cluster.stays_calm(1000);
+    cluster.failover();
+    cluster.stays_calm(3000);
+}
+
+#[test]
+fn closed_connections_count_after_a_heartbeat_interval_and_a_second() {
+    let mut cluster = Watched::new(&[]);
+    cluster.set(&[1], Gone);
+    cluster.stays_calm(2900);
+    cluster.set(&[1], Running);
+    cluster.stays_calm(4000);
+    cluster.set(&[1], Gone);
+    cluster.fences_after(3000, 1);
+    assert_eq!(cluster.show(2), "leader 2 isr [2, 3]");
+}
+
+#[test]
+fn a_listener_that_accepts_or_a_pause_leaves_it_to_the_session() {
+    for state in [Disconnected, Paused] {
+        let mut cluster = Watched::new(&[]);
+        cluster.set(&[1], state);
+        cluster.fences_after(8900, 1);
+    }
+}
+
+#[test]
+fn each_setting_turns_off_what_it_names() {
+    for (key, delay) in [("probes", 3000), ("early.fencing", 8900)] {
+        let mut cluster = Watched::new(&[(&format!("quorate.broker.{key}.enable"), "false")]);
+        assert!(cluster.1.lock().unwrap().probed.is_empty());
+        cluster.set(&[1], Dead);
+        cluster.fences_after(delay, 1);
+    }
+    assert!(harness::config().set(SILENCE.0, "999").is_err());
+}
+
+#[test]
+fn nothing_is_early_when_most_brokers_vanish() {
+    for state in [Dead, Gone, Paused] {
+        let mut cluster = Watched::new(&[SILENCE]);
+        cluster.set(&[1], state);
+        cluster.run();
+        cluster.skip(5);
+        cluster.set(&[2, 4], state);
+        cluster.skip(5);
+        cluster.stays_calm(8800);
+    }
+}
+
+#[test]
+fn the_wait_starts_again_when_the_majority_or_a_stalled_controller_returns() {
+    let mut cluster = Watched::new(&[]);
+    cluster.set(&ALL, Gone);
+    cluster.wait(3500);
+    cluster.set(&[2, 3, 4], Running);
+    cluster.fences_after(2970, 1);
+
+    let mut cluster = Watched::new(&[SILENCE]);
+    cluster.set(&[1], Paused);
+    cluster.skip(2000);
+    cluster.fences_after(1500, 1);
+}
+
+#[test]
+fn suspicion_changes_nothing_while_a_partition_needs_the_broker() {
+    let mut cluster = Watched::new(&[]);
+    cluster.alter(2, &[1, 2]);
+    cluster.set(&[2], Gone);
+    cluster.stays_calm(5000);
+    cluster.alter(2, &[1, 2, 3]);
+    cluster.wait(1100);
+    assert_eq!(cluster.fenced(), [2]);
+}
+
+#[test]
+fn suspicion_is_abandoned_when_a_partition_comes_to_need_the_broker() {
+    let mut cluster = Watched::new(&[]);
+    cluster.set(&[2], Gone);
+    cluster.stays_calm(2990);
+    cluster.skip(30);
+    cluster.step();
+    assert_eq!(
+        [cluster.show(0), cluster.show(2)],
+        ["leader 1 isr [1, 3]", "leader 1 isr [1, 2, 3]"]
+    );
+    cluster.fence(3);
+    assert_eq!((cluster.fenced(), &*cluster.show(2)), (vec![3], "leader 1 isr [1, 2]"));
+}
+
+#[test]
+fn of_two_suspects_only_one_leaves_a_minimal_isr() {
+    let mut cluster = Watched::new(&[]);
+    cluster.set(&[1, 2], Gone);
+    cluster.wait(8000);
+    assert_eq!((cluster.fenced(), &*cluster.show(1)), (vec![1], "leader 2 isr [2, 3]"));
+}
+
+#[test]
+fn false_alarms_end_with_a_heartbeat_and_back_off_except_for_proof() {
+    let mut cluster = Watched::new(&[SILENCE]);
+    for backoff in [60_000, 120_000] {
+        cluster.set(&[4], Paused);
+        cluster.fences_after(1500, 4);
+        cluster.set(&[4], Running);
+        assert!(!cluster.beat(4, |_| {}).is_fenced);
+        cluster.wait(backoff - 5000);
+        cluster.set(&[4], Paused);
+        cluster.stays_calm(4000);
+        cluster.set(&[4], Running);
+        cluster.wait(2000);
+    }
+    cluster.set(&[4], Paused);
+    cluster.fences_after(1500, 4);
+    for is_backing_off in [false, true] {
+        cluster.set(&[4], Running);
+        cluster.wait(2100);
+        cluster.set(&[4], Dead);
+        cluster.wait(100);
+        assert_eq!(cluster.is_fenced(4), !is_backing_off);
+    }
+}
+
+#[test]
+fn a_heartbeat_from_before_the_death_does_not_unfence() {
+    let mut cluster = Watched::new(&[]);
+    let (request, sent_at) = (cluster.heartbeat(1, |_| {}), cluster.now());
+    cluster.wait(10);
+    cluster.set(&[1], Dead);
+    cluster.wait(20);
+    cluster.send_frame_from(sent_at, harness::request_frame(1, &request));
+    cluster.stays_calm(100);
+    assert!(cluster.is_fenced(1));
+}
+
+#[test]
+fn a_restart_after_proof_registers_at_once_with_the_same_listeners_and_directories() {
+    let mut cluster = Watched::new(&[]);
+    cluster.set(&[1], Dead);
+    cluster.wait(100);
+    cluster.set(&[1], Restarting);
+    cluster.wait(100);
+    assert!(cluster.is_duplicate(1, |it| it.listeners[0].port += 1));
+    assert!(cluster.is_duplicate(1, |it| it.log_dirs.truncate(1)));
+    assert!(!cluster.is_duplicate(1, |_| {}));
+    assert!(!cluster.beat(1, |_| {}).is_fenced);
+}
+
+#[test]
+fn a_restart_without_proof_waits_until_the_old_process_would_have_reconnected() {
+    let mut cluster = Watched::new(&[]);
+    cluster.set(&[1], Restarting);
+    cluster.stays_calm(2900);
+    assert!(cluster.is_duplicate(1, |_| {}));
+    cluster.stays_calm(200);
+    assert!(!cluster.is_duplicate(1, |_| {}));
+    assert_eq!(cluster.show(0), "leader 2 isr [2, 3]");
+}
+
+#[test]
+fn a_copy_never_replaces_a_broker_that_may_be_alive() {
+    for state in [Running, Firewalled, Disconnected, Paused] {
+        let mut cluster = Watched::new(&[SILENCE]);
+        cluster.set(&[1], state);
+        cluster.wait(5000);
+        assert_eq!(cluster.is_fenced(1), state == Paused);
+        assert!(cluster.is_duplicate(1, |_| {}));
+    }
+}

@@ -1,0 +1,75 @@
+//! A probe against real listeners.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::Endpoint;
+use quorate_network::{Probe, ProbeState, Resolver};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Binds a port that stays reserved, and refuses connections, when its listener is dropped.
+fn listen() -> (TcpSocket, TcpListener) {
+    let [reserved, socket] = [(); 2].map(|()| TcpSocket::new_v4().unwrap());
+    [&reserved, &socket].iter().for_each(|it| it.set_reuseport(true).unwrap());
+    reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.bind(reserved.local_addr().unwrap()).unwrap();
+    (reserved, socket.listen(64).unwrap())
+}
+
+fn start(sockets: &[&TcpSocket]) -> (Arc<Probe>, Arc<Notify>) {
+    let endpoint = |it: &&TcpSocket| Endpoint::new("127.0.0.1", it.local_addr().unwrap().port());
+    let (probe, refused) = (Arc::<Probe>::default(), Arc::<Notify>::default());
+    let endpoints = sockets.iter().map(endpoint).collect();
+    tokio::spawn(probe.clone().run(endpoints, Resolver::default(), refused.clone()));
+    (probe, refused)
+}
+
+async fn reaches(probe: &Probe, state: ProbeState) {
+    let wait = async {
+        while probe.state() != state {
+            assert!(!matches!(probe.state(), ProbeState::Refused { .. }));
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), wait).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_closed_connection_and_a_refusal_are_proof() {
+    let ((never, _), (port, listener)) = (listen(), listen());
+    let (probe, refused) = start(&[&never, &port]);
+    let (mut connection, _) = listener.accept().await.unwrap();
+    reaches(&probe, ProbeState::Open).await;
+    drop(listener);
+    tokio::io::AsyncWriteExt::shutdown(&mut connection).await.unwrap();
+    timeout(Duration::from_secs(60), refused.notified()).await.unwrap();
+    let expected = port.local_addr().unwrap();
+    assert!(matches!(probe.state(), ProbeState::Refused { address, .. } if address == expected));
+    assert_eq!(connection.read(&mut [0]).await.unwrap(), 0, "a probe sends nothing");
+}
+
+#[tokio::test]
+async fn a_refusal_while_the_connection_is_open_is_not_proof() {
+    let (port, listener) = listen();
+    let (probe, _) = start(&[&port]);
+    let _connection = listener.accept().await.unwrap();
+    reaches(&probe, ProbeState::Open).await;
+    drop(listener);
+    probe.recheck();
+    reaches(&probe, ProbeState::Unreachable).await;
+}
+
+#[tokio::test]
+async fn a_listener_that_closes_every_connection_is_probed_ever_more_slowly() {
+    let (port, listener) = listen();
+    let began = Instant::now();
+    start(&[&port]);
+    for _ in 0..7 {
+        listener.accept().await.unwrap();
+    }
+    // Four attempts at once, and three after growing pauses.
+    assert!(began.elapsed() >= Duration::from_millis(700));
+}
