@@ -10,6 +10,7 @@ mod admin;
 mod broker;
 mod checkers;
 mod cluster;
+mod evidence;
 mod history;
 mod model;
 mod probe;
@@ -28,7 +29,7 @@ use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 pub use self::checkers::CHECKERS;
 use self::cluster::Cluster;
 pub use self::probe::Probe;
-pub use self::scenario::SCENARIO;
+pub use self::scenario::{FENCING, SCENARIO};
 use crate::machine::CLUSTER;
 use crate::plan::Plan;
 use crate::service::Simulation;
@@ -37,7 +38,17 @@ use crate::workload::Workload;
 /// The workload in which every node runs the Kafka controller.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
-pub struct Controllers;
+pub struct Controllers {
+    has_early_fencing: bool,
+}
+
+impl Controllers {
+    /// The workload of [`FENCING`].
+    #[doc(hidden)]
+    pub fn with_early_fencing() -> Controllers {
+        Controllers { has_early_fencing: true }
+    }
+}
 
 impl Workload for Controllers {
     type Machine = ServiceHost<Probe>;
@@ -66,6 +77,7 @@ impl Workload for Controllers {
     }
 
     fn service(&self, plan: &Plan, seed: u64) -> Option<Simulation<ServiceHost<Probe>>> {
-        Some(Simulation { clients: Box::new(Cluster::new(plan, seed)), host: |host| host })
+        let clients = Box::new(Cluster::new(plan, seed, self.has_early_fencing));
+        Some(Simulation { clients, host: |host| host })
     }
 }

@@ -179,6 +179,12 @@ counters! {
     MessagesAcknowledged "controller: messages acknowledged";
     MessagesTruncated "controller: divergent messages truncated";
     MessagesLost "controller: unflushed messages lost";
+    FencedRefused "fencing: listener refuses";
+    FencedDisconnected "fencing: connections closed";
+    FencedSilent "fencing: broker silent";
+    FalseAlarm "fencing: broker was alive";
+    Demoted "fencing: broker demoted";
+    DemotedHandover "fencing: demoted leader replaced";
     WriteRefused "app: write in no log";
     SessionRetried "app: retry of an applied command";
     SessionExpired "app: session expired";

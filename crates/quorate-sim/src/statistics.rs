@@ -82,6 +82,7 @@ impl Statistics {
     pub fn rare(&self, scenario: &str) -> Vec<&'static str> {
         let is_due = |name: &str| match scenario {
             _ if name.starts_with(CONTROLLER) => scenario == "controller",
+            _ if name.starts_with("fencing:") => scenario == "fencing",
             _ if name.starts_with(APP) => scenario == "app",
             _ if name.starts_with("script:") => scenario == "start-scripts",
             _ if name.starts_with("reads:") => scenario == "reads",

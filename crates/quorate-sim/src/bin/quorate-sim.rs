@@ -76,8 +76,10 @@ fn run(options: &Options) -> Result<Result<String, String>> {
     let (all, names) = (scenarios::ALL.to_vec(), checkers::names());
     let (all, names) = ([&all[..], &[app::SCENARIO]].concat(), [&names, app::CHECKERS].concat());
     #[cfg(feature = "controller")]
-    let (all, names) =
-        ([&all[..], &[controller::SCENARIO]].concat(), [&names, controller::CHECKERS].concat());
+    let (all, names) = (
+        [&all[..], &[controller::SCENARIO, controller::FENCING]].concat(),
+        [&names, controller::CHECKERS].concat(),
+    );
     if options.list {
         for scenario in &all {
             let source = scenario.row.map(|row| format!(" ({row})")).unwrap_or_default();
@@ -95,9 +97,12 @@ fn run(options: &Options) -> Result<Result<String, String>> {
     if options.scenario == app::SCENARIO.name {
         return simulate(options, &app::SCENARIO, &Apps::new(Chain::default, |number| number));
     }
-    if options.scenario == "controller" {
+    if ["controller", "fencing"].contains(&&*options.scenario) {
         #[cfg(feature = "controller")]
-        return simulate(options, &controller::SCENARIO, &Controllers::default());
+        return match options.scenario == controller::FENCING.name {
+            true => simulate(options, &controller::FENCING, &Controllers::with_early_fencing()),
+            false => simulate(options, &controller::SCENARIO, &Controllers::default()),
+        };
         #[cfg(not(feature = "controller"))]
         bail!("this build lacks the controller scenario; build with --features controller");
     }

@@ -13,7 +13,8 @@ use quorate_wire::message::{
 
 use super::broker::broker_id;
 use super::model::{
-    BROKER_RESOURCE, ELR_FEATURE, MIN_ISR, Model, PartitionKey, TOPIC_RESOURCE, UNCLEAN_ELECTION,
+    BROKER_RESOURCE, DEMOTED, ELR_FEATURE, MIN_ISR, Model, PartitionKey, TOPIC_RESOURCE,
+    UNCLEAN_ELECTION,
 };
 use super::rpc::{Body, Request};
 use super::settings::Settings;
@@ -54,7 +55,11 @@ impl Admin {
         let timeout_ms = random.pick(&[50, 30_000, 30_000]);
         let is_moving = model.partitions.values().any(|it| it.is_reassigning());
         let reassigns = random.percent(if is_moving { 50 } else { 25 });
-        let request = if random.percent(settings.reconfigurations) {
+        let request = if settings.demotions > 0 && random.percent(settings.demotions) {
+            let broker = broker_id(random.index(brokers));
+            let value = (!model.demoted.contains(&broker)).then_some("true");
+            alter_config((BROKER_RESOURCE, &broker.to_string()), DEMOTED, value, random)
+        } else if random.percent(settings.reconfigurations) {
             self.has_reconfigured = true;
             match settings.supports_elr() && random.percent(40) {
                 true => switch_elr(model, random),
@@ -146,10 +151,20 @@ fn set_min_isr(model: &Model, random: &mut Random) -> Request {
         false => (TOPIC_RESOURCE, random.pick(&names)),
     };
     let deletes = resource_type == TOPIC_RESOURCE && random.percent(25);
+    let value = (!deletes).then(|| random.pick(&["1", "2", "2", "3"]));
+    alter_config((resource_type, name), MIN_ISR, value, random)
+}
+
+fn alter_config(
+    (resource_type, name): (i8, &str),
+    key: &str,
+    value: Option<&str>,
+    random: &mut Random,
+) -> Request {
     let config = IncrementalAlterableConfig {
-        name: MIN_ISR.to_owned(),
-        config_operation: if deletes { DELETE } else { SET },
-        value: (!deletes).then(|| random.pick(&["1", "2", "2", "3"]).to_owned()),
+        name: key.to_owned(),
+        config_operation: if value.is_some() { SET } else { DELETE },
+        value: value.map(str::to_owned),
         ..Default::default()
     };
     let resources = vec![IncrementalAlterConfigsResource {

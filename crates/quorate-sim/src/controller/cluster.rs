@@ -11,19 +11,20 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use quorate_core::Offset;
 use quorate_core::io::{Event, Input, NotAppended};
-use quorate_driver::service::{HostConfig, ServiceAction, ServiceHost};
+use quorate_driver::service::{HostConfig, ServiceAction, ServiceHost, ServiceInput};
 use quorate_storage::StoreWrite;
 
 use self::commits::data_batches;
 use self::network::{Caller, Network, Packet};
 use super::admin::Admin;
-use super::broker::Broker;
+use super::broker::{Broker, broker_id};
 use super::checkers::append_prefix::{self, AppendPrefix};
 use super::checkers::availability::{self, Availability};
 use super::checkers::images::{self, Images};
 use super::checkers::messages::Messages;
 use super::checkers::producer_ids::ProducerIds;
 use super::checkers::snapshot_state::{self, SnapshotState};
+use super::evidence::Appearances;
 use super::history::History;
 use super::model::Timeline;
 use super::probe::{Probe, Report};
@@ -56,6 +57,8 @@ pub(super) struct Cluster {
     brokers: Vec<Broker>,
     /// The broker that stays away after an outage. In the quiet phase, the others recover first.
     absent: Option<usize>,
+    /// Present with early fencing.
+    appearances: Option<Appearances>,
     admin: Admin,
     history: History,
     prefix: AppendPrefix,
@@ -73,9 +76,12 @@ enum Timer {
 }
 
 impl Cluster {
-    pub(super) fn new(plan: &Plan, seed: u64) -> Cluster {
+    pub(super) fn new(plan: &Plan, seed: u64, has_early_fencing: bool) -> Cluster {
         let mut random = Random::new(seed);
-        let settings = Settings::draw(&mut random);
+        let mut settings = Settings::draw(&mut random);
+        if has_early_fencing {
+            settings = settings.with_early_fencing(&mut random);
+        }
         let (reporter, reports) = channel();
         Cluster {
             settings,
@@ -95,6 +101,7 @@ impl Cluster {
             network: Network::new(plan.network),
             brokers: (0..settings.brokers).map(|index| Broker::new(index, &settings)).collect(),
             absent: None,
+            appearances: has_early_fencing.then(Appearances::default),
             admin: Admin::default(),
             history: History::default(),
             prefix: AppendPrefix::default(),
@@ -138,6 +145,7 @@ impl Cluster {
         match self.timers.pop_first().expect("every timer fires once").1 {
             Timer::Tick => {
                 self.tick_brokers(facts);
+                self.update_appearances(facts);
                 self.retry_calls(facts);
                 self.verify(availability::NAME, self.availability().check());
                 if self.is_quiet() {
@@ -157,10 +165,24 @@ impl Cluster {
         }
     }
 
+    fn update_appearances(&mut self, facts: &Facts) {
+        let (now, is_quiet) = (self.now, self.is_quiet());
+        if self.appearances.as_mut().is_some_and(|it| it.update(now, is_quiet, &self.brokers)) {
+            let running = (0..facts.nodes.len()).filter(|node| facts.nodes[*node].is_up);
+            self.effects
+                .extend(running.map(|node| Effect::Input { node, input: ServiceInput::Wake }));
+        }
+    }
+
     fn operate(&mut self, facts: &Facts, pick: u64) {
         let random = &mut Random::new(pick);
         let broker = random.index(self.brokers.len());
-        if random.percent(self.settings.broker_faults) {
+        if let Some(appearances) = &mut self.appearances
+            && random.percent(self.settings.lies)
+        {
+            let lie = appearances.lie(self.now, broker_id(broker), random);
+            self.note(0, || format!("broker {} appears {lie:?}", broker_id(broker)));
+        } else if random.percent(self.settings.broker_faults) {
             self.disturb_brokers(broker, random);
         } else if random.percent(25) {
             if let Some(request) = self.brokers[broker].allocate_producer_ids() {
@@ -245,7 +267,11 @@ impl Clients<ServiceHost<Probe>> for Cluster {
         config.max_batch_bytes = self.max_batch_bytes;
         config.max_uncommitted_bytes = self.settings.max_uncommitted_bytes;
         let reports = Some(self.reporter.clone());
-        ServiceHost::new(Probe::new(self.settings.controller(node), node, reports), config)
+        let mut controller = self.settings.controller(node);
+        if let Some(appearances) = &self.appearances {
+            appearances.attach(&mut controller, node, self.reporter.clone());
+        }
+        ServiceHost::new(Probe::new(controller, node, reports), config)
     }
 
     fn handle(&mut self, facts: &Facts, event: ClientEvent<'_>) -> Vec<Effect> {

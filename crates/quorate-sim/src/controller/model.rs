@@ -1,6 +1,6 @@
 //! The committed metadata, replayed from the records without `quorate-metadata`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use quorate_core::Offset;
@@ -13,6 +13,7 @@ pub(super) type PartitionKey = (Uuid, i32);
 pub(super) const NO_LEADER: i32 = -1;
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 pub(super) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+pub(super) const DEMOTED: &str = "quorate.demoted";
 const LEADER_UNCHANGED: i32 = -2;
 pub(super) const UNASSIGNED: Uuid = Uuid(1u128.to_be_bytes());
 pub(super) const ELR_FEATURE: &str = "eligible.leader.replicas.version";
@@ -23,6 +24,7 @@ pub(super) const BROKER_RESOURCE: i8 = 4;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Model {
     pub(super) brokers: BTreeMap<i32, Registration>,
+    pub(super) demoted: BTreeSet<i32>,
     pub(super) controllers: BTreeMap<i32, Uuid>,
     pub(super) topics: BTreeMap<Uuid, Topic>,
     pub(super) partitions: BTreeMap<PartitionKey, Rc<Partition>>,
@@ -135,6 +137,12 @@ impl Partition {
 }
 
 impl Model {
+    /// Whether a demoted broker leads a partition that another ISR member could lead.
+    pub(super) fn should_hand_over(&self, state: &Partition) -> bool {
+        self.demoted.contains(&state.leader)
+            && state.isr.iter().any(|id| !self.demoted.contains(id))
+    }
+
     pub(super) fn topic_id(&self, name: &str) -> Option<Uuid> {
         self.topics.iter().find(|(_, topic)| &*topic.name == name).map(|(id, _)| *id)
     }
@@ -222,6 +230,13 @@ impl Model {
             MetadataRecord::Config(record) if record.name == MIN_ISR => {
                 self.default_min_isr = parse_min_isr(record.value.as_deref().unwrap_or_default())?;
                 self.min_isr_end = offset.plus(1);
+            }
+            MetadataRecord::Config(record) if record.name == DEMOTED => {
+                let broker = record.resource_name.parse().map_err(|_| "not a broker id")?;
+                match record.value {
+                    Some(_) => self.demoted.insert(broker),
+                    None => self.demoted.remove(&broker),
+                };
             }
             MetadataRecord::FeatureLevel(record) if record.name == ELR_FEATURE => {
                 self.has_elr = record.feature_level > 0;

@@ -15,6 +15,14 @@ pub const SCENARIO: Scenario = Scenario {
     expect: |_, _| Ok(()),
 };
 
+/// Like [`SCENARIO`], for [`Controllers::with_early_fencing`](super::Controllers).
+#[doc(hidden)]
+pub const FENCING: Scenario = Scenario {
+    name: "fencing",
+    about: "the same, with true and false evidence that brokers have failed, and with demotions",
+    ..SCENARIO
+};
+
 fn plan(random: &mut Random) -> Plan {
     let base = random.pick(&["default", "snapshot-faults", "membership"]);
     let mut plan = (scenarios::find(base).expect("a built-in scenario").plan)(random);

@@ -40,6 +40,10 @@ pub(super) struct Settings {
     pub(super) reconfigurations: u64,
     /// The percentage of steps of long operations after which the active controller fails.
     pub(super) interruptions: u64,
+    /// The percentage of operations that falsify what the controllers observe of a broker.
+    pub(super) lies: u64,
+    /// The percentage of admin requests that demote or promote a broker.
+    pub(super) demotions: u64,
     step_partitions: usize,
     max_idle_interval: Micros,
     /// The period of preferred and unclean leader elections.
@@ -72,9 +76,21 @@ impl Settings {
             lost_directories: random.pick(&[0, 5, 20]),
             reconfigurations: random.pick(&[0, 10, 30]),
             interruptions: random.pick(&[0, 5, 20]),
+            lies: 0,
+            demotions: 0,
             step_partitions: random.pick(&[1, 1, 2, 5, 1000]),
             max_idle_interval: random.pick(&[0, 500, 1000]) * MS,
             election_interval: Duration::from_secs(random.pick(&[3, 300, 300])),
+        }
+    }
+
+    /// Adds false evidence and demotions. Closed connections count only in a long session.
+    pub(super) fn with_early_fencing(self, random: &mut Random) -> Settings {
+        Settings {
+            lies: random.pick(&[5, 15, 40]),
+            demotions: random.pick(&[0, 10, 25]),
+            session_timeout: random.pick(&[self.session_timeout, 2400 * MS, 4000 * MS]),
+            ..self
         }
     }
 
@@ -106,6 +122,7 @@ impl Settings {
         config.unclean_election_interval = self.election_interval;
         config.step_partitions = self.step_partitions;
         config.set(MIN_ISR, &self.min_isr.to_string()).expect("the min ISR is positive");
+        config.set("quorate.broker.silence.timeout.ms", "1000").expect("the timeout is valid");
         let elr = self.has_elr.then_some((ELIGIBLE_LEADER_REPLICAS, 1));
         let levels = [(METADATA_VERSION, self.metadata_version)].into_iter().chain(elr);
         let encode = |(name, level)| feature_level(name, level).expect("the name is short");

@@ -20,12 +20,12 @@ pub(crate) enum Election {
 }
 
 impl Election {
-    pub(crate) fn between(old: &Partition, new: &Partition) -> Option<Election> {
+    pub(crate) fn between(model: &Model, old: &Partition, new: &Partition) -> Option<Election> {
         // The same record can remove restarted brokers from the ELR.
         let is_abandoned = old.isr.is_empty() && new.elr.is_empty();
         Some(match new.leader {
             leader if leader == NO_LEADER || leader == old.leader => return None,
-            leader if old.isr.contains(&leader) || is_handover(old, new) => Election::Isr,
+            leader if old.isr.contains(&leader) || is_handover(model, old, new) => Election::Isr,
             leader if old.elr.contains(&leader) => Election::Elr,
             leader if is_abandoned && old.last_known_elr == [leader] => Election::LastKnownLeader,
             _ => Election::Unclean,
@@ -33,10 +33,12 @@ impl Election {
     }
 }
 
-/// Whether a record completes a reassignment that removes the leader. It can add the new leader to
-/// the ISR.
-pub(crate) fn is_handover(old: &Partition, new: &Partition) -> bool {
-    old.removing.contains(&old.leader) && !new.replicas.contains(&old.leader) && !new.is_recovering
+/// Whether a record completes a reassignment that removes the leader, or replaces a demoted leader
+/// that stays in sync. It can add the new leader to the ISR.
+pub(crate) fn is_handover(model: &Model, old: &Partition, new: &Partition) -> bool {
+    let is_removed = old.removing.contains(&old.leader) && !new.replicas.contains(&old.leader);
+    let is_demoted = model.demoted.contains(&old.leader) && new.isr.contains(&old.leader);
+    (is_removed || is_demoted) && !new.is_recovering
 }
 
 /// Whether a cancelled reassignment removes the whole ISR, and a replica that cannot lead yet takes
@@ -130,6 +132,7 @@ impl Change<'_> {
             Some(old) => self.transition(key, old, new),
             None => {
                 rule(!new.isr.is_empty(), "a new partition has no ISR")?;
+                rule(!self.after.should_hand_over(new), "a demoted broker leads a new partition")?;
                 let is_active = new.isr.iter().all(|id| self.after.is_active(*id));
                 rule(is_active, "a new partition has an inactive broker in its ISR")
             }
@@ -226,7 +229,8 @@ impl Change<'_> {
         rule(new.isr.iter().all(may_be_member), "an inactive broker joins the ISR")?;
         let were_in_sync = new.elr.iter().all(|id| old.is_candidate(*id));
         rule(were_in_sync, "a replica joins the ELR from outside the ISR")?;
-        if let Some(election) = Election::between(old, new) {
+        if let Some(election) = Election::between(self.after, old, new) {
+            rule(!self.after.should_hand_over(new), "a demoted broker is elected needlessly")?;
             rule(self.after.is_active(new.leader), "an inactive broker is elected")?;
             let is_alone = new.isr == [new.leader];
             rule(election == Election::Isr || is_alone, "the ISR is kept but has no leader")?;

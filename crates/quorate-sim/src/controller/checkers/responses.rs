@@ -12,7 +12,7 @@ use quorate_wire::message::{
 
 use crate::checkers::ensure;
 use crate::controller::admin::UNCLEAN;
-use crate::controller::model::{Model, NO_LEADER, Partition, Timeline};
+use crate::controller::model::{DEMOTED, Model, NO_LEADER, Partition, Timeline};
 use crate::controller::rpc::{Body, Response, code};
 
 pub(crate) const NAME: &str = "committed-responses";
@@ -97,7 +97,11 @@ impl Window<'_> {
                 self.reassign(&request.topics[0], response.responses[0].partitions[0].error_code)
             }
             (Body::AlterConfigs(request), Response::AlterConfigs(response)) => {
-                self.set_min_isr(&request.resources[0], response.responses[0].error_code)
+                let (resource, error) = (&request.resources[0], response.responses[0].error_code);
+                match resource.configs[0].name == DEMOTED {
+                    true => self.demote(resource, error),
+                    false => self.set_min_isr(resource, error),
+                }
             }
             (Body::UpdateFeatures(request), Response::UpdateFeatures(response)) => {
                 let enables = request.feature_updates[0].max_version_level > 0;
@@ -253,6 +257,17 @@ impl Window<'_> {
                     (error, state) => error == code::UNKNOWN_TOPIC_OR_PARTITION && state.is_none(),
                 }
             })
+        })
+    }
+
+    fn demote(&self, resource: &IncrementalAlterConfigsResource, error: i16) -> bool {
+        let id = resource.resource_name.parse().expect("a broker id");
+        self.any(|model| match error {
+            code::NONE => model.demoted.contains(&id) == resource.configs[0].value.is_some(),
+            code::INVALID_CONFIG | code::BROKER_ID_NOT_REGISTERED => {
+                !model.brokers.contains_key(&id)
+            }
+            error => is_retriable(error),
         })
     }
 

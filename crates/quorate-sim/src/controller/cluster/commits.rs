@@ -83,6 +83,9 @@ impl Cluster {
             MetadataRecord::Config(_) if before.default_min_isr != after.default_min_isr => {
                 self.count(Extra::MinIsrChanged);
             }
+            MetadataRecord::Config(_) if before.demoted.len() < after.demoted.len() => {
+                self.count(Extra::Demoted);
+            }
             MetadataRecord::FeatureLevel(_)
                 if before.has_elr != after.has_elr && !before.brokers.is_empty() =>
             {
@@ -102,10 +105,16 @@ impl Cluster {
 
     fn on_partition_change(&mut self, key: PartitionKey, before: &Model, after: &Model) {
         let (old, new) = (&before.partitions[&key], &after.partitions[&key]);
-        let election = Election::between(old, new);
+        let election = Election::between(after, old, new);
+        if election.is_some()
+            && after.demoted.contains(&old.leader)
+            && new.isr.contains(&old.leader)
+        {
+            self.count(Extra::DemotedHandover);
+        }
         // In a handover, the old leader has seen the replica catch up with a new copy.
         let is_gone = self.history.condition(key, new.leader) == Condition::Gone;
-        if election.is_some() && is_gone && !records::is_handover(old, new) {
+        if election.is_some() && is_gone && !records::is_handover(after, old, new) {
             let result = match self.admin.allows_unclean_election(after, key) {
                 true => Ok(()),
                 false => lost_copies::check(key, old, new, &self.brokers),

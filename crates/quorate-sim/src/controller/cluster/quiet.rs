@@ -59,6 +59,7 @@ impl Cluster {
             ensure(state.leader != NO_LEADER && state.isr.len() == state.replicas.len(), || {
                 format!("{key:?} lacks a leader or a full ISR: {state:?}")
             })?;
+            ensure(!model.should_hand_over(state), || format!("{key:?} has a demoted leader"))?;
             ensure(!state.is_reassigning(), || format!("{key:?} is still moving: {state:?}"))?;
         }
         for id in nodes.iter().map(|node| node_id(*node).0) {
