@@ -39,59 +39,62 @@ mod writes;
 use crate::facts::{Facts, Seen};
 pub(crate) use outcomes::PRELOADED;
 
-/// One promise.
+/// One invariant. A checker without state is a function.
 pub(crate) trait Checker {
-    /// As failures name it.
-    fn name(&self) -> &'static str;
-
     /// Looks at what happened; the facts are those of just before. In words, what is wrong.
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String>;
 }
 
-/// All of them.
-pub(crate) fn all() -> Vec<Box<dyn Checker>> {
+impl<F: Fn(&Facts, &Seen<'_>) -> Result<(), String>> Checker for F {
+    fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
+        self(facts, seen)
+    }
+}
+
+/// Returns each checker with the name under which it fails.
+pub(crate) fn all() -> Vec<(&'static str, Box<dyn Checker>)> {
     vec![
-        Box::new(recovery::Recovery),
-        Box::new(repair::Repair::default()),
-        Box::new(election_safety::ElectionSafety::default()),
-        Box::new(epoch_monotonic::EpochMonotonic),
-        Box::new(one_vote::OneVote::default()),
-        Box::new(leader_once::LeaderOnce),
-        Box::new(log_matching::LogMatching::default()),
-        Box::new(truncation::Truncation),
-        Box::new(flush_before_promise::FlushBeforePromise),
-        Box::new(persist_before_act::PersistBeforeAct),
-        Box::new(own_epoch::OwnEpoch),
-        Box::new(single_step::SingleStep::default()),
-        Box::new(majority::Majority),
-        Box::new(committed::Committed),
-        Box::new(leader_completeness::LeaderCompleteness),
-        Box::new(high_watermark::HighWatermark::default()),
-        Box::new(durability::Durability::default()),
-        Box::new(roles::Roles),
-        Box::new(transitions::Transitions),
-        Box::new(voter_set::EffectiveVoters),
-        Box::new(changes_done::ChangesDone),
-        Box::new(targets::Targets::default()),
-        Box::new(stays_out::StaysOut::default()),
-        Box::new(one_fetch::OneFetch::default()),
-        Box::new(epoch_index::EpochIndex),
-        Box::new(snapshots::Snapshots),
-        Box::new(busy_loop::BusyLoop::default()),
-        Box::new(outcomes::Outcomes::default()),
-        Box::new(linearizability::Linearizability::default()),
-        Box::new(reads::Reads::default()),
-        Box::new(state_machine::InOrderOnce::default()),
-        Box::new(leader_order::LeaderOrder::default()),
-        Box::new(retention::Retention::default()),
-        Box::new(observers::Observers::default()),
-        Box::new(writes::Writes::default()),
+        ("recovery", Box::new(recovery::check)),
+        ("repair", Box::<repair::Repair>::default()),
+        ("election-safety", Box::<election_safety::ElectionSafety>::default()),
+        ("epoch-monotonic", Box::new(epoch_monotonic::check)),
+        ("one-vote", Box::<one_vote::OneVote>::default()),
+        ("leader-once", Box::new(leader_once::check)),
+        ("log-matching", Box::<log_matching::LogMatching>::default()),
+        ("truncation", Box::new(truncation::check)),
+        ("flush-before-promise", Box::new(flush_before_promise::check)),
+        ("persist-before-act", Box::new(persist_before_act::check)),
+        ("own-epoch", Box::new(own_epoch::check)),
+        ("single-step", Box::<single_step::SingleStep>::default()),
+        ("majority", Box::new(majority::check)),
+        ("committed", Box::new(committed::check)),
+        ("leader-completeness", Box::new(leader_completeness::check)),
+        ("high-watermark", Box::<high_watermark::HighWatermark>::default()),
+        ("durability", Box::<durability::Durability>::default()),
+        ("roles", Box::new(roles::check)),
+        ("transitions", Box::new(transitions::check)),
+        ("voter-set", Box::new(voter_set::check)),
+        ("changes-done", Box::new(changes_done::check)),
+        ("targets", Box::<targets::Targets>::default()),
+        ("stays-out", Box::<stays_out::StaysOut>::default()),
+        ("one-fetch", Box::<one_fetch::OneFetch>::default()),
+        ("epoch-index", Box::new(epoch_index::check)),
+        ("snapshots", Box::new(snapshots::check)),
+        ("busy-loop", Box::<busy_loop::BusyLoop>::default()),
+        ("outcomes", Box::<outcomes::Outcomes>::default()),
+        ("linearizability", Box::<linearizability::Linearizability>::default()),
+        ("reads", Box::<reads::Reads>::default()),
+        ("state-machine", Box::<state_machine::InOrderOnce>::default()),
+        ("leader-order", Box::<leader_order::LeaderOrder>::default()),
+        ("retention", Box::<retention::Retention>::default()),
+        ("observers", Box::<observers::Observers>::default()),
+        ("writes", Box::<writes::Writes>::default()),
     ]
 }
 
 /// Returns the names of all checkers in the order in which they run, and of the final quiet phase.
 pub fn names() -> Vec<&'static str> {
-    all().iter().map(|checker| checker.name()).chain(["liveness"]).collect()
+    all().iter().map(|(name, _)| *name).chain(["liveness"]).collect()
 }
 
 /// The other sources of a failure: unexpected reports from production code, and a scenario's

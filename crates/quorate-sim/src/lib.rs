@@ -15,8 +15,8 @@
 //!
 //! - To add a **fault**, add a variant of [`Action`](plan::Action), an arm in `world/faults.rs`, a
 //!   [`Count`](counters::Count) for coverage and a line in `scenarios/default.rs`.
-//! - To add a **checker**, implement `Checker` over `Seen` in a file in `checkers/`, and list it in
-//!   `checkers.rs`. It receives the facts from just before the event.
+//! - To add a **checker**, put a function over `Seen`, or a `Checker` with state, in `checkers/`,
+//!   and name it in `checkers.rs`. It receives the facts from just before the event.
 //! - To add a **scenario**, put a plan and the expectations of its [`History`](history::History) in
 //!   a file in `scenarios/`, and list it in `scenarios.rs`.
 //!

@@ -73,7 +73,7 @@ pub(crate) struct World<'a, W: Workload> {
     /// The last Fetch of each node, for those who want it repeated.
     last_fetch: BTreeMap<usize, (usize, Bytes, Asker)>,
     facts: Facts,
-    checkers: Vec<Box<dyn Checker>>,
+    checkers: Vec<(&'static str, Box<dyn Checker>)>,
     pub(crate) counters: Counters,
     pub(crate) trace: Trace,
     pub(crate) digest: Digest,
@@ -330,12 +330,12 @@ impl<'a, W: Workload> World<'a, W> {
 
     /// Shows the checkers what happened, then takes it for a fact.
     fn observe(&mut self, seen: &Seen<'_>) {
-        for checker in &mut self.checkers {
+        for (name, checker) in &mut self.checkers {
             if let Err(what) = checker.check(&self.facts, seen)
                 && self.failure.is_none()
-                && !self.plan.is_silent(checker.name())
+                && !self.plan.is_silent(name)
             {
-                let (checker, at, node) = (checker.name(), self.now, self.stepped);
+                let (checker, at, node) = (*name, self.now, self.stepped);
                 self.failure = Some(Failure { checker, what, at, node });
             }
         }

@@ -23,10 +23,6 @@ const MAX_MESSAGES: usize = 6000;
 const MAX_IDLE: usize = 20;
 
 impl Checker for BusyLoop {
-    fn name(&self) -> &'static str {
-        "busy-loop"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         if let Seen::Stepped { node, step } = seen
             && let Some((at, why)) = step.output.deadline

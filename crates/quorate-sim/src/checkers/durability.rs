@@ -23,10 +23,6 @@ pub(crate) struct Durability {
 }
 
 impl Checker for Durability {
-    fn name(&self) -> &'static str {
-        "durability"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Event { node, event: Event::HighWatermark(_) } => {

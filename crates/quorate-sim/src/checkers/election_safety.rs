@@ -16,10 +16,6 @@ pub(crate) struct ElectionSafety {
 }
 
 impl Checker for ElectionSafety {
-    fn name(&self) -> &'static str {
-        "election-safety"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Submitted { node, write: StoreWrite::ElectionState(state), .. } => {

@@ -14,10 +14,6 @@ pub(crate) struct HighWatermark {
 }
 
 impl Checker for HighWatermark {
-    fn name(&self) -> &'static str {
-        "high-watermark"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Event { node, event: Event::HighWatermark(known) } => {

@@ -2,41 +2,31 @@
 
 use quorate_core::{Epoch, NodeId};
 
-use super::{Checker, ensure};
+use super::ensure;
 use crate::facts::{Facts, Image, Seen};
 
-pub(crate) struct LeaderOnce;
-
-impl Checker for LeaderOnce {
-    fn name(&self) -> &'static str {
-        "leader-once"
-    }
-
-    fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
-        let (node, description, known) = match seen {
-            Seen::Started { node, found, description, .. } => {
-                (node, description, [None, of(found)])
-            }
-            Seen::Woke { node, description, .. } => {
-                let before = &facts.nodes[*node];
-                let described = before.described.as_ref().map(|old| (old.epoch, old.leader));
-                (node, description, [described, of(&before.view)])
-            }
-            _ => return Ok(()),
-        };
-        let before = &facts.nodes[*node];
-        for (epoch, leader) in known.into_iter().flatten() {
-            let forgotten =
-                epoch == description.epoch && leader.is_some() && description.leader != leader;
-            ensure(!forgotten, || {
-                format!(
-                    "n{} knew {leader:?} as leader of epoch {epoch} and says {:?}",
-                    before.id, description.leader
-                )
-            })?;
+pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
+    let (node, description, known) = match seen {
+        Seen::Started { node, found, description, .. } => (node, description, [None, of(found)]),
+        Seen::Woke { node, description, .. } => {
+            let before = &facts.nodes[*node];
+            let described = before.described.as_ref().map(|old| (old.epoch, old.leader));
+            (node, description, [described, of(&before.view)])
         }
-        Ok(())
+        _ => return Ok(()),
+    };
+    let before = &facts.nodes[*node];
+    for (epoch, leader) in known.into_iter().flatten() {
+        let forgotten =
+            epoch == description.epoch && leader.is_some() && description.leader != leader;
+        ensure(!forgotten, || {
+            format!(
+                "n{} knew {leader:?} as leader of epoch {epoch} and says {:?}",
+                before.id, description.leader
+            )
+        })?;
     }
+    Ok(())
 }
 
 /// Who leads which epoch, as a directory has it.

@@ -26,10 +26,6 @@ struct Changes {
 }
 
 impl Checker for LeaderOrder {
-    fn name(&self) -> &'static str {
-        "leader-order"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         let (Seen::Started { node, .. }
         | Seen::Event { node, .. }

@@ -20,10 +20,6 @@ pub(crate) struct Linearizability {
 }
 
 impl Checker for Linearizability {
-    fn name(&self) -> &'static str {
-        "linearizability"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Proposed { proposal, .. } => {

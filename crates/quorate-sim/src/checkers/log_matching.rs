@@ -18,10 +18,6 @@ pub(crate) struct LogMatching {
 }
 
 impl Checker for LogMatching {
-    fn name(&self) -> &'static str {
-        "log-matching"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Started { node, found, .. } => {

@@ -19,10 +19,6 @@ pub(crate) struct Observers {
 }
 
 impl Checker for Observers {
-    fn name(&self) -> &'static str {
-        "observers"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         let limits = &facts.tuning.limits;
         match *seen {

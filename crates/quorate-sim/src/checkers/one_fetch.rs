@@ -16,10 +16,6 @@ pub(crate) struct OneFetch {
 }
 
 impl Checker for OneFetch {
-    fn name(&self) -> &'static str {
-        "one-fetch"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Sent { node, message: Message::Request { id, request, .. }, .. } => {

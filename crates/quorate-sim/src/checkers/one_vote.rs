@@ -18,10 +18,6 @@ pub(crate) struct OneVote {
 }
 
 impl Checker for OneVote {
-    fn name(&self) -> &'static str {
-        "one-vote"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             // A candidacy ends with the candidate's election state, so its votes elect nobody.

@@ -31,10 +31,6 @@ struct Proposal {
 }
 
 impl Checker for Outcomes {
-    fn name(&self) -> &'static str {
-        "outcomes"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Proposed { proposal, values } => {

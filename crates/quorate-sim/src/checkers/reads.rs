@@ -16,10 +16,6 @@ pub(crate) struct Reads {
 }
 
 impl Checker for Reads {
-    fn name(&self) -> &'static str {
-        "reads"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match *seen {
             Seen::ReadBegan { read } => {

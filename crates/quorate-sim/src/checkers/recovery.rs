@@ -4,51 +4,43 @@
 use quorate_core::repair::Loss;
 use quorate_storage::StoreWrite;
 
-use super::{Checker, ensure};
+use super::ensure;
 use crate::facts::{Entry, Facts, Image, NodeFacts, Seen};
 
-pub(crate) struct Recovery;
-
-impl Checker for Recovery {
-    fn name(&self) -> &'static str {
-        "recovery"
+pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
+    let Seen::Started { node, found, loss, .. } = seen else { return Ok(()) };
+    let before = &facts.nodes[*node];
+    ensure(before.loss.is_none() || loss.is_some(), || {
+        format!("n{} forgets its repair in a restart", before.id)
+    })?;
+    let are_votes_lost = *loss == Some(Loss::Votes);
+    if let Some(loss) = loss.filter(|_| before.is_damaged && !are_votes_lost) {
+        return check_remains(facts, before, found, loss);
     }
-
-    fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
-        let Seen::Started { node, found, loss, .. } = seen else { return Ok(()) };
-        let before = &facts.nodes[*node];
-        ensure(before.loss.is_none() || loss.is_some(), || {
-            format!("n{} forgets its repair in a restart", before.id)
-        })?;
-        let are_votes_lost = *loss == Some(Loss::Votes);
-        if let Some(loss) = loss.filter(|_| before.is_damaged && !are_votes_lost) {
-            return check_remains(facts, before, found, loss);
-        }
-        let mut image = before.durable.clone();
-        let is_possible = |image: &Image, next: Option<&StoreWrite>| {
-            (are_votes_lost || image.election == found.election)
-                && (is_state(image, next, found) || is_snapshot(facts, before, image, found))
-        };
-        if is_possible(&image, before.pending.front().map(|(_, write)| write)) {
+    let mut image = before.durable.clone();
+    let is_possible = |image: &Image, next: Option<&StoreWrite>| {
+        (are_votes_lost || image.election == found.election)
+            && (is_state(image, next, found) || is_snapshot(facts, before, image, found))
+    };
+    if is_possible(&image, before.pending.front().map(|(_, write)| write)) {
+        return Ok(());
+    }
+    let mut writes = before.pending.iter().map(|(_, write)| write).peekable();
+    while let Some(write) = writes.next() {
+        image.apply(write, &facts.committed);
+        if is_possible(&image, writes.peek().copied()) {
             return Ok(());
         }
-        let mut writes = before.pending.iter().map(|(_, write)| write).peekable();
-        while let Some(write) = writes.next() {
-            image.apply(write, &facts.committed);
-            if is_possible(&image, writes.peek().copied()) {
-                return Ok(());
-            }
-        }
-        let pending: Vec<String> = before.pending.iter().map(|(_, write)| brief(write)).collect();
-        ensure(false, || {
-            format!(
-                "n{} recovers {} where {} was durable and {pending:?} under way",
-                before.id,
-                tell(found),
-                tell(&before.durable)
-            )
-        })
     }
+    let pending: Vec<String> = before.pending.iter().map(|(_, write)| brief(write)).collect();
+    ensure(false, || {
+        format!(
+            "n{} recovers {} where {} was durable and {pending:?} under way",
+            before.id,
+            tell(found),
+            tell(&before.durable)
+        )
+    })
 }
 
 /// A damaged directory keeps a prefix of its log, and its election state unless it reports the loss.

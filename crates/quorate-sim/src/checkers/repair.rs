@@ -18,10 +18,6 @@ pub(crate) struct Repair {
 }
 
 impl Checker for Repair {
-    fn name(&self) -> &'static str {
-        "repair"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Started { node, loss: Some(loss), .. } if *loss != Loss::Records => {

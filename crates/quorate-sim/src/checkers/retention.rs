@@ -32,10 +32,6 @@ struct Protected {
 }
 
 impl Checker for Retention {
-    fn name(&self) -> &'static str {
-        "retention"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Started { node, .. } => drop(self.0.remove(node)),

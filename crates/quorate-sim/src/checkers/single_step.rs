@@ -23,10 +23,6 @@ struct Doubt {
 }
 
 impl Checker for SingleStep {
-    fn name(&self) -> &'static str {
-        "single-step"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         if let Some(doubt) = self.doubt.take_if(|doubt| doubt.step < facts.step) {
             let latest = facts.committed.iter().rev().find(|(_, by)| *by <= doubt.epoch);

@@ -8,79 +8,62 @@ use quorate_core::message::{ControlRecord, FetchOutcome, KRaftVersion, Response}
 use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_storage::StoreWrite;
 
-use super::{Checker, ensure};
+use super::ensure;
 use crate::facts::{Facts, Image, NodeFacts, Seen};
 
-pub(crate) struct Snapshots;
-
-impl Checker for Snapshots {
-    fn name(&self) -> &'static str {
-        "snapshots"
-    }
-
-    fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
-        match seen {
-            Seen::Frozen { node, id } => is_committed(facts, &facts.nodes[*node], *id),
-            Seen::SnapshotReturned { node, id, applied } => {
-                let node = &facts.nodes[*node];
-                ensure(node.landed.contains(id), || format!("n{} never wrote {id}", node.id))?;
-                ensure(id.offset >= *applied, || {
-                    format!("n{} returns the snapshot {id}, requested at offset {applied}", node.id)
-                })
-            }
-            Seen::Sent {
-                node,
-                message: Message::Response { response: Response::Fetch(answer), .. },
-                ..
-            } => match answer.outcome {
-                FetchOutcome::Snapshot(id) => is_committed(facts, &facts.nodes[*node], id),
-                _ => Ok(()),
-            },
-            Seen::Submitted { node, write: StoreWrite::Install { id }, .. } => {
-                let node = &facts.nodes[*node];
-                is_committed(facts, node, *id)?;
-                let end = OffsetAndEpoch::new(node.view.end(), node.view.last_epoch());
-                ensure(*id > end && id.offset > node.high_watermark, || {
-                    let committed = node.high_watermark;
-                    format!(
-                        "n{} replaces a log to {end}, committed to {committed}, by {id}",
-                        node.id
-                    )
-                })
-            }
-            Seen::Submitted { node, write: StoreWrite::MoveStart { to }, .. } => {
-                let node = &facts.nodes[*node];
-                is_committed(facts, node, *to)?;
-                ensure(node.view.start < to.offset && to.offset <= node.high_watermark, || {
-                    let (start, committed) = (node.view.start, node.high_watermark);
-                    format!(
-                        "n{} moves its start from {start} to {to}, committed {committed}",
-                        node.id
-                    )
-                })
-            }
-            Seen::Started { node, recovered, found, .. } => {
-                check_start(facts, &facts.nodes[*node], recovered, found)
-            }
-            Seen::Woke { node, description, .. } => {
-                let node = &facts.nodes[*node];
-                let start = node.view.start;
-                ensure(description.log_start == start, || {
-                    format!(
-                        "n{} begins at {}, its writes at {start}",
-                        node.id, description.log_start
-                    )
-                })?;
-                let earliest = description.earliest_snapshot;
-                ensure(start == Offset::ZERO || earliest.is_some(), || {
-                    format!("n{} begins at {start} and has no snapshot", node.id)
-                })?;
-                ensure(earliest.is_none_or(|earliest| earliest.id.offset >= start), || {
-                    format!("n{} begins at {start} and has {earliest:?}", node.id)
-                })
-            }
-            _ => Ok(()),
+pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
+    match seen {
+        Seen::Frozen { node, id } => is_committed(facts, &facts.nodes[*node], *id),
+        Seen::SnapshotReturned { node, id, applied } => {
+            let node = &facts.nodes[*node];
+            ensure(node.landed.contains(id), || format!("n{} never wrote {id}", node.id))?;
+            ensure(id.offset >= *applied, || {
+                format!("n{} returns the snapshot {id}, requested at offset {applied}", node.id)
+            })
         }
+        Seen::Sent {
+            node,
+            message: Message::Response { response: Response::Fetch(answer), .. },
+            ..
+        } => match answer.outcome {
+            FetchOutcome::Snapshot(id) => is_committed(facts, &facts.nodes[*node], id),
+            _ => Ok(()),
+        },
+        Seen::Submitted { node, write: StoreWrite::Install { id }, .. } => {
+            let node = &facts.nodes[*node];
+            is_committed(facts, node, *id)?;
+            let end = OffsetAndEpoch::new(node.view.end(), node.view.last_epoch());
+            ensure(*id > end && id.offset > node.high_watermark, || {
+                let committed = node.high_watermark;
+                format!("n{} replaces a log to {end}, committed to {committed}, by {id}", node.id)
+            })
+        }
+        Seen::Submitted { node, write: StoreWrite::MoveStart { to }, .. } => {
+            let node = &facts.nodes[*node];
+            is_committed(facts, node, *to)?;
+            ensure(node.view.start < to.offset && to.offset <= node.high_watermark, || {
+                let (start, committed) = (node.view.start, node.high_watermark);
+                format!("n{} moves its start from {start} to {to}, committed {committed}", node.id)
+            })
+        }
+        Seen::Started { node, recovered, found, .. } => {
+            check_start(facts, &facts.nodes[*node], recovered, found)
+        }
+        Seen::Woke { node, description, .. } => {
+            let node = &facts.nodes[*node];
+            let start = node.view.start;
+            ensure(description.log_start == start, || {
+                format!("n{} begins at {}, its writes at {start}", node.id, description.log_start)
+            })?;
+            let earliest = description.earliest_snapshot;
+            ensure(start == Offset::ZERO || earliest.is_some(), || {
+                format!("n{} begins at {start} and has no snapshot", node.id)
+            })?;
+            ensure(earliest.is_none_or(|earliest| earliest.id.offset >= start), || {
+                format!("n{} begins at {start} and has {earliest:?}", node.id)
+            })
+        }
+        _ => Ok(()),
     }
 }
 

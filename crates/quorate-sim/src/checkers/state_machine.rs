@@ -18,10 +18,6 @@ pub(crate) struct InOrderOnce {
 }
 
 impl Checker for InOrderOnce {
-    fn name(&self) -> &'static str {
-        "state-machine"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Started { node, .. } => {

@@ -17,10 +17,6 @@ pub(crate) struct StaysOut {
 }
 
 impl Checker for StaysOut {
-    fn name(&self) -> &'static str {
-        "stays-out"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Woke { node, .. } => {

@@ -23,10 +23,6 @@ pub(crate) struct Targets {
 }
 
 impl Checker for Targets {
-    fn name(&self) -> &'static str {
-        "targets"
-    }
-
     fn check(&mut self, facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match *seen {
             Seen::Crashed { node } => self.requests.retain(|(at, _), _| *at != node),

@@ -23,10 +23,6 @@ struct Writer {
 }
 
 impl Checker for Writes {
-    fn name(&self) -> &'static str {
-        "writes"
-    }
-
     fn check(&mut self, _: &Facts, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Started { node, recovered, .. } => {
