@@ -5,8 +5,8 @@ use quorate_core::message::{BeginQuorumEpochRequest, ErrorCode, QuorumEpochRespo
 use quorate_wire::message as wire;
 
 use crate::common::{
-    PARTITION, TOPIC, check_cluster, current_in, endpoints_in, endpoints_out, leader_out,
-    nodes_out, only, voter_in, voter_out,
+    PARTITION, check_cluster, current_in, endpoints_in, endpoints_out, leader_out, nodes_out,
+    only_partition, topics, voter_in, voter_out,
 };
 
 pub(crate) fn request_in(
@@ -14,11 +14,7 @@ pub(crate) fn request_in(
     cluster_id: &str,
 ) -> Result<BeginQuorumEpochRequest, ErrorCode> {
     check_cluster(request.cluster_id.as_deref(), cluster_id)?;
-    let partition = only(request.topics)
-        .filter(|topic| topic.topic_name == TOPIC)
-        .and_then(|topic| only(topic.partitions))
-        .filter(|partition| partition.partition_index == PARTITION)
-        .ok_or(ErrorCode::INVALID_REQUEST)?;
+    let partition = only_partition!(request.topics).ok_or(ErrorCode::INVALID_REQUEST)?;
     Ok(BeginQuorumEpochRequest {
         voter: voter_in(request.voter_id, partition.voter_directory_id),
         leader: NodeId(partition.leader_id),
@@ -42,11 +38,7 @@ pub(crate) fn request_out(
     wire::BeginQuorumEpochRequest {
         cluster_id: Some(cluster_id.to_owned()),
         voter_id,
-        topics: vec![wire::BeginQuorumEpochRequestTopic {
-            topic_name: TOPIC.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        }],
+        topics: topics!(BeginQuorumEpochRequestTopic, partition),
         leader_endpoints: endpoints_out(&request.endpoints),
         ..Default::default()
     }
@@ -65,11 +57,7 @@ pub(crate) fn response_out(response: &QuorumEpochResponse) -> wire::BeginQuorumE
         ..Default::default()
     };
     wire::BeginQuorumEpochResponse {
-        topics: vec![wire::BeginQuorumEpochResponseTopic {
-            topic_name: TOPIC.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        }],
+        topics: topics!(BeginQuorumEpochResponseTopic, partition),
         node_endpoints: nodes_out(&response.current),
         ..Default::default()
     }
@@ -81,11 +69,7 @@ pub(crate) fn response_in(
     if response.error_code != 0 {
         return Err(Unreachable::TopLevel(ErrorCode(response.error_code)));
     }
-    let partition = only(response.topics)
-        .filter(|topic| topic.topic_name == TOPIC)
-        .and_then(|topic| only(topic.partitions))
-        .filter(|partition| partition.partition_index == PARTITION)
-        .ok_or(Unreachable::Malformed)?;
+    let partition = only_partition!(response.topics).ok_or(Unreachable::Malformed)?;
     Ok(QuorumEpochResponse {
         error: ErrorCode(partition.error_code),
         current: current_in(partition.leader_id, partition.leader_epoch, response.node_endpoints),

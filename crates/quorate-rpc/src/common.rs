@@ -17,6 +17,29 @@ pub(crate) fn only<T>(elements: Vec<T>) -> Option<T> {
     <[T; 1]>::try_from(elements).ok().map(|[element]| element)
 }
 
+/// Takes the partition out of a message's topics, if they hold only that of the metadata log.
+macro_rules! only_partition {
+    ($topics:expr) => {
+        $crate::common::only($topics)
+            .filter(|topic| topic.topic_name == $crate::common::TOPIC)
+            .and_then(|topic| $crate::common::only(topic.partitions))
+            .filter(|partition| partition.partition_index == $crate::common::PARTITION)
+    };
+}
+
+/// The reverse of `only_partition`. Each message has its own type for a topic.
+macro_rules! topics {
+    ($topic:ident, $partition:expr) => {
+        vec![quorate_wire::message::$topic {
+            topic_name: $crate::common::TOPIC.to_owned(),
+            partitions: vec![$partition],
+            ..Default::default()
+        }]
+    };
+}
+
+pub(crate) use {only_partition, topics};
+
 /// An absent cluster id fits any cluster.
 pub(crate) fn check_cluster(theirs: Option<&str>, ours: &str) -> Result<(), ErrorCode> {
     match theirs {

@@ -7,7 +7,9 @@ use quorate_core::message::{ErrorCode, QuorumDescription, ReplicaProgress, Unrea
 use quorate_wire::Uuid;
 use quorate_wire::message as wire;
 
-use crate::common::{PARTITION, TOPIC, directory_out, endpoints_in, endpoints_out, key_in, only};
+use crate::common::{
+    PARTITION, TOPIC, directory_out, endpoints_in, endpoints_out, key_in, only_partition, topics,
+};
 use crate::server::error_message;
 
 /// From here on directory ids and nodes are told.
@@ -41,11 +43,7 @@ pub(crate) fn request_out() -> wire::DescribeQuorumRequest {
     let partition =
         wire::DescribeQuorumRequestPartition { partition_index: PARTITION, ..Default::default() };
     wire::DescribeQuorumRequest {
-        topics: vec![wire::DescribeQuorumRequestTopic {
-            topic_name: TOPIC.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        }],
+        topics: topics!(DescribeQuorumRequestTopic, partition),
         ..Default::default()
     }
 }
@@ -88,11 +86,7 @@ pub(crate) fn response_out(
         }
     };
     wire::DescribeQuorumResponse {
-        topics: vec![wire::DescribeQuorumResponseTopic {
-            topic_name: TOPIC.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        }],
+        topics: topics!(DescribeQuorumResponseTopic, partition),
         nodes,
         ..Default::default()
     }
@@ -133,11 +127,7 @@ pub(crate) fn response_in(
     if response.error_code != 0 {
         return Err(Unreachable::TopLevel(ErrorCode(response.error_code)));
     }
-    let partition = only(response.topics)
-        .filter(|topic| topic.topic_name == TOPIC)
-        .and_then(|topic| only(topic.partitions))
-        .filter(|partition| partition.partition_index == PARTITION)
-        .ok_or(Unreachable::Malformed)?;
+    let partition = only_partition!(response.topics).ok_or(Unreachable::Malformed)?;
     if partition.error_code != 0 {
         return Ok(Err(ErrorCode(partition.error_code)));
     }

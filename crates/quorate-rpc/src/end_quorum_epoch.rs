@@ -5,8 +5,8 @@ use quorate_core::message::{EndQuorumEpochRequest, ErrorCode, QuorumEpochRespons
 use quorate_wire::message as wire;
 
 use crate::common::{
-    PARTITION, TOPIC, check_cluster, current_in, directory_out, endpoints_in, endpoints_out,
-    key_in, leader_out, nodes_out, only,
+    PARTITION, check_cluster, current_in, directory_out, endpoints_in, endpoints_out, key_in,
+    leader_out, nodes_out, only_partition, topics,
 };
 
 pub(crate) fn request_in(
@@ -14,11 +14,7 @@ pub(crate) fn request_in(
     cluster_id: &str,
 ) -> Result<EndQuorumEpochRequest, ErrorCode> {
     check_cluster(request.cluster_id.as_deref(), cluster_id)?;
-    let partition = only(request.topics)
-        .filter(|topic| topic.topic_name == TOPIC)
-        .and_then(|topic| only(topic.partitions))
-        .filter(|partition| partition.partition_index == PARTITION)
-        .ok_or(ErrorCode::INVALID_REQUEST)?;
+    let partition = only_partition!(request.topics).ok_or(ErrorCode::INVALID_REQUEST)?;
     let candidates = partition.preferred_candidates.into_iter();
     let mut preferred_candidates: Vec<ReplicaKey> =
         candidates.map(|c| key_in(c.candidate_id, c.candidate_directory_id)).collect();
@@ -57,11 +53,7 @@ pub(crate) fn request_out(
     };
     wire::EndQuorumEpochRequest {
         cluster_id: Some(cluster_id.to_owned()),
-        topics: vec![wire::EndQuorumEpochRequestTopic {
-            topic_name: TOPIC.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        }],
+        topics: topics!(EndQuorumEpochRequestTopic, partition),
         leader_endpoints: endpoints_out(&request.endpoints),
         ..Default::default()
     }
@@ -80,11 +72,7 @@ pub(crate) fn response_out(response: &QuorumEpochResponse) -> wire::EndQuorumEpo
         ..Default::default()
     };
     wire::EndQuorumEpochResponse {
-        topics: vec![wire::EndQuorumEpochResponseTopic {
-            topic_name: TOPIC.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        }],
+        topics: topics!(EndQuorumEpochResponseTopic, partition),
         node_endpoints: nodes_out(&response.current),
         ..Default::default()
     }
@@ -96,11 +84,7 @@ pub(crate) fn response_in(
     if response.error_code != 0 {
         return Err(Unreachable::TopLevel(ErrorCode(response.error_code)));
     }
-    let partition = only(response.topics)
-        .filter(|topic| topic.topic_name == TOPIC)
-        .and_then(|topic| only(topic.partitions))
-        .filter(|partition| partition.partition_index == PARTITION)
-        .ok_or(Unreachable::Malformed)?;
+    let partition = only_partition!(response.topics).ok_or(Unreachable::Malformed)?;
     Ok(QuorumEpochResponse {
         error: ErrorCode(partition.error_code),
         current: current_in(partition.leader_id, partition.leader_epoch, response.node_endpoints),

@@ -5,8 +5,8 @@ use quorate_core::message::{ErrorCode, Unreachable, VoteRequest, VoteResponse};
 use quorate_wire::message as wire;
 
 use crate::common::{
-    PARTITION, TOPIC, check_cluster, current_in, directory_out, key_in, leader_out, nodes_out,
-    only, voter_in, voter_out,
+    PARTITION, check_cluster, current_in, directory_out, key_in, leader_out, nodes_out,
+    only_partition, topics, voter_in, voter_out,
 };
 
 pub(crate) fn request_in(
@@ -14,11 +14,7 @@ pub(crate) fn request_in(
     cluster_id: &str,
 ) -> Result<VoteRequest, ErrorCode> {
     check_cluster(request.cluster_id.as_deref(), cluster_id)?;
-    let partition = only(request.topics)
-        .filter(|topic| topic.topic_name == TOPIC)
-        .and_then(|topic| only(topic.partitions))
-        .filter(|partition| partition.partition_index == PARTITION)
-        .ok_or(ErrorCode::INVALID_REQUEST)?;
+    let partition = only_partition!(request.topics).ok_or(ErrorCode::INVALID_REQUEST)?;
     Ok(VoteRequest {
         voter: voter_in(request.voter_id, partition.voter_directory_id),
         replica: key_in(partition.replica_id, partition.replica_directory_id),
@@ -47,11 +43,7 @@ pub(crate) fn request_out(request: &VoteRequest, cluster_id: &str) -> wire::Vote
     wire::VoteRequest {
         cluster_id: Some(cluster_id.to_owned()),
         voter_id,
-        topics: vec![wire::VoteRequestTopic {
-            topic_name: TOPIC.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        }],
+        topics: topics!(VoteRequestTopic, partition),
         ..Default::default()
     }
 }
@@ -70,11 +62,7 @@ pub(crate) fn response_out(response: &VoteResponse) -> wire::VoteResponse {
         ..Default::default()
     };
     wire::VoteResponse {
-        topics: vec![wire::VoteResponseTopic {
-            topic_name: TOPIC.to_owned(),
-            partitions: vec![partition],
-            ..Default::default()
-        }],
+        topics: topics!(VoteResponseTopic, partition),
         node_endpoints: nodes_out(&response.current),
         ..Default::default()
     }
@@ -84,11 +72,7 @@ pub(crate) fn response_in(response: wire::VoteResponse) -> Result<VoteResponse, 
     if response.error_code != 0 {
         return Err(Unreachable::TopLevel(ErrorCode(response.error_code)));
     }
-    let partition = only(response.topics)
-        .filter(|topic| topic.topic_name == TOPIC)
-        .and_then(|topic| only(topic.partitions))
-        .filter(|partition| partition.partition_index == PARTITION)
-        .ok_or(Unreachable::Malformed)?;
+    let partition = only_partition!(response.topics).ok_or(Unreachable::Malformed)?;
     Ok(VoteResponse {
         error: ErrorCode(partition.error_code),
         current: current_in(partition.leader_id, partition.leader_epoch, response.node_endpoints),
