@@ -62,6 +62,7 @@ use std::time::Duration;
 use quorate_core::message::ErrorCode;
 
 use crate::DiskOperation;
+use crate::checkers::ensure;
 use crate::clock::{MS, Micros, SECOND};
 use crate::history::{History, RoleChange};
 use crate::plan::{Action, Generation, Network, Plan, Snapshots, Target, Timeouts};
@@ -167,12 +168,31 @@ fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(what()) }
+/// Cuts a node off from all others, in both directions.
+fn isolate(who: Target, lasts: Micros) -> Action {
+    Action::Isolate { who, sends: false, hears: false, observers: true, lasts }
+}
+
+/// Kills a node or cuts its power.
+fn crash(random: &mut Random, who: Target, down: Micros) -> Action {
+    Action::Crash { who, power: random.percent(50), mid_write: None, down }
+}
+
+/// Cuts every link from the start.
+fn cut_all_links(plan: &mut Plan, lasts: Micros) {
+    for from in 0..plan.nodes() {
+        for to in (from + 1..plan.nodes()).map(Target::Node) {
+            plan.at(0, Action::Cut { from: Target::Node(from), to, both: true, lasts });
+        }
+    }
 }
 
 fn at_least(what: &str, found: usize, due: usize) -> Result<(), String> {
     ensure(found >= due, || format!("{found} {what}, at least {due} are due"))
+}
+
+fn committed(history: &History, due: usize) -> Result<(), String> {
+    at_least("records committed", usize::try_from(history.committed.0).unwrap_or(0), due)
 }
 
 fn voters_are(history: &History, due: &[usize]) -> Result<(), String> {

@@ -44,6 +44,6 @@ fn plan(random: &mut Random) -> Plan {
 }
 
 fn expect(_: &Plan, history: &History) -> Result<(), String> {
-    at_least("records committed", usize::try_from(history.committed.0).unwrap_or(0), 10)?;
+    committed(history, 10)?;
     at_least("snapshots made", history.snapshots.len(), 3)
 }

@@ -45,8 +45,6 @@ fn plan(random: &mut Random) -> Plan {
 }
 
 fn episode(random: &mut Random, plan: &mut Plan, start: Micros) {
-    let isolate =
-        |who, lasts| Action::Isolate { who, sends: false, hears: false, observers: true, lasts };
     let (other, lag) = (random.index(4), random.within(200, 900) * MS);
     let lagging = random.pick(&[Target::Other(other), Target::Other(other), Target::Leader]);
     plan.at(start, isolate(lagging, lag + random.pick(&[0, 0, SECOND])));

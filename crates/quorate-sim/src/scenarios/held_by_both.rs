@@ -19,8 +19,8 @@ fn plan(random: &mut Random) -> Plan {
     // The record may be on its way when the link is cut.
     let before = random.pick(&[0, MS, 2 * MS, 3 * MS, 100 * MS]) + random.below(MS);
     plan.at(CUT - before, Action::AddVoter { who: Target::Node(1) });
-    let (who, observers) = (Target::Node(1), true);
-    plan.at(CUT, Action::Isolate { who, sends: false, hears: false, observers, lasts: 5 * SECOND });
+    let who = Target::Node(1);
+    plan.at(CUT, isolate(who, 5 * SECOND));
     plan
 }
 

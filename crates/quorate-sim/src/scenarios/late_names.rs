@@ -16,12 +16,7 @@ const LASTS: Micros = 60 * SECOND;
 fn plan(random: &mut Random) -> Plan {
     let mut plan = Plan::calm(3, 1, true, LASTS + 20 * SECOND);
     plan.propose_every(random, LASTS, 200 * MS);
-    for (from, to) in (0..4).flat_map(|from| (0..4).map(move |to| (from, to))) {
-        if from < to {
-            let (from, to) = (Target::Node(from), Target::Node(to));
-            plan.at(0, Action::Cut { from, to, both: true, lasts: LASTS });
-        }
-    }
+    cut_all_links(&mut plan, LASTS);
     plan
 }
 

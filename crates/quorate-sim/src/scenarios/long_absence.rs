@@ -15,7 +15,7 @@ fn plan(random: &mut Random) -> Plan {
     let mut plan = Plan::calm(3, 0, random.percent(50), down + 15 * SECOND);
     plan.propose_every(random, 4 * SECOND, 8 * SECOND);
     let who = Target::Other(random.index(2));
-    plan.at(5 * SECOND, Action::Crash { who, power: random.percent(50), mid_write: None, down });
+    plan.at(5 * SECOND, crash(random, who, down));
     plan
 }
 

@@ -37,5 +37,5 @@ fn expect(_: &Plan, history: &History) -> Result<(), String> {
     let of_others = history.truncations.iter().find(|(_, of, _)| *of != 2);
     ensure(of_others.is_none(), || format!("a log that parts nowhere is cut: {of_others:?}"))?;
     at_least("truncations", history.truncations.len(), 1)?;
-    at_least("records committed", usize::try_from(history.committed.0).unwrap_or(0), 20)
+    committed(history, 20)
 }

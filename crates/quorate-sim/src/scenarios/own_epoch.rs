@@ -19,10 +19,7 @@ fn plan(random: &mut Random) -> Plan {
     let mut at = SECOND;
     while at < plan.quiet_at {
         let down = random.within(300, 1500) * MS;
-        plan.at(
-            at,
-            Action::Crash { who: Target::Leader, power: random.percent(50), mid_write: None, down },
-        );
+        plan.at(at, crash(random, Target::Leader, down));
         at += random.within(600, 1500) * MS;
     }
     plan

@@ -8,7 +8,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     row: Some("KAFKA-10533"),
     about: "power cuts everywhere, often in the middle of a write",
     plan,
-    expect,
+    expect: |_, history| committed(history, 10),
 };
 
 fn plan(random: &mut Random) -> Plan {
@@ -28,8 +28,4 @@ fn plan(random: &mut Random) -> Plan {
         at += random.within(100, 800) * MS;
     }
     plan
-}
-
-fn expect(_: &Plan, history: &History) -> Result<(), String> {
-    at_least("records committed", usize::try_from(history.committed.0).unwrap_or(0), 10)
 }

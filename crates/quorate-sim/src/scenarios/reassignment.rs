@@ -39,10 +39,6 @@ fn three_and_three(random: &mut Random, quiet_at: Micros) -> Plan {
     plan
 }
 
-fn crash(random: &mut Random, who: Target, down: Micros) -> Action {
-    Action::Crash { who, power: random.percent(50), mid_write: None, down }
-}
-
 fn killed_halfway(random: &mut Random) -> Plan {
     let mut plan = three_and_three(random, 30 * SECOND);
     plan.at(SECOND, crash(random, Target::Node(5), LAST_NODE_STARTS_AT - SECOND));
@@ -93,7 +89,7 @@ fn changing_targets(random: &mut Random) -> Plan {
         let fault_at = at - MS + random.pick(&[0, MS + 200, 3 * MS, 200 * MS]);
         let (who, lasts) = (Target::Leader, random.pick(&[SECOND, 4 * SECOND]));
         let fault = match random.below(4) {
-            0 => Action::Isolate { who, sends: false, hears: false, observers: true, lasts },
+            0 => isolate(who, lasts),
             1 => Action::Resign { who },
             2 => Action::transfer(random.below(6), random.below(5)),
             _ => crash(random, who, lasts),

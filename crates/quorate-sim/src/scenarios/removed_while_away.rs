@@ -14,10 +14,10 @@ fn plan(random: &mut Random) -> Plan {
     let mut plan = Plan::calm(4, 0, true, 25 * SECOND);
     plan.changes_voters = true;
     plan.propose_every(random, SECOND, 100 * MS);
-    let (who, observers) = (Target::Node(0), true);
+    let who = Target::Node(0);
     let lasts = random.within(3, 12) * SECOND;
     // Whoever led is elected anew without it.
-    plan.at(4 * SECOND, Action::Isolate { who, sends: false, hears: false, observers, lasts });
+    plan.at(4 * SECOND, isolate(who, lasts));
     plan.at(10 * SECOND, Action::RemoveVoter { who });
     plan
 }

@@ -7,7 +7,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     row: Some("databendlabs/openraft@cecb5de"),
     about: "copies of old Fetches arrive late, after crashes and truncations",
     plan,
-    expect,
+    expect: |_, history| committed(history, 10),
 };
 
 fn plan(random: &mut Random) -> Plan {
@@ -22,10 +22,7 @@ fn plan(random: &mut Random) -> Plan {
         if random.percent(30) {
             let lasts = random.within(200, 900) * MS;
             let who = Target::Leader;
-            plan.at(
-                at,
-                Action::Isolate { who, sends: false, hears: false, observers: true, lasts },
-            );
+            plan.at(at, isolate(who, lasts));
         }
         if random.percent(20) {
             let down = random.within(10, 300) * MS;
@@ -36,8 +33,4 @@ fn plan(random: &mut Random) -> Plan {
         at += random.within(50, 400) * MS;
     }
     plan
-}
-
-fn expect(_: &Plan, history: &History) -> Result<(), String> {
-    at_least("records committed", usize::try_from(history.committed.0).unwrap_or(0), 10)
 }

@@ -18,9 +18,9 @@ fn plan(random: &mut Random) -> Plan {
         Snapshots { every: 500, retained: 0, clean_every: 50 * MS, ..Snapshots::never() };
     plan.disk.segment_bytes = 500;
     plan.propose_every(random, SECOND, 40 * MS);
-    let (who, observers) = (Target::Leader, true);
+    let who = Target::Leader;
     let lasts = 10 * SECOND;
-    plan.at(4 * SECOND, Action::Isolate { who, sends: false, hears: false, observers, lasts });
+    plan.at(4 * SECOND, isolate(who, lasts));
     plan.at(4 * SECOND + 20 * MS, Action::RemoveVoter { who: Target::Other(random.index(3)) });
     plan.at(18 * SECOND, Action::AddVoter { who: Target::Node(4) });
     plan

@@ -7,7 +7,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     row: Some("KAFKA-3968"),
     about: "the power fails while segments are rolled",
     plan,
-    expect,
+    expect: |_, history| committed(history, 10),
 };
 
 fn plan(random: &mut Random) -> Plan {
@@ -31,8 +31,4 @@ fn plan(random: &mut Random) -> Plan {
         at += random.within(100, 600) * MS;
     }
     plan
-}
-
-fn expect(_: &Plan, history: &History) -> Result<(), String> {
-    at_least("records committed", usize::try_from(history.committed.0).unwrap_or(0), 10)
 }

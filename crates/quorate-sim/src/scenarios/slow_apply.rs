@@ -31,7 +31,7 @@ fn plan(random: &mut Random) -> Plan {
         let action = match random.below(4) {
             0 => Action::Resign { who: Target::Leader },
             1 => Action::Pause { who, lasts },
-            _ => Action::Isolate { who, sends: false, hears: false, observers: true, lasts },
+            _ => isolate(who, lasts),
         };
         plan.at(at, action);
         at += random.within(100, 900) * MS;

@@ -7,7 +7,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     row: Some("databendlabs/openraft@2af491f"),
     about: "flushes take from nothing to a second; even a quorum of one commits its first record",
     plan,
-    expect,
+    expect: |_, history| committed(history, 10),
 };
 
 fn plan(random: &mut Random) -> Plan {
@@ -17,8 +17,4 @@ fn plan(random: &mut Random) -> Plan {
     plan.disk.slow_by = SECOND;
     plan.propose_every(random, 100 * MS, 300 * MS);
     plan
-}
-
-fn expect(_: &Plan, history: &History) -> Result<(), String> {
-    at_least("records committed", usize::try_from(history.committed.0).unwrap_or(0), 10)
 }

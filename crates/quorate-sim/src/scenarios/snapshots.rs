@@ -28,13 +28,7 @@ fn plan(random: &mut Random) -> Plan {
     plan.disk.sync = (200, random.pick(&[2 * MS, 10 * MS]));
     plan.propose_every(random, 300 * MS, 15 * MS);
     for n in 0..2 {
-        let away = Action::Isolate {
-            who: Target::Other(random.index(voters - 1)),
-            sends: false,
-            hears: false,
-            observers: true,
-            lasts: random.within(2000, 4000) * MS,
-        };
+        let away = isolate(Target::Other(random.index(voters - 1)), random.within(2000, 4000) * MS);
         plan.at((3 + 8 * n) * SECOND, away);
     }
     let mut at = 2 * SECOND;

@@ -15,12 +15,7 @@ const LASTS: Micros = 60 * SECOND;
 fn plan(random: &mut Random) -> Plan {
     let mut plan = Plan::calm(7, 0, random.percent(50), LASTS);
     plan.wake = (10, 30);
-    for (from, to) in (0..7).flat_map(|from| (0..7).map(move |to| (from, to))) {
-        if from < to {
-            let (from, to) = (Target::Node(from), Target::Node(to));
-            plan.at(0, Action::Cut { from, to, both: true, lasts: LASTS });
-        }
-    }
+    cut_all_links(&mut plan, LASTS);
     plan
 }
 

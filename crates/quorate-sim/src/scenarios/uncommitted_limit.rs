@@ -36,7 +36,7 @@ fn plan(random: &mut Random) -> Plan {
             match random.below(3) {
                 0 => Action::Crash { who, power: true, mid_write: None, down: lasts },
                 1 => Action::Resign { who },
-                _ => Action::Isolate { who, sends: false, hears: false, observers: true, lasts },
+                _ => isolate(who, lasts),
             },
         );
         at += random.within(500, 2000) * MS;

@@ -14,11 +14,8 @@ fn plan(random: &mut Random) -> Plan {
     let mut plan = Plan::calm(3, 0, true, 16 * SECOND);
     plan.changes_voters = true;
     plan.propose_every(random, SECOND, 20 * MS);
-    let (who, observers) = (Target::Other(random.index(2)), true);
-    plan.at(
-        4 * SECOND,
-        Action::Isolate { who, sends: false, hears: false, observers, lasts: 4 * SECOND },
-    );
+    let who = Target::Other(random.index(2));
+    plan.at(4 * SECOND, isolate(who, 4 * SECOND));
     plan.at(5 * SECOND, Action::RemoveVoter { who: Target::Leader });
     plan
 }
