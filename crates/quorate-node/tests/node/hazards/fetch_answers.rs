@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorate_core::message::code::*;
 use quorate_core::message::{
-    BeginQuorumEpochRequest, CurrentLeader, ErrorCode, FetchOutcome, FetchRequest, FetchResponse,
-    LogRange, Request, Response,
+    CurrentLeader, ErrorCode, FetchOutcome, FetchRequest, FetchResponse, LogRange, Request,
+    Response,
 };
 use quorate_core::{Endpoint, Epoch, NodeId, Offset};
 use quorate_wire::batch::{Batch, encode_control, encode_data};
@@ -126,12 +126,7 @@ impl Follower {
             follower.log.add();
         }
         follower.behave();
-        let begin = Request::BeginQuorumEpoch(BeginQuorumEpochRequest {
-            voter: None,
-            leader: NodeId(LEADER),
-            epoch: Epoch(EPOCH),
-            endpoints: endpoints(follower.leader.port),
-        });
+        let begin = super::requests::begin(LEADER, EPOCH, endpoints(follower.leader.port));
         let answer = Asker::connect(follower.victim.port).await.ask(&begin).await;
         assert!(matches!(answer, Some(Ok(Response::BeginQuorumEpoch(_)))), "{answer:?}");
         follower.catches_up().await;
@@ -162,6 +157,13 @@ impl Follower {
             .await;
     }
 
+    fn answer_fetches(&self, answer: impl Fn(&FetchRequest) -> Answer + Send + 'static) {
+        self.leader.answer(move |request| match request {
+            Request::Fetch(request) => answer(request),
+            _ => Answer::Close,
+        });
+    }
+
     /// The leader answers so for a while, and then well again.
     async fn meets(
         &mut self,
@@ -169,10 +171,7 @@ impl Follower {
         hazard: impl Fn(&FetchRequest) -> Answer + Send + 'static,
     ) {
         let before = self.victim.describe().await;
-        self.leader.answer(move |request| match request {
-            Request::Fetch(request) => hazard(request),
-            _ => Answer::Close,
-        });
+        self.answer_fetches(hazard);
         let asked = self.leader.is_asked_with_pauses(name).await;
         assert!(asked.iter().all(|request| matches!(request, Request::Fetch(_))), "{name}");
         let after = self.victim.describe().await;
@@ -513,10 +512,7 @@ fn what_can_be_used_is_used() {
                     partition.high_watermark = end;
                 }
             });
-            follower.leader.answer(move |request| match request {
-                Request::Fetch(request) => hazard(request),
-                _ => Answer::Close,
-            });
+            follower.answer_fetches(hazard);
             follower.victim.wait_for(name, |now| now.log_end.offset == Offset(end + 1)).await;
         }
     });
@@ -542,12 +538,9 @@ fn more_than_was_asked_for() {
                 };
                 answer.responses[0].partitions[0].records = Some(Records(batches));
             });
-            follower.leader.answer(move |request| match request {
-                Request::Fetch(request) => {
-                    assert!(request.max_bytes <= 1 << 20);
-                    hazard(request)
-                }
-                _ => Answer::Close,
+            follower.answer_fetches(move |request| {
+                assert!(request.max_bytes <= 1 << 20);
+                hazard(request)
             });
             follower.victim.wait_for("it has all", |now| now.log_end.offset.0 == start + 7).await;
         }
@@ -563,10 +556,7 @@ fn a_leader_without_what_was_committed() {
             answer.responses[0].partitions[0].diverging_epoch =
                 wire::EpochEndOffset { epoch: EPOCH, end_offset: 1, ..Default::default() };
         });
-        follower.leader.answer(move |request| match request {
-            Request::Fetch(request) => hazard(request),
-            _ => Answer::Close,
-        });
+        follower.answer_fetches(hazard);
         follower.victim.wait_for("an integrity fault", |now| now.integrity_fault.is_some()).await;
         follower.leader.take_asked();
         tokio::time::sleep(WINDOW).await;
@@ -585,10 +575,7 @@ fn a_leader_without_endpoint() {
             partition.current_leader = current(7, EPOCH + 1);
             partition.error_code = NOT_LEADER_OR_FOLLOWER;
         });
-        follower.leader.answer(move |request| match request {
-            Request::Fetch(request) => hazard(request),
-            _ => Answer::Close,
-        });
+        follower.answer_fetches(hazard);
         let wanted = |now: &quorate_core::message::ReplicaDescription| {
             now.role == "unattached"
                 && now.epoch == Epoch(EPOCH + 1)

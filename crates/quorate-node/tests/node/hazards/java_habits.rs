@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use quorate_core::message::{
-    BeginQuorumEpochRequest, CurrentLeader, EndQuorumEpochRequest, ErrorCode, FetchRequest,
-    FetcherHighWatermark, QuorumEpochResponse, Request, Response, VoteRequest, VoteResponse,
+    CurrentLeader, EndQuorumEpochRequest, ErrorCode, FetchRequest, FetcherHighWatermark,
+    QuorumEpochResponse, Request, Response, VoteResponse,
 };
-use quorate_core::{Endpoints, Epoch, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
+use quorate_core::{Endpoints, Epoch, NodeId, Offset, ReplicaKey};
 use quorate_rpc::client::decode_answer;
 use quorate_wire::Uuid;
 use quorate_wire::frame::encode_request;
@@ -16,30 +16,12 @@ use quorate_wire::message::ApiKey;
 
 use super::fake::{Answer, Asker, Fake};
 use super::nodes::{Pair, Running, endpoints, free_port, run, start};
+use super::requests::{begin, vote};
 
 const TOPIC: &str = "__cluster_metadata";
 
-fn begin(leader: i32, epoch: i32, port: u16) -> Request {
-    Request::BeginQuorumEpoch(BeginQuorumEpochRequest {
-        voter: None,
-        leader: NodeId(leader),
-        epoch: Epoch(epoch),
-        endpoints: endpoints(port),
-    })
-}
-
-fn vote(replica: i32, epoch: i32, pre_vote: bool) -> Request {
-    Request::Vote(VoteRequest {
-        voter: None,
-        replica: ReplicaKey::new(NodeId(replica), None),
-        epoch: Epoch(epoch),
-        log_end: OffsetAndEpoch::new(Offset(0), Epoch(0)),
-        pre_vote,
-    })
-}
-
 async fn ask_to_vote(port: u16, replica: i32, epoch: i32, pre_vote: bool) -> VoteResponse {
-    match Asker::connect(port).await.ask(&vote(replica, epoch, pre_vote)).await {
+    match Asker::connect(port).await.ask(&vote(replica, epoch, 0, 0, pre_vote)).await {
         Some(Ok(Response::Vote(answer))) => answer,
         other => panic!("{other:?}"),
     }
@@ -68,7 +50,7 @@ async fn follower() -> (Running, Fake) {
     let minute = Duration::from_secs(60);
     let voters = [(1, free_port()), (2, leader.port), (3, third.port)];
     let victim = start(1, &voters, minute, minute);
-    let answer = announce(victim.port, &begin(2, 5, leader.port)).await;
+    let answer = announce(victim.port, &begin(2, 5, endpoints(leader.port))).await;
     assert_eq!(answer.error, ErrorCode::NONE);
     victim.wait_for("it follows", |now| now.role == "follower" && now.epoch == Epoch(5)).await;
     (victim, leader)
@@ -110,7 +92,7 @@ fn heartbeats_and_late_duplicates() {
         let (victim, leader) = follower().await;
         let before = victim.describe().await;
         for _ in 0..100 {
-            let answer = announce(victim.port, &begin(2, 5, leader.port)).await;
+            let answer = announce(victim.port, &begin(2, 5, endpoints(leader.port))).await;
             assert_eq!((answer.error, answer.current.leader), (ErrorCode::NONE, Some(NodeId(2))));
         }
         let end = Request::EndQuorumEpoch(EndQuorumEpochRequest {
@@ -119,7 +101,7 @@ fn heartbeats_and_late_duplicates() {
             preferred_candidates: vec![ReplicaKey::new(NodeId(1), None)],
             endpoints: Endpoints::new(),
         });
-        for late in [begin(3, 4, 9), end] {
+        for late in [begin(3, 4, endpoints(9)), end] {
             let answer = announce(victim.port, &late).await;
             assert_eq!(answer.error, ErrorCode::FENCED_LEADER_EPOCH, "{late:?}");
             assert_eq!(answer.current.leader, Some(NodeId(2)));
@@ -137,9 +119,7 @@ fn heartbeats_and_late_duplicates() {
 #[test]
 fn votes_from_anybody() {
     run(async {
-        let fake = Fake::start(|_| Answer::Close).await;
-        let pair = Pair::start(fake.port);
-        pair.commit().await;
+        let (pair, _fake) = Pair::beside_silent_voter().await;
         let (_, token) = pair.leader().await;
         let epoch = token.epoch().0;
         for target in &pair.nodes {
@@ -171,9 +151,7 @@ fn votes_from_anybody() {
 #[test]
 fn fetches_to_who_does_not_lead() {
     run(async {
-        let fake = Fake::start(|_| Answer::Close).await;
-        let pair = Pair::start(fake.port);
-        pair.commit().await;
+        let (pair, _fake) = Pair::beside_silent_voter().await;
         let mut learnt = 0;
         while learnt < 20 {
             let (leader, token) = pair.leader().await;
@@ -208,9 +186,7 @@ fn fetches_to_who_does_not_lead() {
 #[test]
 fn requests_without_a_cluster_id() {
     run(async {
-        let fake = Fake::start(|_| Answer::Close).await;
-        let pair = Pair::start(fake.port);
-        pair.commit().await;
+        let (pair, _fake) = Pair::beside_silent_voter().await;
         let (leader, _) = pair.leader().await;
         let mut asker = Asker::connect(leader.port).await;
         let fetch = wire::FetchRequest {

@@ -10,10 +10,10 @@ use bytes::Bytes;
 use quorate_core::config::Config;
 use quorate_core::message::code::*;
 use quorate_core::message::{
-    CurrentLeader, ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark,
-    LogRange, QuorumEpochResponse, Request, Response, VoteRequest, VoteResponse,
+    CurrentLeader, ErrorCode, FetchOutcome, FetchResponse, LogRange, QuorumEpochResponse, Request,
+    Response, VoteRequest, VoteResponse,
 };
-use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
+use quorate_core::{Epoch, Offset};
 use quorate_rpc::api_of;
 use quorate_rpc::client::{Origin, encode_request};
 use quorate_wire::batch::encode_data;
@@ -22,6 +22,7 @@ use tokio::net::TcpStream;
 
 use super::fake::{Answer, Asker, CLUSTER, Fake};
 use super::nodes::{Pair, Running, free_port, run, start_with};
+use super::requests::{fetch, vote};
 
 /// An answer, given at once, that brings nothing new.
 #[derive(Clone, Copy, Debug)]
@@ -181,29 +182,6 @@ fn a_leader_and_one_that_resigned() {
     });
 }
 
-fn vote(epoch: i32) -> Request {
-    Request::Vote(VoteRequest {
-        voter: None,
-        replica: ReplicaKey::new(NodeId(3), None),
-        epoch: Epoch(epoch),
-        log_end: OffsetAndEpoch::new(Offset(0), Epoch(0)),
-        pre_vote: true,
-    })
-}
-
-fn fetch(replica: i32, epoch: i32) -> Request {
-    Request::Fetch(FetchRequest {
-        endpoints: Default::default(),
-        replica: ReplicaKey::new(NodeId(replica), None),
-        epoch: Epoch(epoch),
-        offset: Offset(0),
-        last_fetched_epoch: Epoch(0),
-        max_wait_ms: 0,
-        max_bytes: 1 << 20,
-        high_watermark: FetcherHighWatermark::Unsaid,
-    })
-}
-
 /// Sends request after request and waits for no answer; counts the answers.
 async fn flood(port: u16, request: Request, answers: Arc<AtomicU64>) {
     let version = *api_of(&request).versions().end();
@@ -243,18 +221,16 @@ fn runtime() -> tokio::runtime::Runtime {
 #[test]
 fn peers_that_ask_without_end() {
     run(async {
-        let fake = Fake::start(|_| Answer::Close).await;
-        let pair = Pair::start(fake.port);
-        pair.commit().await;
+        let (pair, _fake) = Pair::beside_silent_voter().await;
         let (leader, token) = pair.leader().await;
         let (ports, epoch) = ([pair.nodes[0].port, pair.nodes[1].port], token.epoch().0);
         let (leader_port, is_over) = (leader.port, Arc::new(AtomicBool::new(false)));
         let questions = [
-            vote(0),
-            vote(epoch),
-            fetch(9, 0),
-            fetch(9, epoch),
-            fetch(3, epoch),
+            vote(3, 0, 0, 0, true),
+            vote(3, epoch, 0, 0, true),
+            fetch(9, 0, 0, 0, 0, 1 << 20),
+            fetch(9, epoch, 0, 0, 0, 1 << 20),
+            fetch(3, epoch, 0, 0, 0, 1 << 20),
             Request::DescribeQuorum,
         ];
         let looping = Arc::<AtomicU64>::default();

@@ -9,6 +9,8 @@ use quorate_node::{LeaderToken, Node, Outcome};
 use quorate_testkit::local::{LISTENER, LocalCluster, Recorder, settled_leader};
 pub(crate) use quorate_testkit::local::{endpoints, run};
 
+use super::fake::{Answer, Fake};
+
 /// A running node.
 pub(crate) struct Running {
     pub(crate) node: Node,
@@ -78,6 +80,14 @@ pub(crate) struct Pair {
 impl Pair {
     pub(crate) fn start(fake: u16) -> Pair {
         Pair::with_fetch_timeout(fake, Duration::from_secs(20))
+    }
+
+    /// Starts nodes beside a voter that closes every connection, and waits for their first commit.
+    pub(crate) async fn beside_silent_voter() -> (Pair, Fake) {
+        let fake = Fake::start(|_| Answer::Close).await;
+        let pair = Pair::start(fake.port);
+        pair.commit().await;
+        (pair, fake)
     }
 
     /// Starts nodes that soon give up a false leader, but also a real one on a busy machine.

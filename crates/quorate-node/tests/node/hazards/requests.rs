@@ -14,7 +14,7 @@ use quorate_wire::message as wire;
 use super::fake::{Answer, Asker, Fake};
 use super::nodes::{Pair, Running, endpoints, run};
 
-fn vote(replica: i32, epoch: i32, offset: i64, last: i32, pre_vote: bool) -> Request {
+pub(super) fn vote(replica: i32, epoch: i32, offset: i64, last: i32, pre_vote: bool) -> Request {
     Request::Vote(VoteRequest {
         voter: None,
         replica: ReplicaKey::new(NodeId(replica), None),
@@ -24,21 +24,19 @@ fn vote(replica: i32, epoch: i32, offset: i64, last: i32, pre_vote: bool) -> Req
     })
 }
 
-fn begin(leader: i32, epoch: i32, endpoints: Endpoints) -> Request {
+pub(super) fn begin(leader: i32, epoch: i32, endpoints: Endpoints) -> Request {
     let (leader, epoch) = (NodeId(leader), Epoch(epoch));
     Request::BeginQuorumEpoch(BeginQuorumEpochRequest { voter: None, leader, epoch, endpoints })
 }
 
-fn end(leader: i32, epoch: i32) -> Request {
-    Request::EndQuorumEpoch(EndQuorumEpochRequest {
-        leader: NodeId(leader),
-        epoch: Epoch(epoch),
-        preferred_candidates: Vec::new(),
-        endpoints: endpoints(closed_port()),
-    })
-}
-
-fn fetch(replica: i32, epoch: i32, offset: i64, last: i32, wait: i32, bytes: i32) -> Request {
+pub(super) fn fetch(
+    replica: i32,
+    epoch: i32,
+    offset: i64,
+    last: i32,
+    wait: i32,
+    bytes: i32,
+) -> Request {
     Request::Fetch(FetchRequest {
         endpoints: Default::default(),
         replica: ReplicaKey::new(NodeId(replica), None),
@@ -48,6 +46,15 @@ fn fetch(replica: i32, epoch: i32, offset: i64, last: i32, wait: i32, bytes: i32
         max_wait_ms: wait,
         max_bytes: bytes,
         high_watermark: FetcherHighWatermark::Unsaid,
+    })
+}
+
+fn end(leader: i32, epoch: i32) -> Request {
+    Request::EndQuorumEpoch(EndQuorumEpochRequest {
+        leader: NodeId(leader),
+        epoch: Epoch(epoch),
+        preferred_candidates: Vec::new(),
+        endpoints: endpoints(closed_port()),
     })
 }
 
@@ -85,17 +92,10 @@ fn current(response: &Response<Received>) -> CurrentLeader {
     }
 }
 
-/// A voter 3 that votes for nobody and follows nobody.
-async fn silent_voter() -> Fake {
-    Fake::start(|_| Answer::Close).await
-}
-
 #[test]
 fn each_is_refused_and_changes_nothing() {
     run(async {
-        let fake = silent_voter().await;
-        let pair = Pair::start(fake.port);
-        pair.commit().await;
+        let (pair, fake) = Pair::beside_silent_voter().await;
         let last = i32::MAX;
         for target in &pair.nodes {
             let (leader, token) = pair.leader().await;
@@ -168,9 +168,7 @@ async fn state(running: &Running) -> (&'static str, Epoch, Option<NodeId>, Optio
 #[test]
 fn a_fetch_from_beyond_the_end_acknowledges_nothing() {
     run(async {
-        let fake = silent_voter().await;
-        let pair = Pair::start(fake.port);
-        pair.commit().await;
+        let (pair, _fake) = Pair::beside_silent_voter().await;
         let (leader, token) = pair.leader().await;
         let epoch = token.epoch().0;
         for offset in [1000, i64::MAX - 1, i64::MAX] {
@@ -190,7 +188,7 @@ fn a_fetch_from_beyond_the_end_acknowledges_nothing() {
 #[test]
 fn a_leader_of_a_higher_epoch_whom_nobody_can_reach() {
     run(async {
-        let fake = silent_voter().await;
+        let fake = Fake::start(|_| Answer::Close).await;
         let pair = Pair::impatient(fake.port);
         pair.commit().await;
         for endpoints in [
@@ -227,9 +225,7 @@ fn a_leader_of_a_higher_epoch_whom_nobody_can_reach() {
 #[test]
 fn changes_of_the_voter_set() {
     run(async {
-        let fake = silent_voter().await;
-        let pair = Pair::start(fake.port);
-        pair.commit().await;
+        let (pair, _fake) = Pair::beside_silent_voter().await;
         let (leader, token) = pair.leader().await;
         let directory = Uuid([7; 16]);
         let add = |voter_id, directory| wire::AddRaftVoterRequest {
