@@ -249,8 +249,7 @@ fn a_reassignment_stays_with_the_cluster_that_it_was_planned_for() {
     home.kill();
     fs::remove_dir_all(home.data()).unwrap();
     format_foreign(&home, "-s");
-    home.start(&[]);
-    home.wait_for(LEADER);
+    home.lead();
     let error = block_on(plan.run()).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unreachable);
     assert!(error.message().contains("the cluster ids differ"), "{error}");

@@ -10,9 +10,7 @@ use std::thread;
 use quorate_testkit::closed_port;
 use serde_json::{Value, json};
 
-use crate::support::{
-    Home, LEADER, TIMEOUT, quorate, refusal, report, three_controllers, wait_until,
-};
+use crate::support::{Home, TIMEOUT, quorate, refusal, report, three_controllers, wait_until};
 
 #[track_caller]
 fn backup(args: &[&str]) -> Value {
@@ -124,8 +122,7 @@ fn a_backup_survives_a_new_leader_and_a_new_snapshot_halfway() {
 
     signals.recv_timeout(TIMEOUT).unwrap();
     home.kill();
-    home.start(&[]);
-    home.wait_for(LEADER);
+    home.lead();
     let create = ["snapshot", "create", "--bootstrap-controller", &endpoint];
     wait_until("a snapshot", || quorate(create).status.success());
     signals.recv_timeout(TIMEOUT).unwrap();

@@ -53,8 +53,7 @@ fn is_served(mut client: &TcpStream) -> bool {
 
 fn started(properties: &str) -> Home {
     let mut home = Home::formatted(properties);
-    home.start(&[]);
-    home.wait_for(LEADER);
+    home.lead();
     home
 }
 

@@ -8,7 +8,7 @@ use quorate_wire::metadata::{ConfigRecord, MetadataRecord, ZkMigrationStateRecor
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{Home, LEADER, feature, quorate, refusal, success, text, wait_until};
+use crate::support::{Home, feature, quorate, refusal, success, text, wait_until};
 
 mod migrate;
 
@@ -168,8 +168,7 @@ fn a_running_quorum_shows_the_same_as_its_directory() {
     wait_until("all keys", || all("-d", &dir)["configs"].as_array().unwrap().len() > 50);
     success(&quorate(["migrate", "check", &home.config()]));
     home.stop();
-    home.start(&[]);
-    home.wait_for(LEADER);
+    home.lead();
     let from_log = all("--bootstrap-controller", &endpoint);
     assert!(from_log["configs"] == all("-d", &dir)["configs"]);
     let create = ["snapshot", "create", "--bootstrap-controller", &endpoint];

@@ -5,7 +5,7 @@ use std::fs;
 use quorate_testkit::{copy_dir, testdata};
 use serde_json::{Value, json};
 
-use crate::support::{Home, LEADER, report};
+use crate::support::{Home, report};
 
 const VOTER: &str = "1@127.0.0.1:22193";
 
@@ -51,8 +51,7 @@ fn a_controller_serves_the_metadata_of_db4b96c() {
     for name in ["controller", "recovered"] {
         let (mut home, expected) = (home_with(name), expected(&format!("{name}.json")));
         assert_includes(&metadata(&home), &expected);
-        home.start(&[]);
-        home.wait_for(LEADER);
+        home.lead();
         let served = report(&["metadata", "--all", "--bootstrap-controller", &home.endpoint()]);
         for section in ["features", "brokers", "topics", "partitions", "configs", "users"] {
             assert_includes(&served[section], &expected[section]);

@@ -108,8 +108,7 @@ fn a_follower_whose_directory_is_deleted_stops_as_on_a_failed_disk() {
 #[test]
 fn a_sole_voter_leads_again_only_after_the_loss_is_accepted() {
     let mut home = Home::formatted(BUSY);
-    home.start(&[]);
-    home.wait_for(LEADER);
+    home.lead();
     wait_until("records", || batches_below(&home.node, i64::MAX).len() > 10);
     home.stop();
     assert_eq!(log_repair(&home.node, &["--accept-loss"]).1["lossAccepted"], false);
@@ -139,8 +138,7 @@ fn a_sole_voter_leads_again_only_after_the_loss_is_accepted() {
     let (code, report, _) = log_repair(&home.node, &["--accept-loss"]);
     assert_eq!((code, &report["lossAccepted"]), (0, &json!(true)));
     assert!(fs::read(report["quarantined"][0].as_str().unwrap()).unwrap().ends_with(last.bytes()));
-    home.start(&[]);
-    home.wait_for(LEADER);
+    home.lead();
 }
 
 #[test]

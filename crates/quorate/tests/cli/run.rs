@@ -95,8 +95,7 @@ fn a_directory_that_is_not_this_nodes_is_refused_with_its_own_code() {
     assert!(code == Some(2) && message.contains("is not formatted"), "{code:?} {message}");
 
     let mut home = Home::formatted("");
-    home.start(&[]);
-    home.wait_for(LEADER);
+    home.lead();
     let (code, message) = home.refused();
     assert!(code == Some(2) && message.contains("is locked"), "{code:?} {message}");
     home.stop();

@@ -72,8 +72,7 @@ fn after_kafka_a_lost_voter_must_be_named_before_the_others_vote() {
 #[test]
 fn formatting_restores_a_deleted_meta_properties() {
     let mut home = Home::formatted(BUSY);
-    home.start(&[]);
-    home.wait_for(LEADER);
+    home.lead();
     home.stop();
     let before = batches_below(&home.node, i64::MAX);
     fs::remove_file(home.data().join("meta.properties")).unwrap();
@@ -81,8 +80,7 @@ fn formatting_restores_a_deleted_meta_properties() {
     let other = quorate(["format", "-t", "another", "-s", "-c", &home.config()]);
     assert!(!other.status.success(), "the log belongs to another cluster");
     home.format(&["-s", "-g"]);
-    home.start(&[]);
-    home.wait_for(LEADER);
+    home.lead();
     assert!(batches_below(&home.node, i64::MAX).starts_with(&before));
 }
 
@@ -99,8 +97,7 @@ fn a_voter_whose_log_was_deleted_for_another_volume_does_not_vote() {
     let mut home = Home::new(BUSY);
     configure(&home, &old);
     home.format(&["--layout", "4.0"]);
-    home.start(&[]);
-    home.wait_for(LEADER);
+    home.lead();
     home.stop();
     configure(&home, &new);
     fs::remove_dir_all(old.join("__cluster_metadata-0")).unwrap();

@@ -132,6 +132,13 @@ impl Home {
             .unwrap()
     }
 
+    /// Starts the node, and waits until it leads.
+    #[track_caller]
+    pub(crate) fn lead(&mut self) {
+        self.start(&[]);
+        self.wait_for(LEADER);
+    }
+
     /// Sends SIGTERM, after which the node must exit with status 0.
     #[track_caller]
     pub(crate) fn stop(&mut self) {

@@ -9,13 +9,12 @@ mod upgrading;
 
 use serde_json::Value;
 
-use crate::support::{Home, LEADER, STABLE, quorate, text};
+use crate::support::{Home, STABLE, quorate, text};
 
 /// Starts a standalone voter and waits until it leads.
 fn first_voter() -> Home {
     let mut home = Home::formatted(STABLE);
-    home.start(&[]);
-    home.wait_for(LEADER);
+    home.lead();
     home
 }
 

@@ -7,7 +7,7 @@ use quorate_wire::message::DescribeClusterRequest;
 use serde_json::Value;
 
 use super::{object, refused};
-use crate::support::{Home, LEADER, TIMEOUT, quorate, text, wait_until};
+use crate::support::{Home, TIMEOUT, quorate, text, wait_until};
 
 fn connect(home: &Home) -> BlockingConnection {
     BlockingConnection::open(&Endpoint::new("127.0.0.1", home.node.port()), TIMEOUT).unwrap()
@@ -43,8 +43,7 @@ fn a_node_that_has_applied_nothing_creates_no_snapshot() {
 fn a_node_makes_a_snapshot_when_it_is_asked_to() {
     let mut home = Home::formatted(NO_IDLE_WRITES);
     let endpoint = home.endpoint();
-    home.start(&[]);
-    home.wait_for(LEADER);
+    home.lead();
     // Without idle writes, the node's own registration is the last record.
     let mut connection = connect(&home);
     let controllers = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
