@@ -20,29 +20,20 @@ pub struct SlowLink {
 impl SlowLink {
     /// Starts a proxy to `target`. The limit applies to each connection.
     pub fn start(target: u16, bytes_per_second: u32) -> Result<SlowLink> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let link = SlowLink { port: listener.local_addr()?.port(), carried: Arc::default() };
-        let carried = link.carried.clone();
-        thread::spawn(move || {
-            for client in listener.incoming().map_while(Result::ok) {
-                let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, target)) else {
-                    continue;
-                };
-                let carried = carried.clone();
-                let throttle = move |bytes| {
-                    carried.fetch_add(bytes, Ordering::Relaxed);
-                    let seconds = bytes as f64 / f64::from(bytes_per_second);
-                    thread::sleep(Duration::from_secs_f64(seconds));
-                };
-                thread::spawn(move || {
-                    thread::scope(|scope| {
-                        scope.spawn(|| copy(&client, &server, |_| {}));
-                        copy(&server, &client, throttle);
-                    });
-                });
-            }
-        });
-        Ok(link)
+        let carried = Arc::<AtomicUsize>::default();
+        let counter = carried.clone();
+        let port = serve(target, move |client, server| {
+            let throttle = |bytes| {
+                counter.fetch_add(bytes, Ordering::Relaxed);
+                let seconds = bytes as f64 / f64::from(bytes_per_second);
+                thread::sleep(Duration::from_secs_f64(seconds));
+            };
+            thread::scope(|scope| {
+                scope.spawn(|| copy(client, server, |_| {}));
+                copy(server, client, throttle);
+            });
+        })?;
+        Ok(SlowLink { port, carried })
     }
 
     /// Returns the proxy's port.
@@ -70,26 +61,16 @@ pub struct RequestFilter {
 impl RequestFilter {
     /// Starts a proxy to `target` that blocks nothing.
     pub fn start(target: u16) -> Result<RequestFilter> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let is_blocked: Arc<Mutex<Filter>> = Arc::new(Mutex::new(|_| false));
-        let proxy = RequestFilter { port: listener.local_addr()?.port(), is_blocked };
-        let is_blocked = proxy.is_blocked.clone();
-        thread::spawn(move || {
-            for client in listener.incoming().map_while(Result::ok) {
-                let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, target)) else {
-                    continue;
-                };
-                let is_blocked = is_blocked.clone();
-                thread::spawn(move || {
-                    thread::scope(|scope| {
-                        scope.spawn(|| copy(&server, &client, |_| {}));
-                        let _ = copy_requests(&client, &server, &is_blocked);
-                        let _ = server.shutdown(Shutdown::Both);
-                    });
-                });
-            }
-        });
-        Ok(proxy)
+        let filter = is_blocked.clone();
+        let port = serve(target, move |client, server| {
+            thread::scope(|scope| {
+                scope.spawn(|| copy(server, client, |_| {}));
+                let _ = copy_requests(client, server, &filter);
+                let _ = server.shutdown(Shutdown::Both);
+            });
+        })?;
+        Ok(RequestFilter { port, is_blocked })
     }
 
     /// Returns the proxy's port.
@@ -101,6 +82,23 @@ impl RequestFilter {
     pub fn block(&self, is_blocked: fn(Bytes) -> bool) {
         *self.is_blocked.lock().unwrap_or_else(PoisonError::into_inner) = is_blocked;
     }
+}
+
+/// Listens on a new port, and relays each client to `target` on a thread of its own.
+fn serve(
+    target: u16,
+    relay: impl Fn(&TcpStream, &TcpStream) + Clone + Send + 'static,
+) -> Result<u16> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let port = listener.local_addr()?.port();
+    thread::spawn(move || {
+        for client in listener.incoming().map_while(Result::ok) {
+            let Ok(server) = TcpStream::connect((Ipv4Addr::LOCALHOST, target)) else { continue };
+            let relay = relay.clone();
+            thread::spawn(move || relay(&client, &server));
+        }
+    });
+    Ok(port)
 }
 
 fn copy_requests(

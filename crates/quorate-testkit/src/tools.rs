@@ -34,24 +34,17 @@ pub struct Tools {
 impl Tools {
     /// Uses `--bootstrap-server` with the brokers that are running now.
     pub fn via_brokers(release: &Release, cluster: &ProcessCluster) -> Tools {
-        let bootstrap = ["--bootstrap-server".to_owned(), cluster.bootstrap_servers()];
-        Tools {
-            release: release.clone(),
-            bootstrap,
-            dir: cluster.dir().to_owned(),
-            kafka_opts: String::new(),
-        }
+        Tools::new(release, cluster, "--bootstrap-server", cluster.bootstrap_servers())
     }
 
     /// Uses `--bootstrap-controller` with the controllers that are running now.
     pub fn via_controllers(release: &Release, cluster: &ProcessCluster) -> Tools {
-        let bootstrap = ["--bootstrap-controller".to_owned(), cluster.bootstrap()];
-        Tools {
-            release: release.clone(),
-            bootstrap,
-            dir: cluster.dir().to_owned(),
-            kafka_opts: String::new(),
-        }
+        Tools::new(release, cluster, "--bootstrap-controller", cluster.bootstrap())
+    }
+
+    fn new(release: &Release, cluster: &ProcessCluster, flag: &str, nodes: String) -> Tools {
+        let (bootstrap, dir) = ([flag.to_owned(), nodes], cluster.dir().to_owned());
+        Tools { release: release.clone(), bootstrap, dir, kafka_opts: String::new() }
     }
 
     /// Sets JVM options, as `KAFKA_OPTS` does for Kafka's scripts.
