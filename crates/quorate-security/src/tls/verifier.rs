@@ -13,6 +13,37 @@ use super::host;
 use super::options::{ClientAuth, provider};
 use super::trust::{Trust, verify_signature};
 
+/// The methods that both of rustls's verifier traits have.
+macro_rules! verify_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            leaf: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let schemes = algorithms().mapping.iter().filter(|(it, _)| *it == signature.scheme);
+            let candidates = schemes.flat_map(|(_, algorithms)| algorithms.iter().copied());
+            verify_signature(public_key(leaf)?, candidates, message, signature.signature())?;
+            Ok(HandshakeSignatureValid::assertion())
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            leaf: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let key = public_key(leaf)?.into();
+            verify_tls13_signature_with_raw_key(message, &key, signature, &algorithms())
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            algorithms().supported_schemes()
+        }
+    };
+}
+
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     pub(super) trust: Arc<Trust>,
@@ -35,27 +66,7 @@ impl ServerCertVerifier for ServerVerifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12(message, leaf, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13(message, leaf, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        algorithms().supported_schemes()
-    }
+    verify_signatures!();
 }
 
 #[derive(Debug)]
@@ -87,27 +98,7 @@ impl ClientCertVerifier for ClientVerifier {
         Ok(ClientCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12(message, leaf, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13(message, leaf, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        algorithms().supported_schemes()
-    }
+    verify_signatures!();
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
@@ -117,28 +108,4 @@ fn algorithms() -> WebPkiSupportedAlgorithms {
 /// rustls's own functions parse the certificate with webpki, which rejects X.509 v1.
 fn public_key<'a>(leaf: &'a CertificateDer<'_>) -> Result<&'a [u8], CertificateError> {
     Ok(Certificate::parse(leaf).map_err(|_| CertificateError::BadEncoding)?.public_key())
-}
-
-fn verify_tls12(
-    message: &[u8],
-    leaf: &CertificateDer<'_>,
-    signature: &DigitallySignedStruct,
-) -> Result<HandshakeSignatureValid, Error> {
-    let schemes = algorithms().mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
-    let candidates = schemes.flat_map(|(_, algorithms)| algorithms.iter().copied());
-    verify_signature(public_key(leaf)?, candidates, message, signature.signature())?;
-    Ok(HandshakeSignatureValid::assertion())
-}
-
-fn verify_tls13(
-    message: &[u8],
-    leaf: &CertificateDer<'_>,
-    signature: &DigitallySignedStruct,
-) -> Result<HandshakeSignatureValid, Error> {
-    verify_tls13_signature_with_raw_key(
-        message,
-        &public_key(leaf)?.into(),
-        signature,
-        &algorithms(),
-    )
 }
