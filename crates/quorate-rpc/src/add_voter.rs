@@ -1,12 +1,12 @@
 //! AddRaftVoter (KIP-853; v1 KIP-1186).
 
-use quorate_core::message::{AddVoterRequest, Changed, ErrorCode};
+use quorate_core::message::{AddVoterRequest, Changed};
 use quorate_wire::message as wire;
 
 use crate::common::{
-    changed, check_cluster_of_change, directory_out, endpoints_in, endpoints_out, key_in,
+    change_responses, changed, check_cluster_of_change, directory_out, endpoints_in, endpoints_out,
+    key_in,
 };
-use crate::server::error_message;
 
 pub(crate) fn request_in(
     request: wire::AddRaftVoterRequest,
@@ -37,17 +37,7 @@ pub(crate) fn request_out(
     }
 }
 
-pub(crate) fn refusal(error: ErrorCode) -> wire::AddRaftVoterResponse {
-    response_out(&Changed::refused(error, error_message(error)))
-}
-
-pub(crate) fn response_out(outcome: &Changed) -> wire::AddRaftVoterResponse {
-    wire::AddRaftVoterResponse {
-        error_code: outcome.error.0,
-        error_message: outcome.message.clone(),
-        ..Default::default()
-    }
-}
+change_responses!(AddRaftVoterResponse);
 
 pub(crate) fn response_in(response: wire::AddRaftVoterResponse) -> Changed {
     changed(response.error_code, response.error_message)

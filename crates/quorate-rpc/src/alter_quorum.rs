@@ -8,8 +8,7 @@ use quorate_core::message::{Changed, ErrorCode};
 use quorate_core::reassignment::Target;
 use quorate_wire::{UnknownTags, message as wire};
 
-use crate::common::{changed, check_cluster};
-use crate::server::error_message;
+use crate::common::{change_responses, changed, check_cluster};
 
 /// The tagged field of a VotersRecord that holds the target: the leader's epoch and then the voter
 /// ids, each an int32. Kafka skips the field, and omits it from the records that it writes.
@@ -63,17 +62,7 @@ pub fn request_out(target: Option<&BTreeSet<NodeId>>) -> wire::AlterQuorumReques
     }
 }
 
-pub(crate) fn refusal(error: ErrorCode) -> wire::AlterQuorumResponse {
-    response_out(&Changed::refused(error, error_message(error)))
-}
-
-pub(crate) fn response_out(outcome: &Changed) -> wire::AlterQuorumResponse {
-    wire::AlterQuorumResponse {
-        error_code: outcome.error.0,
-        error_message: outcome.message.clone(),
-        ..Default::default()
-    }
-}
+change_responses!(AlterQuorumResponse);
 
 /// Converts a response into the leader's acceptance or rejection of the target.
 pub fn response_in(response: wire::AlterQuorumResponse) -> Changed {

@@ -5,8 +5,8 @@ use quorate_core::message::{BeginQuorumEpochRequest, ErrorCode, QuorumEpochRespo
 use quorate_wire::message as wire;
 
 use crate::common::{
-    PARTITION, check_cluster, current_in, endpoints_in, endpoints_out, leader_out, nodes_out,
-    only_partition, topics, voter_in, voter_out,
+    PARTITION, check_cluster, check_top_level, current_in, endpoints_in, endpoints_out, leader_out,
+    nodes_out, only_partition, topics, voter_in, voter_out,
 };
 
 pub(crate) fn request_in(
@@ -44,34 +44,45 @@ pub(crate) fn request_out(
     }
 }
 
-pub(crate) fn refusal(error: ErrorCode) -> wire::BeginQuorumEpochResponse {
-    wire::BeginQuorumEpochResponse { error_code: error.0, ..Default::default() }
-}
+/// Converts the responses of BeginQuorumEpoch or EndQuorumEpoch, which have the same fields.
+macro_rules! responses {
+    ($response:ident, $topic:ident, $partition:ident) => {
+        pub(crate) fn refusal(error: ErrorCode) -> wire::$response {
+            wire::$response { error_code: error.0, ..Default::default() }
+        }
 
-pub(crate) fn response_out(response: &QuorumEpochResponse) -> wire::BeginQuorumEpochResponse {
-    let partition = wire::BeginQuorumEpochResponsePartition {
-        partition_index: PARTITION,
-        error_code: response.error.0,
-        leader_id: leader_out(response.current.leader),
-        leader_epoch: response.current.epoch.0,
-        ..Default::default()
+        pub(crate) fn response_out(response: &QuorumEpochResponse) -> wire::$response {
+            let partition = wire::$partition {
+                partition_index: PARTITION,
+                error_code: response.error.0,
+                leader_id: leader_out(response.current.leader),
+                leader_epoch: response.current.epoch.0,
+                ..Default::default()
+            };
+            wire::$response {
+                topics: topics!($topic, partition),
+                node_endpoints: nodes_out(&response.current),
+                ..Default::default()
+            }
+        }
+
+        pub(crate) fn response_in(
+            response: wire::$response,
+        ) -> Result<QuorumEpochResponse, Unreachable> {
+            check_top_level(response.error_code)?;
+            let partition = only_partition!(response.topics).ok_or(Unreachable::Malformed)?;
+            let (leader, epoch) = (partition.leader_id, partition.leader_epoch);
+            Ok(QuorumEpochResponse {
+                error: ErrorCode(partition.error_code),
+                current: current_in(leader, epoch, response.node_endpoints),
+            })
+        }
     };
-    wire::BeginQuorumEpochResponse {
-        topics: topics!(BeginQuorumEpochResponseTopic, partition),
-        node_endpoints: nodes_out(&response.current),
-        ..Default::default()
-    }
 }
+pub(crate) use responses;
 
-pub(crate) fn response_in(
-    response: wire::BeginQuorumEpochResponse,
-) -> Result<QuorumEpochResponse, Unreachable> {
-    if response.error_code != 0 {
-        return Err(Unreachable::TopLevel(ErrorCode(response.error_code)));
-    }
-    let partition = only_partition!(response.topics).ok_or(Unreachable::Malformed)?;
-    Ok(QuorumEpochResponse {
-        error: ErrorCode(partition.error_code),
-        current: current_in(partition.leader_id, partition.leader_epoch, response.node_endpoints),
-    })
-}
+responses!(
+    BeginQuorumEpochResponse,
+    BeginQuorumEpochResponseTopic,
+    BeginQuorumEpochResponsePartition
+);

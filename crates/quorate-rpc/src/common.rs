@@ -3,7 +3,7 @@
 use quorate_core::ids::{
     DirectoryId, Endpoint, Endpoints, Epoch, ListenerName, NodeId, ReplicaKey,
 };
-use quorate_core::message::{Changed, CurrentLeader, ErrorCode};
+use quorate_core::message::{Changed, CurrentLeader, ErrorCode, Unreachable};
 use quorate_wire::Uuid;
 use quorate_wire::message::{Listener, NodeEndpoint};
 
@@ -38,7 +38,26 @@ macro_rules! topics {
     };
 }
 
-pub(crate) use {only_partition, topics};
+/// Defines `refusal` and `response_out` for a response that has only an error and its message.
+macro_rules! change_responses {
+    ($response:ident) => {
+        pub(crate) fn refusal(error: quorate_core::message::ErrorCode) -> wire::$response {
+            response_out(&Changed::refused(error, $crate::server::error_message(error)))
+        }
+
+        pub(crate) fn response_out(outcome: &Changed) -> wire::$response {
+            let (error_code, error_message) = (outcome.error.0, outcome.message.clone());
+            wire::$response { error_code, error_message, ..Default::default() }
+        }
+    };
+}
+
+pub(crate) use {change_responses, only_partition, topics};
+
+/// Fails if a response has an error at its top level.
+pub(crate) fn check_top_level(error_code: i16) -> Result<(), Unreachable> {
+    if error_code == 0 { Ok(()) } else { Err(Unreachable::TopLevel(ErrorCode(error_code))) }
+}
 
 /// An absent cluster id fits any cluster.
 pub(crate) fn check_cluster(theirs: Option<&str>, ours: &str) -> Result<(), ErrorCode> {

@@ -8,7 +8,8 @@ use quorate_wire::Uuid;
 use quorate_wire::message as wire;
 
 use crate::common::{
-    PARTITION, TOPIC, directory_out, endpoints_in, endpoints_out, key_in, only_partition, topics,
+    PARTITION, TOPIC, check_top_level, directory_out, endpoints_in, endpoints_out, key_in,
+    only_partition, topics,
 };
 use crate::server::error_message;
 
@@ -124,9 +125,7 @@ pub(crate) fn response_in(
     response: wire::DescribeQuorumResponse,
     now_ms: i64,
 ) -> Result<Result<QuorumDescription, ErrorCode>, Unreachable> {
-    if response.error_code != 0 {
-        return Err(Unreachable::TopLevel(ErrorCode(response.error_code)));
-    }
+    check_top_level(response.error_code)?;
     let partition = only_partition!(response.topics).ok_or(Unreachable::Malformed)?;
     if partition.error_code != 0 {
         return Ok(Err(ErrorCode(partition.error_code)));

@@ -13,7 +13,8 @@ use quorate_core::voters::{Voter, VoterSet};
 use quorate_wire::message as wire;
 
 use crate::common::{
-    directory_out, endpoints_in, endpoints_out, key_in, leader_in, leader_out, voter_in, voter_out,
+    check_top_level, directory_out, endpoints_in, endpoints_out, key_in, leader_in, leader_out,
+    voter_in, voter_out,
 };
 use crate::server::ServerContext;
 
@@ -72,9 +73,7 @@ pub(crate) fn response_out(
 pub(crate) fn response_in(
     response: wire::DescribeReplicaResponse,
 ) -> Result<ReplicaDescription, Unreachable> {
-    if response.error_code != 0 {
-        return Err(Unreachable::TopLevel(ErrorCode(response.error_code)));
-    }
+    check_top_level(response.error_code)?;
     let role = ROLES.into_iter().find(|role| *role == response.role);
     let voters = voters_in(response.voters)?;
     // The 0-0 checkpoint stands at -1 too, but voters from records have directories.

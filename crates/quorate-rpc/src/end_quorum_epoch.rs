@@ -4,9 +4,10 @@ use quorate_core::ids::{Epoch, NodeId, ReplicaKey};
 use quorate_core::message::{EndQuorumEpochRequest, ErrorCode, QuorumEpochResponse, Unreachable};
 use quorate_wire::message as wire;
 
+use crate::begin_quorum_epoch::responses;
 use crate::common::{
-    PARTITION, check_cluster, current_in, directory_out, endpoints_in, endpoints_out, key_in,
-    leader_out, nodes_out, only_partition, topics,
+    PARTITION, check_cluster, check_top_level, current_in, directory_out, endpoints_in,
+    endpoints_out, key_in, leader_out, nodes_out, only_partition, topics,
 };
 
 pub(crate) fn request_in(
@@ -59,34 +60,4 @@ pub(crate) fn request_out(
     }
 }
 
-pub(crate) fn refusal(error: ErrorCode) -> wire::EndQuorumEpochResponse {
-    wire::EndQuorumEpochResponse { error_code: error.0, ..Default::default() }
-}
-
-pub(crate) fn response_out(response: &QuorumEpochResponse) -> wire::EndQuorumEpochResponse {
-    let partition = wire::EndQuorumEpochResponsePartition {
-        partition_index: PARTITION,
-        error_code: response.error.0,
-        leader_id: leader_out(response.current.leader),
-        leader_epoch: response.current.epoch.0,
-        ..Default::default()
-    };
-    wire::EndQuorumEpochResponse {
-        topics: topics!(EndQuorumEpochResponseTopic, partition),
-        node_endpoints: nodes_out(&response.current),
-        ..Default::default()
-    }
-}
-
-pub(crate) fn response_in(
-    response: wire::EndQuorumEpochResponse,
-) -> Result<QuorumEpochResponse, Unreachable> {
-    if response.error_code != 0 {
-        return Err(Unreachable::TopLevel(ErrorCode(response.error_code)));
-    }
-    let partition = only_partition!(response.topics).ok_or(Unreachable::Malformed)?;
-    Ok(QuorumEpochResponse {
-        error: ErrorCode(partition.error_code),
-        current: current_in(partition.leader_id, partition.leader_epoch, response.node_endpoints),
-    })
-}
+responses!(EndQuorumEpochResponse, EndQuorumEpochResponseTopic, EndQuorumEpochResponsePartition);

@@ -10,8 +10,8 @@ use quorate_wire::message::{self as wire, Listener};
 use quorate_wire::{Records, Uuid};
 
 use crate::common::{
-    PARTITION, check_cluster, directory_out, endpoints_in, endpoints_out, key_in, leader_in,
-    leader_out, only,
+    PARTITION, check_cluster, check_top_level, directory_out, endpoints_in, endpoints_out, key_in,
+    leader_in, leader_out, only,
 };
 use crate::records;
 
@@ -165,9 +165,7 @@ pub(crate) fn response_out<R>(
 pub(crate) fn response_in(
     response: wire::FetchResponse,
 ) -> Result<FetchResponse<Received>, Unreachable> {
-    if response.error_code != 0 {
-        return Err(Unreachable::TopLevel(ErrorCode(response.error_code)));
-    }
+    check_top_level(response.error_code)?;
     let partition = only(response.responses)
         .filter(|topic| topic.topic_id == Uuid::METADATA_TOPIC)
         .and_then(|topic| only(topic.partitions))

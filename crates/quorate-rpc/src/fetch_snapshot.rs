@@ -10,7 +10,8 @@ use quorate_wire::Records;
 use quorate_wire::message as wire;
 
 use crate::common::{
-    PARTITION, TOPIC, check_cluster, current_in, directory_out, key_in, leader_out, nodes_out, only,
+    PARTITION, TOPIC, check_cluster, check_top_level, current_in, directory_out, key_in,
+    leader_out, nodes_out, only,
 };
 
 /// # Errors
@@ -108,9 +109,7 @@ pub(crate) fn response_out(
 pub(crate) fn response_in(
     response: wire::FetchSnapshotResponse,
 ) -> Result<FetchSnapshotResponse<SnapshotSlice>, Unreachable> {
-    if response.error_code != 0 {
-        return Err(Unreachable::TopLevel(ErrorCode(response.error_code)));
-    }
+    check_top_level(response.error_code)?;
     let partition = only(response.topics)
         .filter(|topic| topic.name == TOPIC)
         .and_then(|topic| only(topic.partitions))

@@ -1,11 +1,10 @@
 //! RemoveRaftVoter (KIP-853).
 
 use quorate_core::ids::ReplicaKey;
-use quorate_core::message::{Changed, ErrorCode};
+use quorate_core::message::Changed;
 use quorate_wire::message as wire;
 
-use crate::common::{changed, check_cluster_of_change, directory_out, key_in};
-use crate::server::error_message;
+use crate::common::{change_responses, changed, check_cluster_of_change, directory_out, key_in};
 
 pub(crate) fn request_in(
     request: &wire::RemoveRaftVoterRequest,
@@ -24,17 +23,7 @@ pub(crate) fn request_out(voter: &ReplicaKey, cluster_id: &str) -> wire::RemoveR
     }
 }
 
-pub(crate) fn refusal(error: ErrorCode) -> wire::RemoveRaftVoterResponse {
-    response_out(&Changed::refused(error, error_message(error)))
-}
-
-pub(crate) fn response_out(outcome: &Changed) -> wire::RemoveRaftVoterResponse {
-    wire::RemoveRaftVoterResponse {
-        error_code: outcome.error.0,
-        error_message: outcome.message.clone(),
-        ..Default::default()
-    }
-}
+change_responses!(RemoveRaftVoterResponse);
 
 pub(crate) fn response_in(response: wire::RemoveRaftVoterResponse) -> Changed {
     changed(response.error_code, response.error_message)

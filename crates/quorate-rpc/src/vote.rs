@@ -5,8 +5,8 @@ use quorate_core::message::{ErrorCode, Unreachable, VoteRequest, VoteResponse};
 use quorate_wire::message as wire;
 
 use crate::common::{
-    PARTITION, check_cluster, current_in, directory_out, key_in, leader_out, nodes_out,
-    only_partition, topics, voter_in, voter_out,
+    PARTITION, check_cluster, check_top_level, current_in, directory_out, key_in, leader_out,
+    nodes_out, only_partition, topics, voter_in, voter_out,
 };
 
 pub(crate) fn request_in(
@@ -69,9 +69,7 @@ pub(crate) fn response_out(response: &VoteResponse) -> wire::VoteResponse {
 }
 
 pub(crate) fn response_in(response: wire::VoteResponse) -> Result<VoteResponse, Unreachable> {
-    if response.error_code != 0 {
-        return Err(Unreachable::TopLevel(ErrorCode(response.error_code)));
-    }
+    check_top_level(response.error_code)?;
     let partition = only_partition!(response.topics).ok_or(Unreachable::Malformed)?;
     Ok(VoteResponse {
         error: ErrorCode(partition.error_code),
