@@ -17,11 +17,12 @@ mod voter_change;
 mod voter_errors;
 
 use alloc::format;
+use alloc::string::String;
 use core::time::Duration;
 
 pub(crate) use self::endpoint_probe::EndpointProbes;
 use crate::ids::{Endpoints, Epoch, Instant, NodeId, Offset, ReplicaKey};
-use crate::io::{CorrelationId, Destination};
+use crate::io::{CorrelationId, Destination, RequestId};
 use crate::message::{CurrentLeader, ErrorCode, Received, Response, Unreachable, Via};
 use crate::outbox::{Answered, RequestKind, Turn};
 use crate::reasons::NAMED_AS_LEADER;
@@ -257,6 +258,12 @@ impl Replica {
             return Err(Refusal::Odd(what));
         }
         Ok(())
+    }
+
+    /// Reports a request that no correct peer sends, and rejects it as a whole.
+    fn refuse_odd(&mut self, turn: &mut Turn<'_>, id: RequestId, from: NodeId, what: String) {
+        self.odd(turn, Some(from), what);
+        self.outbox.answer(turn, id, Response::TopLevel(ErrorCode::INVALID_REQUEST));
     }
 
     /// Whether this replica is the one that the sender means (KIP-853).

@@ -73,14 +73,7 @@ impl Replica {
             Ok(()) if self.is_election_state_lost() => ErrorCode::BROKER_NOT_AVAILABLE,
             Ok(()) => ErrorCode::NONE,
             Err(Refusal::Partition(error)) => error,
-            Err(Refusal::Odd(what)) => {
-                self.odd(turn, Some(request.leader), what);
-                return self.outbox.answer(
-                    turn,
-                    id,
-                    Response::TopLevel(ErrorCode::INVALID_REQUEST),
-                );
-            }
+            Err(Refusal::Odd(what)) => return self.refuse_odd(turn, id, request.leader, what),
         };
         let response = QuorumEpochResponse { error, current: self.current_leader(via) };
         self.outbox.answer(turn, id, Response::BeginQuorumEpoch(response));

@@ -65,14 +65,7 @@ impl Replica {
         let error = match learnt {
             Ok(()) => ErrorCode::NONE,
             Err(Refusal::Partition(error)) => error,
-            Err(Refusal::Odd(what)) => {
-                self.odd(turn, Some(request.leader), what);
-                return self.outbox.answer(
-                    turn,
-                    id,
-                    Response::TopLevel(ErrorCode::INVALID_REQUEST),
-                );
-            }
+            Err(Refusal::Odd(what)) => return self.refuse_odd(turn, id, request.leader, what),
         };
         if error == ErrorCode::NONE {
             let wait = succession_delay(

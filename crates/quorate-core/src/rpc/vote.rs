@@ -64,14 +64,7 @@ impl Replica {
             Err(Refusal::Partition(error)) => {
                 return self.answer_vote(turn, id, (from, via), error, false);
             }
-            Err(Refusal::Odd(what)) => {
-                self.odd(turn, Some(from), what);
-                return self.outbox.answer(
-                    turn,
-                    id,
-                    Response::TopLevel(ErrorCode::INVALID_REQUEST),
-                );
-            }
+            Err(Refusal::Odd(what)) => return self.refuse_odd(turn, id, from, what),
         }
         if request.epoch > self.epoch {
             self.become_unattached(turn, request.epoch, None, "a Vote request has a higher epoch");
