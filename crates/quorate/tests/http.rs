@@ -319,9 +319,8 @@ fn three_nodes(dir: &TempDir, voters: usize, first_two: &NodeSpec) -> (ProcessCl
     let mut cluster = ProcessCluster::builder(Path::new(BINARY), dir.path())
         .controllers([first_two.clone(), first_two.clone(), third])
         .initial_voters(voters)
-        .format()
+        .start()
         .unwrap();
-    cluster.start_controllers().unwrap();
     cluster.wait_for_voters().unwrap();
     client.wait_for("/ready", "200 OK");
     (cluster, client)

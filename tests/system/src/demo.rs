@@ -22,8 +22,7 @@ pub(crate) fn case(options: &Options) -> Case {
 
 fn demo(stage: &Stage, release: &Release) -> Result<String> {
     let builder = stage.builder().release(release);
-    let mut cluster = builder.controllers(vec![NodeSpec::quorate(); 3]).format()?;
-    cluster.start_controllers()?;
+    let mut cluster = builder.controllers(vec![NodeSpec::quorate(); 3]).start()?;
     let leader = cluster.wait_for_leader(0)?.leader;
     println!("Started three Quorate controllers. Controller {leader} is active.");
     cluster.launch_brokers(&[11], &NodeSpec::broker(release, 1))?;

@@ -43,12 +43,8 @@ pub(crate) fn cases(options: &Options) -> Vec<Case> {
 }
 
 fn measure(stage: &Stage, seconds: u64, properties: &str, max_wake_ups: f64) -> Result<String> {
-    let mut cluster = stage
-        .builder()
-        .controllers(vec![NodeSpec::quorate(); 3])
-        .properties(properties)
-        .format()?;
-    cluster.start_controllers()?;
+    let mut cluster =
+        stage.builder().controllers(vec![NodeSpec::quorate(); 3]).properties(properties).start()?;
     let leader = cluster.wait_for_leader(0)?.leader;
     thread::sleep(SETTLING);
     let before = readings(&cluster)?;

@@ -47,8 +47,7 @@ fn run(options: &Options, stage: &Stage) -> Result<String> {
     let specs = listeners.specs(&NodeSpec::quorate().args(&["--workload", "size=64,rate=20"]));
     // The brokers advertise other hosts.
     let builder = stage.builder().properties("quorate.broker.probes.enable=false");
-    let mut cluster = builder.controllers(specs).format()?;
-    cluster.start_controllers()?;
+    let mut cluster = builder.controllers(specs).start()?;
     cluster.wait_for_clean_start()?;
     let browser = Browser::start(dir.path())?;
     listeners.wait_until_ready()?;

@@ -61,8 +61,7 @@ impl Recorder<'_> {
         let spec =
             NodeSpec::quorate().args(&["--workload", "inflight=4,size=50,seconds=1,rate=50"]);
         let builder = ProcessCluster::builder(self.binary, dir).initial_voters(1);
-        let mut cluster = builder.controllers(vec![spec; 2]).format()?;
-        cluster.start_controllers()?;
+        let mut cluster = builder.controllers(vec![spec; 2]).start()?;
         let log = cluster.node(1)?.log();
         self.line("workload", &log, |line| line.starts_with('{'))?;
         let leader = cluster.node(1)?.endpoint();

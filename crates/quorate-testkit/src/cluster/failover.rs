@@ -6,6 +6,15 @@ use super::ProcessCluster;
 use crate::{Description, End, Signal, TIMEOUT, wait_for};
 
 impl ProcessCluster {
+    /// Waits until a line of a node's log contains `text`.
+    pub fn wait_for_log(&mut self, id: i32, text: &str) -> Result<()> {
+        let log = self.node(id)?.log();
+        wait_for(&format!("{text:?} from node {id}"), TIMEOUT, || {
+            self.check()?;
+            Ok(crate::matching_lines(&log, |line| line.contains(text))?.pop().map(drop))
+        })
+    }
+
     /// Waits until every voter has all the records that are committed now.
     pub fn wait_for_voters(&mut self) -> Result<Description> {
         let committed = self.wait_for_leader(0)?.high_watermark;

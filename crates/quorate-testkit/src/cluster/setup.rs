@@ -82,6 +82,13 @@ impl ClusterBuilder {
         Ok(cluster)
     }
 
+    /// Formats the controllers and starts them.
+    pub fn start(self) -> Result<ProcessCluster> {
+        let mut cluster = self.format()?;
+        cluster.start_controllers()?;
+        Ok(cluster)
+    }
+
     /// Writes the configurations and leaves formatting to the caller.
     pub fn unformatted(self) -> Result<ProcessCluster> {
         let ClusterBuilder { mut cluster, controllers, voters } = self;

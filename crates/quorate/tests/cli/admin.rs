@@ -10,8 +10,7 @@ use crate::support::{STABLE, three_controllers, wait_until};
 #[test]
 fn a_plan_is_checked_again_when_it_runs_and_errors_have_kinds() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = three_controllers(&dir).properties(STABLE).format().unwrap();
-    cluster.start_controllers().unwrap();
+    let mut cluster = three_controllers(&dir).properties(STABLE).start().unwrap();
     let admin = cluster.admin().with_timeout(crate::support::TIMEOUT);
     let voters = || block_on(admin.leader()).unwrap().voters();
     wait_until("all voters fetch", || voters().live() == 3);

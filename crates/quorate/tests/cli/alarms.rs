@@ -30,8 +30,7 @@ impl Quorum {
         let dir = tempfile::tempdir().unwrap();
         let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path());
         let builder = builder.controllers(vec![NodeSpec::quorate(); 3]);
-        let mut cluster = builder.cluster_id("cluster").format().unwrap();
-        cluster.start_controllers().unwrap();
+        let mut cluster = builder.cluster_id("cluster").start().unwrap();
         let leader = cluster.wait_for_voters().unwrap().leader;
         Quorum { cluster, leader, followers: [leader % 3 + 1, (leader + 1) % 3 + 1], _dir: dir }
     }

@@ -37,8 +37,7 @@ fn wait_for_rows(controllers: &str, section: &str, rows: usize) {
 fn a_backup_is_private_verifiable_and_never_replaced_silently() {
     for is_static in [false, true] {
         let (dir, backups) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let mut cluster = three_controllers(&dir).static_voters(is_static).format().unwrap();
-        cluster.start_controllers().unwrap();
+        let mut cluster = three_controllers(&dir).static_voters(is_static).start().unwrap();
         let (controllers, file) = (cluster.bootstrap(), backups.path().join("a.backup"));
         wait_for_rows(&controllers, "controllers", 3);
         let committed = cluster.wait_for_leader(0).unwrap().high_watermark;

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use quorate_testkit::{End, Process, ProcessCluster, run};
 
-use crate::support::{BINARY, TIMEOUT, quorate, text, three_controllers, wait_until};
+use crate::support::{BINARY, TIMEOUT, quorate, text, three_controllers};
 
 /// Builds the entry point's command, with the node's whole configuration in variables.
 pub(crate) fn entry_point(cluster: &ProcessCluster, id: i32, new_cluster: &str) -> Command {
@@ -37,18 +37,10 @@ fn replace_volume(cluster: &mut ProcessCluster, id: i32, new_cluster: &str) {
 }
 
 #[track_caller]
-fn wait_for_line(cluster: &mut ProcessCluster, id: i32, line: &str) {
-    let log = cluster.node(id).unwrap().log();
-    wait_until(line, || {
-        cluster.check().unwrap();
-        fs::read_to_string(&log).unwrap().contains(line)
-    });
-}
-
 /// Checks that node 3 finishes its repair, and that its vote then counts.
 fn assert_repaired(cluster: &mut ProcessCluster) {
-    wait_for_line(cluster, 3, "joining under repair");
-    wait_for_line(cluster, 3, "the repair is complete");
+    cluster.wait_for_log(3, "joining under repair").unwrap();
+    cluster.wait_for_log(3, "the repair is complete").unwrap();
     let before = cluster.wait_for_voters().unwrap();
     cluster.end(before.leader, End::Kill).unwrap();
     assert!(cluster.wait_for_leader(before.epoch).unwrap().high_watermark > before.high_watermark);
@@ -82,7 +74,7 @@ fn a_replaced_volume_joins_a_dynamic_quorum_as_an_observer() {
     let old = cluster.directory(3).unwrap();
     replace_volume(&mut cluster, 3, "");
     // The leader may still list the old directory as live.
-    wait_for_line(&mut cluster, 3, "joining as an observer");
+    cluster.wait_for_log(3, "joining as an observer").unwrap();
     cluster.run_quorum_command(&["remove", "3", "--directory", &old]).unwrap();
     cluster.run_quorum_command(&["add", "3"]).unwrap();
     assert_ne!(cluster.directory(3).unwrap(), old);
@@ -109,10 +101,10 @@ fn standalone_creates_no_second_cluster_beside_a_running_one() {
     cluster.wait_for_leader(0).unwrap();
     cluster.end(1, End::Terminate).unwrap();
     start(&mut cluster, 1, "standalone");
-    wait_for_line(&mut cluster, 1, "QUORATE_NEW_CLUSTER is still set");
+    cluster.wait_for_log(1, "QUORATE_NEW_CLUSTER is still set").unwrap();
     cluster.wait_for_leader(1).unwrap();
     start(&mut cluster, 2, "standalone");
-    wait_for_line(&mut cluster, 2, "joining as an observer");
+    cluster.wait_for_log(2, "joining as an observer").unwrap();
     cluster.run_quorum_command(&["add", "2"]).unwrap();
 }
 

@@ -116,9 +116,8 @@ fn the_logins_of_outbound_connections_are_counted() {
              username=node password={password} user_node=right;"
         ))
     });
-    let mut cluster =
-        ProcessCluster::builder(BINARY.as_ref(), dir.path()).controllers(specs).format().unwrap();
-    cluster.start_controllers().unwrap();
+    let _cluster =
+        ProcessCluster::builder(BINARY.as_ref(), dir.path()).controllers(specs).start().unwrap();
     let is_positive = |node: usize, name: &str| {
         let start = format!("\nkafka_server_raft_channel_metrics_{name} ");
         scrape(ports[node]).split_once(&start).is_some_and(|(_, value)| !value.starts_with('0'))

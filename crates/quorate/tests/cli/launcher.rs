@@ -10,7 +10,7 @@ use quorate_storage::{RealFs, repair};
 use quorate_testkit::{End, NodeSpec, ProcessCluster, run};
 use tempfile::TempDir;
 
-use crate::repair::{BUSY, batches_below, log, log_repair};
+use crate::repair::{BUSY, batches_below, log_repair};
 use crate::support::{BINARY, TIMEOUT, refusal, success, wait_until};
 
 /// A launcher, and a script that stands for the real Java.
@@ -100,10 +100,6 @@ fn launched(dir: &TempDir, count: usize) -> quorate_testkit::ClusterBuilder {
     ProcessCluster::builder(BINARY.as_ref(), dir.path()).controllers(nodes).properties(BUSY)
 }
 
-fn wait_for_log(cluster: &ProcessCluster, id: i32, text: &str) {
-    wait_until(text, || log(cluster.node(id).unwrap()).contains(text));
-}
-
 fn has_marker(cluster: &ProcessCluster, id: i32) -> bool {
     repair::status(&RealFs, &cluster.node(id).unwrap().data()).unwrap().is_some()
 }
@@ -124,7 +120,7 @@ fn empty_voters_wait_for_each_other_and_never_outvote_a_voter_with_records() {
         let dir = tempfile::tempdir().unwrap();
         let mut cluster = launched(&dir, 3).static_voters(is_static).format().unwrap();
         [1, 2].into_iter().for_each(|id| cluster.start(id).unwrap());
-        wait_for_log(&cluster, 1, "it has no records; waiting for the voters 3");
+        cluster.wait_for_log(1, "it has no records; waiting for the voters 3").unwrap();
         assert!(cluster.describe().unwrap().is_none() && !has_marker(&cluster, 1));
         cluster.start(3).unwrap();
         wait_until_all_vote(&mut cluster);
@@ -158,8 +154,7 @@ fn empty_voters_wait_for_each_other_and_never_outvote_a_voter_with_records() {
 fn a_sole_voter_starts_but_joins_its_grown_quorum_after_it_lost_its_volume() {
     let dir = tempfile::tempdir().unwrap();
     let builder = launched(&dir, 3).properties("controller.quorum.auto.join.enable=true");
-    let mut cluster = builder.initial_voters(1).format().unwrap();
-    cluster.start_controllers().unwrap();
+    let mut cluster = builder.initial_voters(1).start().unwrap();
     wait_until("three voters", || cluster.wait_for_voters().unwrap().voters.len() == 3);
     let before = cluster.wait_for_voters().unwrap();
     cluster.end_all().unwrap();
@@ -172,9 +167,9 @@ fn a_sole_voter_starts_but_joins_its_grown_quorum_after_it_lost_its_volume() {
     success(&run(&mut format, TIMEOUT).unwrap());
     fs::write(node.log(), "").unwrap();
     cluster.start(1).unwrap();
-    wait_for_log(&cluster, 1, "s for the bootstrap servers");
+    cluster.wait_for_log(1, "s for the bootstrap servers").unwrap();
     cluster.start_controllers().unwrap();
-    wait_for_log(&cluster, 1, "the repair is complete");
+    cluster.wait_for_log(1, "the repair is complete").unwrap();
     assert_eq!(batches_below(cluster.node(1).unwrap(), before.high_watermark), committed);
 }
 
@@ -193,7 +188,7 @@ fn an_empty_sole_voter_creates_no_cluster_beside_a_controller_that_refuses_its_l
     let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path()).controllers(specs);
     let mut cluster = builder.initial_voters(1).format().unwrap();
     cluster.start(2).unwrap();
-    wait_for_log(&cluster, 2, "started");
+    cluster.wait_for_log(2, "started").unwrap();
     let message = refusal(&run(&mut cluster.node(1).unwrap().command(), TIMEOUT).unwrap());
     assert!(message.contains("cannot tell whether the cluster exists"), "{message}");
 }

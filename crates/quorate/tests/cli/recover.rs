@@ -39,8 +39,7 @@ fn install(cluster: &ProcessCluster, plan: &Path, id: i32) -> String {
 fn started(dir: &tempfile::TempDir, is_static: bool) -> ProcessCluster {
     let user = ["--add-scram", "SCRAM-SHA-256=[name=alice,password=secret]"].map(String::from);
     let builder = three_controllers(dir).static_voters(is_static).format_args(user.into());
-    let mut cluster = builder.format().unwrap();
-    cluster.start_controllers().unwrap();
+    let mut cluster = builder.start().unwrap();
     wait_for_registrations(&cluster);
     cluster.wait_for_voters().unwrap();
     cluster

@@ -60,8 +60,7 @@ fn assert_refused(node: &Node, flags: &[&str], reason: &str) {
 /// Returns a cluster in which A and B have committed records that the stopped C lacks, the ids of
 /// the three, and the high watermark.
 fn with_lagging_voter(dir: &TempDir) -> (ProcessCluster, [i32; 3], i64) {
-    let mut cluster = three_controllers(dir).properties(BUSY).format().unwrap();
-    cluster.start_controllers().unwrap();
+    let mut cluster = three_controllers(dir).properties(BUSY).start().unwrap();
     let a = cluster.wait_for_voters().unwrap().leader;
     let (b, c) = (a % 3 + 1, (a + 1) % 3 + 1);
     cluster.end(c, End::Kill).unwrap();
@@ -169,8 +168,7 @@ fn a_voter_is_not_taken_for_a_sole_one_because_it_lost_the_voter_changes() {
     let dir = tempfile::tempdir().unwrap();
     let builder = three_controllers(&dir).initial_voters(1).properties(BUSY);
     let mut cluster =
-        builder.properties("controller.quorum.auto.join.enable=true").format().unwrap();
-    cluster.start_controllers().unwrap();
+        builder.properties("controller.quorum.auto.join.enable=true").start().unwrap();
     wait_until("three voters", || cluster.wait_for_leader(0).unwrap().voters.len() == 3);
     cluster.wait_for_voters().unwrap();
     cluster.kill_all();
@@ -184,9 +182,7 @@ fn a_voter_is_not_taken_for_a_sole_one_because_it_lost_the_voter_changes() {
 #[test]
 fn a_replaced_disk_in_a_static_quorum_is_repaired_before_it_votes() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster =
-        three_controllers(&dir).static_voters(true).properties(BUSY).format().unwrap();
-    cluster.start_controllers().unwrap();
+    let mut cluster = three_controllers(&dir).static_voters(true).properties(BUSY).start().unwrap();
     let Description { leader, high_watermark: end, .. } = cluster.wait_for_voters().unwrap();
     cluster.end(3, End::Kill).unwrap();
     let committed = batches_below(cluster.node(leader).unwrap(), end);

@@ -78,8 +78,7 @@ fn topics_get_the_configured_defaults_and_survive_an_upgrade_and_a_failover() {
     let dir = tempfile::tempdir().unwrap();
     let properties = "num.partitions=3\nlog.retention.hours=2\nbroker.session.timeout.ms=600000\n";
     let cluster = three_controllers(&dir).static_voters(true).metadata_version("4.0");
-    let mut cluster = cluster.properties(STABLE).properties(properties).format().unwrap();
-    cluster.start_controllers().unwrap();
+    let mut cluster = cluster.properties(STABLE).properties(properties).start().unwrap();
     cluster.wait_for_voters().unwrap();
     let admin = cluster.admin().with_timeout(TIMEOUT);
     _ = register_broker(&admin, cluster.cluster_id());

@@ -25,9 +25,7 @@ fn start(cluster: &mut ProcessCluster, id: i32, after_kafka: bool) {
 #[test]
 fn voters_that_all_lost_quorum_state_elect_a_leader_and_keep_the_log() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster =
-        three_controllers(&dir).static_voters(true).properties(BUSY).format().unwrap();
-    cluster.start_controllers().unwrap();
+    let mut cluster = three_controllers(&dir).static_voters(true).properties(BUSY).start().unwrap();
     let mut before = cluster.wait_for_voters().unwrap();
     for (after_kafka, ids) in [(true, &[1, 2, 3][..]), (false, &[1, 2])] {
         wait_until("the votes are known", || {
@@ -48,8 +46,7 @@ fn voters_that_all_lost_quorum_state_elect_a_leader_and_keep_the_log() {
 #[test]
 fn after_kafka_a_lost_voter_must_be_named_before_the_others_vote() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = three_controllers(&dir).properties(BUSY).format().unwrap();
-    cluster.start_controllers().unwrap();
+    let mut cluster = three_controllers(&dir).properties(BUSY).start().unwrap();
     cluster.wait_for_voters().unwrap();
     cluster.kill_all();
     start(&mut cluster, 1, false);

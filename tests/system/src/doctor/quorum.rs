@@ -46,8 +46,7 @@ impl Stage {
 
 /// Starts a cluster, and waits until all voters fetch.
 pub(super) fn start(builder: ClusterBuilder) -> Result<ProcessCluster> {
-    let mut cluster = builder.format()?;
-    cluster.start_controllers()?;
+    let mut cluster = builder.start()?;
     cluster.wait_for_clean_start()?;
     Ok(cluster)
 }

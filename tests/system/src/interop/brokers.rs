@@ -101,8 +101,7 @@ impl Run {
     fn start(release: &Release, ours: i32, binary: &Path, dir: &Path) -> Result<Run> {
         let spec = |id| if id <= ours { NodeSpec::quorate() } else { NodeSpec::java(release) };
         let builder = ProcessCluster::builder(binary, dir).release(release);
-        let mut cluster = builder.controllers((1..=3).map(spec)).format()?;
-        cluster.start_controllers()?;
+        let mut cluster = builder.controllers((1..=3).map(spec)).start()?;
         cluster.launch_brokers(&BROKERS, &NodeSpec::broker(release, 3))?;
         let mut clients = Clients::start(release, dir, &cluster.bootstrap_servers())?;
         clients.execute("start")?;

@@ -30,8 +30,7 @@ fn run(Stage { binary, dir, .. }: &Stage, release: &Release) -> Result<String> {
     for (source, properties) in [("log", NO_SNAPSHOTS), ("snapshot", frequent)] {
         let builder = ProcessCluster::builder(binary, &dir.join(source));
         let spec = NodeSpec::java(release).properties(properties);
-        let mut cluster = builder.controllers([spec]).format()?;
-        cluster.start_controllers()?;
+        let mut cluster = builder.controllers([spec]).start()?;
         cluster.wait_for_leader(0)?;
         let node = cluster.node(1)?;
         let read = |flag: &str, source: &str| -> Result<Value> {

@@ -49,8 +49,7 @@ pub(super) fn case(options: Options) -> Case {
 fn run(options: &Options, stage: &Stage) -> Result<String> {
     let args = ["--workload", "inflight=4,size=100,rate=200", "--log", "error,quorate_node=info"];
     let controllers = (0..NODES).map(|_| NodeSpec::quorate().args(&args));
-    let mut quorum = stage.builder().controllers(controllers).format()?;
-    quorum.start_controllers()?;
+    let mut quorum = stage.builder().controllers(controllers).start()?;
     quorum.wait_for_leader(0)?;
     stage.step("frames as they are", || as_they_are(&quorum))?;
     let mut figures = String::new();

@@ -29,8 +29,7 @@ pub(super) fn cases(options: &Options) -> Vec<Case> {
 fn run(stage: &Stage, release: &Release) -> Result<String> {
     let check = &stage.name;
     let builder = stage.builder().properties(LONG_FETCH_TIMEOUT).release(release).initial_voters(3);
-    let cluster = &mut builder.controllers(vec![NodeSpec::quorate(); 4]).format()?;
-    cluster.start_controllers()?;
+    let cluster = &mut builder.controllers(vec![NodeSpec::quorate(); 4]).start()?;
     cluster.launch_brokers(&[BROKER], &NodeSpec::broker(release, 1))?;
     let before = cluster.wait_for_voters()?;
     let forwarded = &Tools::via_brokers(release, cluster);

@@ -70,7 +70,7 @@ pub(super) fn check(stage: &Stage, release: &Release) -> Result<String> {
     stage.step("the API server fails", || {
         site.api.kill()?;
         for id in 1..=3 {
-            site.wait_for_line(id, "the old content stays in use: cannot get the Secret")?;
+            site.cluster.wait_for_log(id, "the old content stays in use: cannot get the Secret")?;
             site.connect(id, "localhost")?;
         }
         site.create_topic("last")
@@ -298,14 +298,6 @@ group.initial.rebalance.delay.ms=0
     fn connect(&self, id: i32, host: &str) -> Result<BlockingConnection> {
         let endpoint = Endpoint::new(host, self.cluster.port(id)?);
         Ok(BlockingConnection::open_with(&self.connector, &endpoint, TIMEOUT)?)
-    }
-
-    fn wait_for_line(&mut self, id: i32, text: &str) -> Result<()> {
-        let log = self.cluster.node(id)?.log();
-        wait_for(&format!("{text:?} from node {id}"), TIMEOUT, || {
-            self.cluster.check()?;
-            Ok(matching_lines(&log, |line| line.contains(text))?.pop().map(drop))
-        })
     }
 
     /// Runs the script that the manual passes to `kubectl exec`, with the node's own paths.

@@ -178,8 +178,7 @@ impl Pair {
         let start = |name, spec| -> Result<Side> {
             let address = format!("127.0.0.1:{}", free_port()?);
             let builder = stage.within(name).builder().release(release);
-            let mut cluster = builder.controllers([configure(spec, &address)]).format()?;
-            cluster.start_controllers()?;
+            let mut cluster = builder.controllers([configure(spec, &address)]).start()?;
             cluster.wait_for_leader(0)?;
             let broker = FakeBroker::start(&cluster, 101)?;
             let mut fenced = FakeBroker::start(&cluster, 102)?;

@@ -33,8 +33,7 @@ pub(super) fn run(stage: &Stage, release: &Release) -> Result<String> {
     let with_agent =
         |spec: NodeSpec, id| spec.kafka_opts(&agent(&jar, &listeners.address(id), &rules));
     let specs = [1, 2, 3].map(|id| with_agent(NodeSpec::java(release).properties(SMALL_JVM), id));
-    let mut cluster = stage.builder().properties(PROPERTIES).controllers(specs).format()?;
-    cluster.start_controllers()?;
+    let mut cluster = stage.builder().properties(PROPERTIES).controllers(specs).start()?;
     cluster.wait_for_clean_start()?;
     let broker = FakeBroker::start(&cluster, 101)?;
     create_topic(&cluster, "orders", 6, &[101])?;

@@ -31,8 +31,7 @@ pub(super) fn run(stage: &Stage, release: Option<Release>, is_static: bool) -> R
     let mut specs = BTreeMap::from([(1, loaded_voter()), (2, loaded_voter()), (3, third)]);
     let builder =
         super::builder(stage).static_voters(is_static).controllers(specs.values().cloned());
-    let mut cluster = builder.format()?;
-    cluster.start_controllers()?;
+    let mut cluster = builder.start()?;
     let first = wait_for_progress(&mut cluster)?;
     if let Some(release) = &release {
         let spec = NodeSpec::broker(release, 1);

@@ -62,8 +62,7 @@ fn a_voter_with_a_wrong_password_raises_an_alarm_and_joins_with_the_right_one() 
     };
     let specs = [ADMIN_PASSWORD, ADMIN_PASSWORD, "mistyped"].map(spec);
     let builder = ProcessCluster::builder(Path::new(BINARY), dir.path());
-    let mut cluster = builder.controllers(specs.to_vec()).format().unwrap();
-    cluster.start_controllers().unwrap();
+    let mut cluster = builder.controllers(specs.to_vec()).start().unwrap();
     let (client, bootstrap) = (dir.path().join("client.properties"), cluster.bootstrap());
     let admin = lines(&login("PLAIN", "admin", ADMIN_PASSWORD, ""));
     fs::write(&client, format!("{stores}{admin}security.protocol=SASL_SSL")).unwrap();

@@ -76,8 +76,7 @@ fn a_broker_is_refused_and_a_combined_node_is_added() {
     let dir = tempfile::tempdir().unwrap();
     let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path());
     let builder = builder.controllers(vec![NodeSpec::quorate(); 2]).initial_voters(1);
-    let mut cluster = builder.format().unwrap();
-    cluster.start_controllers().unwrap();
+    let mut cluster = builder.start().unwrap();
     cluster.wait_for_leader(0).unwrap();
     let leader = cluster.node(1).unwrap().endpoint();
     let port = broker_listener();

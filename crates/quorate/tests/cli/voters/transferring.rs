@@ -9,8 +9,7 @@ use crate::support::{STABLE, three_controllers, wait_until};
 #[test]
 fn the_leadership_goes_to_the_chosen_voter_or_stays() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = three_controllers(&dir).properties(STABLE).format().unwrap();
-    cluster.start_controllers().unwrap();
+    let mut cluster = three_controllers(&dir).properties(STABLE).start().unwrap();
     let (all, mut now) = (cluster.bootstrap(), cluster.wait_for_voters().unwrap());
     // Another voter wins if the target is slow. The simulator checks the number of epochs.
     wait_until("a transfer that the target wins", || {

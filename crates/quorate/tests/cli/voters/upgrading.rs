@@ -11,8 +11,7 @@ const NOBODY: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
 fn static_quorum(dir: &TempDir) -> ProcessCluster {
     let builder = three_controllers(dir).static_voters(true).properties(STABLE);
-    let mut cluster = builder.format().unwrap();
-    cluster.start_controllers().unwrap();
+    let cluster = builder.start().unwrap();
     cluster
 }
 

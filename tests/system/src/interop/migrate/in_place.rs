@@ -42,8 +42,7 @@ pub(super) fn run(
     let java = NodeSpec::java(release);
     let builder = stage.builder().static_voters(quorum == Quorum::Static);
     let builder = builder.properties(AUTHORIZER).properties(SNAPSHOTS);
-    let mut cluster = builder.controllers(CONTROLLERS.map(|_| java.clone())).format()?;
-    cluster.start_controllers()?;
+    let mut cluster = builder.controllers(CONTROLLERS.map(|_| java.clone())).start()?;
     let spec = NodeSpec::broker(release, brokers.len().try_into()?).properties(AUTHORIZER);
     // The other runs follow the runbook for `quorate run`.
     let uses_launcher = quorum == Quorum::Dynamic && release.version() == VERSIONS[0];
