@@ -2,19 +2,19 @@
 
 mod histories;
 mod partitions;
+mod records;
 mod sources;
 
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use quorate_core::ListenerName;
-use quorate_metadata::{MetadataVersion, encode_record};
 use quorate_storage::mem_fs::MemFs;
 use quorate_storage::{LOG_DIR, checkpoint, format};
-use quorate_wire::control::{ControlRecord, KRaftVersionRecord, VotersRecord, VotersRecordVoter};
-use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord};
-use quorate_wire::{Uuid, batch};
+use quorate_wire::batch;
+use quorate_wire::metadata::{MetadataRecord, PartitionRecord};
 
+use self::records::{feature, topic, uuid, voters};
 use super::inventory::{Directory, Inventory};
 use super::plan::{self, Margins, Plan, PlanOptions};
 use super::risks::Kind;
@@ -23,40 +23,9 @@ use crate::{ErrorKind, Result};
 
 const SEGMENT: &str = "00000000000000000000.log";
 
-fn uuid(byte: u8) -> Uuid {
-    Uuid([byte; 16])
-}
-
-fn topic(name: &str, id: u8) -> MetadataRecord {
-    let (name, topic_id) = (name.to_owned(), uuid(id));
-    MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() })
-}
-
-fn feature(name: &str, feature_level: i16) -> MetadataRecord {
-    let name = name.to_owned();
-    MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level, ..Default::default() })
-}
-
-fn voters(ids: &[u8]) -> ControlRecord {
-    let voter = |id: &u8| VotersRecordVoter {
-        voter_id: i32::from(*id),
-        voter_directory_id: uuid(*id),
-        ..Default::default()
-    };
-    let voters = ids.iter().map(voter).collect();
-    ControlRecord::Voters(VotersRecord { voters, ..Default::default() })
-}
-
-/// A log of voters 1, 2 and 3 in epoch 1, with one record in each batch from offset 3 on.
-fn log(records: &[MetadataRecord]) -> Vec<Bytes> {
-    let version = KRaftVersionRecord { kraft_version: 1, ..Default::default() };
-    let control = [ControlRecord::KRaftVersion(version), voters(&[1, 2, 3])];
-    let first = [feature("metadata.version", 25)];
-    let data = first.iter().chain(records).zip(2..).map(|(record, offset)| {
-        let value = encode_record(record, MetadataVersion::from_level(25).unwrap()).unwrap();
-        batch::encode_data(offset, 1, 0, &[value])
-    });
-    [batch::encode_control(0, 1, 0, &control).unwrap()].into_iter().chain(data).collect()
+/// A log with all its records in epoch 1.
+fn log(all: &[MetadataRecord]) -> Vec<Bytes> {
+    records::log(&Vec::from_iter(all.iter().map(|record| (1, record.clone()))))
 }
 
 fn dir(node: u8) -> PathBuf {

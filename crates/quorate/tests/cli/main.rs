@@ -19,6 +19,8 @@ mod log;
 mod metadata;
 mod names;
 mod old_releases;
+#[path = "../../../quorate-offline/src/recovery/tests/records.rs"]
+mod records;
 mod recover;
 mod repair;
 mod run;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use quorate_testkit::{
     ClusterBuilder, End, Node, NodeSpec, Process, ProcessCluster, complete_lines, run, wait_for,
 };
-use quorate_wire::Uuid;
-use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord, TopicRecord};
 use tempfile::TempDir;
+
+pub(crate) use crate::records::{feature, topic};
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -62,16 +62,6 @@ pub(crate) fn stdout(process: &mut Process) -> impl Iterator<Item = String> + us
 #[track_caller]
 pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     wait_for(what, TIMEOUT, || Ok(holds().then_some(()))).unwrap();
-}
-
-pub(crate) fn topic(name: &str, id: u8) -> MetadataRecord {
-    let (name, topic_id) = (name.to_owned(), Uuid([id; 16]));
-    MetadataRecord::Topic(TopicRecord { name, topic_id, ..Default::default() })
-}
-
-pub(crate) fn feature(name: &str, feature_level: i16) -> MetadataRecord {
-    let name = name.to_owned();
-    MetadataRecord::FeatureLevel(FeatureLevelRecord { name, feature_level, ..Default::default() })
 }
 
 /// Plans a cluster of three controllers.

@@ -6,44 +6,17 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use quorate_storage::{LOG_DIR, RealFs, checkpoint};
 use quorate_testkit::closed_port;
-use quorate_wire::control::{ControlRecord, KRaftVersionRecord, VotersRecord, VotersRecordVoter};
+use quorate_wire::batch;
 use quorate_wire::metadata::MetadataRecord;
-use quorate_wire::{Uuid, batch};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::json;
-use crate::support::feature;
+pub(super) use crate::records::log;
+use crate::records::uuid;
 
 pub(super) const ALL_RISKS: &str = "lost-metadata,damaged-log,newer-metadata,unchecked-replicas,\
     damaged-replicas,unclean-leader,rebuilt-topics,empty-partitions,stray-replicas,truncated-replicas";
-
-fn uuid(byte: u8) -> Uuid {
-    Uuid([byte; 16])
-}
-
-fn voters(ids: &[u8]) -> ControlRecord {
-    let voter = |id: &u8| VotersRecordVoter {
-        voter_id: i32::from(*id),
-        voter_directory_id: uuid(*id),
-        ..Default::default()
-    };
-    let voters = ids.iter().map(voter).collect();
-    ControlRecord::Voters(VotersRecord { voters, ..Default::default() })
-}
-
-/// A log of voters 1, 2 and 3, with one record in each batch from offset 3 on.
-pub(super) fn log(records: &[(i32, MetadataRecord)]) -> Vec<Bytes> {
-    let version = KRaftVersionRecord { kraft_version: 1, ..Default::default() };
-    let control = [ControlRecord::KRaftVersion(version), voters(&[1, 2, 3])];
-    let first = [(1, feature("metadata.version", 25))];
-    let data = first.iter().chain(records).zip(2..).map(|((epoch, record), offset)| {
-        let version = quorate_metadata::MetadataVersion::from_level(25).unwrap();
-        let value = quorate_metadata::encode_record(record, version).unwrap();
-        batch::encode_data(offset, *epoch, 0, &[value])
-    });
-    [batch::encode_control(0, 1, 0, &control).unwrap()].into_iter().chain(data).collect()
-}
 
 pub(super) struct Site {
     dir: TempDir,
