@@ -114,7 +114,7 @@ impl Stage {
 }
 
 /// Returns a value's name on the command line.
-pub(crate) fn name_of(value: &impl clap::ValueEnum) -> String {
+pub fn name_of(value: &impl clap::ValueEnum) -> String {
     value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
 

@@ -10,6 +10,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 
 use crate::binary;
+use crate::case::name_of;
 use crate::scratch::{self, Scratch};
 use crate::step::step;
 
@@ -26,11 +27,7 @@ pub(super) enum Plant {
 
 impl fmt::Display for Plant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Plant::Fdatasync => "fdatasync",
-            Plant::DirSync => "dir-sync",
-            Plant::Barrier => "barrier",
-        })
+        f.write_str(&name_of(self))
     }
 }
 
