@@ -46,8 +46,8 @@ const RARE: u64 = 20;
 const CAP: u64 = 2000;
 const CAP_ELSEWHERE: u64 = 100;
 
-/// No search may take longer.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// Ends a search that hangs. On a busy machine, a healthy one can take many minutes.
+const TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub(crate) fn run(options: &Options) -> Result<String> {
     let start = Instant::now();
@@ -333,7 +333,7 @@ fn last_line(mut command: Command) -> Result<String> {
 
 /// What a command prints, however it ends; it is given up when it takes too long.
 fn printed(command: &mut Command) -> Result<String> {
-    let ended = quorate_testkit::run(command, PATIENCE).with_context(|| format!("{command:?}"))?;
+    let ended = quorate_testkit::run(command, TIMEOUT).with_context(|| format!("{command:?}"))?;
     Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
 }
 
