@@ -1,13 +1,13 @@
-//! TCP proxies that limit bandwidth or block requests.
+//! TCP proxies that limit bandwidth, block requests or stop.
 
 use std::io::{Read as _, Write as _};
-use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use bytes::Bytes;
 
 /// A proxy to a port of 127.0.0.1 that delivers responses slowly. It runs until the process exits.
@@ -44,6 +44,52 @@ impl SlowLink {
     /// Returns the number of response bytes delivered so far.
     pub fn carried(&self) -> usize {
         self.carried.load(Ordering::Relaxed)
+    }
+}
+
+/// A proxy from another loopback address to the same port of 127.0.0.1. It runs until it is stopped
+/// or the process exits.
+#[derive(Debug)]
+pub struct Relay {
+    address: SocketAddr,
+    is_stopped: Arc<AtomicBool>,
+    /// Returns both ends of each connection, which are dropped when it closes.
+    acceptor: JoinHandle<Vec<Weak<[TcpStream; 2]>>>,
+}
+
+impl Relay {
+    /// Starts a proxy that listens on `host`.
+    pub fn start(host: Ipv4Addr, port: u16) -> Result<Relay> {
+        let (listener, is_stopped) =
+            (TcpListener::bind((host, port))?, Arc::<AtomicBool>::default());
+        let must_stop = is_stopped.clone();
+        let acceptor = thread::spawn(move || {
+            let clients = listener.incoming().map_while(Result::ok);
+            let clients = clients.take_while(|_| !must_stop.load(Ordering::SeqCst));
+            let connections = clients.filter_map(|client| {
+                let ends =
+                    Arc::new([client, TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?]);
+                for (from, ends) in [(0, ends.clone()), (1, ends.clone())] {
+                    thread::spawn(move || copy(&ends[from], &ends[1 - from], |_| {}));
+                }
+                Some(Arc::downgrade(&ends))
+            });
+            connections.collect()
+        });
+        Ok(Relay { address: (host, port).into(), is_stopped, acceptor })
+    }
+
+    /// Closes the listener and then every connection. Returns the number of those connections.
+    pub fn stop(self) -> Result<usize> {
+        self.is_stopped.store(true, Ordering::SeqCst);
+        // Wakes the acceptor, unless a client has done so and the listener is already closed.
+        let _ = TcpStream::connect(self.address);
+        let connections = self.acceptor.join().map_err(|_| anyhow!("the proxy panicked"))?;
+        let open: Vec<_> = connections.iter().filter_map(Weak::upgrade).collect();
+        for stream in open.iter().flat_map(|ends| ends.iter()) {
+            let _ = stream.shutdown(Shutdown::Both);
+        }
+        Ok(open.len())
     }
 }
 

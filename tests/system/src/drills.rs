@@ -6,7 +6,7 @@ mod majority;
 mod restore;
 mod runbook;
 mod site;
-mod topics;
+pub(crate) mod topics;
 
 use std::process::Command;
 

@@ -8,7 +8,7 @@ pub(crate) mod brokers;
 mod dump_log;
 mod eligibility;
 mod follow;
-mod history;
+pub(crate) mod history;
 mod inherit;
 mod inspect;
 mod lead;

@@ -14,6 +14,7 @@ mod dirs;
 mod doctor;
 mod drills;
 mod embed;
+mod fencing;
 mod idle;
 mod images;
 pub mod interop;
@@ -48,6 +49,8 @@ pub enum Group {
     Doctor(doctor::Options),
     /// Builds and runs the library guide's program in a new crate that depends on Quorate by git.
     Embed(embed::Options),
+    /// Kills and disturbs real brokers, and checks that only the dead ones are fenced early.
+    Fencing(fencing::Options),
     /// Measures the CPU time, wake-ups and memory of an idle node.
     Idle(idle::Options),
     /// Builds the images with buildah, and runs them and the Compose file with bubblewrap.
@@ -84,6 +87,7 @@ impl Group {
             Group::Properties(options) => vec![properties::case(options)],
             Group::Doctor(options) => doctor::cases(&options),
             Group::Embed(options) => vec![embed::case(options)],
+            Group::Fencing(options) => fencing::cases(&options),
             Group::Idle(options) => idle::cases(&options),
             Group::Images(options) => images::cases(&options),
             Group::Interop(options) => interop::cases(options),

@@ -17,6 +17,10 @@ pub(crate) const HUB: u8 = 254;
 
 const RAFT_PORT: u16 = 9093;
 
+/// Creates the chain for a namespace's rules.
+const FAULTS: &str =
+    "add table faults; add chain faults input { type filter hook input priority 0; };";
+
 /// The way in which a link fails, as seen by the receiver.
 #[derive(Clone, Copy)]
 pub enum Cut {
@@ -26,6 +30,14 @@ pub enum Cut {
     Connections,
     /// Connections that the sender opens are reset, as if the receiver had died.
     Refused,
+}
+
+/// A firewall's reply to a packet that it rejects.
+#[derive(Clone, Copy)]
+pub(crate) enum Reject {
+    Reset,
+    PortUnreachable,
+    Prohibited,
 }
 
 /// Returns an address from a range that is reserved for documentation.
@@ -87,9 +99,7 @@ pub fn cut(links: &[(u8, u8)], how: Cut) -> Result<()> {
         Cut::Refused => format!("tcp dport {RAFT_PORT} counter reject with tcp reset"),
     };
     for node in NODES {
-        let mut rules = "add table faults; \
-            add chain faults input { type filter hook input priority 0; };"
-            .to_owned();
+        let mut rules = FAULTS.to_owned();
         for (sender, _) in links.iter().filter(|(_, receiver)| *receiver == node) {
             write!(rules, "add rule faults input ip saddr {} {action};", ip(*sender))?;
         }
@@ -100,16 +110,38 @@ pub fn cut(links: &[(u8, u8)], how: Cut) -> Result<()> {
 
 /// Restores all links. Returns the number of packets that the cut stopped.
 pub fn heal() -> Result<u64> {
-    let mut packets = 0;
-    for node in NODES {
-        let listed = stdout_of(command(node).args(["nft", "--json", "list", "ruleset"]))?;
-        let listed: Value = serde_json::from_str(&listed)?;
-        let objects = listed["nftables"].as_array().into_iter().flatten();
-        let terms = objects.filter_map(|object| object["rule"]["expr"].as_array()).flatten();
-        packets += terms.filter_map(|term| term["counter"]["packets"].as_u64()).sum::<u64>();
-        stdout_of(command(node).args(["nft", "delete", "table", "faults"]))?;
+    NODES.into_iter().map(|node| remove_faults(|| command(node))).sum()
+}
+
+/// Rejects packets for these ports of 127.0.0.1, beside the bridge.
+pub(crate) fn reject_loopback(ports: &[u16], how: Reject) -> Result<()> {
+    ensure!(std::process::id() == 1, "this process is not in namespaces of its own");
+    let reply = match how {
+        Reject::Reset => "tcp reset",
+        Reject::PortUnreachable => "icmp type port-unreachable",
+        Reject::Prohibited => "icmp type admin-prohibited",
+    };
+    let mut rules = FAULTS.to_owned();
+    for port in ports {
+        let packets = format!("ip daddr 127.0.0.1 tcp dport {port}");
+        write!(rules, "add rule faults input {packets} counter reject with {reply};")?;
     }
-    Ok(packets)
+    stdout_of(Command::new("nft").arg(rules)).map(drop)
+}
+
+/// Undoes [`reject_loopback`]. Returns the number of rejected packets.
+pub(crate) fn heal_loopback() -> Result<u64> {
+    remove_faults(|| Command::new("env"))
+}
+
+/// `enter` returns a command that runs its arguments in the namespace that has the rules.
+fn remove_faults(enter: impl Fn() -> Command) -> Result<u64> {
+    let listed = stdout_of(enter().args(["nft", "--json", "list", "ruleset"]))?;
+    let listed: Value = serde_json::from_str(&listed)?;
+    let objects = listed["nftables"].as_array().into_iter().flatten();
+    let terms = objects.filter_map(|object| object["rule"]["expr"].as_array()).flatten();
+    stdout_of(enter().args(["nft", "delete", "table", "faults"]))?;
+    Ok(terms.filter_map(|term| term["counter"]["packets"].as_u64()).sum())
 }
 
 fn shell(script: &str) -> Result<String> {

@@ -33,10 +33,10 @@ pub(super) struct Partition {
 
 /// The acknowledged messages of each topic, in the order of their offsets.
 #[derive(Default)]
-pub(super) struct Topics(BTreeMap<String, Vec<String>>);
+pub(crate) struct Topics(BTreeMap<String, Vec<String>>);
 
 impl Topics {
-    pub(super) fn create(
+    pub(crate) fn create(
         &mut self,
         cluster: &ProcessCluster,
         name: &str,
@@ -54,7 +54,7 @@ impl Topics {
 
     /// Sends more messages to every topic, each from a new idempotent producer with `acks=all`. A
     /// producer id that is handed out twice therefore shows as a failure or as missing messages.
-    pub(super) fn produce(&mut self, cluster: &mut ProcessCluster) -> Result<()> {
+    pub(crate) fn produce(&mut self, cluster: &mut ProcessCluster) -> Result<()> {
         self.wait(cluster, "a leader for every topic", |_, partition| partition.leader >= 0)?;
         let (dir, brokers) = (cluster.dir(), cluster.bootstrap_servers());
         thread::scope(|scope| {
@@ -94,7 +94,7 @@ impl Topics {
 
     /// Checks that a consumer gets exactly the acknowledged messages, at their offsets, and that
     /// every replica has them on disk. Returns their number.
-    pub(super) fn verify(&self, cluster: &mut ProcessCluster) -> Result<usize> {
+    pub(crate) fn verify(&self, cluster: &mut ProcessCluster) -> Result<usize> {
         self.wait_for_full_isrs(cluster)?;
         let brokers = cluster.bootstrap_servers();
         let partitions = describe(&brokers)?;

@@ -19,6 +19,7 @@ use self::clients::Clients;
 use super::history::{BrokerEvent, History};
 use super::{BROKER_VERSIONS, audit};
 use crate::case::{Case, Stage, name_of};
+use crate::fencing::observe::{self, EarlyFencings};
 use crate::step::step;
 
 const BROKERS: [i32; 3] = [11, 12, 13];
@@ -139,15 +140,17 @@ impl Run {
         Ok(())
     }
 
-    /// Every election restarts the broker sessions. Here a Quorate leader stays for a whole
-    /// session, so it has to tell the dead broker from the live ones.
+    /// Kills a broker under a Quorate leader, which must fence it on proof of its death.
     fn kill_broker(&mut self, id: i32, kills: u32) -> Result<()> {
         self.kill_controllers(kills)?;
-        if self.cluster.wait_for_voters()?.leader > self.ours {
+        while self.cluster.wait_for_voters()?.leader > self.ours {
             self.kill_controller(true)?;
         }
+        observe::wait_for_probes(&mut self.cluster, id)?;
         self.record_stop(id)?;
+        let early = EarlyFencings::watch(&self.cluster, id)?;
         self.cluster.end(id, End::Kill)?;
+        early.expect(&self.cluster, "refused")?;
         self.history.wait(&mut self.cluster, "the killed broker to be fenced", |history| {
             history.broker(id).is_ok_and(|broker| broker.fenced)
         })
@@ -167,6 +170,9 @@ impl Run {
         self.cluster.wait_for_broker(id)?;
         self.history.wait(&mut self.cluster, "all ISRs to return to 3", History::is_in_sync)?;
         self.history.check_fencings(&self.stops)?;
+        if self.ours == 3 {
+            observe::check_registered_at_once(self.cluster.node(id)?)?;
+        }
         self.clients.wait_for_traffic()?;
         Ok(format!("{} controller kills so far", self.kills))
     }
@@ -198,6 +204,7 @@ impl Run {
         })?;
         step(check, "topics", || self.verify_topics())?;
         step(check, "leaders", || self.verify_leaders())?;
+        observe::check_quiet(&self.cluster)?;
         self.history.update(&mut self.cluster)?.check_fencings(&self.stops)
     }
 

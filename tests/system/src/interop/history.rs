@@ -11,47 +11,47 @@ use quorate_wire::control::ControlRecord;
 use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord, PartitionRecord};
 
 /// A committed metadata record.
-pub(super) struct Entry {
-    pub(super) offset: i64,
+pub(crate) struct Entry {
+    pub(crate) offset: i64,
     /// The controller that appended the record.
-    pub(super) leader: i32,
-    pub(super) version: i16,
-    pub(super) record: MetadataRecord,
+    pub(crate) leader: i32,
+    pub(crate) version: i16,
+    pub(crate) record: MetadataRecord,
 }
 
 /// A broker's registration.
-pub(super) struct Broker {
-    pub(super) epoch: i64,
-    pub(super) fenced: bool,
-    pub(super) directories: Vec<Uuid>,
+pub(crate) struct Broker {
+    pub(crate) epoch: i64,
+    pub(crate) fenced: bool,
+    pub(crate) directories: Vec<Uuid>,
 }
 
 /// A point in the log at which one incarnation of a broker was fenced or stopped.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct BrokerEvent {
-    pub(super) broker: i32,
-    pub(super) epoch: i64,
-    pub(super) offset: i64,
+pub(crate) struct BrokerEvent {
+    pub(crate) broker: i32,
+    pub(crate) epoch: i64,
+    pub(crate) offset: i64,
 }
 
 /// The log from offset 0, and the state that it leads to.
 #[derive(Default)]
-pub(super) struct History {
-    pub(super) end: i64,
-    pub(super) entries: Vec<Entry>,
+pub(crate) struct History {
+    pub(crate) end: i64,
+    pub(crate) entries: Vec<Entry>,
     /// The leader of each epoch that committed a record, in order.
-    pub(super) leaders: Vec<i32>,
-    pub(super) features: BTreeMap<String, i16>,
-    pub(super) brokers: BTreeMap<i32, Broker>,
+    pub(crate) leaders: Vec<i32>,
+    pub(crate) features: BTreeMap<String, i16>,
+    pub(crate) brokers: BTreeMap<i32, Broker>,
     /// Every change of a broker from unfenced to fenced.
-    pub(super) fencings: Vec<BrokerEvent>,
-    pub(super) topics: BTreeMap<String, Uuid>,
-    pub(super) partitions: BTreeMap<(Uuid, i32), PartitionRecord>,
+    pub(crate) fencings: Vec<BrokerEvent>,
+    pub(crate) topics: BTreeMap<String, Uuid>,
+    pub(crate) partitions: BTreeMap<(Uuid, i32), PartitionRecord>,
 }
 
 impl History {
     /// Reads the records that were committed since the last call from the leader's disk.
-    pub(super) fn update(&mut self, cluster: &mut ProcessCluster) -> Result<&History> {
+    pub(crate) fn update(&mut self, cluster: &mut ProcessCluster) -> Result<&History> {
         let now = cluster.wait_for_leader(0)?;
         if now.high_watermark <= self.end {
             return Ok(self);
@@ -71,7 +71,7 @@ impl History {
     }
 
     /// Waits until the committed state satisfies a condition.
-    pub(super) fn wait(
+    pub(crate) fn wait(
         &mut self,
         cluster: &mut ProcessCluster,
         what: &str,
@@ -81,33 +81,33 @@ impl History {
     }
 
     /// Returns the partitions of a topic.
-    pub(super) fn topic(&self, name: &str) -> Vec<&PartitionRecord> {
+    pub(crate) fn topic(&self, name: &str) -> Vec<&PartitionRecord> {
         let id = self.topics.get(name);
         self.partitions.values().filter(|partition| Some(&partition.topic_id) == id).collect()
     }
 
     /// Looks up a broker's registration.
-    pub(super) fn broker(&self, id: i32) -> Result<&Broker> {
+    pub(crate) fn broker(&self, id: i32) -> Result<&Broker> {
         self.brokers.get(&id).with_context(|| format!("broker {id} is not registered"))
     }
 
     /// Returns the event for a broker that is about to be stopped.
-    pub(super) fn stop_of(&self, broker: i32) -> Result<BrokerEvent> {
+    pub(crate) fn stop_of(&self, broker: i32) -> Result<BrokerEvent> {
         Ok(BrokerEvent { broker, epoch: self.broker(broker)?.epoch, offset: self.end })
     }
 
     /// Returns the finalized level of a feature.
-    pub(super) fn level(&self, feature: &str) -> i16 {
+    pub(crate) fn level(&self, feature: &str) -> i16 {
         self.features.get(feature).copied().unwrap_or(0)
     }
 
     /// Tells whether every replica of every partition is in sync.
-    pub(super) fn is_in_sync(&self) -> bool {
+    pub(crate) fn is_in_sync(&self) -> bool {
         self.partitions.values().all(|partition| partition.isr.len() == partition.replicas.len())
     }
 
     /// Checks that each stopped broker was fenced once after its stop, and no other broker ever.
-    pub(super) fn check_fencings(&self, stops: &[BrokerEvent]) -> Result<()> {
+    pub(crate) fn check_fencings(&self, stops: &[BrokerEvent]) -> Result<()> {
         let mut stops = stops.to_vec();
         for fencing in &self.fencings {
             let cause = stops.iter().position(|stop| {
