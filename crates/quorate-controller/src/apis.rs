@@ -14,12 +14,13 @@ use crate::error::{ApiError, code};
 use crate::request::{Api, Reply, Responder};
 use crate::turn::Turn;
 use crate::{
-    acls, brokers, configs, controllers, envelope, features, partitions, producer_ids, quorum,
-    quotas, scram, tokens, topics,
+    acls, brokers, configs, controllers, describe_brokers, envelope, features, partitions,
+    producer_ids, quorum, quotas, scram, tokens, topics,
 };
 
-/// The APIs of a Java controller's listener, by key, except those that only the Raft layer sees.
-/// A broker hides a forwarded API from its clients unless the controller lists it.
+/// The APIs of a Java controller's listener, by key, except those that only the Raft layer sees,
+/// and then Quorate's own. A broker hides a forwarded API from its clients unless the controller
+/// lists it.
 static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
     vec![
         refused::<SaslHandshakeRequest>(ApiError::bare(code::ILLEGAL_SASL_STATE)),
@@ -60,6 +61,15 @@ static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         raft::<AddRaftVoterRequest>(),
         raft::<RemoveRaftVoterRequest>(),
         active(controllers::unregister).forwardable(),
+        Route {
+            spec: ApiSpec::extension(ExtensionApi::DescribeBrokers)
+                .limit(describe_brokers::MAX_REQUEST_BYTES),
+            handle: Box::new(describe_brokers::handle),
+            encode_error: describe_brokers::encode_error,
+            is_built: true,
+            is_direct: true,
+            is_forwardable: false,
+        },
     ]
 });
 
@@ -83,7 +93,7 @@ pub(crate) fn dispatch(
 ) -> Result<(), i16> {
     let route = ROUTES
         .iter()
-        .find(|route| route.spec.api == request.api())
+        .find(|route| route.spec.key() == request.key())
         .filter(|route| if envelope.is_some() { route.is_forwardable } else { route.is_direct })
         .ok_or(code::INVALID_REQUEST)?;
     if !route.spec.versions.contains(&request.version()) {

@@ -24,6 +24,7 @@ mod configs;
 mod controller;
 mod controllers;
 mod credentials;
+mod describe_brokers;
 mod envelope;
 mod error;
 mod features;

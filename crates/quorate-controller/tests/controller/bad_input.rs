@@ -165,6 +165,7 @@ fn valid_frames() -> Vec<Bytes> {
         request_frame(0, &UnregisterControllerRequest { controller_id: 1, ..Default::default() }),
         request_frame(4, &register),
         request_frame(2, &heartbeat),
+        crate::describe_brokers::frame(None),
     ]
 }
 

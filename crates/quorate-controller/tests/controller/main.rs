@@ -7,6 +7,7 @@ mod brokers;
 mod configs;
 mod controllers;
 mod create_partitions;
+mod describe_brokers;
 mod features;
 mod fixtures;
 mod forwarding;

@@ -33,6 +33,7 @@ fn is_forwardable(api: ApiKey, version: i16) -> bool {
 #[test]
 fn the_reference_lists_every_api_and_key() {
     let mut apis = Controller::new(config()).apis();
+    apis.retain(|spec| ExtensionApi::from_code(spec.key()).is_none());
     apis.extend(SERVED.map(ApiSpec::new));
     apis.sort_by_key(|spec| spec.api.code());
     apis.dedup_by_key(|spec| spec.api);

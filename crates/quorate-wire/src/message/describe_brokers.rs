@@ -30,6 +30,8 @@ pub struct DescribeBrokersResponse {
     pub probes_enabled: bool,
     /// The controller's `auto.leader.rebalance.enable`.
     pub auto_rebalance_enabled: bool,
+    /// The false alarms of this controller since it started, for all brokers.
+    pub false_fencings: i32,
     /// The number of registered brokers.
     pub broker_count: i32,
     /// Up to 10,000 brokers, by ascending id.
@@ -74,8 +76,6 @@ pub struct DescribedFencing {
     pub age_ms: i64,
     /// Whether the broker turned out to be alive.
     pub was_false: bool,
-    /// The number of the broker's recent false alarms, including this one.
-    pub false_alarms: i32,
     /// The time until the broker can be fenced early again, in milliseconds.
     pub backoff_ms: i64,
     /// Unknown tagged fields.

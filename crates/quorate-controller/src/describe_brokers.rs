@@ -1,0 +1,91 @@
+//! DescribeBrokers, through which tools read the active controller's view of the brokers.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_driver::service::ServiceRequest;
+use quorate_metadata::Broker;
+use quorate_wire::message::{
+    DescribeBrokersRequest, DescribeBrokersResponse, DescribedBroker, DescribedFencing,
+};
+
+use crate::activation::Role;
+use crate::active::Active;
+use crate::error::ApiError;
+use crate::partitions::Planner;
+use crate::request::Reply;
+use crate::turn::Turn;
+use crate::{BrokerOverview, EarlyFencing};
+
+/// The size limit of a request, which has one number.
+pub(crate) const MAX_REQUEST_BYTES: usize = 64 << 10;
+const MAX_BROKERS: usize = 10_000;
+
+/// Handles DescribeBrokers. The response waits for the commit, so that a tool never takes an
+/// uncommitted change of a leader for done.
+pub(crate) fn handle(role: &mut Role, turn: &mut Turn<'_, '_>, reply: Reply) {
+    let request: DescribeBrokersRequest = match reply.request.decode() {
+        Ok(request) => request,
+        Err(error) => return reply.reject_malformed(turn, &error),
+    };
+    let response = match role.active(turn) {
+        Ok(active) => describe(active, turn, request.broker_id),
+        Err(error) => return reply.fail(turn.cx, &error),
+    };
+    match reply.request.response_format().encode(&response) {
+        Ok(frame) => turn.cx.reply_when_committed(reply.id, frame, move || {
+            encode_error(&reply.request, &ApiError::not_controller(None))
+        }),
+        Err(_) => turn.cx.close(reply.id),
+    }
+}
+
+pub(crate) fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option<Bytes> {
+    let mut response = DescribeBrokersResponse::default();
+    response.error_code = error.code;
+    request.response_format().encode(&response).ok()
+}
+
+fn describe(active: &Active, turn: &Turn<'_, '_>, only: i32) -> DescribeBrokersResponse {
+    let (config, latest) = (turn.config(), turn.latest());
+    let selected = latest.brokers().filter(|broker| only == -1 || broker.id() == only);
+    let mut response = DescribeBrokersResponse::default();
+    response.probes_enabled = config.early_fencing.is_enabled && config.early_fencing.probes;
+    response.auto_rebalance_enabled = config.auto_leader_rebalance_enable;
+    response.false_fencings = count(turn.requests.counters.false_fencings);
+    response.broker_count = count(latest.brokers().count());
+    response.brokers = selected.take(MAX_BROKERS).map(|it| broker(active, turn, it)).collect();
+    response
+}
+
+fn broker(active: &Active, turn: &Turn<'_, '_>, broker: &Broker) -> DescribedBroker {
+    let view = BrokerOverview::new(turn.now(), turn.latest(), Some(active), broker);
+    let mut described = DescribedBroker::default();
+    described.broker_id = view.id;
+    described.is_fenced = view.is_fenced;
+    described.in_controlled_shutdown = view.in_controlled_shutdown;
+    described.is_demoted = view.is_demoted;
+    described.is_probed = view.is_probed;
+    described.leaderships = count(view.led_partitions);
+    // This visits each of the broker's partitions.
+    if view.is_demoted && view.led_partitions > 0 {
+        let movable = Planner::new(turn, active.brokers.removals()).movable_leaderships(view.id);
+        described.movable_leaderships = count(movable);
+    }
+    described.early_fencing = view.early_fencing.map(fencing);
+    described
+}
+
+fn fencing(fencing: EarlyFencing) -> DescribedFencing {
+    let millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+    let mut described = DescribedFencing::default();
+    described.evidence = fencing.evidence.name().to_owned();
+    described.age_ms = millis(fencing.age);
+    described.was_false = fencing.was_false;
+    described.backoff_ms = millis(fencing.backoff);
+    described
+}
+
+fn count(number: impl TryInto<i32>) -> i32 {
+    number.try_into().unwrap_or(i32::MAX)
+}
