@@ -3,11 +3,16 @@
 use std::time::Duration;
 
 use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
+use quorate_wire::message::DescribedBroker;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::connection::WRITE_TIMEOUT;
-use crate::{Admin, Connection, Finding, FindingKind, Progress, QuorumDescription, Survey};
+use crate::connection::{READ_TIMEOUT, WRITE_TIMEOUT};
+use crate::error::printable;
+use crate::findings::brokers;
+use crate::{
+    Admin, Connection, ErrorKind, Finding, FindingKind, Progress, QuorumDescription, Survey,
+};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// The most rounds after the timeout, while the causes keep changing.
@@ -25,6 +30,10 @@ pub struct Diagnosis {
     pub causes: Vec<Finding>,
     /// The limits of the examination, each on one line and safe to print.
     pub notes: Vec<String>,
+    /// The leader's view of the brokers, if it reports one.
+    pub brokers: Option<Vec<DescribedBroker>>,
+    /// Facts about the brokers that are no fault, each on one line and safe to print.
+    pub information: Vec<String>,
 }
 
 impl Diagnosis {
@@ -40,6 +49,25 @@ impl Admin {
     /// Elections and restarts look like faults for a moment. So unless the quorum is healthy, this
     /// is repeated until the [timeout](Admin::with_timeout) has passed and two rounds agree.
     pub async fn diagnose(&self) -> Diagnosis {
+        let mut diagnosis = self.diagnose_quorum().await;
+        let Some(leader) = &diagnosis.leader else { return diagnosis };
+        match self.brokers_once(leader, READ_TIMEOUT).await {
+            Ok(view) => {
+                let (warnings, information) = brokers::examine(&view);
+                diagnosis.causes.extend(warnings);
+                (diagnosis.brokers, diagnosis.information) = (Some(view.brokers), information);
+            }
+            // Such a leader neither fences early nor demotes.
+            Err(error) if error.kind() == ErrorKind::Unsupported => {}
+            Err(error) => {
+                let note = format!("the brokers were not checked: {}", error.message());
+                diagnosis.notes.push(printable(&note));
+            }
+        }
+        diagnosis
+    }
+
+    async fn diagnose_quorum(&self) -> Diagnosis {
         let started = Instant::now();
         let mut latest = self.examine().await;
         if latest.causes.is_empty() || latest.survey.is_refused() || self.timeout.is_zero() {
@@ -93,7 +121,8 @@ impl Admin {
             )
         }));
         notes.sort();
-        let notes = notes.iter().map(|note| crate::error::printable(note)).collect();
-        Diagnosis { causes: survey.causes(leader.as_ref()), survey, leader, notes }
+        let notes = notes.iter().map(|note| printable(note)).collect();
+        let causes = survey.causes(leader.as_ref());
+        Diagnosis { causes, survey, leader, notes, brokers: None, information: Vec::new() }
     }
 }

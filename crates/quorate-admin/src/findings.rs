@@ -1,6 +1,7 @@
 //! Diagnosis of a quorum: the nodes' own alarms, and the faults that only a comparison reveals.
 
 mod availability;
+pub(crate) mod brokers;
 mod causes;
 mod client;
 mod clusters;
@@ -15,6 +16,7 @@ pub use quorate_core::alarms::AlarmKind as FindingKind;
 use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedVoter};
 
+pub use self::brokers::format_age;
 pub use self::causes::diagnose_node;
 pub(crate) use self::clusters::shares_a_voter;
 use self::links::Links;
@@ -57,7 +59,7 @@ impl Finding {
         use FindingKind::*;
         match self.kind {
             EmptyLogVote | NeverCampaigns | UnderRepair | VoterDown | NotExamined
-            | StaleRegistration | RemovedVoter | InvalidConfig => Severity::Warning,
+            | StaleRegistration | RemovedVoter | InvalidConfig | FalseFencing => Severity::Warning,
             _ => Severity::Alarm,
         }
     }

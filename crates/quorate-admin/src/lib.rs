@@ -21,6 +21,7 @@
 mod addresses;
 mod admin;
 mod blocking;
+mod brokers;
 mod change;
 mod connection;
 mod controller;
@@ -39,12 +40,13 @@ mod watch;
 
 pub use admin::{Admin, Progress};
 pub use blocking::{BlockingConnection, block_on};
+pub use brokers::{BrokerList, Demotion, Promotion};
 pub use change::{Proposal, VoterChange, VoterPlan};
 pub use connection::{Connection, send};
 pub use controller::ControllerResponse;
 pub use diagnose::Diagnosis;
 pub use error::{Error, ErrorKind, Result};
-pub use findings::{Finding, FindingKind, Severity, Upgrades, diagnose_node};
+pub use findings::{Finding, FindingKind, Severity, Upgrades, diagnose_node, format_age};
 pub use quorate_core::Endpoint;
 pub use quorate_network::Connector;
 pub use quorum::QuorumDescription;

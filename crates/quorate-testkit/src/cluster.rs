@@ -164,8 +164,17 @@ impl ProcessCluster {
 
     /// Returns the command `quorate quorum ARGS` for the running controllers.
     pub fn quorum_command(&self, args: &[&str]) -> Command {
+        self.command("quorum", args)
+    }
+
+    /// Returns the command `quorate broker ARGS` for the running controllers.
+    pub fn broker_command(&self, args: &[&str]) -> Command {
+        self.command("broker", args)
+    }
+
+    fn command(&self, group: &str, args: &[&str]) -> Command {
         let mut command = Command::new(&self.binary);
-        command.env("NO_COLOR", "1").arg("quorum").args(args);
+        command.env("NO_COLOR", "1").arg(group).args(args);
         command.args(["--bootstrap-controller", &self.bootstrap()]);
         command
     }

@@ -28,6 +28,27 @@ impl Security {
     }
 }
 
+// The connection flags of a command that has subcommands.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Controllers {
+    /// The addresses of one or more controllers (required).
+    // kafka-metadata-quorum takes it before the subcommand, and clap cannot require a global flag.
+    #[arg(long, global = true, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    bootstrap_controller: Vec<String>,
+    #[command(flatten)]
+    security: Security,
+}
+
+impl Controllers {
+    pub(crate) fn bootstrap(&self) -> Result<Bootstrap<'_>, Failure> {
+        if self.bootstrap_controller.is_empty() {
+            return Err(Failure::new("--bootstrap-controller is required")
+                .next("for example: --bootstrap-controller c1.example.com:9093"));
+        }
+        Ok(Bootstrap { controllers: &self.bootstrap_controller, security: &self.security })
+    }
+}
+
 /// The controllers that a command contacts first, and how it authenticates.
 #[derive(Clone, Copy)]
 pub(crate) struct Bootstrap<'a> {

@@ -1,6 +1,7 @@
 //! One module a subcommand.
 
 pub(crate) mod backup;
+pub(crate) mod broker;
 pub(crate) mod config;
 pub(crate) mod container;
 pub(crate) mod dev;

@@ -51,6 +51,8 @@ struct Arguments {
 enum Command {
     /// Saves the committed metadata of a running quorum to a file, or verifies such a file.
     Backup(commands::backup::Args),
+    /// Lists brokers, and moves leaderships away from a broker for maintenance.
+    Broker(commands::broker::Args),
     /// Checks a configuration file and shows its effective values.
     #[command(subcommand)]
     Config(config::Command),
@@ -112,6 +114,7 @@ fn main() -> ExitCode {
     let done = match &arguments.command {
         Command::Run(args) => run::run(args),
         Command::Backup(args) => commands::backup::run(args, out),
+        Command::Broker(args) => commands::broker::run(args, out),
         Command::Config(command) => config::run(command, out),
         Command::Container(args) => commands::container::run(args),
         Command::Dev(args) => dev::run(args, out),

@@ -18,6 +18,25 @@ pub(crate) fn say_lines(out: &mut dyn Write, text: &str) -> Result<(), Failure> 
     text.split('\n').try_for_each(|line| say(out, line))
 }
 
+/// Prints rows in aligned columns.
+pub(crate) fn table<const N: usize>(
+    rows: &[[String; N]],
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let mut widths = [0; N];
+    for row in rows {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.chars().count().max(*width);
+        }
+    }
+    for row in rows {
+        let cells: Vec<String> =
+            row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
+        say(out, cells.join("  ").trim_end())?;
+    }
+    Ok(())
+}
+
 /// Prints exactly one line on stderr. A closed stderr does not interrupt the command.
 pub(crate) fn note(line: &str) {
     let _ = say(&mut io::stderr(), line);

@@ -8,6 +8,7 @@ use quorate_offline::replay;
 use quorate_server::outdated_configs;
 use serde_json::{Value, json};
 
+use super::broker;
 use super::quorum::findings;
 use crate::client::{self, Bootstrap, Security};
 use crate::failure::Failure;
@@ -144,11 +145,12 @@ fn print(
             ),
         )?;
     }
+    diagnosis.information.iter().try_for_each(|text| say(out, &format!("Info: {text}")))?;
     diagnosis.notes.iter().try_for_each(|text| say(out, &format!("Note: {text}")))
 }
 
 fn as_json(diagnosis: &Diagnosis, logs: Option<&LogComparison>, is_complete: bool) -> Value {
-    let Diagnosis { survey, leader, causes, notes, .. } = diagnosis;
+    let Diagnosis { survey, leader, causes, notes, brokers, information, .. } = diagnosis;
     let status = match causes.iter().map(Finding::severity).max() {
         None if is_complete => "healthy",
         None | Some(Severity::Warning) => "warning",
@@ -176,6 +178,8 @@ fn as_json(diagnosis: &Diagnosis, logs: Option<&LogComparison>, is_complete: boo
         "findings": causes.iter().map(findings::as_json).collect::<Vec<_>>(),
         "nodes": reached.chain(silent).collect::<Vec<_>>(),
         "notes": notes,
+        "information": information,
+        "brokers": brokers.as_ref().map(|all| all.iter().map(broker::as_json).collect::<Value>()),
         "logs": logs.map(logs_as_json),
     })
 }

@@ -18,18 +18,14 @@ mod views;
 
 use std::io::Write;
 
-use crate::client::{Bootstrap, Security};
+use crate::client::Controllers;
 use crate::failure::Failure;
 
 /// Describes a running quorum and changes its voters.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The addresses of one or more controllers (required).
-    // kafka-metadata-quorum takes it before the subcommand, and clap cannot require a global flag.
-    #[arg(long, global = true, value_name = "HOST:PORT,...", value_delimiter = ',')]
-    bootstrap_controller: Vec<String>,
     #[command(flatten)]
-    security: Security,
+    controllers: Controllers,
     #[command(subcommand)]
     command: Command,
 }
@@ -45,11 +41,7 @@ enum Command {
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let bootstrap = Bootstrap { controllers: &args.bootstrap_controller, security: &args.security };
-    if bootstrap.controllers.is_empty() {
-        return Err(Failure::new("--bootstrap-controller is required")
-            .next("for example: --bootstrap-controller c1.example.com:9093"));
-    }
+    let bootstrap = args.controllers.bootstrap()?;
     match &args.command {
         Command::Describe(args) => describe::run(args, bootstrap, out),
         Command::Add(args) => add::run(args, bootstrap, out),

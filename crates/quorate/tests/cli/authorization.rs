@@ -10,7 +10,7 @@ use quorate_wire::message::*;
 
 use crate::support::{Home, TIMEOUT, quorate, text, wait_until};
 
-const PROPERTIES: &str = "allow.everyone.if.no.acl.found=true\n\
+pub(crate) const PROPERTIES: &str = "allow.everyone.if.no.acl.found=true\n\
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
 
 const ALTER: i8 = 7;

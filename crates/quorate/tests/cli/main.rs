@@ -5,6 +5,7 @@ mod admin;
 mod alarms;
 mod authorization;
 mod backup;
+mod broker;
 mod config;
 mod connection_limits;
 mod container;

@@ -2,11 +2,10 @@
 
 use std::io::Write;
 
-use quorate_admin::Survey;
+use quorate_admin::{Survey, format_age};
 use quorate_wire::message::{DescribeReplicaResponse, DescribedDownload, DescribedSnapshot};
 
 use super::report::percent;
-use super::views::age;
 use crate::failure::Failure;
 use crate::{say, units};
 
@@ -54,7 +53,7 @@ pub(super) fn kept(view: &DescribeReplicaResponse) -> String {
 pub(super) fn download(download: &DescribedDownload) -> String {
     let id = format!("{}@{}", download.end_offset, download.epoch);
     let Ok(size) = u64::try_from(download.size) else {
-        return format!("{id}, requested {} ago, no data yet", age(download.age_ms));
+        return format!("{id}, requested {} ago, no data yet", format_age(download.age_ms));
     };
     let (size, percent) = (units::bytes(size), percent(download).unwrap_or(0));
     if download.position >= download.size {
@@ -68,7 +67,7 @@ pub(super) fn download(download: &DescribedDownload) -> String {
     };
     let left = match download.left_ms {
         ..0 => String::new(),
-        ms => format!(", {} left", age(ms)),
+        ms => format!(", {} left", format_age(ms)),
     };
     format!("{id}, {position} of {size} ({percent} %){rate}{left}")
 }

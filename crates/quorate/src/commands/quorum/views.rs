@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use quorate_admin::{Finding, FindingKind, Survey};
+use quorate_admin::{Finding, FindingKind, Survey, format_age};
 use quorate_core::Endpoint;
 use quorate_core::message::{ErrorCode, Unreachable};
 use quorate_wire::message::{DescribeReplicaResponse, DescribedAnswer, DescribedRound};
@@ -103,7 +103,7 @@ fn node(
         "leader",
         match (view.leader_id, view.leaderless_ms) {
             (id, _) if id >= 0 => format!("node {id}"),
-            (_, ms) if ms >= 0 => format!("none for {}", age(ms)),
+            (_, ms) if ms >= 0 => format!("none for {}", format_age(ms)),
             _ => "none".to_owned(),
         },
     )?;
@@ -147,7 +147,12 @@ fn node(
     for peer in &view.unreachable {
         line(
             "unreachable",
-            format!("{}: {} for {}", who(peer.node_id), reason(&peer.reason), age(peer.since_ms)),
+            format!(
+                "{}: {} for {}",
+                who(peer.node_id),
+                reason(&peer.reason),
+                format_age(peer.since_ms)
+            ),
         )?;
     }
     match &view.last_round {
@@ -203,14 +208,6 @@ fn reason(reason: &str) -> String {
         }
         Some(Unreachable::TopLevel(code)) => code.to_string(),
         _ => reason.to_owned(),
-    }
-}
-
-pub(super) fn age(ms: i64) -> String {
-    match ms {
-        ..10_000 => format!("{ms} ms"),
-        10_000..600_000 => format!("{} s", ms / 1000),
-        _ => format!("{} min", ms / 60_000),
     }
 }
 

@@ -228,18 +228,7 @@ fn table(entries: &[Entry], found: Option<&Verified>, out: &mut dyn Write) -> Re
             kind,
         ]
     }));
-    let mut widths = [0; 7];
-    for row in &rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().max(*width);
-        }
-    }
-    for row in &rows {
-        let cells: Vec<String> =
-            row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-        say(out, cells.join("  ").trim_end())?;
-    }
-    Ok(())
+    crate::terminal::table(&rows, out)
 }
 
 fn object(args: &Args, entries: &[Entry], found: Option<&Verified>) -> Value {

@@ -1,0 +1,382 @@
+//! Listing, demoting and promoting brokers.
+
+use std::time::Duration;
+
+use quorate_core::NodeId;
+use quorate_core::message::ErrorCode;
+use quorate_rpc::extension::{ExtensionApi, ExtensionRequest, ExtensionResponse, is_supported};
+use quorate_wire::message::{
+    ApiKey, DEMOTED_CONFIG, DescribeBrokersResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResource, IncrementalAlterableConfig,
+};
+
+use crate::connection::{READ_TIMEOUT, WRITE_TIMEOUT};
+use crate::error::printable;
+use crate::quorum::Quorum;
+use crate::watch::Watch;
+use crate::{Admin, Connection, Endpoint, Error, ErrorKind, QuorumDescription, Result};
+
+const BROKER_RESOURCE: i8 = 4;
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
+/// The result of [`Admin::brokers`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct BrokerList {
+    /// The active controller.
+    pub leader: i32,
+    /// Its view of the brokers.
+    pub view: DescribeBrokersResponse,
+    /// If a broker is demoted, one line for each voter that may ignore that as the leader.
+    pub warnings: Vec<String>,
+}
+
+/// The result of [`Admin::demote`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Demotion {
+    /// False if the broker was already demoted.
+    pub changed: bool,
+    /// The number of partitions that it led when the call began.
+    pub leaderships_before: i32,
+    /// The number that it still leads, because no other in-sync replica can.
+    pub leaderships: i32,
+    /// One line for each voter that may ignore the demotion as the leader.
+    pub warnings: Vec<String>,
+}
+
+/// The result of [`Admin::promote`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Promotion {
+    /// Whether the broker was demoted. It is unknown under a leader that does not support
+    /// demotions, and can be for an id that is not registered.
+    pub changed: Option<bool>,
+    /// Whether the leader returns leaderships by itself. Unknown under such a leader.
+    pub auto_rebalance: Option<bool>,
+    /// One line for each voter that may ignore demotions, and for an id that is not registered.
+    pub warnings: Vec<String>,
+}
+
+/// What the attempts of one demotion have learned.
+#[derive(Default)]
+struct Attempts {
+    /// Whether the broker was demoted at first, and its leaderships then.
+    before: Option<(bool, i32)>,
+    was_sent: bool,
+    is_stored: bool,
+}
+
+impl Admin {
+    /// Returns the active controller's view of the registered brokers.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Unsupported`] if the leader is a Java controller or an older Quorate.
+    pub async fn brokers(&self) -> Result<BrokerList> {
+        let mut watch = Watch::new(self);
+        loop {
+            let quorum = watch.poll().await?;
+            match self.brokers_once(&quorum.description, WRITE_TIMEOUT).await {
+                Ok(view) => {
+                    let warnings = match view.brokers.iter().any(|it| it.is_demoted) {
+                        true => self.check_voters(&quorum).await,
+                        false => Vec::new(),
+                    };
+                    let leader = quorum.description.partition.leader_id;
+                    return Ok(BrokerList { leader, view, warnings });
+                }
+                Err(error) => retry(&mut watch, error).await?,
+            }
+        }
+    }
+
+    /// Demotes a broker, and waits until it leads only where no other in-sync replica can. The
+    /// demotion lasts until [`Admin::promote`].
+    ///
+    /// # Errors
+    /// [`ErrorKind::Rejected`] if the broker is not registered.
+    /// [`ErrorKind::Unsupported`] if the leader is a Java controller or an older Quorate.
+    /// [`ErrorKind::TimedOut`] if the broker is demoted, but leaderships are still moving.
+    pub async fn demote(&self, broker: i32) -> Result<Demotion> {
+        let (mut watch, mut attempts) = (Watch::new(self), Attempts::default());
+        let error = loop {
+            let quorum = match watch.poll().await {
+                Ok(quorum) => quorum,
+                Err(error) => break error,
+            };
+            let error = match self.try_demote(&quorum.description, broker, &mut attempts).await {
+                Ok(done) => {
+                    return Ok(Demotion { warnings: self.check_voters(&quorum).await, ..done });
+                }
+                Err(error) => error,
+            };
+            if let Err(error) = retry(&mut watch, error).await {
+                break error;
+            }
+        };
+        Err(match error.kind() {
+            ErrorKind::Unreachable | ErrorKind::NoLeader | ErrorKind::Unsupported
+                if attempts.was_sent =>
+            {
+                outcome_unknown(&format!("the demotion of broker {broker}"), &error)
+            }
+            _ => error,
+        })
+    }
+
+    /// Ends the demotion of a broker, without waiting for its leaderships to return. It works
+    /// under any leader. One that supports demotions also accepts an id that is not registered.
+    pub async fn promote(&self, broker: i32) -> Result<Promotion> {
+        let mut watch = Watch::new(self);
+        // The result as of the first attempt that has sent the change.
+        let mut first = None;
+        let error = loop {
+            let quorum = match watch.poll().await {
+                Ok(quorum) => quorum,
+                Err(error) => break error,
+            };
+            let error = match self.try_promote(&quorum.description, broker, &mut first).await {
+                Ok(mut done) => {
+                    done.warnings.extend(self.check_voters(&quorum).await);
+                    return Ok(done);
+                }
+                Err(error) => error,
+            };
+            if let Err(error) = retry(&mut watch, error).await {
+                break error;
+            }
+        };
+        Err(match error.kind() {
+            ErrorKind::Unreachable | ErrorKind::NoLeader if first.is_some() => {
+                outcome_unknown(&format!("the promotion of broker {broker}"), &error)
+            }
+            _ => error,
+        })
+    }
+
+    /// Makes one attempt to get a leader's view of all brokers.
+    pub(crate) async fn brokers_once(
+        &self,
+        quorum: &QuorumDescription,
+        timeout: Duration,
+    ) -> Result<DescribeBrokersResponse> {
+        self.open_leader(quorum, timeout).await?.describe(None).await
+    }
+
+    async fn try_demote(
+        &self,
+        quorum: &QuorumDescription,
+        id: i32,
+        attempts: &mut Attempts,
+    ) -> Result<Demotion> {
+        // One connection serves the check and the change, so no other leader can store it.
+        let mut leader = self.open_leader(quorum, WRITE_TIMEOUT).await?;
+        loop {
+            let broker = leader.describe(Some(id)).await?.brokers.pop();
+            let broker = broker.ok_or_else(|| not_registered(id))?;
+            let (was_demoted, leaderships_before) =
+                *attempts.before.get_or_insert((broker.is_demoted, broker.leaderships));
+            attempts.is_stored |= broker.is_demoted;
+            if !attempts.is_stored {
+                attempts.was_sent = true;
+                if !leader.set_demoted(id, true).await? {
+                    return Err(not_registered(id));
+                }
+                attempts.is_stored = true;
+                continue;
+            }
+            return match (broker.is_demoted, broker.movable_leaderships) {
+                (true, 0) => Ok(Demotion {
+                    changed: !was_demoted,
+                    leaderships_before,
+                    leaderships: broker.leaderships,
+                    warnings: Vec::new(),
+                }),
+                (true, left) => Err(ErrorKind::TimedOut
+                    .error(format!("broker {id} is demoted; leaderships left to move: {left}"))
+                    .next("the controller keeps moving them; run this command again to wait")),
+                (false, _) => Err(ErrorKind::Rejected
+                    .error(format!("another client has promoted broker {id} in the meantime"))
+                    .next("run this command again if it should be demoted")),
+            };
+        }
+    }
+
+    async fn try_promote(
+        &self,
+        quorum: &QuorumDescription,
+        id: i32,
+        first: &mut Option<Promotion>,
+    ) -> Result<Promotion> {
+        let mut leader = self.open_leader(quorum, WRITE_TIMEOUT).await?;
+        let mut now = Promotion { changed: None, auto_rebalance: None, warnings: Vec::new() };
+        let program = outdated_program(&leader.connection);
+        if program.is_none() {
+            let view = leader.describe(Some(id)).await?;
+            now.changed = view.brokers.first().map(|broker| broker.is_demoted);
+            now.auto_rebalance = Some(view.auto_rebalance_enabled);
+            if view.brokers.is_empty() {
+                now.warnings.push(format!("broker {id} is not registered"));
+            }
+        }
+        let result = first.get_or_insert(now).clone();
+        match (leader.set_demoted(id, false).await?, program) {
+            (true, _) => Ok(result),
+            // Quorate accepts the change for such an id only if it is demoted.
+            (false, None) => Ok(Promotion { changed: result.changed.or(Some(false)), ..result }),
+            (false, Some(program)) => Err(not_registered(id).next(format!(
+                "leader {} runs {program}, which cannot promote it then; start the broker first",
+                leader.id
+            ))),
+        }
+    }
+
+    async fn open_leader(&self, quorum: &QuorumDescription, timeout: Duration) -> Result<Leader> {
+        let connection = Connection::open_with(&self.connector, &quorum.endpoint, timeout).await?;
+        Ok(Leader { id: quorum.partition.leader_id, connection })
+    }
+
+    /// Returns a warning for each voter that is not known to honour demotions.
+    async fn check_voters(&self, quorum: &Quorum) -> Vec<String> {
+        let (description, mut warnings) = (&quorum.description, Vec::new());
+        for id in description.voters().ids() {
+            let recorded = description.listeners().find(|(node, _)| *node == id);
+            let recorded =
+                recorded.and_then(|(_, at)| at).map(|at| Endpoint::new(&at.host, at.port));
+            // Only nodes that have just responded, so that a voter that is down costs no time.
+            let reached = quorum.survey.nodes.iter().find(|node| match &node.view {
+                Some(view) => view.node_id == id,
+                None if id == description.partition.leader_id => {
+                    node.endpoint == description.endpoint
+                }
+                None => recorded.as_ref().is_some_and(|at| node.is_at(at)),
+            });
+            let connection = match reached {
+                Some(node) => {
+                    Connection::open_with(&self.connector, &node.endpoint, READ_TIMEOUT).await.ok()
+                }
+                None => None,
+            };
+            warnings.push(match connection.as_ref().map(outdated_program) {
+                Some(None) => continue,
+                Some(Some(program)) => {
+                    format!("voter {id} runs {program}, which ignores demotions while it leads")
+                }
+                None => {
+                    format!("voter {id} does not respond, so its support for demotions is unknown")
+                }
+            });
+        }
+        warnings
+    }
+}
+
+/// A connection to the leader.
+struct Leader {
+    id: i32,
+    connection: Connection,
+}
+
+impl Leader {
+    async fn describe(&mut self, only: Option<i32>) -> Result<DescribeBrokersResponse> {
+        let id = self.id;
+        if let Some(program) = outdated_program(&self.connection) {
+            let step = match program {
+                KAFKA => "restart it; if a Quorate voter is elected, run this command again",
+                _ => "upgrade it, or choose an upgraded voter with `quorate quorum transfer`",
+            };
+            let message =
+                format!("leader {id} runs {program}, which cannot list or demote brokers");
+            return Err(ErrorKind::Unsupported.error(message).next(step));
+        }
+        let request = ExtensionRequest::DescribeBrokers { only: only.map(NodeId) };
+        match self.connection.send_extension(&request).await? {
+            ExtensionResponse::DescribeBrokers(Ok(view)) => Ok(view),
+            ExtensionResponse::DescribeBrokers(Err(error)) => {
+                Err(self.failure("DescribeBrokers", error, "", "DESCRIBE"))
+            }
+            _ => Err(ErrorKind::Protocol.error(format!("leader {id} responded to another API"))),
+        }
+    }
+
+    /// Returns false if the leader refuses the change because the broker is not registered.
+    async fn set_demoted(&mut self, broker: i32, is_demoted: bool) -> Result<bool> {
+        let config = IncrementalAlterableConfig {
+            name: DEMOTED_CONFIG.to_owned(),
+            config_operation: if is_demoted { SET } else { DELETE },
+            value: is_demoted.then(|| "true".to_owned()),
+            ..Default::default()
+        };
+        let resources = vec![IncrementalAlterConfigsResource {
+            resource_type: BROKER_RESOURCE,
+            resource_name: broker.to_string(),
+            configs: vec![config],
+            ..Default::default()
+        }];
+        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        let Some(result) = self.connection.send(&request).await?.responses.pop() else {
+            return Err(ErrorKind::Protocol.error(format!("leader {} sent no result", self.id)));
+        };
+        match ErrorCode(result.error_code) {
+            ErrorCode::NONE => Ok(true),
+            ErrorCode::BROKER_ID_NOT_REGISTERED => Ok(false),
+            error => {
+                let what = format!("the change of {DEMOTED_CONFIG} for broker {broker}");
+                let reason = result.error_message.unwrap_or_default();
+                Err(self.failure(&what, error, &reason, "ALTER and ALTER_CONFIGS"))
+            }
+        }
+    }
+
+    fn failure(&self, what: &str, error: ErrorCode, reason: &str, permission: &str) -> Error {
+        let message = format!("leader {} rejected {what} with {error}", self.id);
+        let message = match reason {
+            "" => message,
+            _ => format!("{message}: {}", printable(reason)),
+        };
+        match error {
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Error::unauthorized(message)
+                .next(format!("use a principal that has {permission} on the cluster")),
+            // The last one also means that the node has not loaded the ACLs yet.
+            ErrorCode::NOT_CONTROLLER
+            | ErrorCode::REQUEST_TIMED_OUT
+            | ErrorCode::UNKNOWN_SERVER_ERROR => {
+                ErrorKind::NoLeader.error(message).next("run `quorate doctor`, then retry")
+            }
+            _ => ErrorKind::Rejected.error(message).next("see that node's log"),
+        }
+    }
+}
+
+const KAFKA: &str = "Apache Kafka";
+
+/// Names the program of a node that would store a demotion and ignore it.
+fn outdated_program(connection: &Connection) -> Option<&'static str> {
+    let versions = connection.versions();
+    let is_quorate = versions.choose(ApiKey::DescribeReplica).is_some();
+    let program = if is_quorate { "an older Quorate" } else { KAFKA };
+    (!is_supported(versions, ExtensionApi::DescribeBrokers)).then_some(program)
+}
+
+/// Waits before the next attempt, unless the error is final.
+async fn retry(watch: &mut Watch, error: Error) -> Result<()> {
+    match error.kind() {
+        ErrorKind::Unreachable | ErrorKind::NoLeader | ErrorKind::TimedOut => {
+            watch.wait(error).await
+        }
+        _ => Err(error),
+    }
+}
+
+fn not_registered(broker: i32) -> Error {
+    ErrorKind::Rejected
+        .error(format!("broker {broker} is not registered"))
+        .next("`quorate broker list` shows the brokers")
+}
+
+fn outcome_unknown(what: &str, error: &Error) -> Error {
+    ErrorKind::OutcomeUnknown
+        .error(format!("{what} may be stored, but is not confirmed: {}", error.message()))
+        .next(error.next_step().unwrap_or("it is safe to retry"))
+}

@@ -1,0 +1,109 @@
+//! Demotions, early fencings and missing probes, from the active controller's view of the brokers.
+
+use quorate_wire::message::{DescribeBrokersResponse, DescribedFencing};
+
+use super::{Finding, FindingKind};
+use crate::error::printable;
+use crate::join_ids;
+
+/// The time for which an early fencing is reported.
+const RECENT_MS: i64 = 3_600_000;
+const SEE_MANUAL: &str = "See docs/operating/fencing.md";
+
+/// Formats a time in milliseconds for people.
+#[doc(hidden)]
+pub fn format_age(ms: i64) -> String {
+    match ms {
+        ..10_000 => format!("{ms} ms"),
+        10_000..600_000 => format!("{} s", ms / 1000),
+        _ => format!("{} min", ms / 60_000),
+    }
+}
+
+/// Returns the warnings, and the facts that are no fault of the quorum.
+pub(crate) fn examine(view: &DescribeBrokersResponse) -> (Vec<Finding>, Vec<String>) {
+    let (mut warnings, mut facts) = (Vec::new(), Vec::new());
+    for broker in &view.brokers {
+        let id = broker.broker_id;
+        if broker.is_demoted {
+            facts.push(format!(
+                "broker {id} is demoted (leaderships: {}). `quorate broker promote {id}` ends that",
+                broker.leaderships
+            ));
+        }
+        let fencing = broker.early_fencing.as_ref();
+        match fencing.filter(|it| it.age_ms < RECENT_MS || it.backoff_ms > 0) {
+            Some(it) if it.was_false && view.false_fencings > 1 => {
+                warnings.push(false_alarm(id, it, view.false_fencings))
+            }
+            Some(DescribedFencing { evidence, age_ms, was_false, .. }) => {
+                let alive = if *was_false { ", but was alive" } else { "" };
+                facts.push(printable(&format!(
+                    "broker {id} was fenced early {} ago (evidence: {evidence}){alive}",
+                    format_age(*age_ms)
+                )));
+            }
+            None => {}
+        }
+    }
+    let unprobed = view.brokers.iter().filter(|it| !it.is_fenced && !it.is_probed);
+    let unprobed: Vec<_> = unprobed.map(|it| it.broker_id).collect();
+    if !unprobed.is_empty() {
+        let reason = match view.probes_enabled {
+            true => format!("the leader cannot probe these brokers: {}", join_ids(unprobed)),
+            false => "the leader's configuration turns probes off".to_owned(),
+        };
+        facts.push(format!("{reason}. It takes seconds longer to notice a crash. {SEE_MANUAL}"));
+    }
+    (warnings, facts)
+}
+
+fn false_alarm(id: i32, fencing: &DescribedFencing, count: i32) -> Finding {
+    let DescribedFencing { evidence, age_ms, .. } = fencing;
+    let cause = format!(
+        "broker {id} was fenced early {} ago (evidence: {evidence}), but was alive; the leader has \
+         had {count} such false alarms",
+        format_age(*age_ms)
+    );
+    let step = match evidence.as_str() {
+        "silent" => {
+            "Look for pauses in its garbage collection log, and raise \
+             quorate.broker.silence.timeout.ms above them"
+        }
+        _ => {
+            "Check the proxies and firewalls between it and the controllers, or set \
+             quorate.broker.early.fencing.enable=false"
+        }
+    };
+    Finding::new(FindingKind::FalseFencing, id, &cause, &format!("{step}. {SEE_MANUAL}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_wire::message::DescribedBroker;
+
+    use super::*;
+    use crate::Severity;
+
+    fn fenced_early(age_ms: i64, false_alarms: i32) -> (Vec<Finding>, Vec<String>) {
+        let mut fencing = DescribedFencing::default();
+        (fencing.evidence, fencing.age_ms) = ("silent".to_owned(), age_ms);
+        fencing.was_false = false_alarms > 0;
+        let mut broker = DescribedBroker::default();
+        (broker.broker_id, broker.is_probed, broker.early_fencing) = (7, true, Some(fencing));
+        let mut view = DescribeBrokersResponse::default();
+        (view.brokers, view.false_fencings) = (vec![broker], false_alarms);
+        examine(&view)
+    }
+
+    #[test]
+    fn only_repeated_and_recent_false_alarms_are_a_warning() {
+        let fact = "broker 7 was fenced early 12 s ago (evidence: silent)";
+        assert_eq!(fenced_early(12_000, 0), (vec![], vec![fact.to_owned()]));
+        assert_eq!(fenced_early(12_000, 1), (vec![], vec![format!("{fact}, but was alive")]));
+        let (warnings, facts) = fenced_early(12_000, 2);
+        assert_eq!((warnings[0].severity(), warnings[0].node), (Severity::Warning, 7));
+        assert!(warnings[0].next_step().contains("silence.timeout.ms") && facts.is_empty());
+        assert_eq!(fenced_early(RECENT_MS, 2), (vec![], vec![]));
+    }
+}

@@ -1,0 +1,228 @@
+//! `quorate broker`: lists, demotes and promotes brokers.
+
+use std::io::Write;
+
+use quorate_admin::{Admin, BrokerList, Demotion, Promotion, block_on, format_age};
+use quorate_wire::message::{DescribedBroker, DescribedFencing};
+use serde_json::{Value, json};
+
+use crate::client::{self, Controllers};
+use crate::failure::Failure;
+use crate::terminal::{note, say, table};
+use crate::units::count;
+
+const ELECTION: &str =
+    "`kafka-leader-election.sh --election-type preferred --all-topic-partitions`";
+
+/// Lists brokers, and moves leaderships away from a broker for maintenance.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    controllers: Controllers,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Shows the state, leaderships and latest early fencing of each broker.
+    #[command(after_help = "\
+Example:
+  quorate broker list --bootstrap-controller c1:9093
+
+The leader must run this release of Quorate or a newer one. The command needs DESCRIBE on the
+cluster.
+
+Exit codes: 0 the brokers were listed; 1 the command failed (see stderr).")]
+    List(Flags),
+    /// Moves all leaderships away from a broker, and keeps them away.
+    ///
+    /// The broker stays in its ISRs, and leads only where no other in-sync replica can. That lasts
+    /// through restarts and failovers, until it is promoted. The order of replicas does not change.
+    #[command(after_help = "\
+Example:
+  quorate broker demote 11 --bootstrap-controller c1:9093
+
+Java controllers and older releases of Quorate ignore a demotion while they lead. The command needs
+DESCRIBE, ALTER and ALTER_CONFIGS on the cluster.
+
+Exit codes: 0 the broker is demoted, and no leadership is left that can move; 1 the demotion was
+refused, leaderships are still moving, or the outcome is unknown (see stderr).")]
+    Demote(Change),
+    /// Lets a demoted broker lead again.
+    ///
+    /// With auto.leader.rebalance.enable, the controller then returns the leaderships for which the
+    /// broker is the preferred replica. The command does not wait for that.
+    #[command(after_help = "\
+Example:
+  quorate broker promote 11 --bootstrap-controller c1:9093
+
+It also works under a Java leader. Under a Quorate leader, the broker need not be registered any
+more. The command needs DESCRIBE, ALTER and ALTER_CONFIGS on the cluster.
+
+Exit codes: 0 the broker is not demoted; 1 the promotion was refused, or its outcome is unknown (see
+stderr).")]
+    Promote(Change),
+}
+
+#[derive(Debug, clap::Args)]
+struct Change {
+    /// The node id of the broker.
+    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+    id: i32,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+#[derive(Debug, clap::Args)]
+struct Flags {
+    /// Print one JSON object instead of text.
+    #[arg(long)]
+    json: bool,
+    /// How long to wait for a leader and for the result, in seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(0..=3600))]
+    timeout: u64,
+}
+
+pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
+    let admin = |flags: &Flags| client::admin(args.controllers.bootstrap()?, flags.timeout);
+    match &args.command {
+        Command::List(flags) => list(&admin(flags)?, flags.json, out),
+        Command::Demote(change) => demote(&admin(&change.flags)?, change, out),
+        Command::Promote(change) => promote(&admin(&change.flags)?, change, out),
+    }
+}
+
+fn demote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Failure> {
+    let id = change.id;
+    let Demotion { changed, leaderships_before, leaderships, warnings, .. } =
+        block_on(admin.demote(id))?;
+    warn(&warnings);
+    let moved = leaderships_before.saturating_sub(leaderships).max(0);
+    if change.flags.json {
+        let object = json!({
+            "brokerId": id,
+            "changed": changed,
+            "movedLeaderships": moved,
+            "remainingLeaderships": leaderships,
+            "warnings": warnings,
+        });
+        return say(out, &object.to_string());
+    }
+    let counted = |n: i32, what| count(n.unsigned_abs().into(), what);
+    let result = match changed {
+        true => format!("demoted broker {id}: {} moved", counted(moved, "leadership")),
+        false => format!("broker {id} is already demoted"),
+    };
+    say(out, &result)?;
+    match leaderships {
+        0 => say(out, "it leads no partition"),
+        _ => {
+            let partitions = counted(leaderships, "partition");
+            say(out, &format!("it still leads {partitions} that no other in-sync replica can lead"))
+        }
+    }
+}
+
+fn promote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Failure> {
+    let id = change.id;
+    let Promotion { changed, auto_rebalance, warnings, .. } = block_on(admin.promote(id))?;
+    warn(&warnings);
+    if change.flags.json {
+        let object = json!({
+            "brokerId": id,
+            "changed": changed,
+            "autoRebalance": auto_rebalance,
+            "warnings": warnings,
+        });
+        return say(out, &object.to_string());
+    }
+    match changed {
+        Some(false) => {
+            return say(out, &format!("broker {id} is not demoted: nothing was changed"));
+        }
+        Some(true) => say(out, &format!("promoted broker {id}"))?,
+        None => say(out, &format!("removed any demotion of broker {id}"))?,
+    }
+    let next = match (auto_rebalance, changed) {
+        (Some(_), None) => return Ok(()),
+        (Some(true), _) => "the controller now returns its preferred leaderships".to_owned(),
+        (Some(false), _) => {
+            format!("auto.leader.rebalance.enable is off: run {ELECTION} to return its leaderships")
+        }
+        (None, _) => format!("the next automatic rebalance returns its leaderships, or {ELECTION}"),
+    };
+    say(out, &next)
+}
+
+fn list(admin: &Admin, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
+    let BrokerList { leader, view, mut warnings, .. } = block_on(admin.brokers())?;
+    let (shown, all) = (view.brokers.len(), view.broker_count);
+    if usize::try_from(all).is_ok_and(|all| shown < all) {
+        warnings.push(format!("only the first {shown} of {all} brokers are listed"));
+    }
+    warn(&warnings);
+    if is_json {
+        let object = json!({
+            "leaderId": leader,
+            "probesEnabled": view.probes_enabled,
+            "brokers": view.brokers.iter().map(as_json).collect::<Value>(),
+            "warnings": warnings,
+        });
+        return say(out, &object.to_string());
+    }
+    let header = ["Id", "State", "Demoted", "Leaderships", "Probed", "LastEarlyFencing"];
+    let yes_or_no = |is_set| if is_set { "yes" } else { "no" }.to_owned();
+    let mut rows = vec![header.map(str::to_owned)];
+    rows.extend(view.brokers.iter().map(|broker| {
+        [
+            broker.broker_id.to_string(),
+            state(broker).to_owned(),
+            yes_or_no(broker.is_demoted),
+            match broker.movable_leaderships {
+                0 => broker.leaderships.to_string(),
+                movable => format!("{} ({movable} to move)", broker.leaderships),
+            },
+            if view.probes_enabled { yes_or_no(broker.is_probed) } else { "off".to_owned() },
+            broker.early_fencing.as_ref().map_or("-".to_owned(), fencing_text),
+        ]
+    }));
+    table(&rows, out)
+}
+
+fn fencing_text(DescribedFencing { evidence, age_ms, was_false, .. }: &DescribedFencing) -> String {
+    let verdict = if *was_false { ", false alarm" } else { "" };
+    format!("{evidence}, {} ago{verdict}", format_age(*age_ms))
+}
+
+fn state(broker: &DescribedBroker) -> &'static str {
+    match (broker.is_fenced, broker.in_controlled_shutdown) {
+        (true, _) => "fenced",
+        (false, true) => "controlled-shutdown",
+        (false, false) => "active",
+    }
+}
+
+pub(super) fn as_json(broker: &DescribedBroker) -> Value {
+    let fencing = broker.early_fencing.as_ref().map(|it| {
+        json!({
+            "evidence": it.evidence,
+            "ageMs": it.age_ms,
+            "falseAlarm": it.was_false,
+            "backoffMs": it.backoff_ms,
+        })
+    });
+    json!({
+        "id": broker.broker_id,
+        "state": state(broker),
+        "demoted": broker.is_demoted,
+        "leaderships": broker.leaderships,
+        "movableLeaderships": broker.movable_leaderships,
+        "probed": broker.is_probed,
+        "earlyFencing": fencing,
+    })
+}
+
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+}

@@ -1,0 +1,170 @@
+//! `quorate broker list`, `demote` and `promote`, with fake brokers.
+
+use std::process::Output;
+
+use quorate_admin::block_on;
+use quorate_testkit::{End, FakeBroker, NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, run};
+use quorate_wire::message::*;
+use serde_json::{Value, json};
+
+use crate::support::*;
+
+fn broker(cluster: &ProcessCluster, line: &str) -> Output {
+    run(&mut cluster.broker_command(&Vec::from_iter(line.split(' '))), TIMEOUT).unwrap()
+}
+
+#[track_caller]
+fn object(cluster: &ProcessCluster, line: &str) -> Value {
+    serde_json::from_str(&success(&broker(cluster, &format!("{line} --json")))).unwrap()
+}
+
+/// Creates a topic with one partition for each list of replicas.
+fn create(cluster: &ProcessCluster, name: &str, partitions: &[&[i32]]) {
+    let assignments = (0..).zip(partitions).map(|(partition_index, replicas)| {
+        let broker_ids = replicas.to_vec();
+        CreatableReplicaAssignment { partition_index, broker_ids, ..Default::default() }
+    });
+    let topics = vec![CreatableTopic {
+        name: name.to_owned(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: assignments.collect(),
+        ..Default::default()
+    }];
+    let request = CreateTopicsRequest { topics, ..Default::default() };
+    let response = block_on(cluster.admin().send_to_controller(&request)).unwrap();
+    assert_eq!(response.topics[0].error_code, 0, "{response:?}");
+}
+
+/// Starts one voter and two brokers. Broker 11 leads three partitions, one of them alone.
+fn one_voter(dir: &tempfile::TempDir, properties: &str) -> (ProcessCluster, [FakeBroker; 2]) {
+    let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path()).properties(properties);
+    let builder = builder.properties("broker.session.timeout.ms=600000");
+    let mut cluster = builder.controllers([NodeSpec::quorate()]).format().unwrap();
+    cluster.start_controllers().unwrap();
+    cluster.wait_for_clean_start().unwrap();
+    let brokers = [11, 12].map(|id| FakeBroker::start(&cluster, id).unwrap());
+    create(&cluster, "shared", &[&[11, 12], &[11, 12], &[12, 11]]);
+    create(&cluster, "alone", &[&[11]]);
+    (cluster, brokers)
+}
+
+#[test]
+fn a_demotion_moves_what_can_move_and_a_promotion_returns_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, "");
+    let printed = |line| success(&broker(&cluster, line));
+    let stays = "it still leads 1 partition that no other in-sync replica can lead\n";
+    assert_eq!(printed("demote 11"), format!("demoted broker 11: 2 leaderships moved\n{stays}"));
+    assert_eq!(printed("demote 11"), format!("broker 11 is already demoted\n{stays}"));
+    assert_eq!(
+        printed("list"),
+        "Id  State   Demoted  Leaderships  Probed  LastEarlyFencing\n\
+         11  active  yes      1            no      -\n\
+         12  active  no       3            no      -\n"
+    );
+    let expected = json!({
+        "id": 11, "state": "active", "demoted": true, "leaderships": 1, "movableLeaderships": 0,
+        "probed": false, "earlyFencing": null,
+    });
+    assert_eq!(object(&cluster, "list")["brokers"][0], expected);
+
+    let returns = "promoted broker 11\nthe controller now returns its preferred leaderships\n";
+    assert_eq!(printed("promote 11"), returns);
+    wait_until("a rebalance", || object(&cluster, "list")["brokers"][0]["leaderships"] == 3);
+    assert_eq!(printed("promote 11"), "broker 11 is not demoted: nothing was changed\n");
+    let expected = json!({
+        "brokerId": 12, "changed": true, "movedLeaderships": 1, "remainingLeaderships": 0,
+        "warnings": [],
+    });
+    assert_eq!(object(&cluster, "demote 12"), expected);
+}
+
+#[test]
+fn only_a_promotion_accepts_a_broker_that_is_not_registered() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, [first, _second]) = one_voter(&dir, "auto.leader.rebalance.enable=false");
+    // Node 1 is the controller.
+    for id in [1, 99] {
+        let said = refusal(&broker(&cluster, &format!("demote {id}")));
+        assert!(said.contains(&format!("broker {id} is not registered\n  `quorate")), "{said}");
+    }
+    success(&broker(&cluster, "demote 11"));
+    let printed = success(&broker(&cluster, "promote 11"));
+    assert!(printed.contains("is off: run `kafka-leader-election.sh"), "{printed}");
+
+    success(&broker(&cluster, "demote 11"));
+    first.stop().unwrap();
+    let request = UnregisterBrokerRequest { broker_id: 11, ..Default::default() };
+    assert_eq!(block_on(cluster.admin().send_to_controller(&request)).unwrap().error_code, 0);
+    for changed in [json!(null), json!(false)] {
+        let warnings = ["broker 11 is not registered"];
+        assert_eq!(
+            object(&cluster, "promote 11"),
+            json!({ "brokerId": 11, "changed": changed, "autoRebalance": false, "warnings": warnings })
+        );
+    }
+    let _again = FakeBroker::start(&cluster, 11).unwrap();
+    assert_eq!(object(&cluster, "list")["brokers"][0]["demoted"], false);
+}
+
+#[test]
+fn a_principal_that_may_only_describe_can_only_list() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, crate::authorization::PROPERTIES);
+    let acl = |operation, permission_type| AclCreation {
+        resource_type: 4,
+        resource_name: "kafka-cluster".into(),
+        principal: "User:ANONYMOUS".into(),
+        host: "*".into(),
+        operation,
+        permission_type,
+        ..Default::default()
+    };
+    let (all, alter, deny, allow) = (2, 7, 2, 3);
+    let creations = vec![acl(all, allow), acl(alter, deny)];
+    let request = CreateAclsRequest { creations, ..Default::default() };
+    block_on(cluster.admin().send_to_controller_with(&request, |_| false)).unwrap();
+    for line in ["demote 11", "promote 11"] {
+        let said = refusal(&broker(&cluster, line));
+        let step = "\n  use a principal that has ALTER and ALTER_CONFIGS on the cluster\n";
+        assert!(said.contains("CLUSTER_AUTHORIZATION_FAILED") && said.ends_with(step), "{said}");
+    }
+    assert_eq!(object(&cluster, "list")["brokers"][0]["leaderships"], 3);
+}
+
+#[test]
+fn a_demotion_that_cannot_commit_is_finished_under_the_next_leader() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = three_controllers(&dir).properties(STABLE).properties(NO_IDLE_WRITES);
+    let mut cluster = builder.properties("broker.session.timeout.ms=600000").format().unwrap();
+    cluster.start_controllers().unwrap();
+    let _brokers = [11, 12].map(|id| FakeBroker::start(&cluster, id).unwrap());
+    create(&cluster, "t", &[&[11, 12][..]; 20]);
+    let leader = cluster.wait_for_voters().unwrap().leader;
+    let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    let mut command = cluster.broker_command(&["demote", "11", "--json", "--timeout=600"]);
+
+    // The leader can still append, because its fetch timeout is long.
+    followers.iter().for_each(|id| cluster.end(*id, End::Kill).unwrap());
+    let log = dir.path().join("demote.log");
+    let mut demote = Process::start_piped("demote", &mut command, &log).unwrap();
+    let leader_log = cluster.node(leader).unwrap().log();
+    wait_until("the demotion, or the leader's resignation", || {
+        let read = |file| std::fs::read_to_string(file).unwrap();
+        read(&leader_log).contains("demoted broker") || read(&log).contains("waiting up to")
+    });
+    assert!(demote.try_wait().unwrap().is_none());
+    cluster.end(leader, End::Kill).unwrap();
+    followers.iter().for_each(|id| cluster.start(*id).unwrap());
+
+    let report: Value = serde_json::from_str(&stdout(&mut demote).next().unwrap()).unwrap();
+    let warning =
+        format!("voter {leader} does not respond, so its support for demotions is unknown");
+    let expected = json!({
+        "brokerId": 11, "changed": true, "movedLeaderships": 20, "remainingLeaderships": 0,
+        "warnings": [warning],
+    });
+    assert_eq!(report, expected);
+    assert!(demote.wait(TIMEOUT).unwrap().success());
+}
