@@ -104,6 +104,12 @@ groups:
         annotations:
           summary: "{{ $value }} brokers of {{ $labels.job }} are fenced"
           description: Start them, or unregister those that are gone for good with kafka-cluster.sh.
+      - alert: QuorateFalseFencings
+        expr: sum by (job) (increase(quorate_controller_false_fencings_total[1h])) >= 2
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} keeps fencing brokers that are alive"
+          description: Each time, partitions change their leaders for nothing. `quorate broker list` shows the brokers and the evidence.
       - alert: QuorateUncleanElection
         expr: sum by (job) (increase(quorate_controller_unclean_elections_total[15m])) > 0
         labels: {severity: warning}

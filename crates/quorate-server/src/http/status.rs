@@ -64,6 +64,12 @@ pub(super) fn broker_state(broker: &BrokerOverview) -> &'static str {
     }
 }
 
+/// Only the active controller reports its probes, and fenced brokers are never probed.
+pub(super) fn is_probed(sample: &Sample, broker: &BrokerOverview) -> Option<bool> {
+    let is_active = sample.overview.as_ref()?.statistics.is_active;
+    (is_active && !broker.is_fenced).then_some(broker.is_probed)
+}
+
 pub(super) fn severity(finding: &Finding) -> &'static str {
     if finding.severity() == Severity::Warning { "warning" } else { "alarm" }
 }
@@ -104,6 +110,13 @@ fn counts(overview: &Overview) -> Value {
 }
 
 fn broker(sample: &Sample, broker: &BrokerOverview) -> Value {
+    let fencing = broker.early_fencing.map(|it| {
+        json!({
+            "evidence": it.evidence.name(),
+            "ageMs": millis(it.age + sample.overview_age),
+            "falseAlarm": it.was_false,
+        })
+    });
     json!({
         "id": broker.id,
         "endpoint": broker.endpoint.as_ref().map(|(host, port)| endpoint(host, *port)),
@@ -111,6 +124,9 @@ fn broker(sample: &Sample, broker: &BrokerOverview) -> Value {
         "state": broker_state(broker),
         "ledPartitions": broker.led_partitions,
         "lastHeartbeatAgeMs": broker.heartbeat_age.map(|age| millis(age + sample.overview_age)),
+        "demoted": broker.is_demoted,
+        "probed": is_probed(sample, broker),
+        "earlyFencing": fencing,
     })
 }
 

@@ -12,6 +12,11 @@ tests:
       - {series: 'quorate_controller_offline_partitions{job="quorate",instance="a"}', values: 0x90}
       - {series: 'quorate_controller_fenced_brokers{job="quorate",instance="a"}', values: 0x90}
       - {series: 'quorate_controller_unclean_elections_total{job="quorate",instance="a"}', values: 0x90}
+      # A demoted broker, the imbalance that it causes, real crashes and one false alarm.
+      - {series: 'quorate_controller_broker_demoted{job="quorate",instance="a",broker="1"}', values: 1x90}
+      - {series: 'quorate_controller_imbalanced_partitions{job="quorate",instance="a"}', values: 500x90}
+      - {series: 'quorate_controller_early_fencings_total{job="quorate",instance="a",evidence="refused"}', values: 0+1x90}
+      - {series: 'quorate_controller_false_fencings_total{job="quorate",instance="a"}', values: 0 0 1x90}
       - {series: 'quorate_metadata_error{job="quorate",instance="a"}', values: 0x90}
       - {series: 'quorate_storage_damaged{job="quorate",instance="a"}', values: 0x90}
       - {series: 'quorate_storage_damage_found_total{job="quorate",instance="a"}', values: 0x90}
@@ -219,6 +224,16 @@ tests:
       - expr: *firing
         eval_time: 11m
         exp_samples: [{labels: '{alertname="QuorateFencedBrokers"}', value: 1}]
+  - name: repeated false alarms
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_controller_false_fencings_total{job="quorate",instance="a"}', values: 0 0 1 1 2x90}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="QuorateFalseFencings"}', value: 1}]
   - name: an unclean election
     interval: 1m
     input_series:

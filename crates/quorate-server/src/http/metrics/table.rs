@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use quorate_controller::{Overview, Statistics};
+use quorate_controller::{BrokerOverview, Overview, Statistics};
 use quorate_node::{NodeStatistics, RaftStatistics, Traffic};
 use quorate_wire::message::DescribeReplicaResponse;
 
@@ -153,6 +153,18 @@ const CONTROLLER: &[Metric] = metrics! {
     quorate_controller_broker_heartbeat_age_seconds []
     "The time since the last heartbeat of a broker that has a session. Active controller only."
     => Family(&["broker"], heartbeat_ages);
+    quorate_controller_broker_demoted []
+    "1 if a broker is demoted, so that it leads only where no other in-sync replica can."
+    => Family(&["broker"], |s| broker_flags(s, |it| Some(it.is_demoted)));
+    quorate_controller_broker_probed []
+    "1 if the probe of an unfenced broker is connected. While it is 0, a crash of the broker takes seconds longer to notice. Active controller only."
+    => Family(&["broker"], |s| broker_flags(s, |it| status::is_probed(s, it)));
+    quorate_controller_early_fencings_total []
+    "The brokers that this node fenced before their sessions ended, by evidence: refused, disconnected or silent."
+    => Counters(&["evidence"], early_fencings);
+    quorate_controller_false_fencings_total []
+    "The early fencings after which the broker turned out to be alive."
+    => Counter(|s| Some(overview(s)?.false_fencings as f64));
     quorate_controller_topics [CONTROLLER "GlobalTopicCount" Current]
     "The number of topics."
     => Gauge(|s| Some(counts(s)?.topics as f64));
@@ -163,7 +175,7 @@ const CONTROLLER: &[Metric] = metrics! {
     "The number of partitions without a leader."
     => Gauge(|s| Some(counts(s)?.offline_partitions as f64));
     quorate_controller_imbalanced_partitions [CONTROLLER "PreferredReplicaImbalanceCount" Current]
-    "The number of partitions that are not led by their preferred replica."
+    "The number of partitions that are not led by their preferred replica. It includes those whose preferred replica is demoted."
     => Gauge(|s| counts(s).and(Some(overview(s)?.imbalanced_partitions as f64)));
     quorate_controller_unclean_elections_total [STATS "UncleanLeaderElectionsPerSec" Meter]
     "The partition leaders elected from outside the ISR and the ELR. Unlike in Kafka, only the active controller counts them."
@@ -435,6 +447,19 @@ fn certificates(sample: &Sample) -> Option<Vec<Series>> {
 fn broker_states(sample: &Sample) -> Option<Vec<Series>> {
     let brokers = overview(sample)?.brokers.iter();
     Some(brokers.map(|it| one([&it.id.to_string(), status::broker_state(it)])).collect())
+}
+
+fn broker_flags(
+    sample: &Sample,
+    read: impl Fn(&BrokerOverview) -> Option<bool>,
+) -> Option<Vec<Series>> {
+    let brokers = overview(sample)?.brokers.iter();
+    Some(brokers.filter_map(|it| Some((vec![it.id.to_string()], read(it)?.into()))).collect())
+}
+
+fn early_fencings(sample: &Sample) -> Option<Vec<Series>> {
+    let counts = overview(sample)?.early_fencings.iter();
+    Some(counts.map(|(evidence, n)| (vec![evidence.name().to_owned()], *n as f64)).collect())
 }
 
 fn heartbeat_ages(sample: &Sample) -> Option<Vec<Series>> {

@@ -15,6 +15,9 @@
  * @property {string | null} rack
  * @property {string} state
  * @property {number} ledPartitions
+ * @property {boolean} demoted
+ * @property {boolean | null} probed
+ * @property {{evidence: string, ageMs: number, falseAlarm: boolean} | null} earlyFencing
  *
  * @typedef {object} Election
  * @property {number} timestampMs
@@ -196,6 +199,22 @@ function renderVoters(status) {
   setRows("voters", rows, "The voters are not known.");
 }
 
+/**
+ * Only the active controller knows about probes and early fencings.
+ * @param {Broker} broker
+ */
+function notesCell({ demoted, probed, earlyFencing: early }) {
+  const cell = element("td", "", "notes");
+  if (demoted) cell.append(element("span", "demoted", "accent"));
+  if (early) {
+    const text = `fenced early ${duration(early.ageMs)} ago (${early.evidence})`;
+    const [verdict, tone] = early.falseAlarm ? [", but alive", "warning"] : ["", ""];
+    cell.append(element("span", text + verdict, tone));
+  }
+  if (probed === false) cell.append(element("span", "not probed"));
+  return cell;
+}
+
 /** @param {Status} status */
 function renderMetadata({ counts, brokers, offlinePartitions }) {
   /** @type {(shown: number, all: number) => string} */
@@ -213,6 +232,7 @@ function renderMetadata({ counts, brokers, offlinePartitions }) {
     textCell(broker.rack),
     badgeCell(broker.state, { active: "good", fenced: "bad" }[broker.state] ?? "warning"),
     numberCell(broker.ledPartitions),
+    notesCell(broker),
   ]);
   setRows("brokers", brokerRows, empty);
 
