@@ -3,6 +3,7 @@
 //! Each case runs in namespaces in which only its own addresses can be reached and
 //! only `localhost` resolves.
 
+mod brokers;
 mod logs;
 mod network;
 mod nodes;
@@ -42,6 +43,7 @@ pub(crate) const CASES: &[Confined] = &[
     ("client-security", security::client),
     ("peer-security", security::peers),
     ("registrations", registrations::stale),
+    ("brokers", brokers::early_fencings),
     (JAVA, nodes::with_java),
 ];
 

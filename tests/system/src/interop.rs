@@ -43,6 +43,8 @@ pub(crate) enum Options {
     Tools(tools::Options),
     /// Partition leaders after a lost log directory, and after a kill of every process.
     Eligibility(eligibility::Options),
+    /// `quorate broker demote` and `promote`, under load and with a Java voter.
+    Demotion,
     /// Quorate takes over a cluster from a Java controller, and hands it back.
     Inherit(inherit::Options),
     /// `quorate metadata` and `quorate migrate check` against a running Java controller.
@@ -73,6 +75,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
     match options {
         Options::Brokers(options) => brokers::cases(&options),
         Options::Tools(options) => tools::cases(&options),
+        Options::Demotion => brokers::demotion::cases(),
         Options::Inherit(options) => inherit::cases(&options),
         Options::Inspect(options) => inspect::cases(&options),
         Options::Migrate(options) => migrate::cases(&options),

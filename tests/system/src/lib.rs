@@ -23,6 +23,7 @@ pub mod licenses;
 pub mod load;
 pub mod markdown;
 mod monitoring;
+mod mortal_broker;
 pub mod network;
 pub mod outage;
 mod page;

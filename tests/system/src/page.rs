@@ -7,11 +7,12 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quorate_testkit::{End, FakeBroker, NodeSpec, ProcessCluster};
+use quorate_testkit::{End, FakeBroker, NodeSpec, ProcessCluster, stdout_of};
 
 use self::browser::Browser;
 use crate::case::{Case, Stage};
 use crate::monitoring::quorum::{Listeners, create_topic};
+use crate::mortal_broker::MortalBroker;
 use crate::step::root;
 
 const HOST: &str = "<img src=x onerror=alert(1)>";
@@ -67,7 +68,42 @@ fn run(options: &Options, stage: &Stage) -> Result<String> {
     stage.step("failover", || scene.fail_over(options.screenshot))?;
     stage.step("markup stays text", || scene.markup())?;
     stage.step("the node stops", || scene.outage(options.quick))?;
+    let Scene { browser, mut cluster, .. } = scene;
+    cluster.kill_all();
+    stage.step("notes on brokers", || broker_notes(&stage.within("brokers"), &browser))?;
     Ok("the page followed a failover and an outage, and showed markup as text".to_owned())
+}
+
+/// Uses a sole voter, because only the leader that has fenced a broker early knows that.
+fn broker_notes(stage: &Stage, browser: &Browser) -> Result<String> {
+    let listeners = Listeners::reserve()?;
+    let builder = stage.builder().properties("broker.session.timeout.ms=600000");
+    let mut cluster =
+        builder.controllers(listeners.specs(&NodeSpec::quorate()).drain(..1)).format()?;
+    cluster.start_controllers()?;
+    let broker = |id| MortalBroker::start(&cluster, id);
+    let [mut demoted, _unprobed, mut flaky] = [broker(11)?, broker(12)?, broker(13)?];
+    demoted.listen()?;
+    flaky.listen()?;
+    stdout_of(&mut cluster.broker_command(&["demote", "11"]))?;
+    browser.open(&format!("http://{}/", listeners.address(1)))?;
+    browser.wait_for("#brokers .notes", |text| text == ["demoted", "not probed", ""])?;
+
+    let notes = "#brokers tr:last-child .notes";
+    flaky.vanish()?;
+    browser.wait_for(notes, |text| text.concat().ends_with(" ago (refused)"))?;
+    flaky.resume()?;
+    browser.wait_for(notes, |text| text.concat().contains(" ago (refused), but alive"))?;
+    let series = [
+        r#"broker_demoted{broker="11"} 1"#,
+        r#"broker_probed{broker="11"} 1"#,
+        r#"broker_probed{broker="12"} 0"#,
+        r#"early_fencings_total{evidence="refused"} 1"#,
+        "false_fencings_total 1",
+    ];
+    let has_all =
+        |page: &str| series.iter().all(|it| page.contains(&format!("\nquorate_controller_{it}")));
+    listeners.wait_for(1, "/metrics", 200, has_all).map(|_| String::new())
 }
 
 impl Scene {

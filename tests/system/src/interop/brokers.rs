@@ -4,6 +4,7 @@
 //! the brokers, so that a new leader finds controlled shutdowns and registrations under way.
 
 pub(crate) mod clients;
+pub(super) mod demotion;
 pub(crate) mod ledger;
 pub(super) mod upgrade;
 
