@@ -180,7 +180,7 @@ impl Cluster {
         if let Some(appearances) = &mut self.appearances
             && random.percent(self.settings.lies)
         {
-            let lie = appearances.lie(self.now, broker_id(broker), random);
+            let lie = appearances.lie(self.now, &mut self.brokers[broker], random);
             self.note(0, || format!("broker {} appears {lie:?}", broker_id(broker)));
         } else if random.percent(self.settings.broker_faults) {
             self.disturb_brokers(broker, random);

@@ -59,11 +59,22 @@ impl Appearances {
         });
     }
 
-    pub(super) fn lie(&mut self, now: Micros, broker: i32, random: &mut Random) -> Appearance {
+    pub(super) fn lie(
+        &mut self,
+        now: Micros,
+        broker: &mut Broker,
+        random: &mut Random,
+    ) -> Appearance {
         use Appearance::*;
         let lie = random.pick(&[Refusing, Refusing, Disconnected, Silent, Silent, Alive]);
         let longest = random.pick(&[200 * MS, 2 * SECOND, 6 * SECOND]);
-        self.lies.insert(broker, (lie, now + random.below(longest)));
+        let mut until = now + random.below(longest);
+        // Each heartbeat refutes this lie, so only the broker's link to the controllers fails.
+        if lie == Disconnected {
+            until += 3 * SECOND;
+            broker.outages.controller = until;
+        }
+        self.lies.insert(broker.id, (lie, until));
         lie
     }
 

@@ -89,7 +89,7 @@ impl Settings {
         Settings {
             lies: random.pick(&[5, 15, 40]),
             demotions: random.pick(&[0, 10, 25]),
-            session_timeout: random.pick(&[self.session_timeout, 2400 * MS, 4000 * MS]),
+            session_timeout: random.pick(&[self.session_timeout, 4000 * MS, 5000 * MS]),
             ..self
         }
     }
