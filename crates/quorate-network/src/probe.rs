@@ -22,7 +22,7 @@ const REFRESH: Duration = Duration::from_secs(60);
 /// The age below which [`Probe::recheck`] does not replace a connection.
 const MIN_RECHECK: Duration = Duration::from_secs(1);
 /// A connection that lasts this long resets the backoff and the immediate attempts.
-const STABLE: Duration = Duration::from_secs(5);
+const STABLE: Duration = Duration::from_secs(1);
 /// A dying process can accept a connection just before its listener closes.
 const IMMEDIATE_ATTEMPTS: u32 = 3;
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
