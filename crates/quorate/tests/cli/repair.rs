@@ -17,7 +17,7 @@ pub(crate) const BUSY: &str = "controller.quorum.election.timeout.ms=200\n\
 
 pub(crate) const WAITING: &str = "under repair and not voting: waiting for a leader";
 
-fn segment(node: &Node) -> PathBuf {
+pub(crate) fn segment(node: &Node) -> PathBuf {
     node.log_dir().join("00000000000000000000.log")
 }
 

@@ -10,17 +10,10 @@ use bytes::Bytes;
 use quorate_wire::batch::{Batch, batches, encode_data};
 use quorate_wire::metadata::{FeatureLevelRecord, MetadataRecord};
 
+use crate::repair::segment;
 use crate::support::{Home, LEADER, TIMEOUT, quorate, stdout, text, wait_until};
 
 const BEGUN: &str = "the activation records are committed";
-
-fn log_dir(home: &Home) -> PathBuf {
-    home.data().join("__cluster_metadata-0")
-}
-
-fn segment(home: &Home) -> PathBuf {
-    log_dir(home).join("00000000000000000000.log")
-}
 
 /// The batches of data records in a segment or a checkpoint. Routine writes are left out, unless
 /// they come before or inside the bootstrap transaction, where they must not be.
@@ -91,7 +84,7 @@ fn of_kafka(tree: &str) -> (Home, PathBuf) {
     let source =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testdata/dirs").join(tree).join("n1");
     let home = Home::new("");
-    let log = log_dir(&home);
+    let log = home.node.log_dir();
     fs::create_dir_all(&log).expect("made");
     let checkpoint = "__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
     for name in ["meta.properties", "bootstrap.checkpoint", checkpoint] {
@@ -108,12 +101,12 @@ fn begun(home: &mut Home) -> Vec<Batch> {
     home.start(&[]);
     home.wait_for(BEGUN);
     home.stop();
-    let first = data_batches(&segment(home));
+    let first = data_batches(&segment(&home.node));
     home.start(&[]);
     home.wait_for("this node is the active controller");
     home.stop();
     assert!(!home.log().contains(BEGUN), "{}", home.log());
-    assert_eq!(data_batches(&segment(home)), first);
+    assert_eq!(data_batches(&segment(&home.node)), first);
     first
 }
 
@@ -173,7 +166,7 @@ fn a_workload_comes_behind_them() {
         let node = home.start(&["--workload", "rate=200"]);
         assert!(stdout(node).next().expect("a line").starts_with("ack "));
         home.stop();
-        let values = all_values(&segment(&home));
+        let values = all_values(&segment(&home.node));
         assert_eq!(values[1], level(level_of), "{flags:?}");
         let configured = decoded(&values).into_iter().find_map(|record| match record {
             MetadataRecord::Config(config) => config.value,
@@ -201,25 +194,25 @@ fn what_a_lost_leader_left_half_done_is_aborted_and_done_whole() {
     home.start(&[]);
     wait_for_bootstrap(&home);
     home.stop();
-    let whole = data_batches(&segment(&home));
+    let whole = data_batches(&segment(&home.node));
     assert!(whole.len() >= 3, "{} batches", whole.len());
-    let all = all_values(&segment(&home));
+    let all = all_values(&segment(&home.node));
     assert_eq!(names(&all).last(), Some(&"EndTransactionRecord"));
 
     // The log as it was before each of its batches.
-    let bytes = fs::read(segment(&home)).expect("readable");
+    let bytes = fs::read(segment(&home.node)).expect("readable");
     for (index, next) in whole.iter().enumerate() {
         let next = next.bytes();
         let at = bytes.windows(next.len()).position(|window| window == next).expect("it is there");
-        fs::write(segment(&home), &bytes[..at]).expect("cut");
+        fs::write(segment(&home.node), &bytes[..at]).expect("cut");
         // These files describe another log, so this one would count as damaged.
         fs::remove_file(home.data().join("quorate-synced")).unwrap();
-        fs::remove_file(log_dir(&home).join("leader-epoch-checkpoint")).unwrap();
+        fs::remove_file(home.node.log_dir().join("leader-epoch-checkpoint")).unwrap();
         home.start(&[]);
         wait_for_bootstrap(&home);
         home.stop();
         let left = whole[..index].iter().map(|batch| values(batch).len()).sum();
-        let again = all_values(&segment(&home));
+        let again = all_values(&segment(&home.node));
         assert_eq!(again[..left], all[..left], "what is in the log stays");
         // Of a transaction that was not begun nothing is taken back.
         let aborted = usize::from(left > 0);
@@ -357,7 +350,7 @@ fn leaders_that_change_in_the_middle_leave_each_record_once() {
     wait_until("all have caught up", || all_have_caught_up(&servers.join(",")));
     wait_until("the bootstrap transaction ends", || homes.iter().all(has_whole_beginning));
     homes.iter_mut().for_each(Home::stop);
-    let logs: Vec<Vec<Bytes>> = homes.iter().map(|home| all_values(&segment(home))).collect();
+    let logs: Vec<Vec<Bytes>> = homes.iter().map(|home| all_values(&segment(&home.node))).collect();
     for (log, home) in logs.iter().zip(&homes) {
         assert!(*log == logs[0], "{:?}, not {:?}\n{}", names(log), names(&logs[0]), home.log());
     }
@@ -368,7 +361,7 @@ fn leaders_that_change_in_the_middle_leave_each_record_once() {
     // What was not aborted is what the directories were formatted with.
     let begin = names.iter().rposition(|name| *name == "BeginTransactionRecord").expect("one");
     let last = &logs[0][begin + 1..];
-    let checkpoint = log_dir(&homes[0]).join("00000000000000000000-0000000000.checkpoint");
+    let checkpoint = homes[0].node.log_dir().join("00000000000000000000-0000000000.checkpoint");
     let formatted = all_values(&checkpoint);
     assert_eq!(last[..formatted.len()], formatted);
     assert_eq!(last.len(), formatted.len() + 2, "min.insync.replicas and the end: {names:?}");
@@ -397,5 +390,6 @@ fn all_have_caught_up(servers: &str) -> bool {
 }
 
 fn has_whole_beginning(home: &Home) -> bool {
-    segment(home).exists() && names(&all_values(&segment(home))).contains(&"EndTransactionRecord")
+    segment(&home.node).exists()
+        && names(&all_values(&segment(&home.node))).contains(&"EndTransactionRecord")
 }
