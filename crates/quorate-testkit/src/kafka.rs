@@ -20,6 +20,9 @@ const SLF4J: &str = "1.7.36";
 const COPY_DEPENDENCIES: &str =
     "org.apache.maven.plugins:maven-dependency-plugin:2.8:copy-dependencies";
 
+/// The environment variable that names a directory of class archives from `.ci/archive-classes`.
+const ARCHIVES: &str = "QUORATE_CLASS_ARCHIVES";
+
 /// The class of a controller or broker.
 pub const SERVER: &str = "kafka.Kafka";
 /// The memory and performance options of Kafka's start script.
@@ -202,7 +205,13 @@ impl Release {
 
     /// Like [`Release::java`], but the caller adds the class or source file.
     pub fn jvm(&self) -> Command {
-        self.jvm_with(&["-Xms32m", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
+        let mut java =
+            self.jvm_with(&["-Xms32m", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]);
+        let archive = |dir| Path::new(&dir).join(format!("{}.jsa", self.version));
+        if let Some(file) = std::env::var_os(ARCHIVES).map(archive).filter(|file| file.exists()) {
+            java.arg(format!("-XX:SharedArchiveFile={}", file.display()));
+        }
+        java
     }
 
     /// Returns a command that runs `class` with the JVM options of Kafka's own start script.
