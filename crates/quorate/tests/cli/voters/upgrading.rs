@@ -11,8 +11,7 @@ const NOBODY: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
 fn static_quorum(dir: &TempDir) -> ProcessCluster {
     let builder = three_controllers(dir).static_voters(true).properties(STABLE);
-    let cluster = builder.start().unwrap();
-    cluster
+    builder.start().unwrap()
 }
 
 #[test]
