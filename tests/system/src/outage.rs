@@ -85,7 +85,7 @@ impl Site {
         block_on(cluster.admin().with_timeout(TIMEOUT).send_to_controller(&election))?;
         wait_for_partitions(cluster, "the preferred leaders", is_balanced)?;
         // After one more message for each partition, the producers know the new leaders.
-        sleep(Duration::from_millis(200));
+        sleep(Duration::from_millis(300));
         self.longest_waits(Instant::now()).map(drop)
     }
 

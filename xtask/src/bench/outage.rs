@@ -220,16 +220,16 @@ fn judge(report: &mut Report, rows: &[Row]) {
             report.targets.push(Target::new(name, Bound::AtLeast(least), [java / ours]));
             let event = match row {
                 Row::Kill => "A broker is killed",
-                Row::Both => "A broker and the active controller",
+                Row::Both => "A broker and the active controller are killed",
                 _ => continue,
             };
-            pairs.push(([event.to_owned(), (*client).to_owned()], [java / 1e3, ours / 1e3]));
+            pairs.push((format!("{event}: {client}"), [java / 1e3, ours / 1e3]));
         }
     }
     report.plots.extend((!pairs.is_empty()).then(|| Plot::Pairs {
         name: "outage".to_owned(),
-        title: "Longest wait of a producer's message after kill -9 (median)".to_owned(),
-        series: [format!("Kafka {KAFKA} controllers"), "Quorate controllers".to_owned()],
+        title: "Longest wait of a producer's message (median of the rounds)".to_owned(),
+        series: [format!("Kafka {KAFKA} controllers"), "Quorate".to_owned()],
         pairs,
     }));
 }

@@ -8,8 +8,6 @@ use super::{Report, median, number};
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
-type Pair = ([String; 2], [f64; 2]);
-
 const WIDTH: u32 = 720;
 const FONT: (&str, u32) = ("sans-serif", 16);
 const COLORS: [RGBColor; 4] =
@@ -19,8 +17,8 @@ const COLORS: [RGBColor; 4] =
 pub(in crate::bench) enum Plot {
     /// One bar for each label and value.
     Bars { name: String, title: String, bars: Vec<(String, f64)> },
-    /// Two bars of seconds for each label, which has two lines. `series` names the bars.
-    Pairs { name: String, title: String, series: [String; 2], pairs: Vec<Pair> },
+    /// Two bars of seconds for each label. `series` names the bars.
+    Pairs { name: String, title: String, series: [String; 2], pairs: Vec<(String, [f64; 2])> },
     /// Figures over the rows of a table, which are evenly spaced. Each panel lists its figures.
     Lines { name: String, table: String, panels: Vec<Vec<&'static str>> },
 }
@@ -39,7 +37,7 @@ impl Plot {
     pub(super) fn svg(&self, report: &Report) -> Result<String> {
         let (title, height) = match self {
             Plot::Bars { title, bars, .. } => (title, 30 * bars.len()),
-            Plot::Pairs { title, pairs, .. } => (title, 56 * pairs.len() + 40),
+            Plot::Pairs { title, pairs, .. } => (title, 72 * pairs.len()),
             Plot::Lines { table, panels, .. } => (table, 220 * panels.len()),
         };
         let mut svg = String::new();
@@ -77,27 +75,20 @@ fn draw_bars(area: &Area<'_>, bars: &[(String, f64)]) -> Result<()> {
     Ok(())
 }
 
-fn draw_pairs(area: &Area<'_>, series: &[String; 2], pairs: &[Pair]) -> Result<()> {
+fn draw_pairs(area: &Area<'_>, series: &[String; 2], pairs: &[(String, [f64; 2])]) -> Result<()> {
     let most = pairs.iter().flat_map(|(_, values)| *values).fold(1e-3, f64::max);
-    let left = -0.65 * most;
     let mut chart = ChartBuilder::on(area)
         .margin(10)
-        .build_cartesian_2d(left..1.15 * most, pairs.len() as f64..-0.6)?;
-    for (side, color) in [RGBColor(160, 160, 160), COLORS[0]].into_iter().enumerate() {
-        let mut bar = |(x, y): (f64, f64), length: f64, text: String| -> Result<()> {
-            let end = x + length;
-            chart.draw_series([Rectangle::new([(x, y), (end, y + 0.36)], color.filled())])?;
-            chart.draw_series([Text::new(text, (end + 0.015 * most, y + 0.08), FONT)])?;
-            Ok(())
-        };
-        let top = |index: usize| index as f64 + 0.1 + 0.38 * side as f64;
-        bar((0.55 * most * side as f64, -0.55), 0.05 * most, series[side].clone())?;
-        for (index, (_, values)) in pairs.iter().enumerate() {
-            bar((0.0, top(index)), values[side], format!("{:.2} s", values[side]))?;
+        .build_cartesian_2d(0.0..1.4 * most, pairs.len() as f64..0.0)?;
+    for (index, (label, values)) in pairs.iter().enumerate() {
+        let font = FontDesc::from(FONT).style(FontStyle::Bold);
+        chart.draw_series([Text::new(label.clone(), (0.0, index as f64 + 0.08), font)])?;
+        for (side, color) in [RGBColor(160, 160, 160), COLORS[0]].into_iter().enumerate() {
+            let (top, end) = (index as f64 + 0.32 + 0.29 * side as f64, values[side]);
+            let text = format!("{end:.2} s, {}", series[side]);
+            chart.draw_series([Rectangle::new([(0.0, top), (end, top + 0.26)], color.filled())])?;
+            chart.draw_series([Text::new(text, (end + 0.012 * most, top + 0.05), FONT)])?;
         }
-        chart.draw_series(pairs.iter().enumerate().map(|(index, (label, _))| {
-            Text::new(label[side].clone(), (left, top(index) + 0.08), FONT)
-        }))?;
     }
     Ok(())
 }
