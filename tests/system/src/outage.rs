@@ -15,7 +15,7 @@ use quorate_wire::message::{ElectLeadersRequest, MetadataRequest, MetadataRespon
 
 use self::producer::Producer;
 use crate::load::Watch;
-use crate::monitoring::quorum::create_topic;
+use crate::monitoring::quorum::create_assigned;
 
 pub const BROKERS: [i32; 3] = [11, 12, 13];
 const TOPIC: &str = "messages";
@@ -55,7 +55,12 @@ impl Site {
     pub fn start(mut cluster: ProcessCluster, release: &Release) -> Result<Site> {
         BROKERS.into_iter().try_for_each(|id| cluster.start(id))?;
         BROKERS.into_iter().try_for_each(|id| cluster.wait_for_broker(id))?;
-        create_topic(&cluster, TOPIC, PARTITIONS.try_into()?, &BROKERS)?;
+        // As after automatic placement, the survivors share the leaderships of a lost broker.
+        let replicas = |partition: usize| {
+            let step = 1 + partition / BROKERS.len() % 2;
+            [0, step, 2 * step].map(|it| BROKERS[(partition + it) % BROKERS.len()]).to_vec()
+        };
+        create_assigned(&cluster, TOPIC, (0..PARTITIONS).map(replicas))?;
         wait_for_partitions(&mut cluster, "the topic", is_balanced)?;
         let (dir, brokers) = (cluster.dir(), cluster.bootstrap_servers());
         let producers =

@@ -96,6 +96,11 @@ impl Report {
         self.samples.push(Sample { table: table.to_owned(), round, ..sample });
     }
 
+    /// Orders the rows of all tables by a key of their labels.
+    pub(super) fn sort_rows<K: Ord>(&mut self, key: impl Fn(&[&str]) -> K) {
+        self.samples.sort_by_key(|sample| key(&sample.row()));
+    }
+
     /// Returns a figure of the row with these labels.
     pub(super) fn series(&self, table: &str, row: &[&str], figure: &str) -> Series {
         let samples = self.samples.iter().filter(|it| it.table == table && it.row() == row);

@@ -131,6 +131,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
                 messages += measure(report, &binary, system, &rows, rounds)?;
             }
         }
+        report.sort_rows(|row| ROWS.iter().position(|(name, _)| *name == row[0]));
         if messages > 0 {
             report.conditions.push(format!("{}, {}", machine::of_kafka(), librdkafka()?));
             let messages = number(messages as f64);

@@ -74,9 +74,21 @@ pub(crate) fn create_topic(
     partitions: i32,
     replicas: &[i32],
 ) -> Result<()> {
-    let assignments = (0..partitions).map(|partition_index| {
+    let rotated = |partition: i32| {
         let mut broker_ids = replicas.to_vec();
-        broker_ids.rotate_left(partition_index.unsigned_abs() as usize % replicas.len());
+        broker_ids.rotate_left(partition.unsigned_abs() as usize % replicas.len());
+        broker_ids
+    };
+    create_assigned(cluster, name, (0..partitions).map(rotated))
+}
+
+/// Creates a topic with these replicas for each partition.
+pub(crate) fn create_assigned(
+    cluster: &ProcessCluster,
+    name: &str,
+    replicas: impl Iterator<Item = Vec<i32>>,
+) -> Result<()> {
+    let assignments = (0..).zip(replicas).map(|(partition_index, broker_ids)| {
         CreatableReplicaAssignment { partition_index, broker_ids, ..Default::default() }
     });
     let topic = CreatableTopic {
