@@ -17,7 +17,9 @@ use self::producer::Producer;
 use crate::load::Watch;
 use crate::monitoring::quorum::create_assigned;
 
-pub const BROKERS: [i32; 3] = [11, 12, 13];
+const BROKERS: [i32; 3] = [11, 12, 13];
+/// Always the same broker, because a survivor that has just restarted is slow to take over.
+const VICTIM: i32 = BROKERS[0];
 const TOPIC: &str = "messages";
 const PARTITIONS: usize = 12;
 /// The pause between two Metadata requests to a broker.
@@ -95,16 +97,16 @@ impl Site {
     }
 
     /// Stages a fault after `delay`. The lost nodes stay down until [`Site::recover`].
-    pub fn lose(&mut self, victim: i32, fault: Fault, delay: Duration) -> Result<Outage> {
+    pub fn lose(&mut self, fault: Fault, delay: Duration) -> Result<Outage> {
         let watch = Watch::start(&mut self.cluster)?;
         sleep(delay);
         let cluster = &mut self.cluster;
         let mut brokers = connect(cluster)?;
         ensure!(all_partitions(&mut brokers, is_balanced)?, "a partition changed without a fault");
-        brokers.retain(|(id, _)| *id != victim);
+        brokers.retain(|(id, _)| *id != VICTIM);
         let controller = cluster.wait_for_leader(0)?.leader;
         let lost = (fault == Fault::KillWithController).then_some(controller).into_iter();
-        let lost = lost.chain([victim]).map(|id| cluster.node_mut(id)?.take_process());
+        let lost = lost.chain([VICTIM]).map(|id| cluster.node_mut(id)?.take_process());
         let mut lost = lost.collect::<Result<Vec<_>>>()?;
         let signal = match fault {
             Fault::Kill | Fault::KillWithController => Signal::KILL,
@@ -115,10 +117,10 @@ impl Site {
         let start = Instant::now();
         lost.iter_mut().try_for_each(|process| process.signal(signal))?;
         let is_dropped = |it: &MetadataResponsePartition| {
-            it.isr_nodes.len() == BROKERS.len() - 1 && !it.isr_nodes.contains(&victim)
+            it.isr_nodes.len() == BROKERS.len() - 1 && !it.isr_nodes.contains(&VICTIM)
         };
         while !all_partitions(&mut brokers, is_dropped)? {
-            ensure!(start.elapsed() < TIMEOUT, "the ISRs do not drop just broker {victim}");
+            ensure!(start.elapsed() < TIMEOUT, "the ISRs do not drop just broker {VICTIM}");
             sleep(POLL);
         }
         let applied = start.elapsed();

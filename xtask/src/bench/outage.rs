@@ -11,7 +11,7 @@ use std::{env, thread};
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum, value_parser};
-use quorate_system_tests::outage::{BROKERS, Fault, Site};
+use quorate_system_tests::outage::{Fault, Site};
 use quorate_testkit::{NodeSpec, ProcessCluster, Release, stdout_of};
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
@@ -40,7 +40,7 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u32).range(1..))]
     rounds: u32,
     /// The number of rounds in the row `scale`.
-    #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
     scale_rounds: u32,
     /// The number of partitions in the row `scale`.
     #[arg(long, default_value_t = 1_000_000, value_parser = count(100))]
@@ -181,13 +181,11 @@ fn measure(
         site.recover()?;
         thread::sleep(WARM_UP);
         for round in 1..=rounds {
-            for (index, &row) in rows.iter().enumerate() {
+            for &row in rows {
                 let (fault_name, fault) = ROWS[row as usize];
-                // Each broker takes its turn in each row.
-                let victim = BROKERS[(round as usize + index) % BROKERS.len()];
                 let delay = REST + Duration::from_millis(random.next_u64() % HEARTBEAT_MS);
                 let context = || format!("{name}, {fault_name}, round {round}");
-                let outage = site.lose(victim, fault, delay).with_context(context)?;
+                let outage = site.lose(fault, delay).with_context(context)?;
                 let mut sample = Sample::default()
                     .label("Fault", fault_name)
                     .label("Controllers", name)

@@ -16,7 +16,7 @@ use super::{PARTITIONS, TOPIC};
 use crate::interop::brokers::clients::java_program;
 use crate::interop::brokers::ledger::Ledger;
 
-const PAUSE: Duration = Duration::from_millis(20);
+const PAUSE: Duration = Duration::from_millis(10);
 /// kcat reads its input in blocks of this size, and would hold back a shorter line.
 const LINE_BYTES: usize = 1024;
 /// A key that librdkafka hashes to each partition.
