@@ -1,5 +1,6 @@
 //! A producer process under a steady load, and the time that each of its messages waited.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write as _;
 use std::path::Path;
@@ -30,8 +31,9 @@ pub(super) struct Producer {
     sender: Option<Task>,
     /// The time, partition and offset of each delivery report.
     reports: Receiver<(Instant, usize, i64)>,
-    /// The times of each partition's acknowledgements, which arrive in the order of sending.
-    acknowledged: [Vec<Instant>; PARTITIONS],
+    /// The times of each partition's acknowledgements, by offset. Offsets follow the order of
+    /// sending, but after a retry the acknowledgements need not.
+    acknowledged: [BTreeMap<i64, Instant>; PARTITIONS],
     pub(super) ledger: Ledger,
 }
 
@@ -89,16 +91,13 @@ impl Producer {
             Task::check(&mut self.sender)?;
             for (time, partition, offset) in self.reports.try_iter() {
                 let times = self.acknowledged.get_mut(partition).context("unknown partition")?;
-                let number = times.len() * PARTITIONS + partition;
-                self.ledger.record(&format!("acknowledged {partition} {offset} {number}"))?;
-                times.push(time);
+                let is_new = times.insert(offset, time).is_none();
+                ensure!(is_new, "offset {offset} of partition {partition} was acknowledged twice");
             }
             Ok((0..PARTITIONS).all(|it| self.acknowledged[it].len() >= due(it)).then_some(()))
         })?;
-        let waits = sent.iter().enumerate().filter_map(|(number, &sent)| {
-            let acknowledged = self.acknowledged[number % PARTITIONS][number / PARTITIONS];
-            (acknowledged > since).then(|| acknowledged - sent)
-        });
+        let waits = numbered(&self.acknowledged).filter(|(_, _, time)| *time > since);
+        let waits = waits.filter_map(|(number, _, time)| Some(time - *sent.get(number)?));
         Ok(waits.max().unwrap_or_default())
     }
 
@@ -110,9 +109,21 @@ impl Producer {
         let Input { process, sent } = &mut *lock(&self.input);
         let status = process.wait(TIMEOUT)?;
         ensure!(status.success(), "the producer {} ended with {status}", self.name);
+        for (number, offset, _) in numbered(&self.acknowledged) {
+            let partition = number % PARTITIONS;
+            self.ledger.record(&format!("acknowledged {partition} {offset} {number}"))?;
+        }
         self.ledger.record(&format!("sent {}", sent.len()))?;
         Ok(sent.len())
     }
+}
+
+/// Returns each acknowledged message's number, offset and time.
+fn numbered(partitions: &[BTreeMap<i64, Instant>]) -> impl Iterator<Item = (usize, i64, Instant)> {
+    partitions.iter().enumerate().flat_map(|(partition, times)| {
+        let numbers = (partition..).step_by(PARTITIONS);
+        numbers.zip(times).map(|(number, (&offset, &time))| (number, offset, time))
+    })
 }
 
 fn lock(input: &Mutex<Input>) -> MutexGuard<'_, Input> {
