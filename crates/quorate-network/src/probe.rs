@@ -76,10 +76,12 @@ impl Probe {
         let (mut backoff, mut attempts) = (MIN_BACKOFF, IMMEDIATE_ATTEMPTS);
         loop {
             let mut next = search(&endpoints, &resolver).await;
-            while let Some((mut stream, address)) = next.take() {
+            let mut search_after = MIN_RECHECK;
+            while let Some((mut stream, address, is_first)) = next.take() {
                 self.set(ProbeState::Open);
                 let opened = Instant::now();
-                let is_closed = self.hold(&mut stream).await;
+                let is_closed =
+                    self.hold(&mut stream, if is_first { REFRESH } else { search_after }).await;
                 if opened.elapsed() >= STABLE {
                     (backoff, attempts) = (MIN_BACKOFF, IMMEDIATE_ATTEMPTS);
                 }
@@ -87,16 +89,25 @@ impl Probe {
                     self.set(ProbeState::Unreachable);
                     let Some(left) = attempts.checked_sub(1) else { break };
                     attempts = left;
+                } else if !is_first {
+                    // Kafka binds its listeners after its unfencing, so the first search can end
+                    // at a load balancer, which accepts connections whatever the broker does.
+                    search_after = (search_after * 2).min(REFRESH);
+                    next = search(&endpoints, &resolver).await;
+                    if next.is_none() {
+                        self.set(ProbeState::Unreachable);
+                    }
+                    continue;
                 }
                 match connect(address).await {
-                    Ok(stream) => next = Some((stream, address)),
+                    Ok(stream) => next = Some((stream, address, is_first)),
                     Err(error) if is_closed && error.kind() == io::ErrorKind::ConnectionRefused => {
                         self.set(ProbeState::Refused { address, since: std::time::Instant::now() });
                         refused.notify_one();
                     }
                     // A connection that arrives while the listener closes is reset.
                     Err(error) if is_closed && error.kind() == io::ErrorKind::ConnectionReset => {
-                        next = Some((stream, address));
+                        next = Some((stream, address, is_first));
                     }
                     Err(_) => self.set(ProbeState::Unreachable),
                 }
@@ -107,7 +118,7 @@ impl Probe {
     }
 
     /// Waits until the connection must be replaced. Returns whether the peer has ended it.
-    async fn hold(&self, stream: &mut TcpStream) -> bool {
+    async fn hold(&self, stream: &mut TcpStream, at_most: Duration) -> bool {
         let opened = Instant::now();
         let recheck = async {
             sleep_until(opened + MIN_RECHECK).await;
@@ -118,7 +129,7 @@ impl Probe {
             // A Kafka listener never speaks first, so data ends the connection too.
             _ = stream.read_u8() => true,
             () = recheck => false,
-            () = sleep(REFRESH) => false,
+            () = sleep(at_most) => false,
         }
     }
 
@@ -127,9 +138,12 @@ impl Probe {
     }
 }
 
-/// Connects to the first address that accepts. Loopback addresses come last: on another host,
-/// they belong to another process.
-async fn search(endpoints: &[Endpoint], resolver: &Resolver) -> Option<(TcpStream, SocketAddr)> {
+/// Connects to the first address that accepts, and returns whether it is the first of all. Loopback
+/// addresses come last: on another host, they belong to another process.
+async fn search(
+    endpoints: &[Endpoint],
+    resolver: &Resolver,
+) -> Option<(TcpStream, SocketAddr, bool)> {
     let mut addresses = Vec::new();
     for endpoint in endpoints {
         let found = resolver.resolve(endpoint, Instant::now() + TIMEOUT).await;
@@ -137,9 +151,9 @@ async fn search(endpoints: &[Endpoint], resolver: &Resolver) -> Option<(TcpStrea
     }
     addresses.retain(|address| !address.ip().is_unspecified());
     addresses.sort_by_key(|address| address.ip().to_canonical().is_loopback());
-    for address in addresses.into_iter().take(MAX_ADDRESSES) {
+    for (index, address) in addresses.into_iter().take(MAX_ADDRESSES).enumerate() {
         if let Ok(stream) = connect(address).await {
-            return Some((stream, address));
+            return Some((stream, address, index == 0));
         }
     }
     None

@@ -52,6 +52,16 @@ async fn a_closed_connection_and_a_refusal_are_proof() {
 }
 
 #[tokio::test]
+async fn the_probe_moves_to_an_earlier_listener_that_opens_later() {
+    let ((own, _), (balancer, always)) = (listen(), listen());
+    start(&[&own, &balancer]);
+    let (mut first, _) = always.accept().await.unwrap();
+    let own = own.listen(64).unwrap();
+    let _second = timeout(Duration::from_secs(60), own.accept()).await.unwrap().unwrap();
+    assert_eq!(first.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[tokio::test]
 async fn a_refusal_while_the_connection_is_open_is_not_proof() {
     let (port, listener) = listen();
     let (probe, _) = start(&[&port]);

@@ -1,6 +1,7 @@
 //! Gives the controller the state of the brokers' connections, and runs its probes on a thread.
 
 use std::collections::BTreeMap;
+use std::net::ToSocketAddrs as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -46,7 +47,7 @@ impl Monitor {
         let monitor = Monitor {
             limits,
             runtime: runtime.handle().clone(),
-            resolver: Resolver::default(),
+            resolver: Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect())),
             probes: BTreeMap::new(),
             max_probes: MAX_PROBES.min(spare_files / 4),
             has_warned: false,

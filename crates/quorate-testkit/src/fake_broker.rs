@@ -32,7 +32,8 @@ impl FakeBroker {
         FakeBroker::start_at(cluster, id, ("127.0.0.1", free_port()?), None)
     }
 
-    /// Like [`FakeBroker::start`], with an advertised address and a rack. Nothing connects there.
+    /// Like [`FakeBroker::start`], with an advertised address and a rack. Controllers connect
+    /// there, so any host but loopback needs `quorate.broker.probes.enable=false`.
     pub fn start_at(
         cluster: &ProcessCluster,
         id: u8,
