@@ -88,7 +88,9 @@ impl Brokers {
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let work = self.rotation.iter().filter_map(|&work| self.due(work));
-        work.chain([self.sessions.deadline()]).chain(self.detector.deadline()).min()
+        let timers =
+            self.detector.deadline().into_iter().chain(self.removals.demotions.next_release);
+        work.chain([self.sessions.deadline()]).chain(timers).min()
     }
 
     /// Whether the log holds only a part of a pass over partitions. A Java leader would not resume
@@ -127,6 +129,7 @@ impl Brokers {
             }
         }
         self.detector.check(turn, &self.sessions, &mut self.removals);
+        self.release_handovers(turn);
         let is_due = |&work: &Work| self.due(work).is_some_and(|due| due <= now);
         let Some(index) = self.rotation.iter().position(is_due) else { return };
         let work = self.rotation[index];

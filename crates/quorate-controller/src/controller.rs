@@ -9,7 +9,7 @@ use quorate_driver::service::{ApiSpec, Authorizer, Context, Features, Service, S
 use quorate_driver::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
 use quorate_metadata::features::LATEST_PRODUCTION;
 use quorate_metadata::{ApplyError, BootstrapRecords, MetadataImage};
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use crate::activation::{Activation, Role};
 use crate::configs::connection_limits::ConnectionLimits;
@@ -134,7 +134,14 @@ impl Controller {
     /// Lets the controller fence brokers before their sessions end, unless that is turned off.
     #[doc(hidden)]
     pub fn set_broker_monitor(&mut self, monitor: Box<dyn BrokerMonitor>) {
-        self.requests.monitor = self.config.early_fencing.is_enabled.then(|| Monitor::new(monitor));
+        let (early, session) = (&self.config.early_fencing, self.config.broker_session_timeout);
+        if early.silence_timeout.is_some_and(|timeout| !early.is_enabled || timeout >= session) {
+            warn!(
+                "quorate.broker.silence.timeout.ms has no effect: it must be below \
+                 broker.session.timeout.ms, and needs quorate.broker.early.fencing.enable=true"
+            );
+        }
+        self.requests.monitor = early.is_enabled.then(|| Monitor::new(monitor));
     }
 
     /// Keeps `view` up to date, so that listeners can check SCRAM logins.

@@ -60,8 +60,10 @@ struct Watch {
     /// Since when the connections of its last heartbeat have been closed. A successor may be
     /// connected.
     closed: Option<Instant>,
-    /// The time of a refusal that proved its death, unless a heartbeat has arrived since.
+    /// The time at which its listener refused, unless a heartbeat has arrived since.
     refused: Option<Instant>,
+    /// Whether that refusal is proof. It is decided once, after [`SETTLE`].
+    is_proven: Option<bool>,
     accepts: bool,
     is_fenced_early: bool,
     /// Set after a partition needed the broker, to the time of the next attempt.
@@ -98,7 +100,7 @@ impl Watch {
                 self.refused
                     .get_or_insert(Instant::from_start(now.since_start().saturating_sub(age)));
             }
-            Listener::Accepts => self.refused = None,
+            Listener::Accepts => (self.refused, self.is_proven) = (None, None),
             _ => {}
         }
     }
@@ -138,6 +140,7 @@ impl Detector {
         watch.heartbeat = Some((arrival, previous.map_or(Duration::ZERO, |at| arrival.since(at))));
         (watch.refused, watch.closed, watch.disconnected, watch.retry_at) =
             (None, None, None, None);
+        watch.is_proven = None;
         if previous.is_none() {
             self.wake(now);
         }
@@ -180,7 +183,7 @@ impl Detector {
             self.last_check.since(closed.max(self.last_doubt)) >= watch.reconnect_timeout()
         };
         let allows = |evidence| self.allows(now, broker.id(), evidence);
-        (watch.refused.is_some() && allows(Evidence::Refused))
+        (watch.is_proven == Some(true) && allows(Evidence::Refused))
             || (watch.closed.is_some_and(is_overdue)
                 && !watch.accepts
                 && allows(Evidence::Disconnected))
@@ -253,14 +256,15 @@ impl Detector {
         seen: Observation,
         census: Census,
     ) -> Option<Grounds> {
-        let (now, watch) = (turn.now(), self.watches.get(&id)?);
+        let (now, watch) = (turn.now(), self.watches.get_mut(&id)?);
         let trusted_for = now.since(self.last_doubt);
         if let (Some(refused), Listener::Refuses { address, .. }, None) =
             (watch.refused, seen.listener, seen.connected_for)
         {
             if now < refused + SETTLE {
                 self.next_check = self.next_check.map(|due| due.min(refused + SETTLE));
-            } else if !census.is_most(census.unreachable) {
+                return None;
+            } else if *watch.is_proven.get_or_insert(!census.is_most(census.unreachable)) {
                 return Some(Grounds::Refused(address));
             } else if self.majority_warning.admit(now, ()).is_some() {
                 warn!(
@@ -269,7 +273,6 @@ impl Detector {
                     "most brokers are out of reach, so none is fenced before its session ends"
                 );
             }
-            return None;
         }
         if let Some(since) = watch.disconnected {
             if watch.accepts && now.since(since) >= RECONNECT {

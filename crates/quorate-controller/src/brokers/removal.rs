@@ -18,6 +18,7 @@ use quorate_wire::message::{BrokerRegistrationRequest, UnregisterBrokerRequest};
 use quorate_wire::metadata::{MetadataRecord, UnregisterBrokerRecord};
 use tracing::{info, warn};
 
+use super::demotion::Demotions;
 use super::evidence::Grounds;
 use super::offsets::Mark;
 use super::{Brokers, is_demoted, registration_change};
@@ -52,7 +53,7 @@ pub(crate) struct Removals {
     /// The brokers in the order of their next steps. They take turns.
     queue: VecDeque<i32>,
     started: u64,
-    demoted: BTreeSet<i32>,
+    pub(crate) demotions: Demotions,
 }
 
 #[derive(Default)]
@@ -84,27 +85,17 @@ impl Removals {
                 removals.start(broker.id()).has_begun = true;
             }
         }
-        removals.demoted =
+        removals.demotions.brokers =
             latest.brokers().map(Broker::id).filter(|&id| is_demoted(latest, id)).collect();
         removals.start_demotions(latest);
         removals
     }
 
-    pub(crate) fn is_demoted(&self, broker: i32) -> bool {
-        self.demoted.contains(&broker)
-    }
-
-    /// A promotion starts passes too, because the broker can take over from those still demoted.
-    pub(super) fn set_demoted(&mut self, latest: &Metadata, broker: i32, is_demoted: bool) {
-        match is_demoted {
-            true => self.demoted.insert(broker),
-            false => self.demoted.remove(&broker),
-        };
-        self.start_demotions(latest);
-    }
-
-    fn start_demotions(&mut self, latest: &Metadata) {
-        for broker in self.demoted.clone().into_iter().filter(|&id| latest.leader_count(id) > 0) {
+    /// Starts a pass for each demoted broker that leads partitions.
+    pub(super) fn start_demotions(&mut self, latest: &Metadata) {
+        for broker in
+            self.demotions.brokers.clone().into_iter().filter(|&id| latest.leader_count(id) > 0)
+        {
             self.start(broker);
         }
     }

@@ -90,7 +90,9 @@ impl PendingAlteration {
                 });
             }
         }
+        let deferred = std::mem::take(&mut planner.deferred);
         let records = planner.into_records();
+        brokers.defer_handovers(turn, deferred);
         brokers.append(turn, records)
     }
 }

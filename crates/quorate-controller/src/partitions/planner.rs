@@ -73,6 +73,8 @@ pub(crate) struct Planner<'t, 'a, 'b> {
     /// A partition needs about eight lookups, and its neighbors use the same brokers.
     replicas: [Cell<Option<Replica<'t>>>; BROKER_SLOTS],
     records: Vec<MetadataRecord>,
+    /// The partitions whose demoted leaders must wait for a replica that has just joined the ISR.
+    pub(super) deferred: Vec<PartitionId>,
 }
 
 impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
@@ -86,6 +88,7 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             inherited_rules: None,
             replicas: Default::default(),
             records: Vec::new(),
+            deferred: Vec::new(),
         }
     }
 
@@ -194,7 +197,13 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             change.restore(replica);
         }
         let prefers_first = target.election == Election::Preferred;
-        change.elect(prefers_first, is_available, |id| self.removals.is_demoted(id));
+        let (demotions, leader) = (&self.removals.demotions, partition.leader());
+        let defers = demotions.contains(leader)
+            && partition.isr().len() < rules.min_isr.min(partition.replicas().len())
+            && isr.iter().any(|id| !partition.isr().contains(id));
+        let keeps_leader = defers || demotions.is_deferred(id);
+        let is_demoted = |id| demotions.contains(id) && !(keeps_leader && id == leader);
+        change.elect(prefers_first, is_available, is_demoted);
 
         let version = self.turn.metadata_version();
         let mut record = change.to_record(version);
@@ -228,6 +237,7 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
                 "unclean leader election: the new leader may lack acknowledged messages"
             );
         }
+        self.deferred.extend(defers.then_some(id));
         (record.topic_id, record.partition_id) = (id.topic, id.index);
         self.records.push(MetadataRecord::PartitionChange(record));
         match self.records.last() {
@@ -253,7 +263,8 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
     /// demoted, could.
     pub(crate) fn movable_leaderships(&self, broker: i32) -> usize {
         let partitions = self.turn.latest().partitions_in(PartitionSet::Isr(broker), None);
-        let can_move = |it| self.others_in_sync(it, broker).any(|id| !self.removals.is_demoted(id));
+        let can_move =
+            |it| self.others_in_sync(it, broker).any(|id| !self.removals.demotions.contains(id));
         partitions.filter(|&it| it.leader() == broker && can_move(it)).count()
     }
 

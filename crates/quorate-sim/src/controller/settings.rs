@@ -120,6 +120,7 @@ impl Settings {
         config.max_idle_interval = Duration::from_micros(self.max_idle_interval);
         config.leader_imbalance_check_interval = self.election_interval;
         config.unclean_election_interval = self.election_interval;
+        config.catch_up_time = Duration::from_micros(self.replica_lag * 3 / 2);
         config.step_partitions = self.step_partitions;
         config.set(MIN_ISR, &self.min_isr.to_string()).expect("the min ISR is positive");
         config.set("quorate.broker.silence.timeout.ms", "1000").expect("the timeout is valid");

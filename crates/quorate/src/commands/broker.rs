@@ -119,7 +119,12 @@ fn demote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Fai
         0 => say(out, "it leads no partition"),
         _ => {
             let partitions = counted(leaderships, "partition");
-            say(out, &format!("it still leads {partitions} that no other in-sync replica can lead"))
+            say(
+                out,
+                &format!(
+                    "it still leads {partitions} whose other in-sync replicas, if any, are demoted"
+                ),
+            )
         }
     }
 }

@@ -54,7 +54,7 @@ fn a_demotion_moves_what_can_move_and_a_promotion_returns_it() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, _brokers) = one_voter(&dir, "");
     let printed = |line| success(&broker(&cluster, line));
-    let stays = "it still leads 1 partition that no other in-sync replica can lead\n";
+    let stays = "it still leads 1 partition whose other in-sync replicas, if any, are demoted\n";
     assert_eq!(printed("demote 11"), format!("demoted broker 11: 2 leaderships moved\n{stays}"));
     assert_eq!(printed("demote 11"), format!("broker 11 is already demoted\n{stays}"));
     assert_eq!(

@@ -82,3 +82,17 @@ fn only_a_registered_broker_is_demoted_but_any_is_promoted() {
     assert_eq!(set(&mut cluster, "4", None), NONE);
     assert_eq!(cluster.latest().config(BROKER_RESOURCE, "4", "quorate.demoted"), None);
 }
+
+#[test]
+fn a_replica_that_joins_below_the_minimum_isr_catches_up_before_it_leads() {
+    let mut cluster = Cluster::new();
+    cluster.create(2, vec![partition(&[1, 2, 3], &[1])]);
+    set(&mut cluster, "1", Some("true"));
+    assert_eq!(cluster.alter(0, &[1, 2]).error_code, NONE);
+    cluster.pass(20, &ALL);
+    assert_eq!(cluster.alter(0, &[1, 2, 3]).error_code, NONE);
+    cluster.pass(24, &ALL);
+    assert_eq!(cluster.show(0), "leader 1 isr [1, 2, 3]");
+    cluster.pass(1, &ALL);
+    assert_eq!(cluster.show(0), "leader 2 isr [1, 2, 3]");
+}

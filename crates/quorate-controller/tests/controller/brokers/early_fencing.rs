@@ -259,6 +259,17 @@ fn nothing_is_early_when_most_brokers_vanish() {
 }
 
 #[test]
+fn a_refusal_during_a_common_fault_never_becomes_proof() {
+    let mut cluster = Watched::new(&[]);
+    cluster.set(&ALL, Dead);
+    assert!(cluster.is_duplicate(1, |_| {}));
+    cluster.stays_calm(2000);
+    assert!(cluster.is_duplicate(1, |_| {}));
+    cluster.set(&[2, 3, 4], Running);
+    cluster.fences_after(2970, 1);
+}
+
+#[test]
 fn the_wait_starts_again_when_the_majority_or_a_stalled_controller_returns() {
     let mut cluster = Watched::new(&[]);
     cluster.set(&ALL, Gone);
