@@ -37,7 +37,7 @@ Counting instructions needs valgrind. For a profile, run:
 #[derive(Args)]
 #[command(after_help = ABOUT)]
 pub(crate) struct Options {
-    /// Check only the deterministic figures, allocations and instructions, as CI does.
+    /// Check only the deterministic figures, allocations and instructions.
     #[arg(long)]
     gate: bool,
     /// Accept the instruction counts as the new baseline in bench/core/instructions.json.
@@ -78,12 +78,7 @@ const COUNTED: [(&str, u64, &str); 4] = [
 
 /// Measures the core and compares it with its bounds.
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let mut build = cargo();
-    // The recorded counts are for the profile in Cargo.toml, which the gate overrides.
-    for setting in ["OPT_LEVEL", "LTO", "DEBUG_ASSERTIONS"] {
-        build.env_remove(format!("CARGO_PROFILE_RELEASE_{setting}"));
-    }
-    succeed(build.args(["build", "--quiet", "--release", "--package", "quorate-bench-core"]))?;
+    succeed(cargo().args(["build", "--quiet", "--release", "--package", "quorate-bench-core"]))?;
     harness::run("core", &options.output, |report| {
         if !options.gate {
             let repetitions: [u32; 2] = if options.quick { [5, 10] } else { [51, 30] };
