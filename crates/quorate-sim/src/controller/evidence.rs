@@ -59,13 +59,18 @@ impl Appearances {
         });
     }
 
+    /// Starts a false appearance of a broker, and returns it.
     pub(super) fn lie(
         &mut self,
         now: Micros,
         broker: &mut Broker,
         random: &mut Random,
-    ) -> Appearance {
+    ) -> Option<Appearance> {
         use Appearance::*;
+        // Closed connections count only after seconds in which most brokers are present.
+        if self.lies.values().any(|(lie, _)| *lie == Disconnected) {
+            return None;
+        }
         let lie = random.pick(&[Refusing, Refusing, Disconnected, Silent, Silent, Alive]);
         let longest = random.pick(&[200 * MS, 2 * SECOND, 6 * SECOND]);
         let mut until = now + random.below(longest);
@@ -75,7 +80,7 @@ impl Appearances {
             broker.outages.controller = until;
         }
         self.lies.insert(broker.id, (lie, until));
-        lie
+        Some(lie)
     }
 
     /// Updates the observations. Returns whether a broker's appearance has changed.
