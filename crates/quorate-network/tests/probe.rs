@@ -72,13 +72,20 @@ async fn a_refusal_while_the_connection_is_open_is_not_proof() {
     reaches(&probe, ProbeState::Unreachable).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_listener_that_closes_every_connection_is_probed_ever_more_slowly() {
     let (port, listener) = listen();
     let began = Instant::now();
     start(&[&port]);
-    for _ in 0..7 {
-        listener.accept().await.unwrap();
+    let mut accepted = 0;
+    while accepted < 7 {
+        // The paused clock does not advance by itself while a blocking task runs.
+        let idle = tokio::task::spawn_blocking(|| std::thread::sleep(Duration::from_millis(5)));
+        tokio::select! {
+            biased;
+            _ = listener.accept() => accepted += 1,
+            _ = idle => tokio::time::advance(Duration::from_millis(10)).await,
+        }
     }
     // Four attempts at once, and three after growing pauses.
     assert!(began.elapsed() >= Duration::from_millis(700));
