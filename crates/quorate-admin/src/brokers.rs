@@ -59,7 +59,7 @@ pub struct Promotion {
     pub warnings: Vec<String>,
 }
 
-/// What the attempts of one demotion have learned.
+/// The state of one demotion that outlives its retries.
 #[derive(Default)]
 struct Attempts {
     /// Whether the broker was demoted at first, and its leaderships then.

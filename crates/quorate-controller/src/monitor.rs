@@ -1,4 +1,4 @@
-//! What the controller learns about brokers from outside: their connections and their listeners.
+//! The controller's view of brokers' connections and listeners.
 //!
 //! The server and the simulator implement [`BrokerMonitor`]. This is not a stable API.
 

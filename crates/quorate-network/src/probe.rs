@@ -30,7 +30,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// The most addresses that one search tries.
 const MAX_ADDRESSES: usize = 8;
 
-/// What a [`Probe`] knows.
+/// The latest result of a [`Probe`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ProbeState {
     /// No listener can be reached, which proves nothing.

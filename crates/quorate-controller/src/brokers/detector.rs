@@ -47,7 +47,7 @@ pub(super) struct Detector {
     majority_warning: RateLimit,
 }
 
-/// What is known about one incarnation.
+/// The heartbeats, connections and probe results of one incarnation.
 #[derive(Default)]
 struct Watch {
     epoch: i64,

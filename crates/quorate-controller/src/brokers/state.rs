@@ -19,7 +19,7 @@ pub(super) enum State {
     Stopped,
 }
 
-/// What a heartbeat says.
+/// The inputs of a transition, taken from a heartbeat.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Report {
     /// Whether at least one log directory works.

@@ -18,7 +18,7 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
     let node = &facts.nodes[*node];
     let durable = (node.durable.end(), node.durable.last_epoch());
     let asked = (fetch.offset, fetch.last_fetched_epoch);
-    // What it fetches after is a place in the log that is durable.
+    // A Fetch must start at the durable end of the log.
     ensure(asked == durable, || {
         format!(
             "n{} fetches at {}@{}, durable is {}@{}",

@@ -7,7 +7,7 @@ pub(super) fn check(facts: &Facts, seen: &Seen<'_>) -> Result<(), String> {
     let Seen::Woke { node, description, .. } = seen else { return Ok(()) };
     let node = &facts.nodes[*node];
     let me = node.id;
-    // Whoever was removed is needed until that is committed.
+    // A removed voter may lead until its removal is committed.
     let may_lead = description.is_voter || node.is_removal_open();
     let is_own_vote = description.voted.is_some_and(|voted| voted.id == me);
     let holds = match description.role {

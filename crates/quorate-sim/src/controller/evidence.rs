@@ -1,4 +1,4 @@
-//! What the controllers observe of the brokers: the truth, or for a while any kind of lie.
+//! Simulated observations of brokers' connections and listeners, which are sometimes false.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
