@@ -7,8 +7,14 @@ WORKDIR /source
 COPY . .
 # The tests name a binary that they have already built.
 ARG BINARY=""
-RUN [ -n "$BINARY" ] || CARGO_PROFILE_LTO_DEBUG=none packaging/image/build.sh --profile lto
-RUN packaging/image/install.sh "${BINARY:-target/lto/quorate}" /out
+# With KERBEROS=true, the binary has GSSAPI, and the image has the shared libraries that it needs.
+ARG KERBEROS=""
+ENV CARGO_PROFILE_LTO_DEBUG=none
+RUN [ -n "$BINARY$KERBEROS" ] || packaging/image/build.sh --profile lto
+RUN [ -n "$BINARY" ] || [ -z "$KERBEROS" ] || { apt-get update && \
+    apt-get install --yes --no-install-recommends libkrb5-dev libclang-dev pkg-config && \
+    cargo build --locked --package quorate --profile lto --features gssapi; }
+RUN packaging/image/install.sh "${BINARY:-target/lto/quorate}" /out "$KERBEROS"
 
 FROM scratch
 COPY --from=build /out/ /

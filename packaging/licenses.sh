@@ -1,16 +1,16 @@
 #!/bin/sh
-# Usage: licenses.sh DIR
+# Usage: licenses.sh DIR [FEATURES]
 # Copies the licence texts of the crates that are linked into `quorate`, and of Rust's standard
 # library, to DIR. DIR/README lists them.
 set -eu
 mkdir -p "$1"
 out=$(realpath "$1")
 cd "$(dirname "$0")/.."
-cargo=${CARGO:-cargo}
+cargo=${CARGO:-cargo} features=${2:-default}
 
 linked=$("$cargo" tree --locked --package quorate --edges normal,no-proc-macro --prefix none \
-    --color never --format '{p} {l}')
-metadata=$("$cargo" metadata --locked --format-version 1 \
+    --features "$features" --color never --format '{p} {l}')
+metadata=$("$cargo" metadata --locked --format-version 1 --features "quorate/$features" \
     --filter-platform "$(rustc --print host-tuple)")
 # The id of each package, and on the next line its manifest.
 manifests=$(printf '%s' "$metadata" | grep -oE '"(id|manifest_path)":"[^"]*"' | cut -d '"' -f 4)
@@ -28,7 +28,12 @@ printf '%s\n' "$linked" | sed '/^quorate[ -]/d; s/ (\*)$//' | LC_ALL=C sort -u |
         (cd "$(dirname "$manifest")" && find . -type f ! -name '*.rs' \( -iname 'licen[cs]e*' \
             -o -iname 'unlicense*' -o -iname 'copying*' -o -iname 'copyright*' -o -iname 'notice*' \) \
             -exec cp --parents --no-preserve=mode -t "$out/$crate" {} +)
-        if [ -z "$(ls "$out/$crate")" ]; then
+        if [ -z "$(ls "$out/$crate")" ] && [ "${name%-sys}:$license" = libgssapi:MIT ]; then
+            # These two crates name only their licence and author. serde's text names no holder.
+            serde=$(printf '%s\n' "$manifests" | sed -n '/#serde@/{n;p;q;}')
+            sed -n 's/^authors = \["\(.*\)"\]$/Copyright (c) \1\n/p' "$manifest" |
+                cat - "$(dirname "$serde")/LICENSE-MIT" >"$out/$crate/LICENSE-MIT"
+        elif [ -z "$(ls "$out/$crate")" ]; then
             # Unlike the other licences, this one's text names no copyright holder.
             case $license in
             Apache-2.0 | MIT/Apache-2.0 | 'MIT OR Apache-2.0' | 'Apache-2.0 OR MIT')

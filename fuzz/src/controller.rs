@@ -63,6 +63,12 @@ pub fn run(data: &[u8]) {
     assert_eq!(replayed.check_indexes(), Ok(()));
 }
 
+/// Sends one frame to a new controller.
+pub(crate) fn call(frame: Bytes) {
+    let mut quorum = Quorum::new();
+    within_bounds(frame.len(), FIXED_BYTES, || quorum.call(frame));
+}
+
 struct Quorum {
     host: ServiceHost<Controller>,
     standby: Controller,

@@ -6,10 +6,12 @@
 #![forbid(unsafe_code)]
 
 pub mod controller;
+pub mod extensions;
 pub mod files;
 pub mod log;
 pub mod replica;
 pub mod rpc;
 pub mod security;
 mod source;
+pub mod stores;
 pub mod wire;

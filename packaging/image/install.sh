@@ -1,8 +1,9 @@
 #!/bin/sh
-# Usage: install.sh BINARY DIR
+# Usage: install.sh BINARY DIR [KERBEROS]
 # Lays out the image's file system in DIR. It runs as root, on the Debian system that linked BINARY.
+# Unless KERBEROS is empty, BINARY has that feature, and its shared libraries are copied too.
 set -eu
-binary=$1 root=$2
+binary=$1 root=$2 kerberos=${3:-}
 source=$(dirname "$0")/../..
 # The overlay copies this directory. Its paths are those of the tarball.
 prefix=$root/opt/quorate
@@ -22,11 +23,33 @@ for dir in var/lib/kafka/data etc/kafka/secrets mnt/shared/config opt/kafka/conf
 done
 
 install -D -m 644 "$source/LICENSE" "$doc/LICENSE"
-"$source/packaging/licenses.sh" "$doc/third-party"
+"$source/packaging/licenses.sh" "$doc/third-party" ${kerberos:+gssapi}
 install -D -m 644 -t "$doc/third-party/glibc" \
     /usr/share/doc/libc6/copyright /usr/share/common-licenses/LGPL-2.1
 install -D -m 644 -t "$doc/third-party/libgcc" \
     /usr/share/doc/libgcc-s1/copyright /usr/share/common-licenses/GPL-3
+if [ -n "$kerberos" ]; then
+    ldd "$binary" | grep -q libgssapi_krb5 || { echo "$binary has no Kerberos" >&2 && exit 1; }
+    # The library keeps its replay cache there.
+    install -d -m 1777 "$root/var/tmp"
+    libraries=$(ldd "$binary" | grep -o '/[^ ]*')
+    for library in $libraries; do
+        install -D "$library" "$root$library"
+    done
+    # The first package's text covers all libraries of MIT Kerberos.
+    for package in libgssapi-krb5-2 libcom-err2 libkeyutils1; do
+        install -D -m 644 -t "$doc/third-party/$package" "/usr/share/doc/$package/copyright"
+        echo "$package: see its copyright file" >>"$doc/third-party/README"
+    done
+    cat >>"$doc/third-party/README" <<END
+libgcc: GPL-3.0-or-later WITH GCC-exception-3.1
+glibc: LGPL-2.1-or-later
+
+The shared libraries are unmodified copies from Debian's packages, where their source is. The C
+library is $(ldd --version | sed -n '1s/^ldd (\(.*\)).*/\1/p').
+END
+    exit
+fi
 cat >>"$doc/third-party/README" <<END
 libgcc: GPL-3.0-or-later WITH GCC-exception-3.1
 glibc: LGPL-2.1-or-later

@@ -1,5 +1,5 @@
 # Prometheus alert rules for Quorate. They expect one scrape job per cluster, with "quorate" in its
-# name. docs/operating/monitoring.md explains them.
+# name. Each `runbook` is a path in the source; the Debian package has it in /usr/share/doc/quorate.
 groups:
   - name: quorate
     rules:
@@ -10,6 +10,7 @@ groups:
         annotations:
           summary: No controller of {{ $labels.job }} is in a committing quorum
           description: Brokers cannot be fenced and partition leaders cannot change. Run `quorate doctor`.
+          runbook: docs/operating/alerts.md#quoratenoquorum
       - alert: QuorateLeaderNotReady
         expr: quorate_ready == 0 and on (job, instance) quorate_raft_state{state="leader"} == 1
         for: 1m
@@ -17,6 +18,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} leads, but is not ready"
           description: Brokers may have no working controller, although the followers are ready. Run `quorate doctor`.
+          runbook: docs/operating/alerts.md#quorateleadernotready
       - alert: QuorateTargetsMissing
         expr: >-
           absent(up{job=~".*quorate.*"})
@@ -26,6 +28,7 @@ groups:
         annotations:
           summary: Prometheus has no targets for {{ or $labels.job "Quorate" }}
           description: No other alert can fire. Check that the controllers exist, and the service discovery.
+          runbook: docs/operating/alerts.md#quoratetargetsmissing
       - alert: QuorateOfflinePartitions
         expr: max by (job) (quorate_controller_offline_partitions and quorate_controller_active == 1) > 0
         for: 1m
@@ -33,12 +36,14 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
           description: The status page lists them, with the brokers that they wait for.
+          runbook: docs/operating/alerts.md#quorateofflinepartitions
       - alert: QuorateMetadataError
         expr: quorate_metadata_error == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot replay the metadata log"
           description: It cannot become the active controller. See its log; a newer release may know the record.
+          runbook: docs/operating/alerts.md#quoratemetadataerror
       - alert: QuorateAlarm
         expr: quorate_alarm{severity="alarm"} > 0
         for: 2m
@@ -46,6 +51,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.code }}"
           description: Run `quorate doctor` for the cause and the next step.
+          runbook: docs/operating/alerts.md#quoratealarm
       - alert: QuorateNodeDown
         expr: up{job=~".*quorate.*"} == 0
         for: 2m
@@ -53,6 +59,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped"
           description: Check that the controller is running, and its quorate.http.listener.
+          runbook: docs/operating/alerts.md#quoratenodedown
       - alert: QuorateNodeNotReady
         expr: quorate_ready == 0 and on (job) max by (job) (quorate_ready) == 1
         for: 2m
@@ -60,6 +67,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready, but its quorum commits"
           description: Its /ready gives the reason.
+          runbook: docs/operating/alerts.md#quoratenodenotready
       - alert: QuorateVoterLagging
         expr: max by (job, voter) (quorate_raft_voter_lag_seconds) > 30
         for: 2m
@@ -67,12 +75,14 @@ groups:
         annotations:
           summary: Voter {{ $labels.voter }} of {{ $labels.job }} is {{ $value | humanizeDuration }} behind
           description: The quorum tolerates one failure fewer. Run `quorate doctor`.
+          runbook: docs/operating/alerts.md#quoratevoterlagging
       - alert: QuorateFrequentElections
         expr: max by (job) (increase(quorate_raft_leader_changes_total[15m])) > 6
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} keeps changing its leader"
           description: The status page gives the reason for each election.
+          runbook: docs/operating/alerts.md#quoratefrequentelections
       - alert: QuorateSlowCommits
         expr: histogram_quantile(0.99, sum by (job, le) (rate(quorate_raft_commit_latency_seconds_bucket[5m]))) > 1
         for: 10m
@@ -80,6 +90,7 @@ groups:
         annotations:
           summary: Commits in {{ $labels.job }} take {{ $value | humanizeDuration }} (99th percentile)
           description: Check the voters' fsync latency, and the network between them.
+          runbook: docs/operating/alerts.md#quorateslowcommits
       - alert: QuorateSlowDisk
         expr: histogram_quantile(0.99, rate(quorate_storage_fsync_latency_seconds_bucket[5m])) > 0.5
         for: 10m
@@ -87,6 +98,7 @@ groups:
         annotations:
           summary: An fsync on {{ $labels.instance }} takes {{ $value | humanizeDuration }} (99th percentile)
           description: Give the metadata log a disk of its own.
+          runbook: docs/operating/alerts.md#quorateslowdisk
       - alert: QuorateDamagedData
         # Damage that is found at startup is in the first sample, so it is no increase.
         expr: >-
@@ -97,25 +109,29 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has found damaged data"
           description: The node replaces the data by itself. Check its disk.
+          runbook: docs/operating/alerts.md#quoratedamageddata
       - alert: QuorateFencedBrokers
         expr: max by (job) (quorate_controller_fenced_brokers and quorate_controller_active == 1) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} brokers of {{ $labels.job }} are fenced"
-          description: Start them, or unregister those that are gone for good with kafka-cluster.sh.
+          description: Start them. Unregister one only if it is gone for good and holds no replicas.
+          runbook: docs/operating/alerts.md#quoratefencedbrokers
       - alert: QuorateFalseFencings
         expr: sum by (job) (increase(quorate_controller_false_fencings_total[1h])) >= 2
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} keeps fencing brokers that are alive"
           description: Each time, partitions change their leaders for nothing. `quorate broker list` shows the brokers and the evidence.
+          runbook: docs/operating/alerts.md#quoratefalsefencings
       - alert: QuorateUncleanElection
         expr: sum by (job) (increase(quorate_controller_unclean_elections_total[15m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} elected a partition leader that was not in sync"
           description: Acknowledged messages may be lost. The active controller's log names the partitions.
+          runbook: docs/operating/alerts.md#quorateuncleanelection
       - alert: QuorateCertificateExpiring
         expr: min by (job, instance, store) (quorate_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
         for: 10m
@@ -123,3 +139,4 @@ groups:
         annotations:
           summary: A certificate in the {{ $labels.store }} store of {{ $labels.instance }} expires within 14 days
           description: Replace the file. The node reloads it without a restart.
+          runbook: docs/operating/alerts.md#quoratecertificateexpiring

@@ -43,6 +43,7 @@ leaf server-only.pem -extfile <(extensions localhost serverAuth)
 self_signed self-signed.pem -newkey rsa:2048
 self_signed ed25519.pem -newkey ed25519
 self_signed rsa1024.pem -newkey rsa:1024
+self_signed rsa8192.pem -newkey rsa:8192
 self_signed p521.pem -newkey ec -pkeyopt ec_paramgen_curve:P-521
 
 # Certificates that must not be trusted: signed by a leaf, by an impostor, or outside constraints.
@@ -86,5 +87,16 @@ p12 -out openssl.p12
 p12 -legacy -out openssl-legacy.p12
 kt -J-Dkeystore.pkcs12.legacy -importkeystore -srckeystore openssl.p12 \
     -destkeystore keytool-legacy.p12 -srcstorepass store-secret -deststorepass store-secret
+
+# Stores that open at once, for the mutation test and the fuzzer. Its corpus has the same key.
+self_signed cheap.key -newkey ec -pkeyopt ec_paramgen_curve:P-256
+cheap() { openssl pkcs12 -export -in cheap.key -passout $pass -out "cheap-$1.p12" -iter 1 "${@:2}"; }
+cheap plain -nomac -keypbe NONE -certpbe NONE
+cheap aes -nomac -certpbe aes-256-cbc
+cheap legacy -legacy -nomac -certpbe PBE-SHA1-RC2-40
+cheap mac -keypbe NONE -certpbe NONE
+openssl pkcs8 -topk8 -in cheap.key -scrypt -scrypt_N 2 -scrypt_r 1 -passout pass:key-secret \
+    -out cheap-scrypt.pem
+openssl x509 -in cheap.key >>cheap-scrypt.pem
 
 cp ./*.pem ./*.p12 ./*.jks store.jceks ca.crt constrained.crt "$out"

@@ -1,6 +1,6 @@
 //! What CI runs. It writes nothing to the tree.
 
-mod dependencies;
+pub(crate) mod dependencies;
 mod lengths;
 
 use std::time::Instant;
@@ -22,7 +22,7 @@ pub(crate) struct Options {
 }
 
 /// The manifest of the fuzz targets.
-const FUZZ: &str = "fuzz/Cargo.toml";
+pub(crate) const FUZZ: &str = "fuzz/Cargo.toml";
 /// The manifest of what benchmarks measure beside.
 const FLOOR: &str = "bench/floor/Cargo.toml";
 

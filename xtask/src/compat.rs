@@ -3,6 +3,7 @@
 mod api;
 mod flags;
 mod json;
+mod library;
 mod reexports;
 mod upgrade;
 
@@ -23,7 +24,7 @@ const RELEASES: [(&str, &str); 2] = [("0.1.0", "4ab4841"), ("0.1.1", "db4b96c")]
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// The parts to check.
-    #[arg(value_enum, default_values = ["flags", "json", "upgrade", "api"])]
+    #[arg(value_enum, default_values = ["flags", "json", "upgrade", "library", "api"])]
     parts: Vec<Part>,
     /// The version or commit to compare with [default: every release].
     #[arg(long, value_name = "VERSION|COMMIT")]
@@ -41,6 +42,8 @@ enum Part {
     Json,
     /// Data directories, and a rolling upgrade and downgrade under load.
     Upgrade,
+    /// A rolling upgrade of programs that embed the library, then a backup and a restore.
+    Library,
     /// The public Rust API, with cargo-semver-checks.
     Api,
 }
@@ -74,6 +77,7 @@ fn compare(options: &Options, baseline: &str) -> Result<String> {
                 Part::Flags => with_binaries(|old, new, _| flags::check(old, new)),
                 Part::Json => with_binaries(json::check),
                 Part::Upgrade => with_binaries(upgrade::check),
+                Part::Library => library::check(&source),
                 Part::Api => api::check(&source),
             };
             result.inspect(|result| results.push(result.clone()))

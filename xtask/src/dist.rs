@@ -28,6 +28,9 @@ pub(crate) struct Options {
     /// Build only the tarball, which needs no Debian tools.
     #[arg(long, conflicts_with = "check")]
     no_deb: bool,
+    /// Include Kerberos. This needs libkrb5-dev, libclang-dev and pkg-config.
+    #[arg(long)]
+    kerberos: bool,
     /// Unpack both files outside the checkout, verify the unit, and serve a Kafka broker.
     #[arg(long)]
     check: bool,
@@ -38,15 +41,18 @@ pub(crate) struct Options {
 
 /// Builds the files in `target/dist`.
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let binary = binary::lto("dist")?;
+    let (binary, version, features) = match options.kerberos {
+        true => (binary::lto_gssapi("dist")?, format!("{VERSION}+kerberos"), "gssapi"),
+        false => (binary::lto("dist")?, VERSION.to_owned(), "default"),
+    };
     let out = target().join("dist");
     fs::create_dir_all(&out).with_context(|| out.display().to_string())?;
     let work = tempfile::tempdir_in(&out)?;
-    let name = format!("quorate-{VERSION}-{}-linux", std::env::consts::ARCH);
+    let name = format!("quorate-{version}-{}-linux", std::env::consts::ARCH);
     let prefix = work.path().join(&name);
     let tarball = out.join(format!("{name}.tar.gz"));
     step("dist", "tarball", || {
-        stage(&binary, &prefix)?;
+        stage(&binary, features, &prefix)?;
         let mut tar = Command::new("tar");
         tar.args(["--sort=name", "--owner=0", "--group=0", "--mode=u=rwX,go=rX", "-czf"]);
         succeed(tar.arg(&tarball).arg(&name).current_dir(&work))?;
@@ -55,8 +61,11 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     if options.no_deb {
         return Ok(format!("{} in {}", describe(&tarball)?, out.display()));
     }
-    let package = debian::build(&prefix, work.path(), &out)
+    let package = debian::build(&prefix, &version, work.path(), &out)
         .context("the Debian package needs dpkg-dev; --no-deb builds only the tarball")?;
+    if options.kerberos {
+        step("dist", "Kerberos", || check::needs_kerberos(&package))?;
+    }
     if options.check {
         step("dist", "unpack and run", || check::archives(&tarball, &package))?;
     }
@@ -68,7 +77,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 }
 
 /// Lays out the files as they are installed below a prefix such as `/usr/local`.
-fn stage(binary: &Path, prefix: &Path) -> Result<()> {
+fn stage(binary: &Path, features: &str, prefix: &Path) -> Result<()> {
     let stripped = with_parents(prefix.join("bin/quorate"))?;
     succeed(Command::new("strip").arg(binary).arg("-o").arg(stripped))?;
     // Not in `bin`, where it would hide the real Java.
@@ -81,11 +90,18 @@ fn stage(binary: &Path, prefix: &Path) -> Result<()> {
     let man = share.join("man/man1");
     succeed(Command::new(binary).env_clear().args(["generate", "man"]).arg(&man))?;
     succeed(Command::new("gzip").arg("-9nr").arg(&man))?;
-    let docs =
-        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "docs"];
+    let docs = [
+        "README.md",
+        "ARCHITECTURE.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "LICENSE",
+        "SECURITY.md",
+        "docs",
+    ];
     copy(&docs, &share.join("doc/quorate"))?;
     let licenses = share.join("doc/quorate/third-party");
-    succeed(Command::new(root().join("packaging/licenses.sh")).arg(licenses))?;
+    succeed(Command::new(root().join("packaging/licenses.sh")).arg(licenses).arg(features))?;
     let results = ["bench/README.md", "bench/RESULTS.md", "bench/plots"];
     copy(&results, &share.join("doc/quorate/bench"))?;
     copy(&["packaging/monitoring"], &share.join("quorate"))?;

@@ -43,19 +43,20 @@ pub(crate) struct Options {
 struct Target {
     name: &'static str,
     max_len: u32,
+    smoke_seconds: u32,
 }
 
-const TARGETS: [Target; 7] = [
-    Target { name: "wire", max_len: 1024 },
-    Target { name: "rpc", max_len: 1024 },
-    Target { name: "log", max_len: 4096 },
-    Target { name: "files", max_len: 1024 },
-    Target { name: "replica", max_len: 1024 },
-    Target { name: "controller", max_len: 1024 },
-    Target { name: "security", max_len: 512 },
+const TARGETS: [Target; 9] = [
+    Target { name: "wire", max_len: 1024, smoke_seconds: 5 },
+    Target { name: "rpc", max_len: 1024, smoke_seconds: 5 },
+    Target { name: "log", max_len: 4096, smoke_seconds: 5 },
+    Target { name: "files", max_len: 1024, smoke_seconds: 5 },
+    Target { name: "replica", max_len: 1024, smoke_seconds: 5 },
+    Target { name: "controller", max_len: 1024, smoke_seconds: 5 },
+    Target { name: "security", max_len: 512, smoke_seconds: 5 },
+    Target { name: "stores", max_len: 4096, smoke_seconds: 1 },
+    Target { name: "extensions", max_len: 256, smoke_seconds: 1 },
 ];
-
-const SMOKE_SECONDS: u32 = 5;
 
 /// The most that a target may take in memory. An input's own bound is in the targets, and much tighter.
 const RSS_MIB: u32 = 1024;
@@ -187,7 +188,7 @@ fn fuzz(target: &Target, binaries: &Path, options: &Options) -> Result<u64> {
         true => emptied(work_dir("smoke").join(name))?,
         false => made(work_dir("corpus").join(name))?,
     };
-    let seconds = if options.smoke { SMOKE_SECONDS } else { options.seconds };
+    let seconds = if options.smoke { target.smoke_seconds } else { options.seconds };
     let mut run = command(target, binaries);
     run.arg(format!("-max_total_time={seconds}"));
     run.arg(format!("-artifact_prefix={}/{name}-", found.display()));

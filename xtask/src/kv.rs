@@ -2,6 +2,7 @@
 
 mod client;
 
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -53,13 +54,28 @@ impl Layout {
         let list: Vec<_> =
             members[..voters].iter().map(|m| format!("{}@{}", m.id, m.raft)).collect();
         let list = format!("--voters={}", list.join(","));
-        for (index, Member { id, .. }) in members.iter().enumerate() {
-            let mut format = Command::new(binary);
-            format.arg("format").arg(dir.join(format!("node{id}")));
-            format.args(["--cluster", "xtask", "--id", &id.to_string()]);
-            stdout_of(format.arg(if index < voters { &list } else { "--joining" }))?;
+        let layout = Layout { binary: binary.to_owned(), dir: dir.to_owned(), members };
+        for (index, member) in layout.members.iter().enumerate() {
+            layout.format_node(member.id, if index < voters { &list } else { "--joining" })?;
         }
-        Ok(Layout { binary: binary.to_owned(), dir: dir.to_owned(), members })
+        Ok(layout)
+    }
+
+    /// Gives a stopped node an empty directory, with which it joins as an observer.
+    pub(crate) fn replace_disk(&self, id: u8) -> Result<()> {
+        fs::remove_dir_all(self.dir.join(format!("node{id}")))?;
+        self.format_node(id, "--joining")
+    }
+
+    fn format_node(&self, id: u8, how: &str) -> Result<()> {
+        let mut format = Command::new(&self.binary);
+        format.arg("format").arg(self.dir.join(format!("node{id}")));
+        stdout_of(format.args(["--cluster", "xtask", "--id", &id.to_string(), how])).map(drop)
+    }
+
+    /// Changes the binary of the nodes that start from now on.
+    pub(crate) fn set_binary(&mut self, binary: &Path) {
+        binary.clone_into(&mut self.binary);
     }
 
     /// Starts a node. A `wrapper` is a command that runs its arguments.

@@ -8,6 +8,7 @@ mod clients;
 mod cluster;
 mod faults;
 mod history;
+mod stalls;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,14 +19,14 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{process, thread};
 
 use anyhow::{Context, Result, bail, ensure};
-use clap::Args;
+use clap::{Args, ValueEnum as _};
 use quorate_testkit::Process;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 use self::cluster::Cluster;
-use self::faults::Injector;
+use self::faults::{Injector, Kind};
 use self::history::Keys;
 use crate::network;
 use crate::scratch::{self, Scratch};
@@ -33,6 +34,9 @@ use crate::step::{output, step, target};
 use crate::{confine, go, kv};
 
 const CHECK: &str = "linearizability";
+
+/// `kv` with the faults of its application.
+const BINARY: &str = "kv-faulty";
 
 /// The patch of `--plant`.
 const PLANT: &str = "read-unconfirmed.patch";
@@ -43,21 +47,35 @@ const MIN_RATE: u64 = 30;
 /// Flags of `cargo xtask linearizability`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// How long to inject faults. A shorter run continues until it has tried every kind of fault.
-    #[arg(long, value_name = "SECONDS", default_value_t = 1200, value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    duration: u64,
+    #[command(flatten)]
+    plan: Plan,
     /// The seed of the faults and the operations [default: from the clock].
     #[arg(long)]
     seed: Option<u64>,
     /// Patch out the confirmation of reads, and pass only if Porcupine rejects a history.
     #[arg(long)]
     plant: bool,
-    /// Check this `kv` instead of building it.
+    /// Check this `kv-faulty` instead of building it.
     #[arg(long, value_name = "FILE", conflicts_with = "plant")]
     binary: Option<PathBuf>,
     /// The directory of the run, for the confined copy of this process.
     #[arg(long, hide = true, requires_all = ["binary", "seed"])]
     confined: Option<PathBuf>,
+}
+
+/// The faults of a run.
+#[derive(Args, Default)]
+struct Plan {
+    /// How long to inject faults. A shorter run continues until it has tried every kind of fault.
+    #[arg(long, value_name = "SECONDS", default_value_t = 1200, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    duration: u64,
+    /// For a busy machine: of the application's faults inject only a blocked `apply`, do not shut
+    /// that node down, and check no time limit.
+    #[arg(long)]
+    quick: bool,
+    /// Inject only these faults.
+    #[arg(long, value_name = "FAULT", value_delimiter = ',')]
+    only: Vec<Kind>,
 }
 
 /// Counts of events, by name.
@@ -88,7 +106,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         (&options.confined, &options.binary, options.seed)
     {
         let mut summary = Summary::default();
-        let result = record(dir, binary, seed, options.duration, &mut summary);
+        let result = record(dir, binary, seed, &options.plan, &mut summary);
         summary.error = result.err().map(|error| format!("{error:#}"));
         fs::write(dir.join("summary.json"), serde_json::to_vec(&summary)?)?;
         // The parent prints the verdict.
@@ -98,14 +116,14 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let checker = go::build("xtask/porcupine")?.join("porcupine");
     let binary = match &options.binary {
         Some(path) => path.canonicalize().with_context(|| path.display().to_string())?,
-        None if options.plant => planted()?,
-        None => kv::build(CHECK, "dev", None)?,
+        None if options.plant => planted()?.with_file_name(BINARY),
+        None => kv::build(CHECK, "dev", None)?.with_file_name(BINARY),
     };
     let dir = target().join(CHECK).join(format!("{seed}-{}", process::id()));
     fs::create_dir_all(dir.join("tmp")).with_context(|| dir.display().to_string())?;
     println!("{CHECK}: seed {seed}, in {}", dir.display());
-    let figures = run_confined(&dir, &binary, seed, options.duration)
-        .and_then(|summary| judge(&summary, &check(&checker, &dir)?, options.plant))
+    let figures = run_confined(&dir, &binary, seed, &options.plan)
+        .and_then(|summary| judge(&summary, &check(&checker, &dir)?, &options.plan, options.plant))
         .with_context(|| format!("seed {seed}, see {}", dir.display()))?;
     // A rejected history is worth a look.
     if !options.plant {
@@ -121,7 +139,8 @@ fn planted() -> Result<PathBuf> {
     kv::build(CHECK, "dev", Some(&scratch))
 }
 
-fn run_confined(dir: &Path, binary: &Path, seed: u64, duration: u64) -> Result<Summary> {
+fn run_confined(dir: &Path, binary: &Path, seed: u64, plan: &Plan) -> Result<Summary> {
+    let duration = plan.duration;
     confine::check(&dir.join("tmp"))?;
     // Nodes restart throughout the run, and a rebuild must not change what they run.
     fs::copy(binary, dir.join("kv")).with_context(|| binary.display().to_string())?;
@@ -129,6 +148,10 @@ fn run_confined(dir: &Path, binary: &Path, seed: u64, duration: u64) -> Result<S
     let xtask = xtask.to_str().context("the path of xtask is not UTF-8")?;
     let mut command = confine::command(xtask, &dir.join("tmp"));
     command.args([CHECK, "--seed", &seed.to_string(), "--duration", &duration.to_string()]);
+    command.args(plan.quick.then_some("--quick"));
+    for kind in plan.only.iter().filter_map(Kind::to_possible_value) {
+        command.args(["--only", kind.get_name()]);
+    }
     command.arg("--binary").arg(dir.join("kv")).arg("--confined").arg(dir).stdin(Stdio::null());
     let status = Process::spawn(CHECK, &mut command)?.wait(Duration::from_secs(duration + 1200))?;
     ensure!(status.success(), "the confined process ended with {status}");
@@ -136,7 +159,7 @@ fn run_confined(dir: &Path, binary: &Path, seed: u64, duration: u64) -> Result<S
 }
 
 /// Runs the cluster and its clients. This is the work of the confined process.
-fn record(dir: &Path, binary: &Path, seed: u64, seconds: u64, summary: &mut Summary) -> Result<()> {
+fn record(dir: &Path, binary: &Path, seed: u64, plan: &Plan, summary: &mut Summary) -> Result<()> {
     network::create()?;
     let mut cluster = Cluster::start(binary, dir)?;
     cluster.wait_until_healthy()?;
@@ -145,8 +168,8 @@ fn record(dir: &Path, binary: &Path, seed: u64, seconds: u64, summary: &mut Summ
     let (start, stop) = (Instant::now(), AtomicBool::new(false));
     let result = thread::scope(|scope| {
         let clients = clients::spawn(scope, &keys, &stop, &mut random);
-        let injector = Injector::new(&mut cluster, random, &mut summary.faults);
-        let injected = injector.run(Duration::from_secs(seconds), &stop);
+        let injector = Injector::new(&mut cluster, plan, random, &mut summary.faults);
+        let injected = injector.run(&stop);
         stop.store(true, Ordering::Relaxed);
         let joined = clients.into_iter().map(|client| client.join().expect("a client panicked"));
         joined.fold(injected, Result::and)
@@ -167,7 +190,7 @@ fn check(checker: &Path, dir: &Path) -> Result<Verdict> {
     serde_json::from_slice(&printed).context("cannot parse Porcupine's verdict")
 }
 
-fn judge(summary: &Summary, verdict: &Verdict, planted: bool) -> Result<String> {
+fn judge(summary: &Summary, verdict: &Verdict, plan: &Plan, planted: bool) -> Result<String> {
     for (title, counts) in [("operations", &summary.operations), ("faults", &summary.faults)] {
         let counts: Vec<_> = counts.iter().map(|(name, n)| format!("{name}: {n}")).collect();
         println!("{CHECK}: {title}: {}", counts.join(", "));
@@ -183,7 +206,7 @@ fn judge(summary: &Summary, verdict: &Verdict, planted: bool) -> Result<String> 
     let count = |name: &str| {
         summary.operations.get(name).or(summary.faults.get(name)).copied().unwrap_or(0)
     };
-    for name in history::required().into_iter().chain(faults::required()) {
+    for name in history::required().into_iter().chain(plan.required()) {
         ensure!(count(&name) > 0, "the run proves too little: it never saw \"{name}\"");
     }
     let (completed, needed) = (count(history::COMPLETED), MIN_RATE * summary.seconds);
@@ -192,13 +215,16 @@ fn judge(summary: &Summary, verdict: &Verdict, planted: bool) -> Result<String> 
     ensure!(verdict.operations >= recorded, "Porcupine saw {} of {recorded}", verdict.operations);
     Ok(format!(
         "{} s, {} operations ({} with unknown outcomes) in {} linearizable histories, {} faults, \
-         {} deposed leaders within reach of clients; slowest check {} ms",
+         {} deposed leaders within reach of clients; with a stalled application, writes paused \
+         for up to {} ms and a shutdown took up to {} ms; slowest check {} ms",
         summary.seconds,
         verdict.operations,
         count(history::OPEN),
         verdict.histories,
-        faults::KINDS.iter().map(|kind| count(kind.name())).sum::<u64>(),
+        plan.kinds().iter().map(|kind| count(kind.name())).sum::<u64>(),
         count(faults::DEPOSED),
+        count(faults::WRITE_PAUSE_MS),
+        count(faults::SHUTDOWN_MS),
         verdict.slowest_ms,
     ))
 }
@@ -241,13 +267,14 @@ mod tests {
     /// Judges a passing run after a change.
     fn judged(planted: bool, change: impl FnOnce(&mut Summary, &mut Verdict)) -> Result<String> {
         let counts = |names: Vec<String>| names.into_iter().map(|name| (name, 100)).collect();
-        let (operations, faults) = (counts(history::required()), counts(faults::required()));
+        let plan = Plan::default();
+        let (operations, faults) = (counts(history::required()), counts(plan.required()));
         let mut summary = Summary { seconds: 1, operations, faults, error: None };
         let (illegal, timed_out) = (Vec::new(), Vec::new());
         let mut verdict =
             Verdict { histories: 1, operations: 100, illegal, timed_out, slowest_ms: 0 };
         change(&mut summary, &mut verdict);
-        judge(&summary, &verdict, planted)
+        judge(&summary, &verdict, &plan, planted)
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Every check prints its steps with the time that each took, ends with one line, `PASS name: figures`
 //! or `FAIL name: reason`, and exits with 0 or 1 to match.
 
+mod advisories;
 mod bench;
 mod ci;
 mod compat;
@@ -10,11 +11,13 @@ mod dist;
 mod fix;
 mod fuzz;
 mod go;
+mod histories;
 mod kafka;
 mod kafka_tests;
 mod kill_loop;
 mod kv;
 mod linearizability;
+mod macos;
 mod manual;
 mod nightly;
 mod oracle;
@@ -40,6 +43,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 enum Check {
     /// Checks formatting, file lengths, licences, duplicate dependencies, clippy, tests and docs.
     Ci(ci::Options),
+    /// Checks the dependencies for known vulnerabilities.
+    Advisories(advisories::Options),
     /// Runs the full form of every check that CI shortens.
     Nightly(nightly::Options),
     /// Builds a tarball and a Debian package.
@@ -48,6 +53,8 @@ enum Check {
     Compat(compat::Options),
     /// Runs the commands of the README and docs/start.md, and checks the manual's links.
     Manual(manual::Options),
+    /// Type-checks the library for macOS.
+    Macos,
     /// Formats the tree and applies clippy's suggestions.
     Fix,
     /// Kills voters under load, and checks that no acknowledged record is lost.
@@ -62,6 +69,8 @@ enum Check {
     Oracle(oracle::Options),
     /// Simulates clusters with injected faults, checking invariants after every event.
     Sim(sim::Options),
+    /// Plans recoveries of 10,000 generated clusters, and checks what each keeps and reports.
+    Histories,
     /// Runs benchmarks.
     Bench(bench::Options),
     /// Plants bugs in a copy of the source, and checks that the simulator or tests detect them.
@@ -86,10 +95,16 @@ fn main() -> ExitCode {
     let result = match check {
         Check::System(group) => case::run_all(&group.cases()),
         Check::Ci(options) => ci::run(&options),
+        Check::Advisories(options) => match advisories::run(&options).transpose() {
+            Some(result) => result,
+            None => return ExitCode::SUCCESS,
+        },
         Check::Nightly(options) => nightly::run(&options),
         Check::Dist(options) => dist::run(&options),
         Check::Compat(options) => compat::run(&options),
         Check::Manual(options) => manual::run(&options),
+        Check::Macos => macos::run(),
+        Check::Histories => histories::run(),
         Check::Fix => fix::run(),
         Check::KillLoop(options) => kill_loop::run(&options),
         Check::Linearizability(options) => linearizability::run(&options),

@@ -19,6 +19,8 @@ const CHECK: &str = "manual";
 /// The pages whose commands are run.
 const PAGES: [&str; 2] = ["README.md", "docs/start.md"];
 
+const ALERTS: &str = "packaging/monitoring/alerts.yml";
+
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Check only links and quoted messages, which needs no build and no Java.
@@ -32,7 +34,8 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<String> {
     let links = links::check(&root(), &files("*.md")?)?;
     let messages = messages::check(&files("crates/*/src/*.rs")?)?;
-    let text = format!("{links} links, {messages} quoted messages");
+    let alerts = links::check_runbooks(&root(), &std::fs::read_to_string(root().join(ALERTS))?)?;
+    let text = format!("{links} links, {messages} quoted messages, {alerts} alerts");
     if options.no_run {
         return Ok(format!("{text}; no commands were run"));
     }

@@ -7,6 +7,7 @@
 mod call;
 mod compare;
 mod controller;
+mod decisions;
 mod deliberate;
 mod generate;
 mod mask;
@@ -57,6 +58,9 @@ pub(crate) struct Options {
     /// Run only the sequence of --seed.
     #[arg(long, requires_all = ["configuration", "levels"])]
     replay: bool,
+    /// Compare the authorizers' logs for a scripted series of requests instead.
+    #[arg(long, conflicts_with_all = ["requests", "configuration", "levels"])]
+    decisions: bool,
     /// The number of failing sequences to shorten. For the others, the last request is printed.
     #[arg(long, default_value_t = 3)]
     shrink: usize,
@@ -70,6 +74,11 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let parent = options.dir.clone().unwrap_or_else(target);
     let dir = tempfile::Builder::new().prefix("oracle-").tempdir_in(parent)?.keep();
     println!("oracle: data and logs are in {}", dir.display());
+    if options.decisions {
+        let summary = decisions::run(&binary, &dir, options.seed)?;
+        std::fs::remove_dir_all(dir)?;
+        return Ok(summary);
+    }
     let configurations =
         options.configuration.map_or(Configuration::value_variants().to_vec(), |one| vec![one]);
     let mut levels = options.levels.clone();
@@ -81,7 +90,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     let share = options.requests.div_ceil(configurations.len() * levels.len());
     let report = Mutex::new(Report::default());
     let run_pair = |configuration| {
-        let mut pair = Pair::start(&binary, &dir, configuration)?;
+        let mut pair = Pair::start(&binary, &dir, configuration, false)?;
         let (mut seed, mut sent, mut goal) = (options.seed, 0, 0);
         for &level in &levels {
             pair.upgrade(level)?;

@@ -74,18 +74,23 @@ impl Admin {
     }
 
     /// Returns each node's own view, and the leader's description if there is a leader in time.
+    /// A voter that does not respond to this client counts as live only after a new Fetch.
     ///
     /// # Errors
     /// No controller responds.
     pub async fn describe(&self) -> Result<(Survey, Option<QuorumDescription>)> {
         let started = Instant::now();
         loop {
-            let (survey, description) = Survey::run(&self.connector, &self.bootstrap, None).await;
+            let (survey, mut description) =
+                Survey::run(&self.connector, &self.bootstrap, None).await;
             if description.is_none() && !survey.is_refused() && started.elapsed() < self.timeout {
                 sleep(RETRY_INTERVAL).await;
             } else if survey.nodes.is_empty() {
                 return Err(survey.no_leader());
             } else {
+                if let Some(description) = &mut description {
+                    description.confirm_voters(&survey).await;
+                }
                 return Ok((survey, description));
             }
         }

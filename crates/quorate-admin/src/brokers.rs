@@ -283,7 +283,7 @@ impl Leader {
         let id = self.id;
         if let Some(program) = outdated_program(&self.connection) {
             let step = match program {
-                KAFKA => "restart it; if a Quorate voter is elected, run this command again",
+                KAFKA => crate::transfer::RESTART_LEADER,
                 _ => "upgrade it, or choose an upgraded voter with `quorate quorum transfer`",
             };
             let message =

@@ -3,14 +3,17 @@
 //! Retries are safe: both requests name the directory, and the checks run before each attempt.
 
 mod checks;
+mod joining;
 mod listeners;
 
 use quorate_core::message::ErrorCode;
+use quorate_core::wording::term;
 use quorate_rpc::server::FORCED_CLIENT_ID;
 use quorate_wire::Uuid;
 use quorate_wire::message::{AddRaftVoterRequest, Listener, RemoveRaftVoterRequest};
 
 use self::checks::Verdict;
+use self::joining::Joining;
 use crate::connection::{CLIENT_ID, WRITE_TIMEOUT};
 use crate::error::printable;
 use crate::quorum::Quorum;
@@ -80,7 +83,8 @@ impl VoterPlan {
         &self.proposal
     }
 
-    /// Sends the change and waits for its commit. The timeout counts from the start of planning.
+    /// Sends the change and waits for its commit. The timeout counts from the start of planning,
+    /// or from the last progress of a new voter's download or catch-up.
     ///
     /// # Errors
     /// [`ErrorKind::OutcomeUnknown`] means that the change may still be committed.
@@ -90,7 +94,8 @@ impl VoterPlan {
 }
 
 impl VoterChange {
-    /// Makes a running observer a voter.
+    /// Makes a running observer a voter. The timeout restarts while the node advances in its
+    /// snapshot download, or gains on the leader's log.
     pub fn add(id: i32) -> VoterChange {
         VoterChange { is_addition: true, id, directory: None, listener: None, force: false }
     }
@@ -121,9 +126,10 @@ impl VoterChange {
     /// Waits until the change can be sent.
     pub(crate) async fn propose(&self, watch: &mut Watch) -> Result<Proposal> {
         let mut attempts = 0;
-        let mut commit = CommitCheck::default();
+        let (mut commit, mut joining) = (CommitCheck::default(), Joining::default());
         loop {
-            let quorum = watch.poll().await?;
+            let mut quorum = watch.poll_confirmed().await?;
+            self.follow(&mut joining, &mut quorum, watch).await;
             if self.is_addition && quorum.is_observer_in_doubt(self.id) {
                 pause().await;
                 continue;
@@ -163,11 +169,12 @@ impl VoterChange {
         if proposal.is_noop() {
             return Ok(());
         }
-        let mut commit = CommitCheck::default();
+        let (mut commit, mut joining) = (CommitCheck::default(), Joining::default());
         let mut quorum = watch.poll().await?;
         // The leader's reason for not completing the attempt that preceded the latest poll.
         let mut last_attempt: Option<String> = None;
         loop {
+            self.follow(&mut joining, &mut quorum, watch).await;
             if proposal.is_in(&quorum) {
                 if commit.is_committed(&quorum) {
                     return Ok(());
@@ -185,6 +192,16 @@ impl VoterChange {
                 last_attempt = Some(reason);
             }
             quorum = watch.poll().await.map_err(|error| proposal.unknown(error.first_line()))?;
+        }
+    }
+
+    /// Restarts the timeout if the new voter has advanced.
+    async fn follow(&self, joining: &mut Joining, quorum: &mut Quorum, watch: &mut Watch) {
+        if self.is_addition && quorum.description.voter(self.id).is_none() {
+            joining::contact(self, quorum).await;
+            if joining.has_advanced(self.id, quorum) {
+                watch.restart_timeout();
+            }
         }
     }
 }
@@ -216,7 +233,10 @@ impl Proposal {
             | ErrorCode::VOTER_NOT_FOUND => return Ok(Some(message)),
             ErrorCode::UNSUPPORTED_VERSION => "raise kraft.version first: `quorate quorum upgrade`",
             ErrorCode::INVALID_REQUEST if self.is_addition => {
-                "give the node's controller listener with its name: --endpoint NAME://HOST:PORT"
+                term(
+                    "give the node's controller listener with its name: --endpoint NAME://HOST:PORT",
+                    "give the node's listener with its name",
+                )
             }
             _ => &format!("the leader returned {}; its log may have details", ErrorCode(code)),
         };
@@ -273,7 +293,10 @@ impl Proposal {
         let reason = if reason.is_empty() { "the leader gave no reason" } else { reason };
         ErrorKind::TimedOut
             .error(format!("node {} was not {}: {reason}", self.id, self.verb()))
-            .next("nothing was changed: retry, with a longer --timeout if it is still catching up")
+            .next(term(
+                "nothing was changed: retry, with a longer --timeout if it is still catching up",
+                "nothing was changed: retry if it is still catching up",
+            ))
     }
 
     fn unknown(&self, reason: &str) -> Error {

@@ -76,6 +76,12 @@ impl Connection {
         self.0.versions()
     }
 
+    /// Whether this is a broker's listener. No controller's serves Produce.
+    pub(crate) fn is_broker(&self) -> bool {
+        const PRODUCE: i16 = 0;
+        self.versions().of(PRODUCE).is_some()
+    }
+
     /// Sends a request at the highest common version. The caller checks the response's error codes.
     pub async fn send<Q: Request>(&mut self, request: &Q) -> Result<Q::Response> {
         match self.0.call(request).await {

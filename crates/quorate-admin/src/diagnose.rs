@@ -7,11 +7,11 @@ use quorate_wire::message::DescribedBroker;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::connection::{READ_TIMEOUT, WRITE_TIMEOUT};
+use crate::connection::WRITE_TIMEOUT;
 use crate::error::printable;
 use crate::findings::brokers;
 use crate::{
-    Admin, Connection, ErrorKind, Finding, FindingKind, Progress, QuorumDescription, Survey,
+    Admin, ClusterReport, Connection, Finding, FindingKind, Progress, QuorumDescription, Survey,
 };
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,25 +49,6 @@ impl Admin {
     /// Elections and restarts look like faults for a moment. So unless the quorum is healthy, this
     /// is repeated until the [timeout](Admin::with_timeout) has passed and two rounds agree.
     pub async fn diagnose(&self) -> Diagnosis {
-        let mut diagnosis = self.diagnose_quorum().await;
-        let Some(leader) = &diagnosis.leader else { return diagnosis };
-        match self.brokers_once(leader, READ_TIMEOUT).await {
-            Ok(view) => {
-                let (warnings, information) = brokers::examine(&view);
-                diagnosis.causes.extend(warnings);
-                (diagnosis.brokers, diagnosis.information) = (Some(view.brokers), information);
-            }
-            // Such a leader neither fences early nor demotes.
-            Err(error) if error.kind() == ErrorKind::Unsupported => {}
-            Err(error) => {
-                let note = format!("the brokers were not checked: {}", error.message());
-                diagnosis.notes.push(printable(&note));
-            }
-        }
-        diagnosis
-    }
-
-    async fn diagnose_quorum(&self) -> Diagnosis {
         let started = Instant::now();
         let mut latest = self.examine().await;
         if latest.causes.is_empty() || latest.survey.is_refused() || self.timeout.is_zero() {
@@ -87,8 +68,11 @@ impl Admin {
     }
 
     async fn examine(&self) -> Diagnosis {
-        let (mut survey, leader) =
+        let (mut survey, mut leader) =
             Survey::run_for_diagnosis(&self.connector, &self.bootstrap).await;
+        if let Some(leader) = &mut leader {
+            leader.confirm_voters(&survey).await;
+        }
         let mut probes = JoinSet::new();
         for (endpoint, _) in survey.views() {
             let (connector, endpoint) = (self.connector.clone(), endpoint.clone());
@@ -121,8 +105,19 @@ impl Admin {
             )
         }));
         notes.sort();
-        let notes = notes.iter().map(|note| printable(note)).collect();
-        let causes = survey.causes(leader.as_ref());
-        Diagnosis { causes, survey, leader, notes, brokers: None, information: Vec::new() }
+        let mut notes: Vec<_> = notes.iter().map(|note| printable(note)).collect();
+        let (mut causes, mut cluster) = (survey.causes(leader.as_ref()), ClusterReport::default());
+        // With two histories, the side that has a leader may be the mistake.
+        if causes.iter().all(|cause| cause.kind != FindingKind::TwoHistories) {
+            cluster = self.examine_cluster(&survey, leader.as_ref()).await;
+        }
+        let (warnings, mut information) =
+            cluster.brokers.as_ref().map(brokers::examine).unwrap_or_default();
+        causes.extend(cluster.findings.into_iter().chain(warnings));
+        causes.sort_by_key(|cause| std::cmp::Reverse(cause.severity()));
+        notes.extend(cluster.notes);
+        information.extend(cluster.information);
+        let brokers = cluster.brokers.map(|view| view.brokers);
+        Diagnosis { causes, survey, leader, notes, brokers, information }
     }
 }

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use quorate_core::Endpoint;
+use quorate_core::wording::term;
 use quorate_network::{ClientError, ConnectError};
 use quorate_rpc::create_snapshot::SnapshotAnswer;
 
@@ -53,6 +55,8 @@ pub(crate) enum Detail {
     Unresolved,
     /// The client has authenticated, but the authorizer denied the request.
     Unauthorized,
+    /// The address is a broker's listener.
+    Broker,
 }
 
 impl Error {
@@ -84,6 +88,17 @@ impl Error {
 
     pub(crate) fn unauthorized(message: String) -> Error {
         Error { detail: Some(Detail::Unauthorized), ..ErrorKind::Denied.error(message) }
+    }
+
+    /// A broker listens only once it has had a controller, so the quorum must not count as absent.
+    pub(crate) fn broker(endpoint: &Endpoint) -> Error {
+        let message = format!("{endpoint}: this is a broker's listener, not a controller's");
+        let error = ErrorKind::Unreachable.error(message).next(term(
+            "use the addresses in the broker's controller.quorum.bootstrap.servers or \
+             controller.quorum.voters",
+            "use the addresses of the voters",
+        ));
+        Error { detail: Some(Detail::Broker), ..error.of_running_node() }
     }
 
     pub(crate) fn of_running_node(self) -> Error {

@@ -6,19 +6,25 @@ mod causes;
 mod client;
 mod clusters;
 mod configs;
+pub(crate) mod health;
 mod links;
+mod plans;
 mod registrations;
+pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
 
 use quorate_core::alarms::Alarm;
 pub use quorate_core::alarms::AlarmKind as FindingKind;
+use quorate_core::wording::term;
 use quorate_wire::Uuid;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedVoter};
 
 pub use self::brokers::format_age;
 pub use self::causes::diagnose_node;
 pub(crate) use self::clusters::shares_a_voter;
+#[doc(hidden)]
+pub use self::health::public_cluster_findings;
 use self::links::Links;
 pub use self::registrations::Upgrades;
 use crate::error::printable;
@@ -59,7 +65,10 @@ impl Finding {
         use FindingKind::*;
         match self.kind {
             EmptyLogVote | NeverCampaigns | UnderRepair | VoterDown | NotExamined
-            | StaleRegistration | RemovedVoter | InvalidConfig | FalseFencing => Severity::Warning,
+            | StaleRegistration | RemovedVoter | InvalidConfig | FalseFencing | WeakSecurity
+            | VoterListsDiffer | SettingsDiffer | FencedBroker | SuspendedRetention => {
+                Severity::Warning
+            }
             _ => Severity::Alarm,
         }
     }
@@ -100,7 +109,7 @@ impl Finding {
 }
 
 /// Puts the most serious first, and keeps the first finding of each kind and node.
-fn sorted(mut findings: Vec<Finding>) -> Vec<Finding> {
+pub(crate) fn sorted(mut findings: Vec<Finding>) -> Vec<Finding> {
     findings.sort_by_key(|f| (std::cmp::Reverse(f.severity()), f.kind, f.node));
     findings.dedup_by_key(|finding| (finding.kind, finding.node));
     findings
@@ -110,8 +119,8 @@ impl Survey {
     /// Diagnoses the quorum. Returns at most one finding per kind and node, the most serious first.
     ///
     /// A minority of stopped voters is no finding, and neither is a node that only this client
-    /// cannot reach; [`Survey::causes`] reports both. Kafka nodes report no alarms, so stuck voters
-    /// and copies go unnoticed under a Kafka leader.
+    /// cannot reach, or a weak security setting; [`Survey::causes`] reports these. Kafka nodes report
+    /// no alarms, so stuck voters and copies go unnoticed under a Kafka leader.
     pub fn findings(&self, leader: Option<&QuorumDescription>) -> Vec<Finding> {
         let links = Links::new(self, leader);
         let mut findings = self.faults(&links);
@@ -121,7 +130,8 @@ impl Survey {
             findings.push(Finding { message: printable(&cause), ..finding });
         }
         availability::add(&links, &mut findings);
-        findings.retain(|finding| finding.kind != FindingKind::VoterDown);
+        findings
+            .retain(|it| !matches!(it.kind, FindingKind::VoterDown | FindingKind::WeakSecurity));
         sorted(findings)
     }
 
@@ -135,8 +145,10 @@ impl Survey {
         }
         findings.extend(links.voters.iter().filter_map(|v| self.replaced_directory(v, links)));
         findings.extend(clusters::mismatches(self));
+        findings.extend(settings::voter_lists(self, links.leader));
         findings.extend(self.views().flat_map(|(_, view)| reported(view)));
         links.add_faults(&mut findings);
+        plans::add(self, links.leader, &mut findings);
         findings
     }
 
@@ -162,6 +174,17 @@ impl Survey {
             matches!(f.kind, ChangedVoterList | IntegrityFault | StuckVoter | UnderRepair)
         });
         impaired.map(|finding| finding.node).collect()
+    }
+
+    /// Returns the voters that may have stopped since their last Fetch: those that have not
+    /// responded to this client, and those whose running process has not reached the leader.
+    pub(crate) fn doubted_voters(&self, leader: &QuorumDescription) -> Vec<i32> {
+        let links = Links::new(self, Some(leader));
+        let doubted = links.voters.iter().filter(|voter| match self.has_reached(voter) {
+            true => !links.reaches(voter.voter_id, leader.partition.leader_id),
+            false => !links.is_seen(voter),
+        });
+        doubted.map(|voter| voter.voter_id).collect()
     }
 
     fn replaced_directory(&self, voter: &DescribedVoter, links: &Links<'_>) -> Option<Finding> {
@@ -223,7 +246,11 @@ fn compare((here, first): View<'_>, (there, second): View<'_>) -> Option<Finding
     }
     let (kind, shared, step) = match first.directory_id == second.directory_id {
         true => (FindingKind::DuplicateDirectory, "directory id", "Stop the copy"),
-        false => (FindingKind::DuplicateNodeId, "node id", "Give the new node an unused node.id"),
+        false => (
+            FindingKind::DuplicateNodeId,
+            "node id",
+            term("Give the new node an unused node.id", "Give the new node an unused id"),
+        ),
     };
     let message =
         format!("two processes use one {shared}: node {id} runs at {here} and at {there}");

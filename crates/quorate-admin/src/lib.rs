@@ -23,9 +23,12 @@ mod admin;
 mod blocking;
 mod brokers;
 mod change;
+mod cluster;
 mod connection;
 mod controller;
 mod diagnose;
+#[doc(hidden)]
+pub mod download;
 mod error;
 mod findings;
 mod quorum;
@@ -42,10 +45,14 @@ pub use admin::{Admin, Progress};
 pub use blocking::{BlockingConnection, block_on};
 pub use brokers::{BrokerList, Demotion, Promotion};
 pub use change::{Proposal, VoterChange, VoterPlan};
+#[doc(hidden)]
+pub use cluster::ClusterReport;
 pub use connection::{Connection, send};
 pub use controller::ControllerResponse;
 pub use diagnose::Diagnosis;
 pub use error::{Error, ErrorKind, Result};
+#[doc(hidden)]
+pub use findings::public_cluster_findings;
 pub use findings::{Finding, FindingKind, Severity, Upgrades, diagnose_node, format_age};
 pub use quorate_core::Endpoint;
 pub use quorate_network::Connector;

@@ -7,12 +7,21 @@ use quorate_wire::message::{
     DescribeQuorumNode, DescribeQuorumResponsePartition, DescribeReplicaResponse, DescribedChanges,
     Listener, ReplicaState,
 };
+use tokio::time::{Instant, sleep};
 
-use crate::{Endpoint, Error, ErrorKind, Result, Survey, Voters};
+use crate::connection::READ_TIMEOUT;
+use crate::findings::settings::failure_limit;
+use crate::{Connection, Endpoint, Error, ErrorKind, Result, Survey, Voters};
 
 /// A replica that has not fetched for longer is down. Live replicas fetch twice a second, and
 /// Kafka's leader resigns after three seconds without a majority.
 const MAX_SILENCE_MS: i64 = 3000;
+/// A leader holds a Fetch for up to 500 ms. Kafka counts it again at the end, even if the voter has
+/// stopped meanwhile.
+const MAX_FETCH_WAIT: Duration = Duration::from_millis(600);
+const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(100);
+/// Ends the wait if the leader's clock stands still.
+const MAX_CONFIRMATION: Duration = Duration::from_secs(5);
 
 /// The leader's response to DescribeQuorum.
 #[derive(Clone, Debug)]
@@ -25,7 +34,9 @@ pub struct QuorumDescription {
     /// The listeners of the voters.
     pub nodes: Vec<DescribeQuorumNode>,
     /// The voters that are stuck, under repair or stopped by an integrity fault.
-    pub(crate) impaired: Vec<i32>,
+    impaired: Vec<i32>,
+    /// A limit on the tolerated failures, if the voters' static lists differ.
+    failure_limit: Option<usize>,
 }
 
 impl QuorumDescription {
@@ -35,7 +46,7 @@ impl QuorumDescription {
         partition: DescribeQuorumResponsePartition,
         nodes: Vec<DescribeQuorumNode>,
     ) -> QuorumDescription {
-        QuorumDescription { endpoint, partition, nodes, impaired: Vec::new() }
+        QuorumDescription { endpoint, partition, nodes, impaired: Vec::new(), failure_limit: None }
     }
 
     /// Returns the leader's latest voter set, which may not be committed yet.
@@ -44,7 +55,46 @@ impl QuorumDescription {
     pub fn voters(&self) -> Voters {
         let voters = self.partition.current_voters.iter();
         let counts = |v: &ReplicaState| self.is_live(v) && !self.impaired.contains(&v.replica_id);
-        Voters(voters.map(|voter| (voter.replica_id, counts(voter))).collect())
+        Voters(voters.map(|voter| (voter.replica_id, counts(voter))).collect(), self.failure_limit)
+    }
+
+    /// Takes into account what the voters themselves report.
+    pub(crate) fn assess(&mut self, survey: &Survey) {
+        self.impaired = survey.impaired_voters(self);
+        self.failure_limit = failure_limit(survey, self);
+    }
+
+    /// Updates this description until each voter that may have just stopped or restarted has either
+    /// fetched again or counts as down. That takes about three seconds at most.
+    pub(crate) async fn confirm_voters(&mut self, survey: &Survey) {
+        let (started, mut doubted) = (Instant::now(), survey.doubted_voters(self));
+        let (mut connection, mut watched) = (None, Duration::ZERO);
+        loop {
+            doubted.retain(|id| self.is_in_doubt(*id, watched));
+            if doubted.is_empty() || started.elapsed() > MAX_CONFIRMATION {
+                break;
+            }
+            sleep(CONFIRMATION_INTERVAL).await;
+            watched = started.elapsed().saturating_sub(MAX_FETCH_WAIT);
+            if connection.is_none() {
+                let opened = Connection::open_with(&survey.connector, &self.endpoint, READ_TIMEOUT);
+                connection = opened.await.ok();
+            }
+            let Some(connection) = &mut connection else { break };
+            let Ok(Some(newer)) = connection.describe_quorum().await else { break };
+            (self.partition, self.nodes) = (newer.partition, newer.nodes);
+        }
+        self.assess(survey);
+        // If the leader has stopped responding, nothing speaks for them.
+        self.impaired.extend(doubted);
+    }
+
+    /// Returns whether a voter counts as live but has not fetched for the time `watched`. It may
+    /// have just died. Within seconds it either fetches or counts as down.
+    fn is_in_doubt(&self, id: i32, watched: Duration) -> bool {
+        let watched = i64::try_from(watched.as_millis()).unwrap_or(i64::MAX);
+        id != self.partition.leader_id
+            && self.voter(id).is_some_and(|it| self.is_live(it) && self.silence_ms(it) >= watched)
     }
 
     /// Returns whether a replica has fetched in the last three seconds.
@@ -100,15 +150,9 @@ pub(crate) struct Quorum {
 }
 
 impl Quorum {
-    /// Returns whether a voter counts as live but has not fetched since watching began. It may have
-    /// just died. Within seconds it either fetches or counts as down.
+    /// Returns whether a voter counts as live but has not fetched since watching began.
     pub(crate) fn is_in_doubt(&self, id: i32) -> bool {
-        let description = &self.description;
-        let watched = i64::try_from(self.watched.as_millis()).unwrap_or(i64::MAX);
-        id != description.partition.leader_id
-            && description.voter(id).is_some_and(|voter| {
-                description.is_live(voter) && description.silence_ms(voter) >= watched
-            })
+        self.description.is_in_doubt(id, self.watched)
     }
 
     /// Returns whether a live observer with this id has not fetched since the watch began. It may

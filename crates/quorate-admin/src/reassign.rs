@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use quorate_core::NodeId;
 use quorate_core::message::{Changed, ErrorCode};
 use quorate_core::reassignment::{Step, plan};
+use quorate_core::wording::term;
 use quorate_rpc::alter_quorum::{replicates_target, request_out, response_in};
 
 use crate::connection::{WRITE_TIMEOUT, send_with};
@@ -67,7 +68,7 @@ impl Admin {
     /// Plans a reassignment: additions first, the leader's removal last. Changes nothing.
     pub async fn plan_reassignment(&self, target: BTreeSet<i32>) -> Result<ReassignmentPlan> {
         let mut watch = Watch::new(self);
-        let quorum = watch.poll().await?;
+        let quorum = watch.poll_confirmed().await?;
         quorum.check_reconfigurable()?;
         let before = quorum.description.voters();
         let mut voters = before.clone();
@@ -118,7 +119,10 @@ impl Admin {
                         "the reassignment in progress has the target {}",
                         join_ids(target)
                     ))
-                    .next("omit --target to cancel that reassignment"));
+                    .next(term(
+                        "omit --target to cancel that reassignment",
+                        "pass an empty set to cancel that reassignment",
+                    )));
             }
             if set_target(None, &quorum, &mut watch).await? {
                 break Some(target);
@@ -126,7 +130,7 @@ impl Admin {
             sent = Some(target);
         };
         // A step that was in flight may still be committed.
-        Ok(Cancellation { target, voters: watch.poll().await?.description.voters() })
+        Ok(Cancellation { target, voters: watch.poll_confirmed().await?.description.voters() })
     }
 }
 
@@ -149,7 +153,7 @@ impl ReassignmentPlan {
         let mut commit = CommitCheck::default();
         let mut accepted: Option<Accepted> = None;
         loop {
-            let quorum = watch.poll().await?;
+            let quorum = watch.poll_confirmed().await?;
             let voters = quorum.description.voters();
             if before.ids().ne(voters.ids()) {
                 watch.advance(&voters);
@@ -249,10 +253,11 @@ fn check_same_target(quorum: &Quorum, target: &BTreeSet<i32>) -> Result<()> {
 
 fn not_yet(reason: &str) -> Error {
     let message = format!("the reassignment is not complete: {}", printable(reason));
-    ErrorKind::TimedOut.error(message).next(
+    ErrorKind::TimedOut.error(message).next(term(
         "a Quorate leader continues without this command: `quorate quorum describe` shows its \
          progress, and `quorate quorum reassign --cancel` stops it",
-    )
+        "a Quorate leader continues on its own, and `Admin::cancel_reassignment` stops it",
+    ))
 }
 
 /// Sets or clears a Quorate leader's target. Returns false if the request must be repeated.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::OffsetAndEpoch;
+use quorate_core::wording::term;
 use quorate_rpc::create_snapshot::{
     SnapshotAnswer, SnapshotOutcome, SnapshotWish, answer_in, wish_out,
 };
@@ -59,6 +60,9 @@ pub async fn create_snapshot_with(
     let request_timeout = interval.saturating_add(WRITE_TIMEOUT).min(timeout);
     let mut connection =
         Connection::open_with(connector, endpoint, request_timeout).await.map_err(advise)?;
+    if connection.is_broker() {
+        return Err(Error::broker(endpoint));
+    }
     let (mut awaited, mut has_waited) = (None, false);
     loop {
         let max_wait = interval.min(timeout.saturating_sub(started.elapsed() + ROUND_TRIP));
@@ -101,11 +105,14 @@ fn advise(error: Error) -> Error {
         ErrorKind::Unsupported => {
             "Kafka and older Quorate nodes only create snapshots on their own"
         }
-        ErrorKind::Denied => "check the settings in --command-config",
-        _ => {
-            "check --bootstrap-controller, and that a controller runs there; `quorate quorum \
-             describe` shows its latest snapshot"
+        ErrorKind::Denied => {
+            term("check the settings in --command-config", "check the connector's settings")
         }
+        _ => term(
+            "check --bootstrap-controller, and that a controller runs there; `quorate quorum \
+             describe` shows its latest snapshot",
+            "check the address, and that a node runs there",
+        ),
     };
     error.next(step)
 }

@@ -1,13 +1,12 @@
 //! Discovery of a quorum's nodes and its leader.
 
 use quorate_core::message::ErrorCode;
-use quorate_wire::message::{
-    DescribeReplicaRequest, DescribeReplicaResponse, DescribedLink, Listener,
-};
+use quorate_core::wording::term;
+use quorate_wire::message::{DescribeReplicaResponse, DescribedLink, Listener};
 use tokio::task::JoinSet;
 
 use crate::addresses::{self, Addresses};
-use crate::connection::{READ_TIMEOUT, send_with};
+use crate::connection::READ_TIMEOUT;
 use crate::error::{Detail, printable};
 use crate::findings::{shares_a_voter, wrong_address};
 use crate::{Connection, Connector, Endpoint, Error, ErrorKind, QuorumDescription};
@@ -32,6 +31,8 @@ pub struct Survey {
     denial: Option<Error>,
     /// The first other failure of a node that may be running.
     failure: Option<Error>,
+    /// The description that a broker has forwarded. It only helps to find the controllers.
+    forwarded: Option<QuorumDescription>,
     /// The id of each known node that has refused this client, with the reason.
     pub(crate) refusing: Vec<(i32, String)>,
     /// The results of ProbePeers, by the address of the node that probed.
@@ -90,6 +91,20 @@ pub(crate) enum Absence {
     Denied,
     /// It belongs to another cluster.
     Foreign,
+}
+
+/// Requests a node's view. A broker has none, but forwards DescribeQuorum to the leader.
+async fn ask(
+    connector: &Connector,
+    endpoint: &Endpoint,
+    forwarded: &mut Option<QuorumDescription>,
+) -> Result<DescribeReplicaResponse, Error> {
+    let mut connection = Connection::open_with(connector, endpoint, READ_TIMEOUT).await?;
+    if connection.is_broker() {
+        *forwarded = connection.describe_quorum().await.ok().flatten();
+        return Err(Error::broker(endpoint));
+    }
+    connection.describe_replica().await.and_then(accepted)
 }
 
 /// A response with an error, such as the authorizer's, describes no replica.
@@ -191,7 +206,7 @@ impl Survey {
             let voters = description.listeners();
             let new = survey.not_contacted(voters);
             survey.contact(new).await;
-            description.impaired = survey.impaired_voters(description);
+            description.assess(&survey);
         }
         // One process can respond at several addresses. A copy of it has other listeners.
         let identity = |node: &ReachableNode| match &node.view {
@@ -216,9 +231,12 @@ impl Survey {
         self.find_leader().await
     }
 
-    /// Whether a node refused this client and none accepted it, so that a retry is pointless.
+    /// Whether no controller accepted this client and a retry is pointless, because one refused it
+    /// or all addresses are brokers'.
     pub(crate) fn is_refused(&self) -> bool {
-        self.nodes.is_empty() && self.denial.is_some()
+        let is_broker = |node: &UnreachableNode| node.detail == Some(Detail::Broker);
+        let only_brokers = !self.unreachable.is_empty() && self.unreachable.iter().all(is_broker);
+        self.nodes.is_empty() && (self.denial.is_some() || only_brokers)
     }
 
     /// Explains why this survey found no leader.
@@ -227,8 +245,26 @@ impl Survey {
             let step = "`quorate quorum describe` shows each node's own view";
             return ErrorKind::NoLeader.error("there is no leader").next(step);
         }
+        let broker = self.failure.as_ref().filter(|it| it.detail == Some(Detail::Broker));
+        if let Some(broker) = broker {
+            // The controllers that it names may need other credentials, or be out of reach.
+            let other = self.unreachable.iter().find(|it| it.detail != broker.detail);
+            let Some(other) = other else { return broker.clone() };
+            let kind = self.denial.as_ref().map_or(ErrorKind::Unreachable, Error::kind);
+            let (first, at, reason) = (broker.message(), &other.endpoint, &other.reason);
+            return kind
+                .error(format!("cannot reach any controller: {first}; {at}: {reason}"))
+                .next(term(
+                    "check --bootstrap-controller and --command-config, and that a controller runs",
+                    "check the addresses and the connector, and that a node runs",
+                ))
+                .of_running_node();
+        }
         if let Some(denial) = &self.denial {
-            let step = "check the settings in --command-config, and the principal's ACLs";
+            let step = term(
+                "check the settings in --command-config, and the principal's ACLs",
+                "check the connector's settings, and the authorizer",
+            );
             return denial.clone().next(step);
         }
         if let Some(failure) = &self.failure {
@@ -240,7 +276,10 @@ impl Survey {
         let first = self.unreachable.first().map(|n| format!(": {}: {}", n.endpoint, n.reason));
         ErrorKind::Unreachable
             .error(format!("cannot reach any controller{}", first.unwrap_or_default()))
-            .next("check --bootstrap-controller, and that a controller is running there")
+            .next(term(
+                "check --bootstrap-controller, and that a controller is running there",
+                "check the addresses, and that a node is running there",
+            ))
     }
 
     /// Returns the endpoints of the Java nodes.
@@ -253,14 +292,9 @@ impl Survey {
         for (index, (node, endpoint)) in nodes.into_iter().enumerate() {
             let connector = self.connector.clone();
             requests.spawn(async move {
-                let view = send_with(
-                    &connector,
-                    &endpoint,
-                    &DescribeReplicaRequest::default(),
-                    READ_TIMEOUT,
-                )
-                .await;
-                (index, node, endpoint, view.and_then(accepted))
+                let mut forwarded = None;
+                let view = ask(&connector, &endpoint, &mut forwarded).await;
+                (index, node, endpoint, forwarded, view)
             });
         }
         let mut responses = requests.join_all().await;
@@ -274,7 +308,8 @@ impl Survey {
             self.cluster_id = common.map(|view| view.cluster_id.clone());
         }
         let ours = self.cluster_id.clone().unwrap_or_default();
-        for (_, node, endpoint, view) in responses {
+        for (_, node, endpoint, forwarded, view) in responses {
+            self.forwarded = self.forwarded.take().or(forwarded);
             match view {
                 Ok(view) if view.cluster_id != ours => {
                     let reason = printable(&format!(
@@ -312,13 +347,13 @@ impl Survey {
         same.or(listeners.first())
     }
 
-    /// Returns the voters named in the views, and the observers that could become voters.
+    /// Returns the voters named in the views or by a broker, and the observers that could become voters.
     fn reported(&self) -> impl Iterator<Item = (i32, Option<&Listener>)> {
         let voters = self.views().flat_map(|(_, view)| &view.voters);
         let voters = voters.map(|voter| (voter.voter_id, self.listener_among(&voter.endpoints)));
         let changes = self.views().filter_map(|(_, view)| view.changes.as_ref());
         let observers = changes.flat_map(|changes| &changes.observers);
-        voters.chain(
+        voters.chain(self.forwarded.iter().flat_map(QuorumDescription::listeners)).chain(
             observers.map(|other| (other.observer_id, self.listener_among(&other.endpoints))),
         )
     }

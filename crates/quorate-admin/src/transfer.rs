@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_core::message::ErrorCode;
 use quorate_core::transfer::{TransferError, Transferred};
+use quorate_core::wording::term;
 use quorate_rpc::extension::{
     ELECTION_WAIT, ExtensionRequest, ExtensionResponse, MAX_TRANSFER_TIMEOUT,
 };
@@ -12,6 +13,10 @@ use quorate_rpc::extension::{
 use crate::connection::READ_TIMEOUT;
 use crate::watch::Watch;
 use crate::{Admin, Connection, Endpoint, Error, ErrorKind, Result};
+
+/// The way to replace a leader that cannot transfer its leadership.
+pub(crate) const RESTART_LEADER: &str = "if `quorate quorum describe` shows that the quorum tolerates \
+    a failure, restart it; if a Quorate voter is elected, run this command again";
 
 /// The time that a target has to catch up, even if the operation makes only one attempt.
 const MIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -97,7 +102,10 @@ fn explain(error: &TransferError, leader: i32, to: i32) -> Error {
         TransferError::Busy => (
             ErrorKind::TimedOut,
             format!("leader {leader} is busy with another transfer or a voter change"),
-            "retry after it, or stop a reassignment with `quorate quorum reassign --cancel`",
+            term(
+                "retry after it, or stop a reassignment with `quorate quorum reassign --cancel`",
+                "retry after it, or call `Admin::cancel_reassignment`",
+            ),
         ),
         TransferError::NotResponding => (
             ErrorKind::TimedOut,
@@ -110,7 +118,7 @@ fn explain(error: &TransferError, leader: i32, to: i32) -> Error {
         TransferError::NotCaughtUp { lag } => (
             ErrorKind::TimedOut,
             format!("node {to} is {lag} records behind; node {leader} is still the leader"),
-            "retry once it has caught up, or raise --timeout",
+            term("retry once it has caught up, or raise --timeout", "retry once it has caught up"),
         ),
         TransferError::OtherLeader { leader: winner, epoch } => (
             ErrorKind::Rejected,
@@ -128,7 +136,7 @@ fn explain(error: &TransferError, leader: i32, to: i32) -> Error {
                 "leader {leader} is a Java controller or Quorate 0.1.0, and cannot transfer \
                  its leadership"
             ),
-            "restart it; if a Quorate voter is elected, run this command again",
+            RESTART_LEADER,
         ),
         TransferError::Rejected(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => (
             ErrorKind::Denied,

@@ -5,7 +5,11 @@ use std::fmt;
 
 /// A set of voter ids, each live or down. `Display` writes the ids as `1, 2, 3`.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Voters(pub(crate) BTreeMap<i32, bool>);
+pub struct Voters(
+    pub(crate) BTreeMap<i32, bool>,
+    /// A limit on the tolerated failures, if the voters' static lists differ.
+    pub(crate) Option<usize>,
+);
 
 impl Voters {
     /// Returns the set with this voter added or replaced.
@@ -51,7 +55,8 @@ impl Voters {
 
     /// Returns how many more voters may fail, or `None` if there is no live majority.
     pub fn tolerated(&self) -> Option<usize> {
-        self.live().checked_sub(self.majority())
+        let spare = self.live().checked_sub(self.majority())?;
+        Some(spare.min(self.1.unwrap_or(spare)))
     }
 }
 

@@ -47,6 +47,9 @@ impl Watch {
             let (survey, description) =
                 Survey::run(&self.admin.connector, &self.known, self.cluster_id()).await;
             let Some(description) = description else {
+                if survey.is_refused() {
+                    return Err(survey.no_leader());
+                }
                 self.wait(survey.no_leader()).await?;
                 continue;
             };
@@ -67,6 +70,13 @@ impl Watch {
         }
     }
 
+    /// Like [`Watch::poll`], for a result that says how many failures are tolerated.
+    pub(crate) async fn poll_confirmed(&mut self) -> Result<Quorum> {
+        let mut quorum = self.poll().await?;
+        quorum.description.confirm_voters(&quorum.survey).await;
+        Ok(quorum)
+    }
+
     pub(crate) fn cluster_id(&self) -> Option<String> {
         self.cluster_id.clone()
     }
@@ -75,6 +85,10 @@ impl Watch {
     pub(crate) fn advance(&mut self, voters: &Voters) {
         (self.admin.progress)(Progress::Voters(voters));
         (self.started, self.first_seen) = (Instant::now(), None);
+    }
+
+    pub(crate) fn restart_timeout(&mut self) {
+        self.started = Instant::now();
     }
 
     /// Waits for a commit. The first second is free: a busy leader always has uncommitted records.

@@ -3,7 +3,7 @@
 mod create;
 mod filter;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use quorate_metadata::{Acl, Acls};
@@ -13,6 +13,7 @@ use quorate_wire::metadata::{MetadataRecord, RemoveAccessControlEntryRecord};
 pub(crate) use self::create::create;
 use self::filter::Filter;
 use crate::activation::Role;
+use crate::audit::{acl_text, audit};
 use crate::error::{ApiError, code};
 use crate::records::Records;
 use crate::request::Responder;
@@ -89,30 +90,33 @@ fn delete_all(
     turn: &mut Turn<'_, '_>,
     filters: &[DeleteAclsFilter],
 ) -> Result<DeleteAclsResponse, ApiError> {
-    let (mut response, mut ids) = (DeleteAclsResponse::default(), BTreeSet::new());
+    let (mut response, mut found) = (DeleteAclsResponse::default(), BTreeMap::new());
+    let acls = turn.latest().acls().clone();
     let (mut comparisons, mut bytes) = (0, 0);
     for filter in filters.iter().map(Filter::from) {
         let (error_code, error_message) = ApiError::fields(filter.check());
         let mut result = DeleteAclsFilterResult { error_code, error_message, ..Default::default() };
-        for acl in filter.candidates(turn.latest().acls()).take_while(|_| error_code == code::NONE)
-        {
+        for acl in filter.candidates(&acls).take_while(|_| error_code == code::NONE) {
             comparisons += 1;
             if filter.matches(acl) {
-                ids.insert(acl.id);
+                found.insert(acl.id, acl);
                 bytes += size_of::<DeleteAclsMatchingAcl>();
                 bytes += acl.resource_name.len() + acl.principal.len() + acl.host.len();
                 result.matching_acls.push(matching(acl));
             }
-            check_limits(ids.len(), comparisons, bytes)?;
+            check_limits(found.len(), comparisons, bytes)?;
         }
         response.filter_results.push(result);
     }
     let mut records = Records::new(turn);
-    for id in ids {
+    for &id in found.keys() {
         let record = RemoveAccessControlEntryRecord { id, ..Default::default() };
         records.push(MetadataRecord::RemoveAccessControlEntry(record))?;
     }
-    records.append(turn, "deleting ACLs")?;
+    records.append(turn)?;
+    for acl in found.values() {
+        audit!(turn, acl = acl_text(acl), "deleting an ACL");
+    }
     Ok(response)
 }
 

@@ -10,6 +10,7 @@ use quorate_wire::message::*;
 
 use crate::activation::Role;
 use crate::active::Active;
+use crate::audit::Requester;
 use crate::error::{ApiError, code};
 use crate::request::{Api, Reply, Responder};
 use crate::turn::Turn;
@@ -99,6 +100,9 @@ pub(crate) fn dispatch(
     if !route.spec.versions.contains(&request.version()) {
         return Err(code::UNSUPPORTED_VERSION);
     }
+    // Only an Envelope dispatches a second request in the same event.
+    let forwarder = turn.requester.take().map(|outer| outer.context.principal);
+    turn.requester = Some(Requester { context: request.context().clone(), forwarder });
     let reply = Reply { id, request, envelope, encode_error: route.encode_error };
     if let Some(reply) = reply.authorize(turn) {
         (route.handle)(role, turn, reply);

@@ -3,19 +3,21 @@
 //! The apply thread publishes the committed ACLs here. The listeners read them for the APIs of the
 //! Raft layer, and the controller for its own.
 
-mod denials;
 pub(crate) mod hosts;
+mod log;
 mod rules;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::message::ErrorCode;
-use quorate_driver::service::{Authorizer, Principal, RequestContext, ServiceRequest};
+use quorate_driver::service::{
+    Authorizer, Principal, RequestContext, ServiceRequest, authorized_as,
+};
 use quorate_metadata::{Acl, Acls};
-use quorate_wire::message::ApiKey;
+use quorate_wire::message::{ApiKey, ExtensionApi};
 
-use self::denials::Denials;
+use self::log::{Log, Need};
 use self::rules::Rule;
 pub(crate) use self::rules::{Operation, Resource};
 use crate::ControllerConfig;
@@ -29,7 +31,7 @@ pub(crate) struct StandardAuthorizer {
     super_users: BTreeSet<String>,
     allows_without_acls: bool,
     acls: Mutex<Option<Acls>>,
-    denials: Mutex<Denials>,
+    log: Log,
 }
 
 impl StandardAuthorizer {
@@ -40,7 +42,7 @@ impl StandardAuthorizer {
                 super_users: config.security.super_users.clone(),
                 allows_without_acls: config.security.allows_without_acls,
                 acls: Mutex::default(),
-                denials: Mutex::default(),
+                log: Log::default(),
             })
         })
     }
@@ -51,11 +53,17 @@ impl StandardAuthorizer {
         let _old = std::mem::replace(&mut *lock(&self.acls), acls);
     }
 
-    fn client(&self, api: ApiKey, context: &RequestContext) -> Client {
+    fn client(
+        &self,
+        api: ApiKey,
+        extension: Option<ExtensionApi>,
+        context: &RequestContext,
+    ) -> Client {
         let principal = principal_text(&context.principal);
         let is_super_user = self.super_users.contains(&principal);
         let acls = if is_super_user { None } else { lock(&self.acls).clone() };
-        Client { api, context: context.clone(), principal, is_super_user, acls }
+        let api_name = extension.map_or(api.name(), ExtensionApi::name);
+        Client { api, api_name, context: context.clone(), principal, is_super_user, acls }
     }
 
     /// Applies the rule of the client's API.
@@ -63,19 +71,20 @@ impl StandardAuthorizer {
         let name = client.api.name();
         match rules::of(client.api) {
             None => {
-                lock(&self.denials).log(client, None, "the API has no authorization rule");
+                let decision = Decision::denied("the API has no authorization rule");
+                self.log.write(client, None, decision, Need::Required);
                 let message = format!("Request {name} has no authorization rule.");
                 Err(ApiError::new(code::CLUSTER_AUTHORIZATION_FAILED, message))
             }
             Some(Rule::Open) => Ok(()),
             Some(_) if !client.is_super_user && client.acls.is_none() => {
                 // Not an authorization error, which clients would treat as final.
-                lock(&self.denials).log(client, None, NOT_LOADED);
+                self.log.write(client, None, Decision::denied(NOT_LOADED), Need::Required);
                 let message = "The controller has not loaded the ACLs. Try again later.";
                 Err(ApiError::new(code::UNKNOWN_SERVER_ERROR, message))
             }
             Some(Rule::Cluster(operation))
-                if !self.allows(client, operation, Resource::Cluster) =>
+                if !self.allows(client, operation, Resource::Cluster, Need::Required) =>
             {
                 let message = match client.api {
                     ApiKey::AlterClientQuotas
@@ -91,50 +100,87 @@ impl StandardAuthorizer {
         }
     }
 
-    fn allows(&self, client: &Client, operation: Operation, resource: Resource<'_>) -> bool {
-        let Err(reason) = self.decide(client, operation, resource) else { return true };
-        lock(&self.denials).log(client, Some((operation, resource)), reason);
-        false
-    }
-
-    /// Returns the reason for a denial.
-    fn decide(
+    fn allows(
         &self,
         client: &Client,
         operation: Operation,
         resource: Resource<'_>,
-    ) -> Result<(), &'static str> {
+        need: Need,
+    ) -> bool {
+        let decision = self.decide(client, operation, resource);
+        self.log.write(client, Some((operation, resource)), decision, need);
+        decision.is_allowed
+    }
+
+    fn decide<'a>(
+        &self,
+        client: &'a Client,
+        operation: Operation,
+        resource: Resource<'a>,
+    ) -> Decision<'a> {
         if client.is_super_user {
-            return Ok(());
+            return Decision::allowed("super user");
         }
-        let acls = client.acls.as_ref().ok_or(NOT_LOADED)?;
+        let Some(acls) = &client.acls else { return Decision::denied(NOT_LOADED) };
         let host = hosts::Host::new(client.context.address);
         let mut patterns = acls.covering(resource.code(), resource.name()).peekable();
-        let mut is_allowed = self.allows_without_acls && patterns.peek().is_none();
+        let mut decision = match self.allows_without_acls && patterns.peek().is_none() {
+            true => Decision::allowed("the resource has no ACL"),
+            false => Decision::denied("no ACL allows it"),
+        };
         for pattern in patterns {
             let own = acls.of_pattern(pattern, Some(&client.principal));
             for acl in own.chain(acls.of_pattern(pattern, Some("User:*"))) {
                 if operation.is_covered_by(acl) && host.matches(&acl.host) {
                     if acl.permission_type != Acl::ALLOW {
-                        return Err("an ACL denies it");
+                        return Decision { acl: Some(acl), ..Decision::denied("an ACL denies it") };
                     }
-                    is_allowed = true;
+                    decision = Decision { acl: Some(acl), ..Decision::allowed("an ACL allows it") };
                 }
             }
         }
-        is_allowed.then_some(()).ok_or("no ACL allows it")
+        decision
     }
 }
 
 impl Authorizer for StandardAuthorizer {
     fn authorize(&self, api: ApiKey, context: &RequestContext) -> Result<(), ErrorCode> {
-        self.admit(&self.client(api, context)).map_err(|error| ErrorCode(error.code))
+        self.admit(&self.client(api, None, context)).map_err(|error| ErrorCode(error.code))
+    }
+
+    fn authorize_extension(
+        &self,
+        api: ExtensionApi,
+        context: &RequestContext,
+    ) -> Result<(), ErrorCode> {
+        let client = self.client(authorized_as(api), Some(api), context);
+        self.admit(&client).map_err(|error| ErrorCode(error.code))
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Decision<'a> {
+    is_allowed: bool,
+    reason: &'static str,
+    /// The ACL that decided.
+    acl: Option<&'a Acl>,
+}
+
+impl Decision<'_> {
+    fn allowed(reason: &'static str) -> Self {
+        Decision { is_allowed: true, reason, acl: None }
+    }
+
+    fn denied(reason: &'static str) -> Self {
+        Decision { is_allowed: false, reason, acl: None }
     }
 }
 
 /// The sender of a request, with the ACLs that apply to the whole request.
 struct Client {
     api: ApiKey,
+    /// The name in the log. An extension API has its own.
+    api_name: &'static str,
     context: RequestContext,
     principal: String,
     is_super_user: bool,
@@ -150,7 +196,8 @@ impl Access {
         request: &ServiceRequest,
     ) -> Access {
         Access(authorizer.map(|authorizer| {
-            (authorizer.clone(), authorizer.client(request.api(), request.context()))
+            let extension = ExtensionApi::from_code(request.key());
+            (authorizer.clone(), authorizer.client(request.api(), extension, request.context()))
         }))
     }
 
@@ -159,15 +206,20 @@ impl Access {
         self.0.as_ref().map_or(Ok(()), |(authorizer, client)| authorizer.admit(client))
     }
 
-    /// Checks an operation, and logs a denial.
+    /// Checks an operation that the request, or a part of it, needs.
     pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.0.iter().all(|(authorizer, client)| authorizer.allows(client, operation, resource))
+        self.check(operation, resource, Need::Required)
     }
 
     /// Checks an operation that the request can do without.
     pub(crate) fn allows_quietly(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        let Some((authorizer, client)) = &self.0 else { return true };
-        authorizer.decide(client, operation, resource).is_ok()
+        self.check(operation, resource, Need::Optional)
+    }
+
+    fn check(&self, operation: Operation, resource: Resource<'_>, need: Need) -> bool {
+        self.0
+            .iter()
+            .all(|(authorizer, client)| authorizer.allows(client, operation, resource, need))
     }
 
     /// The allowed operations on the cluster, as bits (KIP-430).
@@ -176,7 +228,8 @@ impl Access {
             return 0;
         }
         let all = Operation::ON_CLUSTER.into_iter();
-        let allowed = all.filter(|operation| self.allows_quietly(*operation, Resource::Cluster));
+        let allowed =
+            all.filter(|operation| self.check(*operation, Resource::Cluster, Need::Reported));
         allowed.map(|operation| 1 << operation as i32).sum()
     }
 }

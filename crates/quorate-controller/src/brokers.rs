@@ -44,8 +44,10 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 pub(crate) struct Brokers {
     sessions: Sessions,
     detector: Detector,
-    /// The epoch in which each broker last got permission to shut down.
-    stopped: BTreeMap<i32, i64>,
+    /// The time at which this controller became active.
+    since: Instant,
+    /// The epoch in which each broker last got permission to shut down, and the time.
+    stopped: BTreeMap<i32, (i64, Instant)>,
     offsets: Offsets,
     removals: Removals,
     sweeps: Sweeps,
@@ -73,6 +75,7 @@ impl Brokers {
         Brokers {
             sessions: Sessions::new(turn),
             detector: Detector::new(turn),
+            since: turn.now(),
             stopped: BTreeMap::new(),
             offsets: Offsets::new(turn.next_offset()),
             removals: Removals::new(turn.latest()),
@@ -102,6 +105,17 @@ impl Brokers {
     /// The time at which a broker last renewed its session, if it has one.
     pub(crate) fn last_contact(&self, broker: i32) -> Option<Instant> {
         self.sessions.last_contact(broker)
+    }
+
+    pub(crate) fn since(&self) -> Instant {
+        self.since
+    }
+
+    /// The time at which a fenced broker shut down in an orderly way, if it did. For a shutdown
+    /// under a previous leader, it is the time of the activation.
+    pub(crate) fn stopped_at(&self, broker: &Broker) -> Option<Instant> {
+        let stopped = self.stopped.get(&broker.id()).filter(|(epoch, _)| *epoch == broker.epoch());
+        stopped.map(|(_, at)| *at).or(broker.in_controlled_shutdown().then_some(self.since))
     }
 
     /// Whether a probe's connection to the broker is open.

@@ -9,6 +9,7 @@ use quorate_driver::service::{ApiSpec, Authorizer, Context, Features, Service, S
 use quorate_driver::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
 use quorate_metadata::features::LATEST_PRODUCTION;
 use quorate_metadata::{ApplyError, BootstrapRecords, MetadataImage};
+use quorate_wire::message::DescribedRejection;
 use tracing::{error, info, warn};
 
 use crate::activation::{Activation, Role};
@@ -144,6 +145,15 @@ impl Controller {
         self.requests.monitor = early.is_enabled.then(|| Monitor::new(monitor));
     }
 
+    /// Sets a function that returns the listeners' new rejections. It must not block.
+    #[doc(hidden)]
+    pub fn set_rejection_source(
+        &mut self,
+        source: impl FnMut() -> Vec<DescribedRejection> + Send + 'static,
+    ) {
+        self.requests.health.source = Some(Box::new(source));
+    }
+
     /// Keeps `view` up to date, so that listeners can check SCRAM logins.
     pub fn publish_credentials(&mut self, view: CredentialView) {
         self.credentials = Some(view);
@@ -211,10 +221,10 @@ impl Controller {
         if let Some(reporter) = &mut self.reporter
             && reporter.deadline().is_some_and(|due| due <= now)
         {
-            let (statistics, counters) = (self.reported.clone(), &self.requests.counters);
+            let (statistics, requests) = (self.reported.clone(), &mut self.requests);
             let (config, image) = (&self.config, &self.image);
             reporter
-                .report(now, Overview::new(now, config, statistics, image, &self.role, counters));
+                .report(now, Overview::new(now, config, statistics, image, &self.role, requests));
         }
     }
 
@@ -361,7 +371,7 @@ impl Service for Controller {
         let should_probe = self.probe_deadline().is_some_and(|due| due <= now);
         let Controller { config, image, requests, role, activation, registrar, .. } = self;
         let leader = self.leadership.leader.map(|leader| leader.0);
-        let turn = &mut Turn { config, image, requests, cx, leader };
+        let turn = &mut Turn { config, image, requests, cx, leader, requester: None };
 
         // Settle the role first. `apply` and `leader_changed` cannot, because they have no context.
         if let ServiceEvent::Activated = event {
@@ -389,9 +399,9 @@ impl Service for Controller {
                 if let Some(reply) = turn.requests.raft_calls.remove(&call) {
                     quorum::on_response(turn.cx, &reply, response);
                 } else if let Role::Active(active) = role
-                    && let Some(responder) = active.feature_updates.remove(&call)
+                    && let Some(pending) = active.feature_updates.remove(&call)
                 {
-                    features::on_raft_response(turn, responder, response);
+                    features::on_raft_response(turn, pending, response);
                 } else {
                     registrar.on_response(turn.now(), call, response);
                 }

@@ -2,7 +2,6 @@
 
 mod registrar;
 
-use quorate_core::NodeId;
 use quorate_wire::UnknownTags;
 use quorate_wire::message::{
     ControllerRegistrationRequest, ControllerRegistrationResponse, DescribeClusterBroker,
@@ -12,11 +11,11 @@ use quorate_wire::message::{
 use quorate_wire::metadata::{
     MetadataRecord, RegisterControllerRecord, UnregisterControllerRecord,
 };
-use tracing::info;
 
 pub(crate) use self::registrar::Registrar;
 use crate::activation::unusable_error;
 use crate::active::Active;
+use crate::audit::audit;
 use crate::error::{ApiError, code};
 use crate::request::Responder;
 use crate::turn::Turn;
@@ -77,13 +76,6 @@ pub(crate) fn unregister(
         let message = "Controller cannot unregister itself while it is active.";
         return Err(ApiError::new(code::INVALID_REQUEST, message));
     }
-    // KAFKA-20865: without its registration, a feature could be raised beyond what it supports.
-    if turn.cx.voters().contains(&NodeId(controller_id)) {
-        let message = format!(
-            "Cannot unregister controller {controller_id} because it is part of the voter set."
-        );
-        return Err(ApiError::new(code::INVALID_REQUEST, message));
-    }
     if !turn.metadata_version().supports_controller_unregistration() {
         let message =
             "The current MetadataVersion is too old to support controller unregistration.";
@@ -95,7 +87,7 @@ pub(crate) fn unregister(
     }
     let record = UnregisterControllerRecord { controller_id, ..Default::default() };
     turn.append_atomic([MetadataRecord::UnregisterController(record)])?;
-    info!(controller = controller_id, "unregistered controller");
+    audit!(turn, controller = controller_id, "unregistered controller");
     Ok(UnregisterControllerResponse::default())
 }
 

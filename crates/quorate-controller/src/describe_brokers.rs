@@ -46,10 +46,15 @@ pub(crate) fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option
     request.response_format().encode(&response).ok()
 }
 
-fn describe(active: &Active, turn: &Turn<'_, '_>, only: i32) -> DescribeBrokersResponse {
+fn describe(active: &Active, turn: &mut Turn<'_, '_>, only: i32) -> DescribeBrokersResponse {
+    let (now, brokers) = (turn.now(), Some(&active.brokers));
+    let health =
+        (only == -1).then(|| turn.requests.health.describe(now, turn.image.latest(), brokers));
+    let turn = &*turn;
     let (config, latest) = (turn.config(), turn.latest());
     let selected = latest.brokers().filter(|broker| only == -1 || broker.id() == only);
     let mut response = DescribeBrokersResponse::default();
+    response.health = health;
     response.probes_enabled = config.early_fencing.is_enabled && config.early_fencing.probes;
     response.auto_rebalance_enabled = config.auto_leader_rebalance_enable;
     response.false_fencings = count(turn.requests.counters.false_fencings);
@@ -86,6 +91,6 @@ fn fencing(fencing: EarlyFencing) -> DescribedFencing {
     described
 }
 
-fn count(number: impl TryInto<i32>) -> i32 {
+pub(crate) fn count(number: impl TryInto<i32>) -> i32 {
     number.try_into().unwrap_or(i32::MAX)
 }

@@ -20,10 +20,10 @@ use quorate_wire::message::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use quorate_wire::metadata::{ConfigRecord, FeatureLevelRecord, MetadataRecord};
-use tracing::info;
 
 use self::validation::{UPGRADE, failure, validate};
 use crate::active::Active;
+use crate::audit::{Requester, audit};
 use crate::configs::schema::MIN_INSYNC_REPLICAS;
 use crate::error::{ApiError, code};
 use crate::partitions::StaleElrs;
@@ -36,7 +36,8 @@ use crate::{ControllerConfig, configs};
 const RAFT_REQUEST_VERSION: i16 = 2;
 
 /// The requests that wait for the Raft layer.
-pub(crate) type PendingUpdates = BTreeMap<CallId, Responder<UpdateFeaturesRequest>>;
+pub(crate) type PendingUpdates = BTreeMap<CallId, PendingUpdate>;
+type PendingUpdate = (Responder<UpdateFeaturesRequest>, Option<Requester>);
 
 /// Lists the levels that this node supports. Only `metadata.version` has an unstable level.
 pub(crate) fn supported(
@@ -80,7 +81,11 @@ pub(crate) fn update(
     let kraft = updates.iter().find(|it| it.feature == KRAFT_VERSION && it.upgrade_type == UPGRADE);
     let result = match kraft.map(|update| raft_request(&responder, update)) {
         Some(Some(request)) => {
-            active.feature_updates.insert(turn.cx.call_raft(request), responder);
+            if let Some(update) = kraft.filter(|_| !responder.request().validate_only) {
+                audit!(turn, to = update.max_version_level, "request to set kraft.version");
+            }
+            let pending = (responder, turn.requester.take());
+            active.feature_updates.insert(turn.cx.call_raft(request), pending);
             return;
         }
         Some(None) => Err(ApiError::bare(code::UNKNOWN_SERVER_ERROR)),
@@ -92,9 +97,10 @@ pub(crate) fn update(
 /// Continues a request after the Raft layer has handled its `kraft.version`.
 pub(crate) fn on_raft_response(
     turn: &mut Turn<'_, '_>,
-    responder: Responder<UpdateFeaturesRequest>,
+    (responder, requester): PendingUpdate,
     response: Result<Bytes, CallError>,
 ) {
+    turn.requester = requester;
     let result = check_raft_response(response)
         .and_then(|()| validate(turn, responder.request()))
         .and_then(|updates| write(turn, responder.request(), updates));
@@ -159,8 +165,8 @@ fn write(
         turn.check_atomic(records)?;
     } else {
         turn.append_atomic_after(stale.partitions, records)?;
-        for FeatureUpdateKey { feature, max_version_level: level, .. } in updates {
-            info!(feature, level, "setting a feature level");
+        for FeatureUpdateKey { feature, max_version_level: to, .. } in updates {
+            audit!(turn, feature, to, "setting a feature level");
         }
     }
     let results = request.feature_updates.iter().map(|update| UpdatableFeatureResult {

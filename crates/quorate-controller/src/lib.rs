@@ -17,6 +17,7 @@ mod acls;
 mod activation;
 mod active;
 mod apis;
+mod audit;
 mod authorizer;
 mod brokers;
 mod config;
@@ -29,6 +30,7 @@ mod envelope;
 mod error;
 mod features;
 mod hash_order;
+mod health;
 #[doc(hidden)]
 pub mod monitor;
 mod overview;

@@ -8,11 +8,13 @@ use std::time::Duration;
 use quorate_core::Instant;
 use quorate_driver::Histogram;
 use quorate_metadata::{Broker, Metadata, MetadataImage, PartitionId, PartitionSet};
+use quorate_wire::message::ClusterHealth;
 use quorate_wire::metadata::MetadataRecord;
 
 use crate::activation::Role;
 use crate::active::Active;
 use crate::brokers::is_demoted;
+use crate::request::Requests;
 use crate::{ControllerConfig, EarlyFencing, Evidence, Statistics, features};
 
 /// The shortest time between two reports.
@@ -61,6 +63,9 @@ pub struct Overview {
     pub early_fencings: BTreeMap<Evidence, u64>,
     /// Those of them that proved to be alive before their sessions would have ended.
     pub false_fencings: u64,
+    /// The faults of brokers and topics.
+    #[doc(hidden)]
+    pub health: ClusterHealth,
 }
 
 /// A registered broker.
@@ -192,8 +197,9 @@ impl Overview {
         statistics: Statistics,
         image: &MetadataImage,
         role: &Role,
-        counters: &Counters,
+        requests: &mut Requests,
     ) -> Overview {
+        let Requests { counters, health, .. } = requests;
         let (latest, committed) = (image.latest(), image.committed_summary());
         let active = match role {
             Role::Active(active) => Some(&**active),
@@ -233,6 +239,7 @@ impl Overview {
                 .map(|kind| (kind, counters.early_fencings.get(&kind).copied().unwrap_or(0)))
                 .into(),
             false_fencings: counters.false_fencings,
+            health: health.describe(now, latest, active.map(|active| &active.brokers)),
         }
     }
 }

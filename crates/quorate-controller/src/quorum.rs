@@ -1,21 +1,40 @@
 //! Requests that the controller passes to the local Raft layer.
 
 use bytes::Bytes;
-use quorate_driver::service::{CallError, Context};
+use quorate_driver::service::{CallError, Context, ServiceRequest, audit::name};
 use quorate_wire::Message;
 use quorate_wire::message::{
     AddRaftVoterRequest, ApiKey, DescribeQuorumRequest, RemoveRaftVoterRequest, Request,
     ResponseHeader, response_header_version,
 };
 
+use crate::audit::audit;
 use crate::error::{ApiError, code};
 use crate::request::{Api, Reply, Responder};
 use crate::turn::Turn;
 
 /// Passes a request to the Raft layer. [`on_response`] relays the result.
 pub(crate) fn call<R: Api>(turn: &mut Turn<'_, '_>, responder: Responder<R>) {
+    log_change(turn, &responder.reply.request);
     let call = turn.cx.call_raft(responder.reply.request.clone());
     turn.requests.raft_calls.insert(call, responder.reply);
+}
+
+fn log_change(turn: &Turn<'_, '_>, request: &ServiceRequest) {
+    if request.api() == ApiKey::AddRaftVoter
+        && let Ok(it) = request.decode::<AddRaftVoterRequest>()
+    {
+        let voter = format!("{}/{}", it.voter_id, it.voter_directory_id);
+        let endpoints =
+            it.listeners.iter().map(|it| format!("{}: {}:{}", it.name, it.host, it.port));
+        let endpoints = format!("{{{}}}", endpoints.collect::<Vec<_>>().join(", "));
+        audit!(turn, %voter, endpoints = &*name(&endpoints), "request to add a voter");
+    } else if request.api() == ApiKey::RemoveRaftVoter
+        && let Ok(it) = request.decode::<RemoveRaftVoterRequest>()
+    {
+        let voter = format!("{}/{}", it.voter_id, it.voter_directory_id);
+        audit!(turn, %voter, "request to remove a voter");
+    }
 }
 
 pub(crate) fn on_response(cx: &mut Context<'_>, reply: &Reply, result: Result<Bytes, CallError>) {

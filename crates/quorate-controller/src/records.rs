@@ -3,6 +3,7 @@
 use quorate_metadata::{MetadataVersion, encode_record};
 use quorate_wire::metadata::MetadataRecord;
 
+use crate::audit::{self, audit};
 use crate::error::{ApiError, code};
 use crate::turn::{MAX_BATCH_RECORDS, Turn};
 
@@ -43,11 +44,22 @@ impl Records {
         self.preceding = records;
     }
 
-    /// Appends the records, and logs their number with the name of the change.
-    pub(crate) fn append(self, turn: &mut Turn<'_, '_>, change: &str) -> Result<(), ApiError> {
-        let records = self.records.len();
-        if turn.append_atomic_after(self.preceding, self.records)?.is_some() {
-            tracing::info!(records, "{change}");
+    /// Appends the records, logs those that change credentials or brokers' configs, and returns the
+    /// number of records.
+    pub(crate) fn append(self, turn: &mut Turn<'_, '_>) -> Result<usize, ApiError> {
+        let count = self.records.len();
+        let privileged = self.records.iter().filter(|record| audit::is_privileged(record));
+        let privileged: Vec<_> = privileged.cloned().collect();
+        turn.append_atomic_after(self.preceding, self.records)?;
+        privileged.iter().for_each(|record| audit::log_record(turn, record));
+        Ok(count)
+    }
+
+    /// Like [`Records::append`], and logs the number of records with the name of the change.
+    pub(crate) fn append_as(self, turn: &mut Turn<'_, '_>, change: &str) -> Result<(), ApiError> {
+        let records = self.append(turn)?;
+        if records > 0 {
+            audit!(turn, records, "{change}");
         }
         Ok(())
     }

@@ -42,6 +42,7 @@ pub(crate) struct Requests {
     pub(crate) authorizer: Option<Arc<StandardAuthorizer>>,
     pub(crate) buckets: Buckets,
     pub(crate) counters: crate::overview::Counters,
+    pub(crate) health: crate::health::Health,
     pub(crate) loggers: Option<Box<dyn Loggers>>,
     pub(crate) monitor: Option<crate::monitor::Monitor>,
     /// Requests that a handler of the active controller has not responded to yet.
@@ -118,7 +119,12 @@ impl Reply {
             Err(error) if is_from_broker && error.code == code::UNKNOWN_SERVER_ERROR => {
                 self.fail(turn.cx, &ApiError::not_controller(None));
             }
-            Err(error) => self.fail(turn.cx, &error),
+            Err(error) => {
+                if self.envelope.is_none() {
+                    turn.requests.health.on_denied(turn.cx.now(), &self.request, &error);
+                }
+                self.fail(turn.cx, &error);
+            }
         }
         None
     }

@@ -50,7 +50,7 @@ pub(crate) fn alter(
     }
     let mut records = Records::new(turn);
     outcomes.values().flatten().try_for_each(|change| records.push(change.record()))?;
-    records.append(turn, "altering SCRAM credentials")?;
+    records.append(turn)?;
 
     let results = outcomes.into_iter().map(|(user, outcome)| {
         let (user, (error_code, error_message)) = (user.clone(), ApiError::fields(outcome));

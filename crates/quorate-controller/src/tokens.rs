@@ -13,9 +13,10 @@ use quorate_wire::message::{
 };
 use quorate_wire::metadata::{DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord};
 use sha2::{Digest, Sha256, Sha512};
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::activation::Role;
+use crate::audit::audit;
 use crate::authorizer::{Operation, Resource, principal_text};
 use crate::error::{ApiError, code};
 use crate::records::Records;
@@ -80,7 +81,9 @@ impl Tokens {
             MetadataRecord::RemoveDelegationToken(record)
         });
         turn.append(records.collect::<Vec<_>>())?;
-        info!(tokens = ids.len(), "removing expired delegation tokens");
+        for token in ids {
+            audit!(turn, token, "removing a delegation token");
+        }
         if let Some(index) = &mut self.ids {
             for id in ids {
                 index.remove(&digest(&hmac(secret, id)));
@@ -250,7 +253,7 @@ fn store(
     token.expiration_timestamp = expiry;
     let mut records = Records::new(turn);
     records.push(MetadataRecord::DelegationToken(token))?;
-    records.append(turn, "storing a delegation token")?;
+    records.append(turn)?;
     Ok(expiry)
 }
 

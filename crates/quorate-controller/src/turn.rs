@@ -12,6 +12,7 @@ use tracing::error;
 
 use crate::ControllerConfig;
 use crate::activation::unusable_error;
+use crate::audit::Requester;
 use crate::error::{ApiError, code};
 use crate::request::Requests;
 
@@ -26,6 +27,8 @@ pub(crate) struct Turn<'a, 'c> {
     pub(crate) cx: &'a mut Context<'c>,
     /// The node id of the Raft leader.
     pub(crate) leader: Option<i32>,
+    /// The client whose request this event handles, for the audit log.
+    pub(crate) requester: Option<Requester>,
 }
 
 /// The encoded records of one batch.

@@ -13,6 +13,7 @@ use crate::ids::{Epoch, Instant, NodeId, Offset, ReplicaKey};
 use crate::message::VoteRequest;
 use crate::replica::Replica;
 use crate::role::{Leader, Role};
+use crate::wording::term;
 
 /// Node ids come from the network, so the number of incidents of each kind needs a bound.
 const MAX_INCIDENTS_OF_A_KIND: usize = 8;
@@ -30,6 +31,12 @@ pub struct Alarm {
 }
 
 impl Alarm {
+    /// Creates an alarm about a condition that the replica cannot see.
+    #[doc(hidden)]
+    pub fn new(kind: AlarmKind, node: NodeId, message: String) -> Alarm {
+        Alarm { kind, node, message }
+    }
+
     /// Splits a [`message`](Alarm::message) into the evidence and the next step, if it has one.
     /// DescribeReplica carries both in one string, so every release must keep this layout.
     #[doc(hidden)]
@@ -139,6 +146,24 @@ kinds! {
     InvalidConfig = "invalid-config",
     /// A broker was repeatedly fenced early although it was alive.
     FalseFencing = "false-fencing",
+    /// A node admits or trusts more than a Java controller with the same settings.
+    WeakSecurity = "weak-security",
+    /// The voters of a static quorum have different ids in `controller.quorum.voters`.
+    VoterListsDiffer = "voter-lists-differ",
+    /// The voters differ in a setting that changes what happens after a failover.
+    SettingsDiffer = "settings-differ",
+    /// The active controller denies or rejects the requests of a broker.
+    RejectedBroker = "rejected-broker",
+    /// Partitions have no leader.
+    OfflinePartitions = "offline-partitions",
+    /// A broker that has replicas is fenced, and does not appear to be restarting.
+    FencedBroker = "fenced-broker",
+    /// Topics still have the unlimited retention that a recovery gave them.
+    SuspendedRetention = "suspended-retention",
+    /// A node cannot write snapshots, so its log is not cleaned.
+    SnapshotsFailing = "snapshots-failing",
+    /// The digest of a node's state differs from those of other nodes.
+    StateDiverged = "state-diverged",
 }
 
 /// Recent incidents, each with its expiry time and message.
@@ -168,16 +193,18 @@ impl Replica {
         }
         if !self.config.campaigns && self.is_voter() {
             let message = format!(
-                "voter {me} has quorate.campaign=never: one failure can stop the quorum, because \
-                 the other voters may be unable to win while this one has the longest log"
+                "voter {me} has {}: one failure can stop the quorum, because the other voters may \
+                 be unable to win while this one has the longest log",
+                never_campaigns()
             );
             add(AlarmKind::NeverCampaigns, me, message);
         }
         if self.config.auto_join && self.removed_at.is_some() && !self.is_voter() {
             let message = format!(
-                "node {me} was removed from the voters and does not join again, although \
-                 controller.quorum.auto.join.enable is true. To make it a voter, run `quorate \
-                 quorum add {me}`; otherwise stop it"
+                "node {me} was removed from the voters and does not join again, although {} is \
+                 true. To make it a voter, {}; otherwise stop it",
+                term("controller.quorum.auto.join.enable", "`Config::auto_join`"),
+                term(format!("run `quorate quorum add {me}`"), "call `add_voter`".into())
             );
             add(AlarmKind::RemovedVoter, me, message);
         }
@@ -188,8 +215,8 @@ impl Replica {
         {
             let message = format!(
                 "voter {me} has an empty log and does not campaign until a bootstrap server \
-                 responds, because it could start a second quorum. Check \
-                 controller.quorum.bootstrap.servers and the network"
+                 responds, because it could start a second quorum. Check {} and the network",
+                term("controller.quorum.bootstrap.servers", "its peers")
             );
             add(AlarmKind::AwaitingBootstrap, me, message);
         }
@@ -198,7 +225,8 @@ impl Replica {
             if id != me && !voter.endpoints.contains_key(listener) {
                 let message = format!(
                     "voter {id} has no endpoint for the listener {listener}, so node {me} cannot \
-                     request its vote. Use the same controller.listener.names on all controllers"
+                     request its vote. Use the same {}",
+                    term("controller.listener.names on all controllers", "listener on all nodes")
                 );
                 add(AlarmKind::MissingListener, id, message);
             }
@@ -257,17 +285,22 @@ impl Replica {
             let message = format!(
                 "node {me} voted with an empty log for node {candidate}, whose log ends at \
                  {theirs}. This is harmless on its first start, but if it was reformatted, \
-                 committed records may be lost. Format a replacement disk with \
-                 --no-initial-controllers (in a static quorum, with --repair; in a program, with \
-                 Format::joining)"
+                 committed records may be lost. Back up any stopped voter before you start it. A \
+                 replacement disk needs {}",
+                term(
+                    "--no-initial-controllers (in a static quorum, --repair; in a program, \
+                     Format::joining)",
+                    "`Format::joining`"
+                )
             );
             self.raise(now, AlarmKind::EmptyLogVote, me, message);
         }
         if !self.config.campaigns && theirs < ours && !self.has_live_leader() {
             let message = format!(
                 "voter {me} cannot vote for node {candidate}, whose log is shorter ({theirs} \
-                 against {ours}), and does not campaign because of quorate.campaign=never. Start \
-                 the previous leader, or restart node {me} without that setting"
+                 against {ours}), and does not campaign because of {}. Start the previous leader, \
+                 or restart node {me} without that setting",
+                never_campaigns()
             );
             self.raise(now, AlarmKind::ElectionBlocked, me, message);
         }
@@ -318,4 +351,8 @@ impl Replica {
     fn has_live_leader(&self) -> bool {
         matches!(&self.role, Role::Follower(role) if !role.can_grant_pre_vote())
     }
+}
+
+fn never_campaigns() -> &'static str {
+    term("quorate.campaign=never", "`Config::campaigns` turned off")
 }

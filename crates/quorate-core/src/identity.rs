@@ -17,6 +17,7 @@ use crate::ids::{Endpoints, Instant, NodeId, Offset, ReplicaKey};
 use crate::message::{ControlRecord, ErrorCode, FetchRequest, ReceivedBatch};
 use crate::replica::Replica;
 use crate::role::Role;
+use crate::wording::term;
 
 /// A delayed Fetch from a stopped process causes one alternation. This many prove a copy.
 const ALTERNATIONS_OF_A_COPY: u32 = 3;
@@ -179,8 +180,9 @@ impl Replica {
     fn raise_duplicate_node_id(&mut self, now: Instant, other: ReplicaKey) {
         let message = format!(
             "two processes use node id {}; one of them is {other}. Stop the new node and give it \
-             an unused node.id",
-            other.id
+             an unused {}",
+            other.id,
+            term("node.id", "id")
         );
         self.raise(now, AlarmKind::DuplicateNodeId, other.id, message);
     }
@@ -190,7 +192,8 @@ impl Replica {
         let me = self.config.node;
         let message = format!(
             "the leader rejects the fetches of node {me}, probably because two processes use node \
-             id {me}. Stop the new node and give it an unused node.id"
+             id {me}. Stop the new node and give it an unused {}",
+            term("node.id", "id")
         );
         self.raise(now, AlarmKind::DuplicateNodeId, me, message);
     }

@@ -43,6 +43,8 @@ pub mod transfer;
 mod turns;
 mod voter_list;
 pub mod voters;
+#[doc(hidden)]
+pub mod wording;
 
 pub use ids::{
     DirectoryId, Endpoint, Endpoints, Epoch, Instant, ListenerName, NodeId, Offset, OffsetAndEpoch,

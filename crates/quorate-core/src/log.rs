@@ -182,6 +182,13 @@ impl Log {
         self.snapshots.push(snapshot);
     }
 
+    /// Removes a snapshot that is neither the earliest nor the latest, and returns whether it did.
+    pub(crate) fn forget_snapshot(&mut self, id: OffsetAndEpoch) -> bool {
+        let index = self.snapshots.iter().position(|snapshot| snapshot.id == id);
+        let inner = index.filter(|index| (1..self.snapshots.len() - 1).contains(index));
+        inner.map(|index| self.snapshots.remove(index)).is_some()
+    }
+
     /// The log begins at the end of this snapshot from now on.
     pub(crate) fn move_start(&mut self, to: OffsetAndEpoch) {
         assert!(

@@ -26,6 +26,7 @@ use crate::message::{
 use crate::outbox::Turn;
 use crate::replica::Replica;
 use crate::role::Role;
+use crate::wording::term;
 
 /// The fetch offset of a probe.
 pub const PROBE_OFFSET: Offset = Offset(i64::MAX);
@@ -347,6 +348,7 @@ impl fmt::Display for RepairStatus {
         let list =
             |ids: &[NodeId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let voters = list(needed_voters);
+        let recover = term("see `quorate log repair --help`", "recover from the lost majority");
         if self.is_empty && self.used_voters.is_empty() {
             return write!(
                 f,
@@ -358,7 +360,7 @@ impl fmt::Display for RepairStatus {
                 f,
                 "empty and not voting: the cluster exists (the voters {} have records or are under \
                  repair), and needs {majority} voters with undamaged data to elect a leader. Start \
-                 them; if too few are left, see `quorate log repair --help`",
+                 them; if too few are left, {recover}",
                 list(&self.used_voters)
             );
         }
@@ -373,14 +375,15 @@ impl fmt::Display for RepairStatus {
                 "the log is intact, but quorum-state was deleted; waiting for a leader or a \
                  candidate",
             ),
-            (None, _) if needed_voters.is_empty() => f.write_str(
+            (None, _) if needed_voters.is_empty() => write!(
+                f,
                 "waiting for a leader, but the remaining log names no other voter. Start the other \
-                 voters if there are any; otherwise see `quorate log repair --help`",
+                 voters if there are any; otherwise {recover}",
             ),
             (None, _) if needed_voters.len() < *majority => write!(
                 f,
                 "waiting for a leader, but the other voters ({voters}) are too few to elect one; \
-                 see `quorate log repair --help`"
+                 {recover}"
             ),
             (None, _) => write!(
                 f,

@@ -28,6 +28,7 @@ use crate::retired::{REJECTION, Retirement};
 use crate::role::{Role, Spoiled, Unattached};
 use crate::voter_list::ListChange;
 use crate::voters::{BOOTSTRAP_OFFSET, VoterHistory, VoterSet};
+use crate::wording::term;
 
 /// One replica of the quorum.
 ///
@@ -106,21 +107,28 @@ pub enum StartError {
 
 impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let servers = term("controller.quorum.bootstrap.servers", "`Config::bootstrap_servers`");
+        let voters = term("controller.quorum.voters", "`Config::static_voters`");
         match self {
-            StartError::NoPeers => f.write_str(
-                "no peers are configured: set controller.quorum.bootstrap.servers, or \
-                 controller.quorum.voters for a static quorum",
-            ),
-            StartError::StaticDirectory => f.write_str(
+            StartError::NoPeers => {
+                write!(f, "no peers are configured: set {servers}, or {voters} for a static quorum")
+            }
+            StartError::StaticDirectory => write!(
+                f,
                 "the directory belongs to a static quorum (kraft.version 0, no voters in its log), but \
-                 controller.quorum.voters is not set: set it as it was, or format an empty directory with voters",
+                 {voters} is not set: set it as it was. Once the quorum runs, \
+                 `quorate quorum upgrade` makes it dynamic",
             ),
             StartError::NotAStaticVoter(node) => {
-                write!(f, "node.id {node} is not in controller.quorum.voters: add it, or correct node.id")
+                let id = term("node.id", "`Config::node`");
+                write!(f, "{id} {node} is not in {voters}: add it, or correct {id}")
             }
             StartError::UnknownKRaftVersion(version) => {
-                write!(f, "the log is at kraft.version {version}, but this release supports only 0 to 1: \
-                 use a newer release")
+                write!(
+                    f,
+                    "the log is at kraft.version {version}, but this release supports only 0 to 1: \
+                 use a newer release"
+                )
             }
         }
     }
@@ -385,6 +393,12 @@ impl Replica {
     /// The snapshots that the replica uses, in ascending order.
     pub fn snapshots(&self) -> &[Snapshot] {
         self.log.snapshots()
+    }
+
+    /// Stops serving a snapshot, and returns whether its file may be deleted. The earliest and the
+    /// latest snapshot stay, because the protocol depends on them.
+    pub fn forget_snapshot(&mut self, id: OffsetAndEpoch) -> bool {
+        self.log.forget_snapshot(id)
     }
 
     /// Returns the latest KRaftVersion and Voters records for a snapshot that ends at this offset,

@@ -26,6 +26,8 @@ pub const RECOVERY_EPOCH_MARGIN: i32 = 1_000_000;
 /// The top-level error for a node from before a recovery.
 pub(crate) const REJECTION: ErrorCode = ErrorCode::INVALID_VOTER_KEY;
 
+const PAGE: &str = "docs/operating/recover.md#retired-voters";
+
 /// The evidence of a recovery that a replica has seen since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Retirement {
@@ -64,24 +66,27 @@ impl Replica {
     fn audit_sender(&mut self, now: Instant, request: &Request) -> bool {
         let is_old_log = |end| is_offset_gap(end, self.log.end());
         let is_old_epoch = |epoch| is_epoch_gap(epoch, self.log.last_epoch());
-        let (sender, is_retired) = match request {
+        // Foreign directories alone do not tell which side is right: the sender may have another plan.
+        let mut is_foreign = false;
+        let (sender, is_older) = match request {
             Request::Vote(vote) => (vote.replica, is_old_log(vote.log_end.offset)),
             Request::Fetch(fetch) => (fetch.replica, is_old_log(fetch.offset)),
             Request::FetchSnapshot(fetch) => (fetch.replica, is_old_log(fetch.snapshot.offset)),
             Request::UpdateVoter(update) => (update.voter, is_old_epoch(update.epoch)),
-            Request::BeginQuorumEpoch(begin) => (
-                ReplicaKey::new(begin.leader, None),
-                is_old_epoch(begin.epoch) || self.is_foreign(begin.voter),
-            ),
+            Request::BeginQuorumEpoch(begin) => {
+                is_foreign = self.is_foreign(begin.voter);
+                (ReplicaKey::new(begin.leader, None), is_old_epoch(begin.epoch))
+            }
             Request::EndQuorumEpoch(end) => {
                 let successors = &end.preferred_candidates;
-                let are_foreign = !successors.is_empty()
+                is_foreign = !successors.is_empty()
                     && successors.iter().all(|key| self.is_foreign(Some(*key)));
-                (ReplicaKey::new(end.leader, None), is_old_epoch(end.epoch) || are_foreign)
+                (ReplicaKey::new(end.leader, None), is_old_epoch(end.epoch))
             }
             _ => return false,
         };
-        if is_retired {
+        let is_rejected = is_older || is_foreign;
+        if is_rejected {
             // A sender that knows the new epoch has been reached at a new voter's address.
             let knows_epoch = match request {
                 Request::Vote(vote) => !is_old_epoch(vote.epoch),
@@ -91,21 +96,37 @@ impl Replica {
             if knows_epoch && self.voters.voters().find(sender.id).is_some() {
                 self.retirement.displaced.insert(sender.id);
             }
-            let id = sender.id;
-            let namesake = match self.voters.voters().find(id) {
-                Some(_) => format!(" It is not the current voter {id}, whose data must be kept."),
-                None => " If it is a broker, run `quorate recover install` on it.".into(),
+            let message = match is_older {
+                true => self.older_log(sender),
+                false => self.other_side(sender.id),
             };
-            let message = format!(
-                "node {} rejects node {sender}, whose metadata log is from before the quorum was \
-                 recovered. Stop it, and wipe it if it is a retired voter.{namesake}",
-                self.config.node
-            );
             self.raise(now, AlarmKind::RetiredVoter, sender.id, message);
         } else if self.voters.voters().contains(&sender) {
             self.retirement.displaced.remove(&sender.id);
         }
-        is_retired
+        is_rejected
+    }
+
+    /// The sender may be a broker or a combined node, so its directories may hold partitions.
+    fn older_log(&self, sender: ReplicaKey) -> String {
+        let (me, id) = (self.config.node, sender.id);
+        let which = match self.voters.voters().find(id) {
+            Some(_) => format!("If the new voter {id} runs elsewhere, leave that one running"),
+            None => "If it is a broker, run `quorate recover install` on it".into(),
+        };
+        format!(
+            "node {me} rejects node {sender}, whose metadata log is from before the quorum was \
+             recovered. Stop it, and keep its directories. {which}. See {PAGE}"
+        )
+    }
+
+    /// Both nodes raise this alarm about each other, so it must not blame either.
+    fn other_side(&self, peer: NodeId) -> String {
+        format!(
+            "node {} and node {peer} are from different sides of a recovery, or have different \
+             plans. Keep the side that has the new leader running, and all directories. See {PAGE}",
+            self.config.node
+        )
     }
 
     /// Whether a peer takes `key` for a voter, although this voter has another directory, or no
@@ -178,11 +199,7 @@ impl Replica {
             self.retirement.rejected_by = Some(from);
             self.raise_own_retirement(now);
         } else if from.is_replica() {
-            let message = format!(
-                "node {} and the node at the address of voter {from} are from different sides of \
-                 a recovery. Stop and wipe the one with the lower log end offset",
-                self.config.node
-            );
+            let message = self.other_side(from);
             self.raise(now, AlarmKind::RetiredVoter, from, message);
         }
     }
@@ -204,6 +221,6 @@ impl Replica {
 fn own_retirement(me: NodeId) -> String {
     format!(
         "node {me} is retired: its quorum has been replaced with `quorate recover` or `quorate \
-         restore`. Stop this node and wipe its metadata log directory"
+         restore`. Stop this node, and keep its directories. See {PAGE}"
     )
 }

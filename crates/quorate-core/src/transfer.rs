@@ -102,7 +102,7 @@ impl fmt::Display for TransferError {
             ),
             TransferError::Unsupported => f.write_str(
                 "the leader is a Java controller or Quorate 0.1.0, and cannot transfer its \
-                 leadership: restart it to elect another leader",
+                 leadership: if the quorum tolerates a failure, restart it to elect another leader",
             ),
             TransferError::Rejected(error) => write!(f, "the leader rejected the request: {error}"),
             TransferError::Stopped => f.write_str("the node has stopped"),

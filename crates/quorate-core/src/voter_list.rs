@@ -21,6 +21,7 @@ use crate::message::{ControlRecord, FetchOutcome, Received, VoteRequest};
 use crate::outbox::Turn;
 use crate::replica::Replica;
 use crate::role::Tally;
+use crate::wording::term;
 
 /// The number of failed pre-votes after which the change raises an alarm.
 const FAILED_ROUNDS: u8 = 2;
@@ -268,7 +269,8 @@ impl Replica {
         let change = self.list_change.as_ref()?;
         let me = self.config.node;
         let changed = format!(
-            "controller.quorum.voters of node {me} has changed from {} to {}",
+            "{} of node {me} has changed from {} to {}",
+            term("controller.quorum.voters", "`Config::static_voters`"),
             list(change.previous.iter().copied()),
             list(self.voters().ids())
         );

@@ -15,6 +15,7 @@ use script::language::{self, Block};
 
 #[test]
 fn scripts() {
+    quorate_core::wording::use_controller_terms();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let only = env::var("SCRIPT").unwrap_or_default();
     let mut files = Vec::new();

@@ -9,9 +9,14 @@
 mod codec;
 mod error;
 mod forward;
+#[doc(hidden)]
+pub mod history;
+mod level;
 mod machine;
 mod record;
+mod reports;
 mod sessions;
+mod shared;
 mod snapshot;
 mod state;
 #[cfg(test)]
@@ -22,13 +27,18 @@ use quorate_core::{Epoch, Offset};
 
 pub use self::codec::Codec;
 #[cfg(feature = "serde")]
-pub use self::codec::Json;
+pub use self::codec::{Compact, Json};
 pub use self::error::{StateError, WriteError};
+#[doc(hidden)]
+pub use self::level::{LATEST_FORMAT, Level};
 pub use self::machine::{Machine, Update};
 pub use self::record::Proposal;
+#[doc(hidden)]
+pub use self::reports::{Divergence, Reports};
 pub use self::sessions::SessionId;
-pub use self::snapshot::{Snapshot, SnapshotReader};
-pub use self::state::{Applied, Output, SharedState};
+pub use self::shared::SharedState;
+pub use self::snapshot::{Snapshot, SnapshotReader, SnapshotWriter};
+pub use self::state::{Applied, Output};
 pub use self::writer::{Batch, Writer};
 
 /// Any error of an [`App`] or a [`Codec`].
@@ -60,7 +70,8 @@ pub trait App: Send + Sync + 'static {
     /// not change it. Writes wait while this method runs.
     ///
     /// # Errors
-    /// An error here or in the view does not stop the node. It is logged, and the node tries again.
+    /// An error here or in the view does not stop the node. It keeps its log, raises the alarm
+    /// `snapshots-failing`, and tries again.
     fn snapshot(&self) -> Result<Snapshot>;
 
     /// Replaces the whole state with the records of a snapshot. It must read all of them.
@@ -73,7 +84,8 @@ pub trait App: Send + Sync + 'static {
     /// entries for a new state. Called once, before any other method. The node then resumes after
     /// the last commit, without [`load`](App::load) or replay.
     ///
-    /// The default, `None`, stands for a state in memory that is empty at each start.
+    /// The default, `None`, stands for a state in memory that is empty at each start. A state on disk
+    /// must never return it, or the node applies the whole log to that state again.
     ///
     /// # Errors
     /// The entries cannot be read. The node does not start.
@@ -95,6 +107,34 @@ pub trait App: Send + Sync + 'static {
         let _ = progress;
         Err("the App implements `open`, so it must implement `commit` too".into())
     }
+
+    /// The version of the program. Raise it in a release whose commands older ones cannot apply.
+    /// It is read once, at the start, and the default is 0.
+    fn version(&self) -> u32 {
+        0
+    }
+
+    /// The lowest [`version`](App::version) that can decode and apply this command. Until every node
+    /// has that version, the write fails with [`WriteError::VersionTooLow`]. The default is 0.
+    fn required_version(command: &Self::Command) -> u32
+    where
+        Self: Sized,
+    {
+        let _ = command;
+        0
+    }
+
+    /// Returns a hash of the state, which the nodes compare with each other. Equal states must have
+    /// equal hashes on all nodes of one [`version`](App::version), so use a fixed hash function and
+    /// a fixed order. Writes wait while this method runs, so keep a running hash of a large state.
+    ///
+    /// The default, `None`, turns the comparison off.
+    ///
+    /// # Errors
+    /// An error does not stop the node. It is logged, and the node skips this comparison.
+    fn digest(&self) -> Result<Option<u64>> {
+        Ok(None)
+    }
 }
 
 /// The place of a command in the log. It is the same on every replica.
@@ -107,11 +147,14 @@ pub struct Context {
     pub epoch: Epoch,
     /// That leader's time in milliseconds since 1970. It can move backwards.
     pub timestamp_ms: i64,
+    /// The highest version that this or an earlier command has [required](App::required_version).
+    /// It never decreases, and a node of a lower version stops, so new behavior can depend on it.
+    pub version: u32,
 }
 
 impl Context {
     /// Creates a context, for unit tests of [`App::apply`].
     pub fn new(offset: Offset, epoch: Epoch, timestamp_ms: i64) -> Context {
-        Context { offset, epoch, timestamp_ms }
+        Context { offset, epoch, timestamp_ms, version: 0 }
     }
 }

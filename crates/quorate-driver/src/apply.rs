@@ -13,6 +13,8 @@ pub(crate) mod tests;
 mod trigger;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -115,6 +117,7 @@ pub struct Applier<M, F: FileSystem> {
     is_persistent: bool,
     /// The bytes of log that a resumed state skipped. They count towards the next snapshot.
     skipped_bytes: usize,
+    loaded_batches: Arc<AtomicU64>,
 }
 
 impl<M: StateMachine, F: FileSystem> Applier<M, F> {
@@ -144,6 +147,7 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
             timestamp: -1,
             is_persistent: resumed.is_some(),
             skipped_bytes,
+            loaded_batches: Arc::default(),
         }
     }
 
@@ -167,10 +171,18 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
         self.position
     }
 
+    /// The number of snapshot batches that the state machine has read. It shows another thread
+    /// that a long load advances.
+    #[doc(hidden)]
+    pub fn loaded_batches(&self) -> Arc<AtomicU64> {
+        self.loaded_batches.clone()
+    }
+
     /// Selects the next task. Without one, wait until the queue [has work](ApplyQueue::has_work)
     /// or the [deadline](Applier::deadline) has passed.
     pub fn next_task(&mut self, now: Instant, queue: &mut ApplyQueue) -> Option<Task> {
         queue.position = self.position;
+        self.trigger.is_scaled = queue.limits.scales_snapshot_interval;
         if queue.catch_up.take_if(|at| *at <= self.position).is_some() {
             self.state_machine.caught_up();
         }
@@ -308,7 +320,8 @@ impl<M: StateMachine, F: FileSystem> Applier<M, F> {
         id: OffsetAndEpoch,
         since: Instant,
     ) -> Result<Option<Report>, StorageError> {
-        let Some(size) = load_sized(&self.snapshots, id, &mut self.state_machine)? else {
+        let count = || _ = self.loaded_batches.fetch_add(1, Ordering::Relaxed);
+        let Some(size) = load_sized(&self.snapshots, id, &mut self.state_machine, count)? else {
             if now.since(since) > MISSING_SNAPSHOT_TIMEOUT {
                 let path = checkpoint::file_name(id).into();
                 return Err(StorageError::MissingSnapshot { path, start: id.offset.0 });

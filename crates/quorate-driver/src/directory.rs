@@ -319,11 +319,8 @@ fn give_id<F: FileSystem>(
 /// The operating system provides no random bytes.
 pub fn random_directory_id() -> io::Result<DirectoryId> {
     loop {
-        let mut bytes = [0; 16];
-        let filled =
-            rustix::rand::getrandom(&mut bytes[..], rustix::rand::GetRandomFlags::empty())?;
+        let bytes = crate::random::bytes()?;
         if let Some(id) = DirectoryId::from_bytes(bytes)
-            && filled == bytes.len()
             && !meta_properties::is_reserved(&bytes)
             && !id.to_string().contains('-')
         {

@@ -23,6 +23,7 @@ mod fixture;
 mod forwarding_tests;
 mod handover;
 mod healing;
+mod lag;
 mod logging;
 mod observers;
 mod reads;
@@ -55,6 +56,9 @@ use self::alarms::Alarms;
 use self::extension::Calls;
 use self::handover::Handover;
 use self::healing::HealthState;
+#[doc(hidden)]
+pub use self::lag::ApplyActivity;
+use self::lag::Lag;
 use self::logging::TARGET;
 use self::observers::{AppendPattern, Observers};
 use self::reads::Reads;
@@ -109,7 +113,8 @@ pub enum StopReason {
     ShutDown,
     /// Its storage failed. It acknowledged nothing after that.
     StorageFailed(StorageError),
-    /// Its state machine or driver panicked.
+    /// Its state machine or driver panicked, or the state machine did not return in time for the
+    /// stop.
     Died,
 }
 
@@ -141,6 +146,7 @@ pub struct Driver<R: Replies> {
     reads: Reads,
     transfers: Transfers,
     handover: Handover,
+    lag: Lag,
     recorder: Recorder,
     /// Notices for the next [`Driver::feed`].
     notices: Vec<Notice>,
@@ -171,6 +177,7 @@ impl<R: Replies> Driver<R> {
         let log = Log::new(recovered.log_end, limits.tail_bytes);
         let latest = recovered.snapshots.last().map(|snapshot| snapshot.id);
         let (calls, handover) = (Calls::new(&core), Handover::new(core.shutdown_timeout));
+        let lag = Lag::new(&core, limits.apply_lag);
         let mut output = Output::default();
         let mut replica = Replica::start_with_loss(core, recovered, loss, now, &mut output)?;
         healing::load_last_batch(&mut replica, &reader);
@@ -199,6 +206,7 @@ impl<R: Replies> Driver<R> {
             reads: Reads::default(),
             transfers: Transfers::default(),
             handover,
+            lag,
             recorder: Recorder::default(),
             notices: Vec::new(),
             has_advanced: false,
@@ -206,7 +214,12 @@ impl<R: Replies> Driver<R> {
             logged_voters: None,
         };
         driver.finish_step(now, None, 0, 0);
-        Ok((driver, ApplyQueue::new(limits, latest)))
+        let mut queue = ApplyQueue::new(limits, latest);
+        // A state machine that resumes does not load the snapshot, whose size delays the next one.
+        if let Some(latest) = driver.replica.snapshots().last() {
+            queue.push(Notice::SnapshotWritten(latest.size));
+        }
+        Ok((driver, queue))
     }
 
     /// The replica.
@@ -227,7 +240,7 @@ impl<R: Replies> Driver<R> {
     /// Describes the replica, including the rate of a snapshot download.
     pub fn describe(&self, now: Instant) -> ReplicaDescription {
         let mut description = self.replica.describe(now);
-        self.snapshots.add_download_rate(now, &mut description);
+        self.snapshots.describe_downloads(now, &mut description);
         description
     }
 
@@ -338,6 +351,7 @@ impl<R: Replies> Driver<R> {
     pub fn flush(&mut self, now: Instant) {
         self.tick(now);
         self.run_health_timers(now);
+        self.run_lag(now);
         self.run_transfers(now);
         self.run_handover(now);
         self.run_reads(now);

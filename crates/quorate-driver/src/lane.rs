@@ -4,8 +4,9 @@
 //! was never promised; after a directory that cannot be synced nothing can be relied on, and the node must stop.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use quorate_core::OffsetAndEpoch;
 use quorate_core::io::{Input, ReceivedSnapshot, Snapshot, SnapshotWrite};
 use quorate_core::message::ControlRecord;
@@ -62,6 +63,30 @@ struct Own<F: FileSystem> {
     id: OffsetAndEpoch,
     writer: SnapshotWriter<F>,
     batches: Batches,
+    /// The reason that the state machine gave for a [`failure`].
+    reason: Arc<OnceLock<String>>,
+}
+
+const FAILURE_PREFIX: &[u8] = b"\0the snapshot failed\0";
+
+/// The records with which a state machine discards its snapshot: an empty one, which no snapshot
+/// may have, and then the reason.
+pub(crate) fn failure(reason: &str) -> [Bytes; 2] {
+    [Bytes::new(), [FAILURE_PREFIX, reason.as_bytes()].concat().into()]
+}
+
+/// Stores the reason of a [`failure`] among the records.
+fn watch(mut records: SnapshotRecords, reason: Arc<OnceLock<String>>) -> SnapshotRecords {
+    Box::new(std::iter::from_fn(move || {
+        let record = records.next()?;
+        if record.is_empty()
+            && let Some(text) =
+                records.next().as_deref().and_then(|it| it.strip_prefix(FAILURE_PREFIX))
+        {
+            reason.get_or_init(|| String::from_utf8_lossy(text).into_owned());
+        }
+        Some(record)
+    }))
 }
 
 struct Incoming<F: FileSystem> {
@@ -101,7 +126,9 @@ impl<F: FileSystem> SnapshotLane<F> {
         let writer = self.snapshots.create(id)?;
         let now_ms = self.now_ms.clone();
         let now_ms: Box<dyn FnMut() -> i64 + Send> = Box::new(move || now_ms());
-        self.own = Some(Own { id, writer, batches: content.batches(records, now_ms) });
+        let reason = Arc::new(OnceLock::new());
+        let batches = content.batches(watch(records, reason.clone()), now_ms);
+        self.own = Some(Own { id, writer, batches, reason });
         Ok(())
     }
 
@@ -126,7 +153,9 @@ impl<F: FileSystem> SnapshotLane<F> {
                 }
                 Err(error) => failed(error.to_string()),
             },
-            Some(Err(error)) => failed(error.to_string()),
+            Some(Err(error)) => {
+                failed(own.reason.get().cloned().unwrap_or_else(|| error.to_string()))
+            }
             None => {
                 // Ours has the name from here on.
                 self.received.take_if(|received| *received == id);

@@ -20,6 +20,7 @@ mod limits;
 mod log;
 mod outcome;
 mod proposals;
+mod random;
 pub mod service;
 pub mod snapshot_worker;
 mod snapshots;

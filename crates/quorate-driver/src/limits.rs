@@ -19,7 +19,8 @@ pub struct Limits {
     pub observer_round_responses: usize,
     /// Bytes of records after which a round of observer responses ends.
     pub observer_round_bytes: usize,
-    /// Bytes of records in one response to an observer, unless a single batch is larger.
+    /// Bytes of records in one response to an observer, unless a single batch is larger. An
+    /// observer that catches up after a snapshot download gets 16 times as many.
     pub observer_response_bytes: u32,
     /// Observers that can wait for a disk read. Further ones get a retriable error, unless they
     /// are in the middle of a snapshot download.
@@ -30,8 +31,13 @@ pub struct Limits {
     ///
     /// Differs from Kafka, where a replica that is slightly behind may have to fetch the snapshot.
     pub new_snapshot_grace: Duration,
-    /// The time for which retention spares a snapshot after a chunk of it was requested.
+    /// The time for which retention spares a snapshot after a chunk of it was requested, and the
+    /// log after a Fetch of a replica that catches up from that snapshot.
     pub served_snapshot_grace: Duration,
+    /// Whether the log between two snapshots must also reach the size of the first, besides
+    /// [`bytes_between`](crate::apply::SnapshotTriggers::bytes_between). Such a snapshot does not
+    /// wait for the end of a burst.
+    pub scales_snapshot_interval: bool,
     /// Clients that can wait for a snapshot.
     pub snapshot_waiters: usize,
     /// Retained snapshots that CreateSnapshot requests caused since the start. Without this limit
@@ -45,6 +51,9 @@ pub struct Limits {
     pub waiting_reads: usize,
     /// The time after which a linearizable read fails.
     pub read_timeout: Duration,
+    /// The delay of its state machine at which a leader looks for a successor. The check-quorum
+    /// timeout replaces it if that is longer.
+    pub apply_lag: Duration,
 }
 
 impl Default for Limits {
@@ -61,12 +70,14 @@ impl Default for Limits {
             retention_interval: Duration::from_secs(60),
             new_snapshot_grace: Duration::from_secs(60),
             served_snapshot_grace: Duration::from_secs(60),
+            scales_snapshot_interval: false,
             snapshot_waiters: 64,
             requested_snapshots: 8,
             scrub_bytes_per_second: 1 << 20,
             scrub_interval: Duration::from_secs(60),
             waiting_reads: 65_536,
             read_timeout: Duration::from_secs(5),
+            apply_lag: Duration::from_secs(3),
         }
     }
 }

@@ -22,13 +22,13 @@ pub enum SnapshotJob {
     Drop(SnapshotRecords),
     /// Store part of a snapshot from the leader.
     Receive(SnapshotWrite),
-    /// Delete a local snapshot that the replica did not accept.
+    /// Delete a local snapshot that the replica did not accept, or has forgotten.
     Discard(OffsetAndEpoch),
     /// Find the new log start. See [`Retention::clean`].
     Clean {
         /// The replica's snapshots, oldest first.
         known: Vec<Snapshot>,
-        /// The end of the oldest snapshot that is being fetched.
+        /// The lowest offset from which a fetcher needs the log.
         keep: Option<Offset>,
         /// The highest allowed log start.
         at_most: Offset,
@@ -45,6 +45,8 @@ pub enum SnapshotEvent {
     Failed(OffsetAndEpoch, String),
     /// A [`SnapshotJob::Drop`] is done.
     Dropped,
+    /// Retention would delete the snapshots that end below this offset, but for a fetcher.
+    Expired(Offset),
     /// A retention check could not read a snapshot.
     CleanFailed(StorageError),
     /// The directory cannot be synced. Do not use the worker again.
@@ -89,7 +91,7 @@ impl<F: FileSystem> SnapshotWorker<F> {
             emit(SnapshotEvent::Input(Input::SnapshotStored { id: *id, through }));
         }
         let result = match job {
-            Some(job) => self.run(wall_ms, job),
+            Some(job) => self.run(wall_ms, job, &mut emit),
             None => self.write_batch(),
         };
         if let Some(event) = result.transpose() {
@@ -101,6 +103,7 @@ impl<F: FileSystem> SnapshotWorker<F> {
         &mut self,
         wall_ms: i64,
         job: SnapshotJob,
+        emit: &mut impl FnMut(SnapshotEvent),
     ) -> Result<Option<SnapshotEvent>, StorageError> {
         Ok(match job {
             SnapshotJob::Create(own) => {
@@ -120,13 +123,32 @@ impl<F: FileSystem> SnapshotWorker<F> {
                 None
             }
             SnapshotJob::Clean { known, keep, at_most } => {
-                let snapshots = self.lane.snapshots();
-                match self.retention.clean(snapshots, &self.log, &known, keep, at_most, wall_ms) {
-                    Ok(to) => to.map(|to| SnapshotEvent::Input(Input::MoveLogStart { to })),
-                    Err(error) => Some(SnapshotEvent::CleanFailed(error)),
-                }
+                let cleaned = self.clean(wall_ms, &known, keep, at_most, emit);
+                cleaned.err().map(SnapshotEvent::CleanFailed)
             }
         })
+    }
+
+    fn clean(
+        &self,
+        wall_ms: i64,
+        known: &[Snapshot],
+        keep: Option<Offset>,
+        at_most: Offset,
+        emit: &mut impl FnMut(SnapshotEvent),
+    ) -> Result<(), StorageError> {
+        let find_start = |keep, at_most| {
+            self.retention.clean(self.lane.snapshots(), &self.log, known, keep, at_most, wall_ms)
+        };
+        if let Some(to) = find_start(keep, at_most)? {
+            emit(SnapshotEvent::Input(Input::MoveLogStart { to }));
+        }
+        if keep.is_some()
+            && let Some(to) = find_start(None, Offset(i64::MAX))?
+        {
+            emit(SnapshotEvent::Expired(to.offset));
+        }
+        Ok(())
     }
 
     fn write_batch(&mut self) -> Result<Option<SnapshotEvent>, StorageError> {

@@ -82,19 +82,20 @@ pub fn load_snapshot<F: FileSystem>(
     id: OffsetAndEpoch,
     state_machine: &mut impl StateMachine,
 ) -> Result<bool, StorageError> {
-    load_sized(snapshots, id, state_machine).map(|size| size.is_some())
+    load_sized(snapshots, id, state_machine, || ()).map(|size| size.is_some())
 }
 
-/// Like [`load_snapshot`], but returns the size of the file.
+/// Like [`load_snapshot`], but returns the size of the file, and reports each batch that is read.
 pub(crate) fn load_sized<F: FileSystem>(
     snapshots: &Snapshots<F>,
     id: OffsetAndEpoch,
     state_machine: &mut impl StateMachine,
+    on_batch: impl Fn(),
 ) -> Result<Option<u64>, StorageError> {
     // Open first: what is open stays readable.
     let Some(file) = snapshots.open(id)? else { return Ok(None) };
     let Some(header) = snapshots.header(id)? else { return Ok(None) };
-    let mut batches = file.batches().map(|batch| values(&file, &batch?));
+    let mut batches = file.batches().inspect(|_| on_batch()).map(|batch| values(&file, &batch?));
     let mut reader = SnapshotReader::new(id, header.last_contained_log_timestamp, &mut batches);
     state_machine.load(&mut reader);
     reader.into_result().map(|()| Some(file.snapshot().size))
@@ -135,19 +136,25 @@ pub struct Retention {
 /// Takes the place of [`Retention::bytes`], twice, where there is none.
 const MOST_FOR_FETCHERS: u64 = 1 << 30;
 
+/// The space for fetchers, as a multiple of a snapshot's size. Four parts are the snapshots on each
+/// side of a fetcher and the two latest. The others are log. A fetcher that outruns the writes lags
+/// by at most the age of its snapshot plus that snapshot's size, and as much log may be behind it.
+const SNAPSHOTS_FOR_FETCHERS: u64 = 8;
+
 impl Retention {
-    /// Up to so many bytes of log and snapshots an old snapshot is kept for those who fetch it: twice the bound, or 1 GiB
-    /// without one, and twice the latest snapshot. `latest` is the size of that in bytes.
-    fn most_for_fetchers(&self, latest: u64) -> u64 {
+    /// The size of the log and snapshots up to which fetchers keep what they need.
+    fn most_for_fetchers(&self, known: &[Snapshot]) -> u64 {
+        let sizes = known.first().into_iter().chain(known.last()).map(|snapshot| snapshot.size);
         let log = self.bytes.map_or(MOST_FOR_FETCHERS, |bytes| bytes.saturating_mul(2));
-        log.saturating_add(latest.saturating_mul(2))
+        log.saturating_add(sizes.max().unwrap_or(0).saturating_mul(SNAPSHOTS_FOR_FETCHERS))
     }
 
     /// Returns the snapshot at which the log should start, if older ones can be deleted.
     ///
-    /// `known` is in ascending order. `keep` is the end of the oldest snapshot being fetched. That
-    /// snapshot and later ones are kept while the total size is within twice [`Retention::bytes`]
-    /// (1 GiB if unset) plus twice the latest snapshot. The log start never exceeds `at_most`.
+    /// `known` is in ascending order. `keep` is the lowest offset from which a fetcher needs the
+    /// log. It is kept while the total size is within twice [`Retention::bytes`] (1 GiB if unset)
+    /// plus eight times the oldest or the latest snapshot, whichever is larger. The log start never
+    /// exceeds `at_most`.
     ///
     /// This method blocks on the disk to read the headers of the oldest snapshots.
     ///
@@ -164,7 +171,7 @@ impl Retention {
     ) -> Result<Option<OffsetAndEpoch>, StorageError> {
         let mut to = None;
         let mut snapshot_bytes: u64 = known.iter().map(|snapshot| snapshot.size).sum();
-        let most = self.most_for_fetchers(known.last().map_or(0, |latest| latest.size));
+        let most = self.most_for_fetchers(known);
         let mut is_by_size = true;
         for pair in known.windows(2) {
             let [oldest, next] = pair else { continue };

@@ -414,14 +414,18 @@ fn the_oldest_snapshots_go_by_size_then_by_age_and_the_latest_never() {
     assert_eq!(clean(Some(total / 2), None, None, 0), Some(id(30)));
     assert_eq!(clean(Some(total / 2), None, Some(20), 0), Some(id(20)));
     assert_eq!(clean(Some(total / 2), None, Some(10), 0), None);
-    assert_eq!(clean(Some(0), None, Some(10), 0), Some(id(30)), "two of them are left");
+    assert_eq!(clean(Some(0), None, Some(10), 0), None, "there is space for eight of them");
     assert_eq!(clean(None, Some(1000), Some(10), 2500), None);
     let mut large = known.clone();
-    large[1].size = (1 << 30) + 2 * known[3].size;
+    large[1].size = (1 << 30) + 8 * known[3].size;
     let by_age = Retention { bytes: None, age: Some(Duration::from_millis(1000)) };
     let (first, latest) = (Some(Offset(10)), Offset(40));
     let cleaned = by_age.clean(lane.snapshots(), &log, &large, first, latest, 2500).unwrap();
     assert_eq!(cleaned, Some(id(20)), "more than a gigabyte");
+    let nothing = Retention { bytes: Some(0), age: None };
+    large[1].size = 7 * known[3].size;
+    let cleaned = nothing.clean(lane.snapshots(), &log, &large, first, latest, 0).unwrap();
+    assert_eq!(cleaned, Some(id(30)), "more than eight times the latest");
     // The first is 1500 ms old, the second 500 ms.
     assert_eq!(clean(None, Some(1000), None, 2500), Some(id(20)));
     assert_eq!(clean(None, Some(1500), None, 2500), None);

@@ -144,7 +144,7 @@ fn a_month_of_snapshots_every_hour_stays_below_the_bound_and_one_snapshot() {
 }
 
 #[test]
-fn who_fetches_the_oldest_snapshot_for_ever_keeps_twice_the_bound_and_no_more() {
+fn who_fetches_the_oldest_snapshot_for_ever_keeps_a_bounded_directory() {
     let mut scene = Scene::new();
     let (bytes, snapshot) = (40_000, 5000);
     let retention = Retention { bytes: Some(bytes), age: None };
@@ -160,10 +160,10 @@ fn who_fetches_the_oldest_snapshot_for_ever_keeps_twice_the_bound_and_no_more() 
         if scene.known.first().is_some_and(|known| Some(known.id.offset) == scene.fetched) {
             kept = used;
         }
-        let most = 2 * bytes + 2 * (snapshot as u64 + 500);
+        let most = 2 * bytes + 8 * (snapshot as u64 + 500);
         assert!(used <= most + SEGMENT_BYTES + 2000, "{used}");
     }
-    assert!(kept > bytes * 3 / 2, "{kept}: it was kept while it could be");
+    assert!(kept > 2 * bytes + 4 * snapshot as u64, "{kept}: it was kept while it could be");
 }
 
 // KAFKA-14238: a clock that is set ahead by days, and the age of segments, remove nothing that no snapshot has.

@@ -111,7 +111,7 @@ pub use credentials::Credentials;
 pub use error::{ApplyError, ApplyErrorKind};
 pub use features::MetadataVersion;
 pub use image::{MetadataImage, Stager};
-pub use key::{BROKER_RESOURCE, TOPIC_RESOURCE};
+pub use key::{BROKER_RESOURCE, SUSPENDED_LIMIT, TOPIC_RESOURCE};
 pub use metadata::Metadata;
 pub use partition::index::PartitionSet;
 pub use partition::{NO_LEADER, Partition, PartitionId};

@@ -38,6 +38,8 @@ pub struct Metadata {
     pub(crate) index: PartitionIndex,
     /// Each registered log directory with its broker.
     directories: Map<(Uuid, i32), ()>,
+    /// The topics that have a configuration with the value [`SUSPENDED_LIMIT`](crate::SUSPENDED_LIMIT).
+    suspended: Map<Box<str>, ()>,
     /// An empty buffer in which replay builds partition rows.
     pub(crate) row_buffer: Vec<i32>,
 }
@@ -169,6 +171,12 @@ impl Metadata {
             (key.resource_type == resource_type).then_some(&*key.resource)
         };
         std::iter::successors(next(None), move |last| next(Some(last)))
+    }
+
+    /// The number of topics whose retention a recovery has suspended, and their names.
+    #[doc(hidden)]
+    pub fn suspended_topics(&self) -> (usize, impl Iterator<Item = &str>) {
+        (self.suspended.len(), self.suspended.iter().map(|(name, ())| &**name))
     }
 
     /// Looks up a partition.

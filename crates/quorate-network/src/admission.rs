@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_core::wording::term;
 use quorate_core::{ListenerName, NodeId};
 use tokio::sync::{Notify, oneshot};
 
@@ -33,16 +34,19 @@ impl fmt::Display for Exceeded {
         f.write_str("too many connections ")?;
         match self {
             Exceeded::Address(limit) => {
-                write!(f, "from this address (max.connections.per.ip or its override is {limit})")
+                let name = term("max.connections.per.ip or its override", "the limit per address");
+                write!(f, "from this address ({name} is {limit})")
             }
             Exceeded::Listener(limit) => {
-                write!(f, "on this listener (its max.connections is {limit})")
+                write!(f, "on this listener (its {} is {limit})", term("max.connections", "limit"))
             }
             Exceeded::Total(limit) => {
-                write!(f, "(max.connections and the limit on open files allow {limit})")
+                let name = term("max.connections", "`NodeConfig::limits`");
+                write!(f, "({name} and the limit on open files allow {limit})")
             }
             Exceeded::Rate(limit) => {
-                write!(f, "per second (max.connection.creation.rate is {limit})")
+                let name = term("max.connection.creation.rate", "the limit");
+                write!(f, "per second ({name} is {limit})")
             }
         }
     }

@@ -11,9 +11,7 @@ use bytes::Bytes;
 use quorate_core::Endpoint;
 use quorate_core::io::CorrelationId;
 use quorate_core::message::Unreachable;
-use quorate_rpc::extension::{
-    ExtensionApi, ExtensionRequest, ExtensionResponse, authorized_as, is_supported,
-};
+use quorate_rpc::extension::{ExtensionApi, ExtensionRequest, ExtensionResponse, is_supported};
 use quorate_rpc::server::ServerContext;
 use quorate_rpc::service::RequestContext;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -47,22 +45,25 @@ impl ServiceRoute {
         self
     }
 
-    /// Returns the response frame; `None` if the node drops the request.
+    /// Returns the response frame; `None` if the node drops the request. `on_allowed` gets a request
+    /// that is about to be delivered.
     pub(crate) async fn call_extension(
         &self,
         api: ExtensionApi,
         frame: Frame,
         client: &RequestContext,
         server: &watch::Receiver<ServerContext>,
+        on_allowed: impl FnOnce(ExtensionRequest),
     ) -> Result<Option<Vec<Bytes>>, String> {
         let Some(deliver) = &self.extensions else { return Ok(None) };
         let decoded =
             ExtensionRequest::decode(api, frame.bytes.clone(), &server.borrow().cluster_id);
         drop(frame);
         let (id, request) = decoded.map_err(|error| format!("malformed request: {error}"))?;
-        let allowed = self.authorizer.as_ref().map(|it| it.authorize(authorized_as(api), client));
+        let allowed = self.authorizer.as_ref().map(|it| it.authorize_extension(api, client));
         let response = match allowed.unwrap_or(Ok(())).and(request) {
             Ok(request) => {
+                on_allowed(request);
                 let (reply, response) = oneshot::channel();
                 deliver(request, reply);
                 let Ok(response) = response.await else { return Ok(None) };

@@ -7,6 +7,7 @@
 //! With the cargo feature `security`, a [`ListenerSecurity`] and a [`Connector`] add TLS and SASL.
 
 mod admission;
+mod audit;
 mod caller;
 mod client;
 mod clock;
@@ -23,6 +24,7 @@ mod peers;
 mod pending;
 mod probe;
 mod protocol;
+mod rejections;
 mod resolver;
 mod rotation;
 mod route;

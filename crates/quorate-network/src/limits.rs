@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_core::{ListenerName, NodeId};
-use quorate_wire::message::RequestHeader;
+use quorate_wire::message::{DescribedRejection, RequestHeader};
 use tokio::sync::{Notify, oneshot};
 use tracing::{debug, warn};
 
 use crate::admission::{Exceeded, NodeConnections, Rate, Table};
 use crate::frame::Budget;
+use crate::rejections::Rejections;
 use crate::warn::Warnings;
 
 /// How often a waiting connection checks for a free slot.
@@ -40,6 +41,7 @@ struct Shared {
     requests: Budget,
     answers: Budget,
     table: Mutex<Table>,
+    rejections: Rejections,
     warnings: Warnings,
     limit_warnings: Warnings,
 }
@@ -58,6 +60,7 @@ impl Limits {
             requests: Budget::new(request_bytes),
             answers: Budget::new(answer_bytes),
             table: Mutex::new(Table::new(max_connections, max_connections_per_ip)),
+            rejections: Rejections::default(),
             limit_warnings: Warnings::default(),
             warnings: Warnings::default(),
         }))
@@ -119,6 +122,16 @@ impl Limits {
     #[doc(hidden)]
     pub fn node_closed(&self) -> Arc<Notify> {
         self.table().node_closed.clone()
+    }
+
+    /// Returns the failed logins and the refused Fetch requests since the last call.
+    #[doc(hidden)]
+    pub fn take_rejections(&self) -> Vec<DescribedRejection> {
+        self.0.rejections.take()
+    }
+
+    pub(crate) fn rejections(&self) -> &Rejections {
+        &self.0.rejections
     }
 
     pub(crate) fn requests(&self) -> &Budget {

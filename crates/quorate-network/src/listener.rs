@@ -31,6 +31,7 @@ use tracing::{debug, info, warn};
 
 use crate::SecurityProtocol;
 use crate::admission::Exceeded;
+use crate::audit::Audit;
 use crate::caller::{Caller, ListenerSecurity};
 use crate::clock::now_ms;
 use crate::frame::{Budget, Frame, FrameError, FrameReader, OWN_BUFFER, with_size, write_all};
@@ -366,7 +367,7 @@ impl Server {
         admission: &Admission,
     ) -> Result<&'static str, String> {
         let peer = caller.peer;
-        let mut known = false;
+        let (mut known, mut audit) = (false, Audit::default());
         loop {
             // A client that has authenticated may keep its connection for later.
             let is_trusted = known || self.security.protocol != SecurityProtocol::Plaintext;
@@ -408,10 +409,12 @@ impl Server {
                 }
             }
             let (slices, budget) = match destination {
-                None => match self.call_replica(&mut reader, &mut stream, frame, caller).await? {
-                    Some(slices) => (slices, self.limits.responses()),
-                    None => return Ok(NO_ANSWER),
-                },
+                None => {
+                    let call =
+                        self.call_replica(&mut reader, &mut stream, frame, caller, &mut audit);
+                    let Some(slices) = call.await? else { return Ok(NO_ANSWER) };
+                    (slices, self.limits.responses())
+                }
                 Some((route, spec)) => {
                     let call = route.call(spec, frame, &self.config.name, caller);
                     let response = while_connected(&mut reader, &mut stream, call).await;
@@ -454,24 +457,36 @@ impl Server {
         stream: &mut Stream,
         frame: Frame,
         caller: &Caller,
+        audit: &mut Audit,
     ) -> Result<Option<Vec<Bytes>>, String> {
         let peer = caller.peer;
         if let Some(route) = &self.service
             && let Some(api) = quorate_rpc::extension::api_of(&frame.bytes)
         {
             let client = route.context(&self.config.name, caller);
-            let call = route.call_extension(api, frame, &client, &self.context);
+            let log = |request| audit.on_extension(caller, request);
+            let call = route.call_extension(api, frame, &client, &self.context, log);
             return while_connected(reader, stream, call).await.unwrap_or(Ok(None));
         }
-        let encoded = match self.decode(frame, caller)? {
+        let decoded = self.decode(frame, caller)?;
+        audit.on_request(caller, &decoded);
+        let encoded = match decoded {
             Decoded::Answer(slices) => Ok(slices),
             Decoded::Request(request, format) => {
                 let (reply, response) = oneshot::channel();
+                let fetcher = match &request {
+                    Request::Fetch(request) => Some(request.replica.id),
+                    Request::FetchSnapshot(request) => Some(request.replica.id),
+                    _ => None,
+                };
                 let via = Via(self.config.name.clone());
                 // A failed send drops the reply, which ends the wait below.
                 drop(self.inbox.send(Incoming { via, peer, request, reply: Reply(reply) }).await);
                 let response = while_connected(reader, stream, response).await;
                 let Some(Ok(Answer { response, records })) = response else { return Ok(None) };
+                if let Some(replica) = fetcher.filter(|_| records.iter().any(|it| !it.is_empty())) {
+                    audit.on_read(caller, replica);
+                }
                 encode_response(format, &response, records, &self.context.borrow(), now_ms())
             }
             Decoded::Snapshot(wish, format) => {
@@ -487,13 +502,17 @@ impl Server {
 
     fn decode(&self, frame: Frame, caller: &Caller) -> Result<Decoded, String> {
         if let Some(route) = &self.service {
-            let denial = route.denial(&frame, &self.config.name, caller);
+            let denial = route.denial(&frame, &self.config.name, caller, &self.limits);
             if let Some(response) = denial.map_err(|error| error.to_string())? {
                 return Ok(Decoded::Answer(response));
             }
         }
         let decoded =
             self.decode_allowed(frame.bytes.clone()).map_err(|error| error.to_string())?;
+        if let Decoded::Answer(_) = decoded {
+            let cluster_id = &self.context.borrow().cluster_id;
+            self.limits.rejections().on_answered(frame.bytes.clone(), caller, cluster_id);
+        }
         if let Decoded::Request(
             Request::AddVoter(AddVoterRequest { voter, .. }) | Request::RemoveVoter(voter),
             format,
@@ -501,7 +520,8 @@ impl Server {
             && is_forced(frame.bytes.clone())
         {
             let Caller { peer, principal, .. } = caller;
-            warn!(%peer, %principal, %voter, "{} was requested with --force", format.api.name());
+            let force = quorate_core::wording::term("--force", "`VoterChange::force`");
+            warn!(%peer, %principal, %voter, "{} was requested with {force}", format.api.name());
         }
         Ok(decoded)
     }

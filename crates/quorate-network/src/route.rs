@@ -73,6 +73,7 @@ impl ServiceRoute {
         frame: &Frame,
         listener: &ListenerName,
         caller: &Caller,
+        limits: &Limits,
     ) -> Result<Option<Vec<Bytes>>, RequestError> {
         let Some(authorizer) = &self.authorizer else { return Ok(None) };
         let request = ServiceRequest::parse(frame.bytes.clone(), self.context(listener, caller))?;
@@ -80,6 +81,7 @@ impl ServiceRoute {
             return Ok(None);
         }
         let error = authorizer.authorize(request.api(), request.context()).err();
+        let error = error.inspect(|error| limits.rejections().on_denied(&request, *error));
         error.map(|error| encode_rejection(request.response_format(), error)).transpose()
     }
 

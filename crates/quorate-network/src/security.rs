@@ -19,12 +19,6 @@ pub(crate) async fn wait_for_queued_handshakes() {
     drop(lane::INBOUND.run(async {}).await);
 }
 
-/// Logs the warnings about the SASL settings, and returns them with those about the stores.
-fn warnings(reloader: Option<&reload::Reloader>, sasl: &[String]) -> Vec<String> {
-    sasl.iter().for_each(|warning| tracing::warn!("{warning}"));
-    reloader.iter().flat_map(|reloader| &reloader.warnings).chain(sasl).cloned().collect()
-}
-
 /// Returns the cause and the next step if TLS has failed, as opposed to the socket.
 pub(crate) fn explain(error: &io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<rustls::Error>()?;

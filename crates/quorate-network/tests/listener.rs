@@ -252,7 +252,7 @@ async fn two_hundred_connections_are_served_and_those_above_the_limit_are_not() 
         let mut above = TcpStream::connect(address).await.unwrap();
         assert!(is_closed_soon(&mut above).await);
     }
-    let warnings = log.lines("max.connections.per.ip");
+    let warnings = log.lines("the limit per address");
     assert_eq!(warnings.len(), 1, "{warnings:?}");
     for (epoch, stream) in (300..).zip(&mut streams) {
         assert!(ask_vote(stream, epoch).await.is_some());

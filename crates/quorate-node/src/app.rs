@@ -1,30 +1,48 @@
 #![doc = include_str!("app/guide.md")]
 
+mod backup;
 mod barrier;
 mod builder;
 mod error;
 mod format;
+mod join;
 mod link;
+mod metrics;
+mod probe;
+mod prometheus;
 mod read;
+mod recovery;
 mod replicated;
+mod reporter;
 mod sender;
 mod session;
+mod status;
+mod survivor;
 
 pub use bytes::Bytes;
 pub use quorate_core::{Epoch, Offset};
-#[cfg(feature = "serde")]
-pub use quorate_driver::app::Json;
 pub use quorate_driver::app::{
-    App, Codec, Context, Error, Result, SessionId, Snapshot, SnapshotReader, StateError, WriteError,
+    App, Codec, Context, Error, Result, SessionId, Snapshot, SnapshotReader, SnapshotWriter,
+    StateError, WriteError,
+};
+#[cfg(feature = "serde")]
+pub use quorate_driver::{
+    app::{Compact, Json},
+    compact_codec,
 };
 
+pub use self::backup::Backup;
 pub use self::builder::Builder;
-pub use self::error::{FormatError, InvalidAddress, StartError, Stopped, VoterError};
+pub use self::error::{BackupError, FormatError, InvalidAddress, StartError, Stopped, VoterError};
 pub use self::format::{Format, format};
-pub use self::link::Status;
+pub use self::metrics::{Alarm, Member, Metrics};
+pub use self::recovery::{Recovered, Recovery};
 pub use self::replicated::{Replicated, Written};
 pub use self::session::Session;
-pub use crate::{ReadError, TransferError, Transferred};
+pub use self::status::Status;
+#[doc(inline)]
+pub use crate::readiness::NotReady;
+pub use crate::{Histogram, ReadError, StorageHealth, TransferError, Transferred};
 
 /// The name of a node's listener. The `quorate` command assumes it too.
 pub const LISTENER: &str = "CONTROLLER";

@@ -1,6 +1,6 @@
 //! The thread of the [`Applier`].
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -18,6 +18,7 @@ use crate::clock::Clock;
 use crate::leadership::Publisher;
 use crate::service_link::ServiceMessage;
 use crate::statistics::Meters;
+use crate::stopping::Progress;
 
 /// The service handles queued requests for this long before their actions are sent. Their appends
 /// then share one wake-up of the driver and one sync.
@@ -26,6 +27,7 @@ const ROUND: Duration = Duration::from_millis(1);
 /// The driver's handle to the thread.
 pub(crate) struct ApplyThread {
     shared: Arc<Shared>,
+    loaded_batches: Arc<AtomicU64>,
     thread: JoinHandle<()>,
 }
 
@@ -60,6 +62,7 @@ impl ApplyThread {
             State { queue, due: None, is_waiting: false, is_stopping: false, failure: None };
         let state = Mutex::new(state);
         let shared = Arc::new(Shared { state, changed: Condvar::new() });
+        let loaded_batches = applier.loaded_batches();
         let worker = Worker {
             shared: shared.clone(),
             applier,
@@ -73,7 +76,7 @@ impl ApplyThread {
         };
         let thread =
             thread::Builder::new().name("quorate-apply".to_owned()).spawn(|| worker.run())?;
-        Ok((ApplyThread { shared, thread }, receiver))
+        Ok((ApplyThread { shared, loaded_batches, thread }, receiver))
     }
 
     /// Updates the queue, and wakes the thread if it has work.
@@ -105,9 +108,19 @@ impl ApplyThread {
     }
 
     /// Ends the thread after its current task.
-    pub(crate) fn stop(self) {
+    pub(crate) fn stop(&self) {
         self.shared.lock().is_stopping = true;
         self.shared.changed.notify_one();
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        match self.thread.is_finished() {
+            true => Progress::Ended,
+            false => Progress::At(self.loaded_batches.load(Ordering::Relaxed)),
+        }
+    }
+
+    pub(crate) fn join(self) {
         if let Err(panic) = self.thread.join() {
             std::panic::resume_unwind(panic);
         }
@@ -176,8 +189,11 @@ impl<S: Service, F: FileSystem> Worker<S, F> {
             if began >= *until.get_or_insert(began + ROUND) {
                 return;
             }
+            self.meters.service.begin(began);
             self.applier.state_machine_mut().poll(now);
-            self.meters.service_latency.record(self.clock.now().since(began));
+            let ended = self.clock.now();
+            self.meters.service.end(ended);
+            self.meters.service_latency.record(ended.since(began));
         }
         // Under back-pressure nothing is due, but a poll still drops abandoned requests.
         self.applier.state_machine_mut().poll(now);

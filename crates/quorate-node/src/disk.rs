@@ -19,6 +19,7 @@ use crate::cold::{self, FinishedReads, ReadJob, Reads};
 use crate::driver::Channels;
 use crate::snapshots::SnapshotThread;
 use crate::statistics::Meters;
+use crate::stopping::Progress;
 
 /// The latest report of the commit thread.
 #[derive(Clone, Debug, Default)]
@@ -73,10 +74,21 @@ impl DiskThreads {
             || (self.snapshot_events.is_closed() && self.snapshot_events.is_empty())
     }
 
-    /// Finishes the submitted writes and unlocks the directory.
+    /// Ends the snapshot thread after its current step.
+    pub(crate) fn stop_snapshots(&mut self) {
+        self.snapshot_events.close();
+        self.writers.iter().for_each(|(_, snapshots)| snapshots.stop());
+    }
+
+    pub(crate) fn snapshot_progress(&self) -> Progress {
+        self.writers.as_ref().map_or(Progress::Ended, |(_, snapshots)| snapshots.progress())
+    }
+
+    /// Waits for the snapshot thread, finishes the submitted writes and unlocks the directory.
     pub(crate) fn close(&mut self) -> Result<(), StorageError> {
+        self.stop_snapshots();
         let Some((submitter, snapshots)) = self.writers.take() else { return Ok(()) };
-        snapshots.stop(&mut self.snapshot_events);
+        snapshots.join();
         submitter.close()
     }
 }

@@ -9,7 +9,7 @@ use quorate_core::io::{CorrelationId, Snapshot};
 use quorate_core::message::Response;
 use quorate_driver::apply::Report;
 use quorate_driver::apply::alarms::ApplyState;
-use quorate_driver::driver::{Driver, NotTaken, Replies, StopReason};
+use quorate_driver::driver::{ApplyActivity, Driver, NotTaken, Replies, StopReason};
 use quorate_driver::snapshot_worker::SnapshotEvent;
 use quorate_driver::{NotAppended, Outcome};
 use quorate_network::{Incoming, Listener, PeerEvent, Peers, Reply, SnapshotWanted};
@@ -29,6 +29,7 @@ use crate::monitor::Monitor;
 use crate::pending::{self, OutcomeSender};
 use crate::service_link::{ServiceLink, ServiceMessage};
 use crate::statistics::{Meters, NodeStatistics};
+use crate::stopping::{self, Abandoned};
 
 /// The number of inputs taken from one channel in one turn.
 const MAX_INPUTS: usize = 4096;
@@ -86,16 +87,21 @@ pub(crate) struct DriverThread {
     pub(crate) diagnosis: Diagnosis,
     pub(crate) context: watch::Sender<ServerContext>,
     pub(crate) listeners: Vec<Listener>,
+    pub(crate) weakness: Option<String>,
+    pub(crate) settings: Option<quorate_wire::message::SharedSettings>,
 }
 
 impl DriverThread {
-    /// Runs until the node has stopped, and closes the directory.
-    pub(crate) async fn run(mut self) -> StopReason {
+    /// Runs until the node has stopped, and closes the directory unless a thread is blocked.
+    pub(crate) async fn run(mut self) -> (StopReason, Option<Abandoned>) {
         loop {
             self.flush();
             self.serve_observers().await;
             if self.driver.must_reopen() {
                 tracing::warn!("reopening the damaged directory, to repair it from the leader");
+                if !stopping::stop_snapshots(&mut self.disk) {
+                    return self.close(StopReason::Died);
+                }
                 match self.disk.close().and_then(|()| (self.reopen)(&mut self.driver)) {
                     Ok(disk) => self.disk = disk,
                     Err(error) => return self.close(StopReason::StorageFailed(error)),
@@ -231,6 +237,9 @@ impl DriverThread {
             Command::Snapshot(reply) => self.driver.on_snapshot_request(reply),
             Command::StorageHealth(reply) => drop(reply.send(self.driver.storage_health())),
             Command::Statistics(reply) => drop(reply.send(self.statistics(now))),
+            Command::AppReport { divergence, reply } => {
+                drop(reply.send(self.driver.on_app_report(now, divergence)));
+            }
             Command::WakeService => {
                 self.driver.on_service_input(quorate_driver::service::ServiceInput::Wake);
             }
@@ -265,10 +274,26 @@ impl DriverThread {
         }
     }
 
+    fn apply_task_age(&self, now: Instant) -> Option<Duration> {
+        self.meters.apply.task_age(now).or_else(|| self.apply_thread.overdue(now))
+    }
+
+    /// Passes in the apply thread's progress, which changes without a wake-up.
+    fn observe_applier(&mut self, now: Instant) {
+        let round_age = self.meters.service.task_age(now).unwrap_or_default();
+        self.driver.on_apply_activity(ApplyActivity {
+            task_age: self.apply_task_age(now).unwrap_or_default(),
+            round_age,
+            in_service: self.meters.service.total() + round_age,
+            has_replay_failed: self.meters.has_replay_failed.load(Ordering::Relaxed),
+        });
+        self.driver.on_applied(self.extensions.applied());
+    }
+
     fn apply_state(&self, now: Instant) -> ApplyState {
         let snapshot = self.driver.replica().snapshots().last();
         ApplyState {
-            task_age: self.meters.apply.task_age(now).or_else(|| self.apply_thread.overdue(now)),
+            task_age: self.apply_task_age(now),
             is_loading: snapshot.is_some_and(|it| it.id.offset > self.extensions.peek_applied()),
             has_replay_failed: self.meters.has_replay_failed.load(Ordering::Relaxed),
         }
@@ -279,6 +304,9 @@ impl DriverThread {
     }
 
     fn on_extension(&mut self, input: LinkInput) {
+        if matches!(input, LinkInput::Request(ExtensionRequest::DescribeApply, _)) {
+            self.observe_applier(self.clock.now());
+        }
         match input {
             LinkInput::Request(ExtensionRequest::ProbePeers, reply) => {
                 self.diagnosis.probe(self.driver.replica(), &self.peers, reply);
@@ -320,8 +348,9 @@ impl DriverThread {
         // The disk is the slowest part of a commit, so it starts first.
         self.driver.tick(self.clock.now());
         self.submit_writes();
-        self.driver.on_applied(self.extensions.applied());
-        self.driver.flush(self.clock.now());
+        let now = self.clock.now();
+        self.observe_applier(now);
+        self.driver.flush(now);
         self.monitor.observe(self.driver.replica(), self.driver.is_stopping());
         self.dispatch();
         if self.driver.can_feed() {
@@ -357,7 +386,9 @@ impl DriverThread {
         for (reply, response, mut records) in actions.responses.drain(..) {
             if let (Response::DescribeReplica(view), Some(apply)) = (&response, &apply) {
                 crate::security::add_alarm(&mut records, view.key.id, &self.peers);
+                crate::security::add_weakness(&mut records, view.key.id, self.weakness.as_deref());
                 apply.add_alarms(&mut records, view.key.id);
+                crate::security::add_settings(&mut records, self.settings.as_ref());
             }
             reply.send(response, records);
         }
@@ -399,7 +430,7 @@ impl DriverThread {
     }
 
     /// Stops the inputs, gives every caller a result, and closes the directory.
-    fn close(mut self, reason: StopReason) -> StopReason {
+    fn close(mut self, reason: StopReason) -> (StopReason, Option<Abandoned>) {
         self.monitor.on_stopped(self.clock.now(), self.driver.replica());
         self.listeners.clear();
         self.commands.close();
@@ -410,11 +441,7 @@ impl DriverThread {
         }
         self.driver.close();
         self.dispatch();
-        self.apply_thread.stop();
-        match (self.disk.close(), reason) {
-            (Err(error), StopReason::ShutDown) => StopReason::StorageFailed(error),
-            (_, reason) => reason,
-        }
+        stopping::close(self.apply_thread, self.disk, reason)
     }
 }
 

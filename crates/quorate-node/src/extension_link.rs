@@ -25,6 +25,7 @@ pub(crate) enum Call {
     Transfer { to: NodeId, timeout: Duration, reply: TransferReply },
 }
 
+#[expect(clippy::large_enum_variant, reason = "a Box would cost each read an allocation")]
 pub(crate) enum LinkInput {
     Call(Call),
     Request(ExtensionRequest, oneshot::Sender<ExtensionResponse>),

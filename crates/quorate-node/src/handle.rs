@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::io::Snapshot;
-use quorate_core::message::ReplicaDescription;
+use quorate_core::message::{QuorumDescription, ReplicaDescription};
 use quorate_core::transfer::{TransferError, Transferred};
 use quorate_core::{Epoch, NodeId, Offset};
 use quorate_driver::damage::StorageHealth;
@@ -21,6 +21,9 @@ use crate::pending::{self, OutcomeSender, Pending};
 /// The time that the target of a transfer has to catch up.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The progress of all replicas on a leader, and the reason why snapshots fail.
+type AppView = (Option<QuorumDescription>, Option<String>);
+
 /// What is asked of the driver.
 pub(crate) enum Command {
     Propose { epoch: Epoch, records: Vec<Bytes>, outcome: OutcomeSender },
@@ -29,6 +32,7 @@ pub(crate) enum Command {
     Snapshot(oneshot::Sender<Result<Snapshot, NotTaken>>),
     StorageHealth(oneshot::Sender<StorageHealth>),
     Statistics(oneshot::Sender<NodeStatistics>),
+    AppReport { divergence: Option<String>, reply: oneshot::Sender<AppView> },
     WakeService,
     Shutdown,
 }
@@ -74,6 +78,13 @@ impl Handle {
     #[doc(hidden)]
     pub async fn wake_service(&self) {
         drop(self.commands.send(Command::WakeService).await);
+    }
+
+    /// Sets or clears the alarm `state-diverged`. Returns `None` once the node has stopped.
+    pub(crate) async fn on_app_report(&self, divergence: Option<String>) -> Option<AppView> {
+        let (reply, view) = oneshot::channel();
+        self.commands.send(Command::AppReport { divergence, reply }).await.ok()?;
+        view.await.ok()
     }
 
     /// Subscribes to the end of the last batch or snapshot that the state machine has applied.

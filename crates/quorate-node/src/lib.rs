@@ -1,24 +1,17 @@
-//! Runs a KRaft replica inside a program, with real sockets and files.
+//! Replicates your own state machine across machines, with KRaft, Apache Kafka's variant of Raft.
+//! The log, snapshots, the network and voter changes are included.
 //!
-//! **Start with the guide in [`app`].** That module replicates a state machine with typed commands,
-//! linearizable reads and sessions, and [`testing`] runs a cluster of it in one process.
+//! **Start with the guide in [`app`]**, which begins with a complete program. Import from there.
 //!
-//! # The log underneath
+//! 1. Implement [`app::App`]: apply a command, take a snapshot, load a snapshot.
+//! 2. Start an [`app::Replicated`] on each machine.
+//! 3. [Write](app::Replicated::write) and [read](app::Replicated::read) on any node.
+//! 4. Test with a [`testing::Cluster`] in one process.
 //!
-//! [`Node`] is the layer below [`app`], for programs that define their own records, such as the
-//! Kafka controller. Open a formatted [`Directory`], and start a node with a [`NodeConfig`] and a
-//! [`StateMachine`]. While [`Handle::leadership`] has a token, [`Handle::append`] appends records
-//! and reports their [`Outcome`]. [`conformance::check`] verifies that a state machine meets its
-//! contract. To also serve requests on the node's listeners, implement [`service::Service`] and
-//! start it with [`Node::builder`].
-//!
-//! With the cargo feature `security`, [`NodeBuilder::listener_security`] and
-//! [`NodeBuilder::connector`] add TLS and SASL.
-//!
-//! A node has its own threads: one for the replica and all sockets, one that writes the log, one
-//! that reads from disk, one for snapshots, and one for the state machine. They log through
-//! `tracing`, so install a subscriber that does not block. The library does not raise the limit on
-//! open files.
+//! | Cargo feature | Adds |
+//! |---|---|
+//! | `serde` | `app::Json` and `app::Compact`, which encode serde types |
+//! | `security` | TLS and SASL |
 
 #![forbid(unsafe_code)]
 
@@ -37,39 +30,15 @@ mod leadership;
 mod monitor;
 mod node;
 mod pending;
+pub mod raw;
+#[doc(hidden)]
+pub mod readiness;
 mod security;
 mod service_link;
 mod snapshots;
 mod statistics;
+mod stopping;
 pub mod testing;
 
-pub use bytes::Bytes;
-pub use config::NodeConfig;
-pub use handle::Handle;
-pub use node::{Node, NodeBuilder, StartError};
-pub use pending::Pending;
-pub use quorate_admin as admin;
-pub use quorate_core::config::Config;
-pub use quorate_core::io::Snapshot;
-pub use quorate_core::message::{ErrorCode, ReplicaDescription};
-pub use quorate_core::transfer::{TransferError, Transferred};
-pub use quorate_core::voters::VoterSet;
-pub use quorate_core::{
-    DirectoryId, Endpoint, Endpoints, Epoch, Instant, ListenerName, NodeId, Offset, OffsetAndEpoch,
-};
-pub use quorate_driver::apply::SnapshotTriggers;
-pub use quorate_driver::damage::StorageHealth;
-pub use quorate_driver::driver::{Election, NotTaken, RaftStatistics, ReadError, StopReason};
-pub use quorate_driver::{
-    CommittedBatch, Directory, Histogram, LeaderToken, Leadership, NotAppended, OpenError, Outcome,
-    Retention, SnapshotReader, SnapshotRecords, StateMachine, conformance, random_directory_id,
-    service,
-};
-pub use quorate_network::{
-    Connector, Limits, ListenerConfig, ListenerSecurity, Resolver, SecurityProtocol, Traffic,
-};
-#[cfg(feature = "security")]
-pub use quorate_network::{SecurityError, Settings, sasl};
-pub use quorate_rpc::ApiKey;
-pub use quorate_storage::{FileSystem, Options, RealFs, RollLimits, StorageError};
-pub use statistics::NodeStatistics;
+#[doc(no_inline)]
+pub use raw::*;

@@ -1,11 +1,12 @@
 //! Starts and stops a node's threads and runtime.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
 use quorate_core::NodeId;
+use quorate_core::wording::term;
 use quorate_driver::apply::{Applier, ApplyQueue};
 use quorate_driver::driver::{Driver, DriverConfig, StopReason};
 use quorate_driver::service::{HostConfig, Service, ServiceHost};
@@ -38,6 +39,7 @@ pub struct Node {
     handle: Handle,
     stopped: watch::Receiver<Option<StopReason>>,
     shutdown_timed_out: Arc<AtomicBool>,
+    blocked: Arc<OnceLock<&'static str>>,
     /// The runtime of the driver's thread.
     pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) addresses: Vec<std::net::SocketAddr>,
@@ -47,7 +49,10 @@ pub struct Node {
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The directory belongs to another node.
-    #[error("the directory belongs to node {directory}, but node.id is {configured}")]
+    #[error(
+        "the directory belongs to node {directory}, but {} is {configured}",
+        term("node.id", "`Config::node`")
+    )]
     OtherNode {
         /// `node.id` in `meta.properties`.
         directory: NodeId,
@@ -59,7 +64,8 @@ pub enum StartError {
     Replica(#[from] quorate_core::StartError),
     /// A listener cannot be bound.
     #[error(
-        "cannot listen on {listener} ({address}): {source}; free the port, or correct `listeners`"
+        "cannot listen on {listener} ({address}): {source}; free the port, or correct {}",
+        term("`listeners`", "the address")
     )]
     Listen {
         /// The listener name.
@@ -128,7 +134,8 @@ impl Node {
     }
 
     /// Stops the node and waits until its directory is closed. A leader first hands over to another
-    /// voter.
+    /// voter. A state machine that does not return delays this by at most 15 seconds; see
+    /// [`blocked_call`](Node::blocked_call).
     pub async fn shutdown(&self) -> StopReason {
         self.handle.shut_down().await;
         self.stopped().await
@@ -139,6 +146,14 @@ impl Node {
     pub fn shutdown_timed_out(&self) -> bool {
         self.shutdown_timed_out.load(Ordering::Relaxed)
     }
+
+    /// Describes the call into the state machine or its snapshot that had not returned 15 seconds
+    /// after the node stopped, if there was one. The stop reason is then [`StopReason::Died`],
+    /// unless storage had failed. The listeners are closed and no data is lost, but the directory
+    /// stays locked until the call returns or the process exits.
+    pub fn blocked_call(&self) -> Option<&'static str> {
+        self.blocked.get().copied()
+    }
 }
 
 /// A node that has not started yet. See [`Node::builder`].
@@ -146,7 +161,7 @@ impl Node {
 pub struct NodeBuilder<F: FileSystem> {
     directory: Directory<F>,
     config: NodeConfig,
-    limits: Limits,
+    pub(crate) limits: Limits,
     resolver: Resolver,
     pub(crate) security: Security,
 }
@@ -187,7 +202,8 @@ impl<F: FileSystem> NodeBuilder<F> {
         let groups = Arc::new(AtomicU64::new(0));
         let (started, ready) = std::sync::mpsc::channel();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let counted = groups.clone();
+        let blocked = Arc::new(OnceLock::new());
+        let (counted, blocked_call) = (groups.clone(), blocked.clone());
         thread::Builder::new().name("quorate-driver".to_owned()).spawn(move || {
             // Reports the stop even if this thread panics.
             let stop = StopOnDrop(Some(stop));
@@ -199,10 +215,13 @@ impl<F: FileSystem> NodeBuilder<F> {
                     let addresses = driver.listeners.iter().map(Listener::address).collect();
                     let timed_out = driver.monitor.shutdown_timed_out.clone();
                     if started.send(Ok((timed_out, runtime.handle().clone(), addresses))).is_ok() {
-                        let reason = runtime.block_on(driver.run());
+                        let (reason, abandoned) = runtime.block_on(driver.run());
                         // Close the sockets first, so that the address is free after the stop.
                         drop(runtime);
+                        let Some(abandoned) = abandoned else { return stop.send(reason) };
+                        blocked_call.get_or_init(|| abandoned.call);
                         stop.send(reason);
+                        abandoned.close();
                     }
                 }
                 Err(error) => {
@@ -215,7 +234,7 @@ impl<F: FileSystem> NodeBuilder<F> {
             Ok(Ok((shutdown_timed_out, runtime, addresses))) => {
                 let handle =
                     Handle { commands, leadership: leadership_view, groups, calls, applied };
-                Ok(Node { handle, stopped, shutdown_timed_out, runtime, addresses })
+                Ok(Node { handle, stopped, shutdown_timed_out, blocked, runtime, addresses })
             }
             Ok(Err(error)) => Err(error),
             Err(_) => Err(StartError::Thread(std::io::Error::other("the driver thread panicked"))),
@@ -391,5 +410,7 @@ async fn build<F: FileSystem>(
         diagnosis: Diagnosis::new(config.core.default_listener.clone()),
         context,
         listeners,
+        weakness: security.weakness,
+        settings: security.settings,
     })
 }

@@ -10,6 +10,7 @@ use quorate_core::alarms::AlarmKind;
 use quorate_network::{Connector, ListenerConfig, ListenerSecurity, Peers};
 use quorate_rpc::diagnostics;
 use quorate_storage::fs::FileSystem;
+use quorate_wire::message::SharedSettings;
 
 use crate::NodeBuilder;
 
@@ -17,6 +18,10 @@ use crate::NodeBuilder;
 #[derive(Default)]
 pub(crate) struct Security {
     pub(crate) connector: Connector,
+    /// See [`NodeBuilder::weak_security`].
+    pub(crate) weakness: Option<String>,
+    /// See [`NodeBuilder::shared_settings`].
+    pub(crate) settings: Option<SharedSettings>,
     listeners: BTreeMap<ListenerName, ListenerSecurity>,
 }
 
@@ -52,6 +57,20 @@ impl<F: FileSystem> NodeBuilder<F> {
         self.security.listeners.insert(listener, security);
         self
     }
+
+    /// Sets the message of the alarm `weak-security`.
+    #[doc(hidden)]
+    pub fn weak_security(mut self, message: Option<String>) -> Self {
+        self.security.weakness = message;
+        self
+    }
+
+    /// Sets the settings that DescribeReplica reports, for a comparison between the voters.
+    #[doc(hidden)]
+    pub fn shared_settings(mut self, settings: SharedSettings) -> Self {
+        self.security.settings = Some(settings);
+        self
+    }
 }
 
 /// Adds the links to the diagnostics of a DescribeReplica response, and an alarm if a peer rejects
@@ -62,5 +81,19 @@ pub(crate) fn add_alarm(encoded: &mut [Bytes], node: NodeId, peers: &Peers) {
     if let Some((_, reason)) = peers.authentication_failures().first() {
         let message = format!("node {node} cannot authenticate with {reason}");
         diagnostics::add_alarm(encoded, AlarmKind::AuthenticationFailed, node, message);
+    }
+}
+
+/// Adds the alarm `weak-security`. The HTTP pages need no login, so only DescribeReplica has it.
+pub(crate) fn add_weakness(encoded: &mut [Bytes], node: NodeId, message: Option<&str>) {
+    if let ([encoded], Some(message)) = (encoded, message) {
+        diagnostics::add_alarm(encoded, AlarmKind::WeakSecurity, node, message.to_owned());
+    }
+}
+
+/// Adds the settings. Like the weaknesses, they are only for clients that may describe the cluster.
+pub(crate) fn add_settings(encoded: &mut [Bytes], settings: Option<&SharedSettings>) {
+    if let ([encoded], Some(settings)) = (encoded, settings) {
+        diagnostics::add_settings(encoded, settings.clone());
     }
 }

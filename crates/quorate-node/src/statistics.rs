@@ -55,6 +55,8 @@ pub(crate) struct Meters {
     pub(crate) has_replay_failed: AtomicBool,
     pub(crate) driver: Busy,
     pub(crate) apply: Busy,
+    /// The part of `apply` that is spent in rounds of the service.
+    pub(crate) service: Busy,
 }
 
 /// The working time of one thread.

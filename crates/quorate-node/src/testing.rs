@@ -124,6 +124,7 @@ impl<A: App> Cluster<A> {
     pub async fn kill(&mut self, id: i32) {
         self.network.set_listener(id, None);
         if let Some(node) = self.nodes[index(id)].take() {
+            node.abandon_writes();
             drop(node.shutdown().await);
         }
     }
@@ -191,6 +192,7 @@ fn index(id: i32) -> usize {
 impl<A: App> Drop for Cluster<A> {
     fn drop(&mut self) {
         let nodes: Vec<_> = self.nodes.drain(..).flatten().collect();
+        nodes.iter().for_each(Replicated::abandon_writes);
         // The nodes stop on their own threads, so a small runtime of its own can wait for them.
         let stop = std::thread::spawn(move || {
             quorate_admin::block_on(async {

@@ -84,7 +84,10 @@ pub fn check_identity(found: &[(PathBuf, State)], cluster: &str, node: NodeId) -
                 let dir = dir.display();
                 return Err(Mismatch
                     .error(format!("{dir} and {other} have the same directory.id {directory}"))
-                    .next("one is a copy of the other: remove it from log.dirs"));
+                    .next(
+                        "one is a copy of the other: list only the one that this node used last in \
+                           log.dirs, and delete neither",
+                    ));
             }
             ids.push((dir.display().to_string(), directory));
         }

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use quorate_metadata::ApplyError;
-use quorate_storage::StorageError;
+use quorate_storage::{StorageError, backup};
 
 /// The result of an operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -67,6 +67,17 @@ impl From<StorageError> for Error {
             StorageError::Io { .. } => ErrorKind::Io.error(error),
             _ => ErrorKind::Damaged.error(error),
         }
+    }
+}
+
+impl From<backup::Error> for Error {
+    fn from(error: backup::Error) -> Error {
+        let kind = match error.kind {
+            backup::ErrorKind::Io => ErrorKind::Io,
+            backup::ErrorKind::Invalid => ErrorKind::Invalid,
+            backup::ErrorKind::Damaged => ErrorKind::Damaged,
+        };
+        Error { next_step: error.next_step.map(str::to_owned), ..kind.error(error.message) }
     }
 }
 

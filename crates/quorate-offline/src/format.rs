@@ -13,9 +13,9 @@ use quorate_core::voters::VoterSet;
 use quorate_core::{DirectoryId, Endpoint};
 use quorate_rpc::records::control_out;
 use quorate_server::{Config, uuid};
-use quorate_storage::FileSystem;
 use quorate_storage::format::{self, Contents, WriteError};
 use quorate_storage::meta_properties::{self, MetaProperties};
+use quorate_storage::{FileSystem, reseed};
 
 pub use self::bootstrap::{Bootstrap, Layout};
 use crate::ErrorKind::{Invalid, Mismatch, Unsafe};
@@ -61,6 +61,8 @@ pub fn run<E: From<Error>>(
     let bootstrap = Bootstrap::new(options, config.unstable_features)?;
     let voters = initial_voters(options, config)?;
     check_kraft_version(config, bootstrap.kraft_version)?;
+    // A new identity, or the restored old one, would let a node start on half an installation.
+    reseed::check_finished(fs, &config.metadata_dir).map_err(Error::from)?;
     let (mut todo, mut used) = unformatted(fs, config, options)?;
     if todo.is_empty() {
         return on_step(Step::AlreadyFormatted);
@@ -74,7 +76,7 @@ pub fn run<E: From<Error>>(
                 on_step(Step::RestoreIdentity(todo.remove(0)))?;
                 meta_properties::write(fs, dir, &meta, clock::now_ms()).map_err(Error::from)?;
             }
-            None => check_unused(fs, dir)?,
+            None => check_unused(fs, config)?,
         }
     }
     if !todo.is_empty() {
@@ -190,14 +192,24 @@ fn unformatted<'a>(
 /// Refuses to give a new identity to a log or an election state.
 ///
 /// Differs from Kafka, which formats over whatever it finds.
-fn check_unused(fs: &impl FileSystem, dir: &Path) -> Result<()> {
+fn check_unused(fs: &impl FileSystem, config: &Config) -> Result<()> {
+    let dir = &config.metadata_dir;
     let Some(file) = format::leftovers(fs, dir)?.into_iter().find(|it| it.has_state) else {
         return Ok(());
     };
     let (dir, name) = (dir.display(), file.name);
     Err(Unsafe
         .error(format!("{dir} has no meta.properties but holds {name}: a node has used it before"))
-        .next("restore its meta.properties from a backup of this node"))
+        .next(match config.controller {
+            true => {
+                "check --cluster-id and node.id; otherwise keep the directory, and see \
+                     docs/operating/disks.md#replace-a-disk"
+            }
+            false => {
+                "keep the directory, which may hold partitions; `kafka-storage.sh format` gives \
+                      it a new id without deleting them"
+            }
+        }))
 }
 
 fn unused(used: &[DirectoryId]) -> Result<DirectoryId> {

@@ -88,17 +88,6 @@ pub(crate) struct Reader {
     position: u64,
 }
 
-impl Reader {
-    /// Reads the same file again, even if it has been replaced since.
-    pub(crate) fn rewind(reader: BufReader<Reader>) -> BufReader<Reader> {
-        BufReader::new(Reader { position: 0, ..reader.into_inner() })
-    }
-
-    pub(crate) fn size(&self) -> io::Result<u64> {
-        self.file.size()
-    }
-}
-
 impl Read for Reader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.file.read_at(buffer, self.position)?;

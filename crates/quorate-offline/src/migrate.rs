@@ -17,6 +17,7 @@ use crate::{OnProgress, Problem, Progress, Result};
 const REPAIR: &str = "see `quorate log verify`, and repair this node before you stop any other";
 const RAISE_VERSION: &str =
     "with Kafka 3.9, raise metadata.version to 3.3-IV3 or later first (kafka-features.sh upgrade)";
+const INSECURE: &str = "correct this first: Quorate may not admit the same clients as Java";
 const KEEP_KAFKA: &str = "keep Apache Kafka's controllers until a Quorate release supports it";
 
 /// The result of the check, as `--json` prints it.
@@ -46,7 +47,11 @@ pub fn check(
 ) -> Report {
     let mut report = Report { problems, ..Report::default() };
     match config {
-        Some(config) => report.check(fs, config, progress),
+        Some(config) => {
+            report.check(fs, config, progress);
+            // These come last, because they do not prevent the dry run.
+            config.security_problems.iter().for_each(|text| report.problem(text, INSECURE));
+        }
         None => report.warn(
             "the directory and the remaining keys were not checked",
             "correct the configuration and run this command again",
@@ -98,7 +103,7 @@ impl Report {
         let (dir, name) = (&config.metadata_dir, config.metadata_dir.display());
         self.node_id = Some(config.node.0);
         self.directory = Some(name.to_string());
-        for warning in &config.warnings {
+        for warning in config.warnings.iter().filter(|it| !config.security_problems.contains(it)) {
             self.warn(warning, "review the effective values with `quorate config check`");
         }
         self.problems.extend(config.directory_problems(fs).into_iter().map(Problem::from));

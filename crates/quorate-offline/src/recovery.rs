@@ -4,15 +4,26 @@
 //! data ([`inventory`]) and produces one [`file`](mod@file), which [`install`] applies on
 //! every node.
 
+pub mod bundle;
+pub mod cleanup;
+mod evidence;
 pub mod file;
+mod history;
+pub mod inputs;
 pub mod install;
 pub mod inventory;
+mod late;
+pub mod node;
+mod overlay;
 mod partitions;
 pub mod plan;
 pub mod probe;
 pub mod risks;
+pub mod rollout;
 pub mod sources;
+mod topics;
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 
@@ -20,6 +31,7 @@ use quorate_core::retired::RECOVERY_OFFSET_MARGIN;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_storage::meta_properties::{self, MetaProperties};
 use quorate_storage::{FileSystem, StorageError, reseed};
+use quorate_wire::Uuid;
 use serde::{Deserialize, Serialize};
 
 use self::risks::{Kind, Risks};
@@ -41,6 +53,8 @@ pub struct Base {
     pub(crate) source_ends: Vec<(i32, Position)>,
     /// The sources prove that no committed record is missing.
     pub(crate) is_complete: bool,
+    /// The topics whose removal is in the log of a source.
+    pub(crate) removed: BTreeSet<Uuid>,
     pub(crate) risks: Risks,
 }
 
@@ -56,6 +70,7 @@ impl From<Backup> for Base {
             newest_log: None,
             source_ends: Vec::new(),
             is_complete: false,
+            removed: BTreeSet::new(),
             risks,
         }
     }

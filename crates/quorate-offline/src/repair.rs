@@ -88,7 +88,8 @@ impl Peers {
             return Err(Damaged
                 .error("the remaining data has no voter set, so the node could not lead")
                 .next(
-                    "copy a snapshot from a backup or a broker into the log directory, and retry",
+                    "keep the directory, and recover from a broker's log or a backup: see \
+                     docs/operating/recover.md",
                 ));
         }
         opened.store.accept_loss().map_err(unusable)

@@ -6,7 +6,9 @@ use bytes::{Bytes, BytesMut};
 use quorate_core::alarms::{Alarm, AlarmKind};
 use quorate_core::{Epoch, NodeId};
 use quorate_wire::Message;
-use quorate_wire::message::{DescribedAlarm, DescribedLeader, DescribedLink, ReplicaDiagnostics};
+use quorate_wire::message::{
+    DescribedAlarm, DescribedLeader, DescribedLink, ReplicaDiagnostics, SharedSettings,
+};
 
 /// Adds an alarm to the result of [`encode`]. Does nothing if the message is too long.
 pub fn add_alarm(encoded: &mut Bytes, kind: AlarmKind, node: NodeId, message: String) {
@@ -18,6 +20,12 @@ pub fn add_alarm(encoded: &mut Bytes, kind: AlarmKind, node: NodeId, message: St
 /// Adds the node's links to the result of [`encode`]. Does nothing if a string is too long.
 pub fn add_links(encoded: &mut Bytes, links: Vec<DescribedLink>) {
     amend(encoded, |diagnostics| diagnostics.links = Some(links));
+}
+
+/// Adds the node's settings to the result of [`encode`].
+#[doc(hidden)]
+pub fn add_settings(encoded: &mut Bytes, settings: SharedSettings) {
+    amend(encoded, |diagnostics| diagnostics.settings = Some(settings));
 }
 
 fn amend(encoded: &mut Bytes, change: impl FnOnce(&mut ReplicaDiagnostics)) {

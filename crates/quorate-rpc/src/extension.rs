@@ -8,10 +8,10 @@ use quorate_core::transfer::{TransferError, Transferred};
 use quorate_core::{Epoch, NodeId, Offset};
 pub use quorate_wire::message::ExtensionApi;
 use quorate_wire::message::{
-    ApiKey, ChecksumLogRequest, ChecksumLogResponse, DescribeBrokersRequest,
-    DescribeBrokersResponse, DescribedLink, ProbePeersRequest, ProbePeersResponse,
-    ReadIndexRequest, ReadIndexResponse, RequestHeader, ResponseHeader, TransferLeaderRequest,
-    TransferLeaderResponse,
+    ApiKey, ChecksumLogRequest, ChecksumLogResponse, DescribeApplyRequest, DescribeApplyResponse,
+    DescribeBrokersRequest, DescribeBrokersResponse, DescribedLink, ProbePeersRequest,
+    ProbePeersResponse, ReadIndexRequest, ReadIndexResponse, RequestHeader, ResponseHeader,
+    TransferLeaderRequest, TransferLeaderResponse,
 };
 use quorate_wire::{DecodeError, EncodeError, Message};
 
@@ -55,11 +55,14 @@ pub enum ExtensionRequest {
         /// The only broker to describe.
         only: Option<NodeId>,
     },
+    /// Requests the progress of the node's state machine.
+    DescribeApply,
 }
 
 /// The response to an [`ExtensionRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::large_enum_variant, reason = "a Box would change a public type")]
 pub enum ExtensionResponse {
     /// The leader's epoch and the read index.
     ReadIndex(Result<(Epoch, Offset), ErrorCode>),
@@ -71,6 +74,8 @@ pub enum ExtensionResponse {
     ProbePeers(Result<Vec<DescribedLink>, ErrorCode>),
     /// The brokers.
     DescribeBrokers(Result<DescribeBrokersResponse, ErrorCode>),
+    /// The progress of the state machine.
+    DescribeApply(Result<DescribeApplyResponse, ErrorCode>),
 }
 
 /// The API of a request frame without its size prefix, if it is a supported extension API.
@@ -95,6 +100,8 @@ pub fn authorized_as(api: ExtensionApi) -> ApiKey {
     match api {
         // The checksum of a single record can reveal a secret in it.
         ExtensionApi::ReadIndex | ExtensionApi::ChecksumLog => ApiKey::Fetch,
+        // Only voters send it, and each of them may fetch.
+        ExtensionApi::DescribeApply => ApiKey::Fetch,
         ExtensionApi::ProbePeers | ExtensionApi::DescribeBrokers => ApiKey::DescribeReplica,
         _ => ApiKey::AlterQuorum,
     }
@@ -109,6 +116,7 @@ impl ExtensionRequest {
             ExtensionRequest::ChecksumLog { .. } => ExtensionApi::ChecksumLog,
             ExtensionRequest::ProbePeers => ExtensionApi::ProbePeers,
             ExtensionRequest::DescribeBrokers { .. } => ExtensionApi::DescribeBrokers,
+            ExtensionRequest::DescribeApply => ExtensionApi::DescribeApply,
         }
     }
 
@@ -158,6 +166,11 @@ impl ExtensionRequest {
                 body.broker_id = only.map_or(-1, |id| id.0);
                 frame(REQUEST_HEADER_VERSION, &header, &body)
             }
+            ExtensionRequest::DescribeApply => {
+                let mut body = DescribeApplyRequest::default();
+                body.cluster_id = cluster_id;
+                frame(REQUEST_HEADER_VERSION, &header, &body)
+            }
         }
     }
 
@@ -195,6 +208,10 @@ impl ExtensionRequest {
             ExtensionApi::ProbePeers => {
                 let body = ProbePeersRequest::decode_exact(VERSION, frame)?;
                 (body.cluster_id, Ok(ExtensionRequest::ProbePeers))
+            }
+            ExtensionApi::DescribeApply => {
+                let body = DescribeApplyRequest::decode_exact(VERSION, frame)?;
+                (body.cluster_id, Ok(ExtensionRequest::DescribeApply))
             }
             _ => (None, Err(ErrorCode::UNSUPPORTED_VERSION)),
         };
@@ -234,6 +251,13 @@ impl ExtensionRequest {
                     error => Err(error),
                 })
             }
+            ExtensionRequest::DescribeApply => {
+                let body = DescribeApplyResponse::decode_exact(VERSION, frame)?;
+                ExtensionResponse::DescribeApply(match ErrorCode(body.error_code) {
+                    ErrorCode::NONE => Ok(body),
+                    error => Err(error),
+                })
+            }
             ExtensionRequest::DescribeBrokers { .. } => {
                 let body = DescribeBrokersResponse::decode_exact(VERSION, frame)?;
                 ExtensionResponse::DescribeBrokers(match ErrorCode(body.error_code) {
@@ -255,6 +279,7 @@ impl ExtensionResponse {
             ExtensionApi::ChecksumLog => ExtensionResponse::ChecksumLog(Err(error)),
             ExtensionApi::ProbePeers => ExtensionResponse::ProbePeers(Err(error)),
             ExtensionApi::DescribeBrokers => ExtensionResponse::DescribeBrokers(Err(error)),
+            ExtensionApi::DescribeApply => ExtensionResponse::DescribeApply(Err(error)),
             _ => ExtensionResponse::ReadIndex(Err(error)),
         }
     }
@@ -288,6 +313,11 @@ impl ExtensionResponse {
                     Ok(links) => body.links.clone_from(links),
                     Err(error) => body.error_code = error.0,
                 }
+                frame(RESPONSE_HEADER_VERSION, &header, &body)
+            }
+            ExtensionResponse::DescribeApply(result) => {
+                let mut body = result.clone().unwrap_or_default();
+                body.error_code = result.as_ref().err().map_or(0, |error| error.0);
                 frame(RESPONSE_HEADER_VERSION, &header, &body)
             }
             ExtensionResponse::DescribeBrokers(result) => {

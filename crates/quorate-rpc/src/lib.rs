@@ -8,6 +8,8 @@
 
 pub mod alter_quorum;
 pub mod api_versions;
+#[doc(hidden)]
+pub mod audit;
 pub mod client;
 pub mod create_snapshot;
 pub mod diagnostics;

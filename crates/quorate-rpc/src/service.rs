@@ -153,6 +153,16 @@ pub trait Authorizer: Send + Sync {
     /// # Errors
     /// The error code of the response, usually CLUSTER_AUTHORIZATION_FAILED.
     fn authorize(&self, api: ApiKey, context: &RequestContext) -> Result<(), ErrorCode>;
+
+    /// Checks a request of an extension API, as the API under whose name it is authorized.
+    #[doc(hidden)]
+    fn authorize_extension(
+        &self,
+        api: ExtensionApi,
+        context: &RequestContext,
+    ) -> Result<(), ErrorCode> {
+        self.authorize(authorized_as(api), context)
+    }
 }
 
 /// A request with a decoded header and an undecoded body.

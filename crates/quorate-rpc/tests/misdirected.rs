@@ -223,7 +223,7 @@ fn what_is_private_is_listed_for_our_own_clients_alone() {
     ];
     let voters = [(80, 0, 1), (81, 0, 0), (82, 0, 0)];
     let kafka = [&raft[..], &voters[..]].concat();
-    let private = Vec::from_iter((31000..=31006).map(|key| (key, 0, 0)));
+    let private = Vec::from_iter((31000..=31006).chain([31008]).map(|key| (key, 0, 0)));
     assert_eq!(listed(&refused(5, &introduction("apache-kafka-java"))), kafka);
     let ours = listed(&refused(5, &introduction(SOFTWARE_NAME)));
     assert_eq!(ours, [&kafka[..], &private[..]].concat());

@@ -1,21 +1,26 @@
-//! The HTTP client for identity providers and the Kubernetes API. It uses no redirect or proxy.
+//! The HTTP client for identity providers, revocation lists and the Kubernetes API. It follows no
+//! redirect.
+
+mod proxy;
 
 use std::io::{Read, Write};
 use std::time::Duration;
 
 use rustls::{ClientConnection, StreamOwned};
-use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector,
-    Transport, TransportAdapter,
+    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport,
+    TransportAdapter,
 };
 use ureq::{Agent, Error};
 
-use crate::Secret;
+use self::proxy::Proxies;
 use crate::tls::{ClientTls, Severity};
+use crate::{JvmOptions, Secret};
 
 /// Sends a GET request with a bearer token over TLS, and returns the status and the body. The
 /// error contains neither the token nor any part of the response.
+///
+/// It uses no proxy: the Kubernetes API is inside the cluster, and has its own settings in Java too.
 pub fn get(
     tls: ClientTls,
     url: &str,
@@ -24,7 +29,7 @@ pub fn get(
     max_bytes: u64,
 ) -> Result<(u16, Secret), String> {
     let bearer = Secret::new(format!("Bearer {}", token.expose()));
-    let request = agent(Some(tls), timeout, timeout).get(url);
+    let request = agent_with(Proxies::default(), Some(tls), timeout, timeout).get(url);
     let response = request.header("Authorization", bearer.expose()).call();
     let result = response.and_then(|mut response| {
         let body = response.body_mut().with_config().limit(max_bytes).read_to_string()?;
@@ -44,8 +49,18 @@ pub fn get(
     })
 }
 
-/// Creates a client that opens a connection for each request, with TLS if `tls` is given.
+/// Creates a client that opens a connection for each request, through the JVM's proxies. An
+/// `https:` URL needs `tls`.
 pub(crate) fn agent(tls: Option<ClientTls>, connect: Duration, total: Duration) -> Agent {
+    agent_with(Proxies::new(&JvmOptions::current()), tls, connect, total)
+}
+
+fn agent_with(
+    proxies: Proxies,
+    tls: Option<ClientTls>,
+    connect: Duration,
+    total: Duration,
+) -> Agent {
     let options = Agent::config_builder()
         .timeout_connect(Some(connect))
         .timeout_global(Some(total))
@@ -55,8 +70,8 @@ pub(crate) fn agent(tls: Option<ClientTls>, connect: Duration, total: Duration) 
         .proxy(None)
         .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
         .accept("application/json");
-    let connector = TcpConnector::default().chain(TlsConnector(tls));
-    Agent::with_parts(options.build(), connector, DefaultResolver::default())
+    let connector = <Proxies as Connector>::chain(proxies.clone(), TlsConnector(tls));
+    Agent::with_parts(options.build(), connector, proxies)
 }
 
 /// Gives HTTPS the same stores and checks as Kafka connections.
@@ -72,7 +87,9 @@ impl<In: Transport> Connector<In> for TlsConnector {
         socket: Option<In>,
     ) -> Result<Option<Self::Out>, Error> {
         let Some(socket) = socket else { return Ok(None) };
-        let Some(tls) = &self.0 else { return Ok(Some(Either::A(socket))) };
+        let Some(tls) = self.0.as_ref().filter(|_| details.needs_tls()) else {
+            return Ok(Some(Either::A(socket)));
+        };
         let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
         for notice in tls.reload() {
             match notice.severity() {

@@ -1,10 +1,27 @@
 //! The options that Kafka's scripts give to the JVM.
 
+mod words;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::OnceLock;
 
-use crate::SecurityError;
+use crate::tls::ClientTls;
+use crate::{SecurityError, Settings};
+
+const TRUST_STORE: &str = "javax.net.ssl.trustStore";
+
+/// Properties with which a start can fail. Other variables than `KAFKA_OPTS` are often shared with
+/// other programs, and Quorate 0.1.1 started whatever they held.
+const ONLY_FROM_KAFKA_OPTS: [&str; 7] = [
+    "java.security.auth.login.config",
+    "java.security.krb5.conf",
+    "java.security.krb5.kdc",
+    "java.security.krb5.realm",
+    "org.apache.kafka.allowed.login.modules",
+    "org.apache.kafka.sasl.oauthbearer.allowed.files",
+    "org.apache.kafka.sasl.oauthbearer.allowed.urls",
+];
 
 static COMMAND_LINE: OnceLock<JvmOptions> = OnceLock::new();
 
@@ -13,14 +30,37 @@ static COMMAND_LINE: OnceLock<JvmOptions> = OnceLock::new();
 pub struct JvmOptions {
     properties: BTreeMap<String, String>,
     agents: Vec<(String, String)>,
+    /// Options that load native code or further options, without their arguments.
+    opaque: Vec<String>,
+    /// Those of [`ONLY_FROM_KAFKA_OPTS`] for which Java would take another variable's value.
+    misplaced: Vec<&'static str>,
+    /// Whether the trust store comes from another variable than `KAFKA_OPTS`.
+    is_trust_store_shared: bool,
 }
 
 impl JvmOptions {
+    /// The variables from which Kafka's scripts and the JVM take options. Later ones take precedence.
+    #[doc(hidden)]
+    pub const VARIABLES: [&str; 10] = [
+        "JAVA_TOOL_OPTIONS",
+        "JDK_JAVA_OPTIONS",
+        "KAFKA_HEAP_OPTS",
+        "KAFKA_JVM_PERFORMANCE_OPTS",
+        "KAFKA_GC_LOG_OPTS",
+        "KAFKA_JMX_OPTS",
+        "KAFKA_LOG4J_OPTS",
+        "KAFKA_OPTS",
+        "EXTRA_ARGS",
+        "_JAVA_OPTIONS",
+    ];
+
     /// Returns the options of this process: those given to [`JvmOptions::set_current`], or else
-    /// the words of `KAFKA_OPTS`.
+    /// those of `KAFKA_OPTS` and the other variables that Kafka's scripts and the JVM read.
     pub fn current() -> Self {
         let mut options = COMMAND_LINE.get().cloned().unwrap_or_else(|| {
-            Self::parse(&std::env::var_os("KAFKA_OPTS").unwrap_or_default().to_string_lossy())
+            Self::from_variables(|name| {
+                std::env::var_os(name).unwrap_or_default().to_string_lossy().into_owned()
+            })
         });
         for (name, variable) in [("user.home", "HOME"), ("user.name", "USER")] {
             if let Ok(value) = std::env::var(variable) {
@@ -30,7 +70,22 @@ impl JvmOptions {
         options
     }
 
-    /// Uses these options instead of `KAFKA_OPTS` in this process. Only the first call has an
+    fn from_variables(variable: impl Fn(&str) -> String) -> Self {
+        let words = Self::VARIABLES.map(|name| words::of_variable(name, &variable(name))).concat();
+        let mut options = Self::from_words(words.iter().map(String::as_str));
+        let own = Self::parse(&variable("KAFKA_OPTS"));
+        options.is_trust_store_shared = options.get(TRUST_STORE) != own.get(TRUST_STORE);
+        for name in ONLY_FROM_KAFKA_OPTS {
+            if options.get(name) != own.get(name) {
+                options.misplaced.push(name);
+                options.properties.remove(name);
+                options.properties.extend(own.get(name).map(|it| (name.to_owned(), it.to_owned())));
+            }
+        }
+        options
+    }
+
+    /// Uses these options instead of the variables in this process. Only the first call has an
     /// effect.
     pub fn set_current(self) {
         COMMAND_LINE.get_or_init(|| self);
@@ -52,8 +107,20 @@ impl JvmOptions {
         for word in words {
             options.properties.extend(word.strip_prefix("-D").map(split));
             options.agents.extend(word.strip_prefix("-javaagent:").map(split));
+            if ["-agentlib:", "-agentpath:", "-XX:VMOptionsFile=", "@"]
+                .iter()
+                .any(|start| word.starts_with(start))
+            {
+                options.opaque.push(split(word).0);
+            }
         }
         options
+    }
+
+    /// Splits an argument file, or one of the JVM's own variables, into words.
+    #[doc(hidden)]
+    pub fn split(text: &str) -> Vec<String> {
+        words::split(text)
     }
 
     /// Splits at white space, as the shell does for Kafka's scripts.
@@ -71,11 +138,53 @@ impl JvmOptions {
         self.agents.iter().map(|(jar, arguments)| (jar.as_str(), arguments.as_str()))
     }
 
-    /// Returns the JVM's default trust store as `ssl.truststore.*` settings.
+    /// Returns the name and the value of each system property.
+    #[doc(hidden)]
+    pub fn properties(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// Returns the native agents, and the files of options that were not read.
+    #[doc(hidden)]
+    pub fn opaque(&self) -> &[String] {
+        &self.opaque
+    }
+
+    /// Returns the properties that were skipped because they are not in `KAFKA_OPTS`.
+    #[doc(hidden)]
+    pub fn misplaced(&self) -> &[&'static str] {
+        &self.misplaced
+    }
+
+    /// Returns the reason why the JVM's default trust store cannot be used. Reads the store.
+    #[doc(hidden)]
+    pub fn trust_store_error(&self) -> Option<SecurityError> {
+        self.named_trust_store().next()?;
+        ClientTls::new(&Settings::new(self.named_trust_store())).err()
+    }
+
+    /// Returns the JVM's default trust store as `ssl.truststore.*` settings, if it can be used.
+    /// Java falls back to its own CAs too if it cannot read the file.
     pub(crate) fn trust_store(&self) -> impl Iterator<Item = (String, &str)> {
+        let is_usable = self.trust_store_error().is_none();
+        self.named_trust_store().filter(move |_| is_usable)
+    }
+
+    /// Like [`Self::trust_store`], but keeps an unusable store that was meant for this program, so
+    /// that loading it fails.
+    #[cfg(feature = "http")]
+    pub(crate) fn required_trust_store(&self) -> Vec<(String, &str)> {
+        match self.is_trust_store_shared {
+            true => self.trust_store().collect(),
+            false => self.named_trust_store().collect(),
+        }
+    }
+
+    fn named_trust_store(&self) -> impl Iterator<Item = (String, &str)> {
+        let is_named = self.get(TRUST_STORE).is_some_and(|path| !path.trim().is_empty());
         let names = [("", "location"), ("Password", "password"), ("Type", "type")].into_iter();
-        names.filter_map(|(suffix, key)| {
-            let value = self.get(&format!("javax.net.ssl.trustStore{suffix}"))?;
+        names.filter(move |_| is_named).filter_map(|(suffix, key)| {
+            let value = self.get(&format!("{TRUST_STORE}{suffix}"))?;
             Some((format!("ssl.truststore.{key}"), value))
         })
     }
@@ -99,5 +208,43 @@ impl JvmOptions {
 impl fmt::Debug for JvmOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("JvmOptions").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn from(variables: &[(&str, &str)]) -> JvmOptions {
+        JvmOptions::from_variables(|name| {
+            variables.iter().find(|(it, _)| *it == name).map_or("", |(_, value)| value).to_owned()
+        })
+    }
+
+    #[test]
+    fn variables_and_argument_files_count_in_javas_order() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "# -Da=comment\n-Dc='from a file'").unwrap();
+        let options = from(&[
+            ("JAVA_TOOL_OPTIONS", "-Da='x y' -Db=first -agentlib:jdwp=secret"),
+            ("KAFKA_OPTS", &format!("-Db='second' -Dd=1 @{} @/absent", file.path().display())),
+            ("_JAVA_OPTIONS", "-Dd=last"),
+        ]);
+        let expected = [("a", "x y"), ("b", "'second'"), ("c", "from a file"), ("d", "last")];
+        assert!(options.properties().eq(expected));
+        assert_eq!(options.opaque(), ["-agentlib:jdwp", "@/absent"]);
+    }
+
+    #[test]
+    fn other_variables_cannot_prevent_a_start() {
+        let name = "java.security.auth.login.config";
+        let shared = format!("-D{name}=/absent -D{TRUST_STORE}=/absent");
+        let options = from(&[("KAFKA_JMX_OPTS", &shared)]);
+        assert_eq!((options.get(name), options.misplaced()), (None, &[name][..]));
+        assert!(options.trust_store_error().is_some() && options.trust_store().next().is_none());
+        let options = from(&[("KAFKA_JMX_OPTS", &shared), ("KAFKA_OPTS", &format!("-D{name}=a"))]);
+        assert_eq!((options.get(name), options.misplaced()), (Some("a"), &[][..]));
+        let only_password = JvmOptions::parse(&format!("-D{TRUST_STORE}Password=changeit"));
+        assert!(only_password.trust_store().next().is_none());
     }
 }

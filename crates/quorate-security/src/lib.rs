@@ -4,6 +4,7 @@
 //! them into rustls configurations. This crate has no runtime and accepts no connections.
 
 mod error;
+mod finding;
 #[cfg(feature = "http")]
 #[doc(hidden)]
 pub mod http;
@@ -16,6 +17,8 @@ mod settings;
 pub mod tls;
 
 pub use error::SecurityError;
+#[doc(hidden)]
+pub use finding::{Finding, Impact};
 pub use jvm::JvmOptions;
 pub use rustls;
 pub use secret::Secret;

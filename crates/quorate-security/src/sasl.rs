@@ -44,7 +44,7 @@ pub use scram::{
 };
 pub use server::{Login, Refusal, ServerExchange, ServerSasl, ServerStep};
 
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mechanism {

@@ -2,7 +2,7 @@
 //!
 //! [`ServerTls`] and [`ClientTls`] hold the rustls configuration for the next connection, and
 //! replace it when a store's file changes. Sessions are never resumed, so every connection is
-//! checked against the current trust store and the current time.
+//! checked against the current trust store, revocation lists and time.
 
 mod certificate;
 mod explain;
@@ -13,28 +13,35 @@ mod notice;
 mod options;
 mod path;
 mod reload;
+mod revocation;
 mod rules;
+mod signature;
 mod store;
 mod trust;
 mod verifier;
 
 use std::fmt;
 use std::sync::Arc;
+use std::task::Poll;
 
 use rustls::client::Resumption;
+use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::NoServerSessionStorage;
-use rustls::{ClientConfig, ServerConfig};
+use rustls::server::{ClientHello, NoServerSessionStorage};
+use rustls::{ClientConfig, ConfigBuilder, NamedGroup, ServerConfig, WantsVerifier};
 
 use self::certificate::{Certificate, Purpose};
 pub use self::explain::explain;
+use self::identity::Identities;
 pub use self::name::distinguished_name;
 pub use self::notice::{Expiry, Notice, Severity};
 use self::options::{ClientAuth, Options};
 use self::reload::{Reloading, Stores};
 pub use self::rules::PrincipalRules;
 pub(crate) use self::store::private_key;
-use self::verifier::{ClientVerifier, ServerVerifier};
+#[doc(hidden)]
+pub use self::verifier::REVOCATION_POLL_INTERVAL;
+use self::verifier::{Checks, ClientVerifier, ServerVerifier};
 use crate::{SecurityError, Settings};
 
 /// The TLS side of a listener. Clones share one configuration.
@@ -42,6 +49,10 @@ use crate::{SecurityError, Settings};
 pub struct ServerTls {
     shared: Arc<Reloading<ServerConfig>>,
     rules: Arc<PrincipalRules>,
+    auth: ClientAuth,
+    /// A rustls server selects P-384 whenever it can, which costs a round trip. So only a client
+    /// without another group gets it.
+    with_p384: Arc<ConfigBuilder<ServerConfig, WantsVerifier>>,
 }
 
 impl ServerTls {
@@ -60,23 +71,44 @@ impl ServerTls {
     fn build(settings: &Settings, auth: ClientAuth) -> Result<Self, SecurityError> {
         let rules = Arc::new(PrincipalRules::new(settings)?);
         let options = Options::read(settings, Purpose::Server)?;
-        let builder = options.builder(ServerConfig::builder_with_provider, Purpose::Server)?;
+        let builder = options.builder(ServerConfig::builder_with_provider, &[X25519, SECP256R1])?;
+        let with_p384 =
+            Arc::new(options.builder(ServerConfig::builder_with_provider, &[SECP384R1])?);
         let stores = Stores::open(settings, options, auth)?;
-        let shared = Reloading::new(stores, move |identities, trust| {
-            let verifier = ClientVerifier { trust, auth };
-            let builder = builder.clone().with_client_cert_verifier(Arc::new(verifier));
-            let mut config = builder.with_cert_resolver(identities);
-            config.ignore_client_order = true;
-            config.session_storage = Arc::new(NoServerSessionStorage {});
-            config.send_tls13_tickets = 0;
-            config
+        let shared = Reloading::new(stores, move |identities, checks| {
+            server_config(&builder, identities, ClientVerifier { checks, auth })
         });
-        Ok(Self { shared, rules })
+        Ok(Self { shared, rules, auth, with_p384 })
     }
 
-    /// The configuration for the next connection. Does not block.
+    /// The configuration for the next connection. Does not block, but its handshake does while a
+    /// revocation list is being fetched.
     pub fn config(&self) -> Arc<ServerConfig> {
-        self.shared.config()
+        self.shared.current().config.clone()
+    }
+
+    /// The configuration for a client, whose handshake never blocks. The connection must not be
+    /// used before [`ServerTls::poll_revocation`] has succeeded.
+    #[doc(hidden)]
+    pub fn deferring_config(&self, hello: &ClientHello<'_>) -> Arc<ServerConfig> {
+        let is_usual = |group: &NamedGroup| [X25519.name(), SECP256R1.name()].contains(group);
+        if hello.named_groups().is_none_or(|groups| groups.iter().any(is_usual)) {
+            return self.shared.deferring();
+        }
+        let current = self.shared.current();
+        let checks = Checks { defers: true, ..current.checks.clone() };
+        let verifier = ClientVerifier { checks, auth: self.auth };
+        Arc::new(server_config(&self.with_p384, current.identities.clone(), verifier))
+    }
+
+    /// Finishes the checks of a handshake with [`ServerTls::deferring_config`]. It wakes no task:
+    /// while it is pending, call it again after [`REVOCATION_POLL_INTERVAL`].
+    #[doc(hidden)]
+    pub fn poll_revocation(
+        &self,
+        chain: Option<&[CertificateDer<'_>]>,
+    ) -> Poll<Result<(), rustls::Error>> {
+        self.shared.current().checks.poll(chain, Purpose::Client)
     }
 
     /// The principal's name, without `User:`, for the chain of a completed handshake; `ANONYMOUS`
@@ -102,8 +134,21 @@ impl ServerTls {
 
     /// When the certificates in use expire.
     pub fn expiries(&self) -> Vec<Expiry> {
-        self.shared.expiries()
+        self.shared.current().expiries.clone()
     }
+}
+
+fn server_config(
+    builder: &ConfigBuilder<ServerConfig, WantsVerifier>,
+    identities: Arc<Identities>,
+    verifier: ClientVerifier,
+) -> ServerConfig {
+    let builder = builder.clone().with_client_cert_verifier(Arc::new(verifier));
+    let mut config = builder.with_cert_resolver(identities);
+    config.ignore_client_order = true;
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    config
 }
 
 impl fmt::Debug for ServerTls {
@@ -124,10 +169,11 @@ impl ClientTls {
     pub fn new(settings: &Settings) -> Result<Self, SecurityError> {
         let options = Options::read(settings, Purpose::Client)?;
         let verify_host = options.verify_host;
-        let builder = options.builder(ClientConfig::builder_with_provider, Purpose::Client)?;
+        let builder = options
+            .builder(ClientConfig::builder_with_provider, &[X25519, SECP256R1, SECP384R1])?;
         let stores = Stores::open(settings, options, ClientAuth::of_peers(settings)?)?;
-        let shared = Reloading::new(stores, move |identities, trust| {
-            let verifier = Arc::new(ServerVerifier { trust, verify_host });
+        let shared = Reloading::new(stores, move |identities, checks| {
+            let verifier = Arc::new(ServerVerifier { checks, verify_host });
             let builder = builder.clone().dangerous().with_custom_certificate_verifier(verifier);
             let mut config = builder.with_client_cert_resolver(identities);
             config.resumption = Resumption::disabled();
@@ -136,9 +182,24 @@ impl ClientTls {
         Ok(Self { shared })
     }
 
-    /// The configuration for the next connection. Does not block.
+    /// See [`ServerTls::config`].
     pub fn config(&self) -> Arc<ClientConfig> {
-        self.shared.config()
+        self.shared.current().config.clone()
+    }
+
+    /// See [`ServerTls::deferring_config`].
+    #[doc(hidden)]
+    pub fn deferring_config(&self) -> Arc<ClientConfig> {
+        self.shared.deferring()
+    }
+
+    /// See [`ServerTls::poll_revocation`].
+    #[doc(hidden)]
+    pub fn poll_revocation(
+        &self,
+        chain: Option<&[CertificateDer<'_>]>,
+    ) -> Poll<Result<(), rustls::Error>> {
+        self.shared.current().checks.poll(chain, Purpose::Server)
     }
 
     /// The name to connect with, for a host name or an IP address.
@@ -153,7 +214,7 @@ impl ClientTls {
 
     /// When the certificates in use expire.
     pub fn expiries(&self) -> Vec<Expiry> {
-        self.shared.expiries()
+        self.shared.current().expiries.clone()
     }
 }
 

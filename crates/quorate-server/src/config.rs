@@ -8,6 +8,7 @@ mod directories;
 pub(crate) mod exporters;
 mod host_name;
 pub(crate) mod http;
+mod jvm;
 pub mod keys;
 pub(crate) mod listeners;
 pub(crate) mod network;
@@ -17,6 +18,7 @@ mod providers;
 mod quorum;
 pub(crate) mod report;
 pub(crate) mod security;
+mod shared;
 #[cfg(test)]
 mod tests;
 
@@ -40,7 +42,7 @@ pub struct Config {
     /// Whether `process.roles` includes `controller`.
     pub controller: bool,
     /// Whether `process.roles` includes `broker`.
-    pub(crate) broker: bool,
+    pub broker: bool,
     /// `node.id`.
     pub node: NodeId,
     /// The metadata log directory: `metadata.log.dir`, or the first of `log.dirs` or `log.dir`.
@@ -73,6 +75,9 @@ pub struct Config {
     pub unstable_features: bool,
     /// Warnings about unknown keys and questionable values, one line each.
     pub warnings: Vec<String>,
+    /// Those of the `warnings` from [`Config::check`] that prevent a migration from Java.
+    #[doc(hidden)]
+    pub security_problems: Vec<String>,
 }
 
 /// Timeouts and size limits of the Raft protocol.
@@ -174,6 +179,7 @@ impl Config {
             unstable_features: properties.flag("unstable.feature.versions.enable")?,
             properties: properties.clone(),
             warnings,
+            security_problems: Vec::new(),
         })
     }
 

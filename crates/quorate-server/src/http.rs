@@ -11,6 +11,7 @@ mod health;
 mod metrics;
 mod progress;
 mod sample;
+mod settings;
 mod status;
 
 use std::net::{SocketAddr, TcpListener};
@@ -29,6 +30,7 @@ use tracing::{info, warn};
 use self::connections::{BoundedListener, Connections};
 use self::export::Exporter;
 use self::health::Reason;
+pub use self::metrics::count_dropped_log_lines;
 pub(crate) use self::sample::Sources;
 use self::sample::{Sample, Sampler};
 use crate::config::http::KEY;

@@ -19,6 +19,7 @@ mod config;
 mod connections;
 mod dry_run;
 mod error;
+mod exposure;
 mod http;
 mod server;
 pub mod text;
@@ -33,6 +34,8 @@ pub use config::{Config, keys};
 #[doc(hidden)]
 pub use dry_run::DryRun;
 pub use error::{Error, ErrorKind};
+#[doc(hidden)]
+pub use http::count_dropped_log_lines;
 pub use quorate_controller::Loggers;
 pub use quorate_controller::Statistics;
 #[doc(hidden)]

@@ -9,15 +9,17 @@ use quorate_controller::{Controller, CredentialView, Loggers, Statistics};
 use quorate_core::{Epoch, ListenerName, NodeId};
 use quorate_network::{Connector, Limits, ListenerSecurity};
 use quorate_node::{Directory, Node, NodeBuilder, OpenError, StartError};
+use quorate_security::Finding;
 use quorate_storage::fs::FileSystem;
 use quorate_storage::{StorageError, repair};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::broker_monitor::Monitor;
+use crate::config::security::weakness_alarm;
 use crate::http::{HttpServer, Sources};
 use crate::workload::drive;
-use crate::{Config, Error, ErrorKind, RunningWorkload, Workload, connections};
+use crate::{Config, Error, ErrorKind, RunningWorkload, Workload, connections, exposure};
 
 /// A running controller.
 #[derive(Debug)]
@@ -46,8 +48,13 @@ impl Server {
     ) -> Result<Server, Error> {
         let Prepared { builder, mut controller, listeners, connector, limits, mut http, .. } =
             Prepared::new(config, disk, HttpServer::start)?;
+        if let Some(warning) = exposure::warning(&config.metadata_dir) {
+            warn!("{warning}");
+        }
         let (monitor, attach_monitor) = Monitor::start(limits.clone())?;
         controller.set_broker_monitor(Box::new(monitor));
+        let shared = limits.clone();
+        controller.set_rejection_source(move || shared.take_rejections());
         controller.on_connection_limits(connections::follow(config.clone(), limits)?);
         if let Some(loggers) = loggers {
             controller.set_loggers(loggers);
@@ -74,7 +81,9 @@ impl Server {
         let node = node.map_err(start_error)?;
         drop(attach_monitor.send(node.handle().clone()));
         if let Some(http) = &mut http {
-            http.attach(Sources { node: node.handle().clone(), overview, listeners, connector });
+            let (node, default_listener) =
+                (node.handle().clone(), config.default_listener().clone());
+            http.attach(Sources { node, overview, listeners, default_listener, connector });
         }
         let id = config.node;
         info!(node = id.0, "started");
@@ -128,11 +137,14 @@ impl<F: FileSystem> Prepared<F> {
         disk: F,
         start_http: impl FnOnce(&Config) -> Result<Option<HttpServer>, Error>,
     ) -> Result<Prepared<F>, Error> {
+        quorate_core::wording::use_controller_terms();
         config.check_can_run()?;
         config.directory_problems(&disk).into_iter().next().map_or(Ok(()), Err)?;
         let credentials = CredentialView::default();
         let listeners = config.listener_security(&credentials).collect::<Result<Vec<_>, _>>()?;
         let connector = config.connector()?;
+        let findings = config.security_findings(&listeners, Some(&connector));
+        findings.iter().for_each(Finding::log);
         let limits = connections::limits(config)?;
         let max_connections = limits.max_connections();
         // Probes get a response during the recovery of the directory, which can take a while.
@@ -165,11 +177,12 @@ impl<F: FileSystem> Prepared<F> {
             controller.publish_credentials(credentials);
         }
         let bootstrap_records = directory.bootstrap_records().to_vec();
-        let mut builder = Node::builder(directory, node_config).connector(connector.clone());
+        let settings = config.shared_settings(directory.cluster_id());
+        let mut builder = Node::builder(directory, node_config)
+            .shared_settings(settings)
+            .connector(connector.clone())
+            .weak_security(weakness_alarm(id, &findings));
         for (name, security) in listeners.iter().cloned() {
-            if let Some(warning) = config.host_warning(&name, &security) {
-                warn!(listener = %name, "{warning}");
-            }
             builder = builder.listener_security(name, security);
         }
         Ok(Prepared { builder, controller, bootstrap_records, listeners, connector, limits, http })
@@ -220,7 +233,8 @@ fn open_error(config: &Config, error: OpenError) -> Error {
     let message = format!("{} is not formatted: it has no meta.properties", dir.display());
     Error::new(ErrorKind::Directory, message).next(format!(
         "check log.dirs, and that the disk is mounted. A new disk in an existing cluster needs \
-         `quorate format {flag}`; for a new cluster, see `quorate format --help`"
+         `quorate format {flag}`, or `quorate recover install` during a recovery; for a new \
+         cluster, see `quorate format --help`"
     ))
 }
 

@@ -79,8 +79,8 @@ pub(crate) struct Watch {
 pub(crate) struct ApplyThread {
     /// The time of the next wake-up. Other wake-ups are stale.
     pub(crate) wakes_at: Option<Micros>,
-    /// A task that the thread selected before it stalled.
-    pub(crate) stalled: Option<Task>,
+    /// A task that the thread selected before it stalled, and the local time of that.
+    pub(crate) stalled: Option<(Task, Instant)>,
     pub(crate) expects_bootstrap: bool,
     pub(crate) has_failed: bool,
 }

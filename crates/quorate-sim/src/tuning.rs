@@ -78,5 +78,7 @@ impl Tuning {
             self.retention.age = random.pick(&[None, None, Some(ms(3000))]);
             self.snapshot_request_gap = random.pick(&[None, Some(SECOND / 2), Some(4 * SECOND)]);
         }
+        // Without it, the plan's own timeouts decide when a leader that lags hands over.
+        self.limits.apply_lag = random.pick(&[Duration::ZERO, self.limits.apply_lag]);
     }
 }

@@ -11,7 +11,7 @@ use quorate_core::{Offset, OffsetAndEpoch};
 use quorate_wire::batch::control_records;
 use quorate_wire::control::ControlRecord;
 
-use crate::error::StorageError;
+use crate::error::{LEAVE, StorageError};
 use crate::fs::{File, FileSystem, OpenHow};
 use crate::scan::{LogBatch, Scan};
 use crate::small_file;
@@ -33,9 +33,7 @@ pub const BOOTSTRAP: OffsetAndEpoch =
 pub const BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
 const BOOTSTRAP_NEXT: &str = "this file holds the cluster's bootstrap records: copy the file from a controller that was \
- formatted with the same options. Alternatively, if there is no quorum-state file (this node \
- has never voted), empty the directory and run `quorate format` as before. Deleting only this \
- file would change the cluster's initial state";
+ formatted with the same options. Deleting it would change the cluster's initial state";
 
 /// No batch of a checkpoint is longer. Kafka makes them of 8 MiB at most; a reader needs no more memory than this.
 pub(crate) const MAX_BATCH_BYTES: usize = 16 << 20;
@@ -113,7 +111,11 @@ pub fn read_bootstrap<F: FileSystem>(
 /// Adds recovery advice to an error about a damaged bootstrap file that is needed at startup.
 pub fn needed(error: StorageError) -> StorageError {
     let StorageError::Corrupt { path, position, reason } = error else { return error };
-    StorageError::Corrupt { path, position, reason: format!("{reason}; {BOOTSTRAP_NEXT}") }
+    StorageError::Corrupt {
+        path,
+        position,
+        reason: format!("{reason}; {BOOTSTRAP_NEXT}. Otherwise {LEAVE}"),
+    }
 }
 
 /// What batches make a checkpoint: offsets from 0 on, the header first, the footer last.

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
-/// How a replica begins anew that can no longer stand by what it has acknowledged. The name of a voter is its directory, and
-/// only a majority without it can say that it counts no longer.
-pub(crate) const LEAVE: &str = "take this replica out of the quorum with `quorate quorum remove ID`, then add it again with \
- an empty directory formatted with --no-initial-controllers";
+/// The advice for a directory that cannot be used. The steps depend on the kind of quorum and on
+/// whether this is the last copy of the log, which only the operator knows.
+pub(crate) const LEAVE: &str = "keep the directory, and see docs/operating/disks.md#replace-a-disk";
 
 /// Separates the problem from the advice in the reason of an error. [`StorageError`] has no field
 /// for advice, and its variants are public.

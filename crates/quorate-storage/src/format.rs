@@ -2,6 +2,7 @@
 //!
 //! `meta.properties` is written last, so an interrupted format can be repeated.
 
+use std::io;
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -98,20 +99,29 @@ pub fn write<F: FileSystem>(
     Ok(meta_properties::write(fs, dir, &contents.meta, now_ms)?)
 }
 
-/// Creates a directory and its missing parents, each durably.
+/// Creates a directory and its missing parents, each durably. Only the directory itself is closed to
+/// other users, so that changing its owner is enough to hand it over.
 ///
 /// # Errors
 ///
 /// An I/O error.
 pub fn create_dirs<F: FileSystem>(fs: &F, dir: &Path) -> Result<(), StorageError> {
+    create_with_parents(fs, dir, F::create_dir)
+}
+
+fn create_with_parents<F: FileSystem>(
+    fs: &F,
+    dir: &Path,
+    create: fn(&F, &Path) -> io::Result<()>,
+) -> Result<(), StorageError> {
     if fs.stat(dir).is_ok_and(|it| it.is_dir) {
         return Ok(());
     }
     let parent = dir.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
     if parent != dir {
-        create_dirs(fs, parent)?;
+        create_with_parents(fs, parent, F::create_parent_dir)?;
     }
-    create_dir(fs, dir, parent)
+    create(fs, dir).and_then(|()| fs.sync_dir(parent)).map_err(StorageError::io("create", dir))
 }
 
 fn create_dir<F: FileSystem>(fs: &F, dir: &Path, parent: &Path) -> Result<(), StorageError> {

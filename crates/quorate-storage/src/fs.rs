@@ -30,8 +30,14 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file. Durable once the directory is synced.
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Creates a directory unless it exists. Durable once its parent is synced.
+    /// Creates a directory, closed to other users, unless it exists. Durable once its parent is
+    /// synced.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
+    /// Like [`create_dir`](FileSystem::create_dir), for a directory above the data. Other users may
+    /// need to pass through it.
+    fn create_parent_dir(&self, path: &Path) -> io::Result<()> {
+        self.create_dir(path)
+    }
     /// Makes the entries of a directory durable: files created, renamed and removed.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Lists a directory in arbitrary order. Entries removed concurrently may or may not appear.
@@ -52,8 +58,11 @@ pub trait FileSystem: Clone + Debug + Send + Sync + 'static {
     #[doc(hidden)]
     fn stat(&self, path: &Path) -> io::Result<Stat> {
         let is_dir = self.list(path).is_ok();
-        let len = if is_dir { 0 } else { self.open(path, OpenHow::Read)?.size()? };
-        Ok(Stat { is_dir, is_file: !is_dir, len, modified: SystemTime::UNIX_EPOCH })
+        Ok(Stat::without_time(if is_dir {
+            None
+        } else {
+            Some(self.open(path, OpenHow::Read)?.size()?)
+        }))
     }
 }
 
@@ -66,6 +75,14 @@ pub struct Stat {
     pub is_file: bool,
     pub len: u64,
     pub modified: SystemTime,
+}
+
+impl Stat {
+    /// Describes a file of this length, or else a directory.
+    pub fn without_time(len: Option<u64>) -> Stat {
+        let (is_dir, is_file) = (len.is_none(), len.is_some());
+        Stat { is_dir, is_file, len: len.unwrap_or(0), modified: SystemTime::UNIX_EPOCH }
+    }
 }
 
 /// The mode in which a file is opened.

@@ -62,6 +62,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod backup;
 pub mod checkpoint;
 mod commit;
 mod epoch_checkpoint;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use quorate_core::wording::term;
 use quorate_core::{DirectoryId, NodeId};
 use quorate_wire::Uuid;
 use time::UtcDateTime;
@@ -74,6 +75,9 @@ fn path(dir: &Path) -> PathBuf {
     dir.join(FILE_NAME)
 }
 
+/// `format` refuses a directory with a log whose identity it cannot restore.
+const RESTORE: &str = "move only this file aside, and follow the error of the next start";
+
 fn parse(content: &[u8], path: &Path) -> Result<MetaProperties, StorageError> {
     let refuse = |field: &str, reason: String| StorageError::unreadable(path, field, reason);
     let fields = properties::parse_latin1(content)
@@ -81,7 +85,7 @@ fn parse(content: &[u8], path: &Path) -> Result<MetaProperties, StorageError> {
     let fields: BTreeMap<_, _> = fields.into_iter().map(|field| (field.key, field.value)).collect();
     let missing = |name: &str| {
         let cause = if fields.is_empty() { " because the file is empty" } else { "" };
-        refuse(name, format!("is missing{cause}; restore the file from a backup of this node"))
+        refuse(name, format!("is missing{cause}; {RESTORE}"))
     };
     let field = |name: &str| fields.get(name).ok_or_else(|| missing(name));
     match fields.get("version").map(|version| version.trim()) {
@@ -89,8 +93,11 @@ fn parse(content: &[u8], path: &Path) -> Result<MetaProperties, StorageError> {
         None if fields.is_empty() => return Err(missing("node.id")),
         None if !fields.contains_key("broker.id") => return Err(missing("version")),
         None | Some("0") => {
-            let reason = "version 0 belongs to a broker in ZooKeeper mode; check that \
-                          metadata.log.dir or log.dirs names the controller's directory";
+            let reason = term(
+                "version 0 belongs to a broker in ZooKeeper mode; check that metadata.log.dir or \
+                 log.dirs names the controller's directory",
+                "version 0 belongs to a broker in ZooKeeper mode; check the path",
+            );
             return Err(refuse("version", reason.to_owned()));
         }
         Some(other) => {
@@ -113,7 +120,7 @@ fn parse(content: &[u8], path: &Path) -> Result<MetaProperties, StorageError> {
             })?;
             if is_reserved(&bytes) {
                 let reason = format!(
-                    "{text} is reserved; remove the line if the quorum is static, or restore the file"
+                    "{text} is reserved; remove the line if the quorum is static, or {RESTORE}"
                 );
                 return Err(refuse("directory.id", reason));
             }
@@ -124,7 +131,7 @@ fn parse(content: &[u8], path: &Path) -> Result<MetaProperties, StorageError> {
 }
 
 /// As Kafka writes it: two comment lines, and the keys in the order of its hash map.
-fn format(meta: &MetaProperties, now_ms: i64) -> String {
+pub(crate) fn format(meta: &MetaProperties, now_ms: i64) -> String {
     let MetaProperties { cluster, node, directory } = meta;
     let directory = match directory {
         Some(directory) => format!("directory.id={directory}\n"),

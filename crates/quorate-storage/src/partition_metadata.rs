@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use quorate_core::wording::term;
+
 use crate::error::StorageError;
 use crate::fs::FileSystem;
 use crate::small_file;
@@ -49,7 +51,10 @@ fn check_text(text: &str, path: &Path) -> Result<(), StorageError> {
             field: "topic_id",
             found: other.to_owned(),
             expected: TOPIC_ID.to_owned(),
-            next: "this is the log of another topic; point metadata.log.dir at a controller's directory",
+            next: term(
+                "this is the log of another topic; point metadata.log.dir at a controller's directory",
+                "this is the log of another topic; check the path",
+            ),
         }),
         None => refuse("topic_id", "line 2 is not `topic_id: …`".to_owned()),
     }

@@ -80,9 +80,8 @@ const NO_DIRECTORY: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
 fn parse(text: &str, path: &Path) -> Result<ElectionState, StorageError> {
     let refuse = |field: &str, reason: String| StorageError::unreadable(path, field, reason);
-    let malformed = |problem: &str| {
-        refuse("line 1", format!("{problem}{BEFORE_ADVICE}{NEXT_STEP}; or {LEAVE}"))
-    };
+    let malformed =
+        |problem: &str| refuse("line 1", format!("{problem}{BEFORE_ADVICE}{NEXT_STEP}: {LEAVE}"));
     if text.is_empty() {
         return Err(malformed("the file is empty"));
     }
@@ -127,8 +126,8 @@ fn parse(text: &str, path: &Path) -> Result<ElectionState, StorageError> {
     })
 }
 
-const NEXT_STEP: &str = "a replica that forgets its vote may vote twice, so the file is not replaced: \
-    restore it";
+const NEXT_STEP: &str =
+    "a replica that forgets its vote may vote twice, so do not delete or restore the file";
 
 struct Fields<'a> {
     fields: &'a Map<String, Value>,

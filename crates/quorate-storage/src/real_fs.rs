@@ -5,7 +5,7 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
 #[cfg(target_os = "linux")]
 use std::num::NonZeroU64;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
@@ -13,7 +13,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::fs::FlockOperation;
+use rustix::process::{FlockType, fcntl_getlk};
 
+use crate::checkpoint::BOOTSTRAP_FILE;
 use crate::fs::{File, FileSystem, OpenHow, Stat};
 
 /// The file system of this machine.
@@ -63,13 +65,30 @@ fn close_later(file: fs::File) {
     let _ = CLOSER.try_send((Instant::now(), file));
 }
 
+impl RealFs {
+    /// Whether a process holds the lock on this file. It neither creates nor locks the file.
+    #[doc(hidden)]
+    pub fn is_locked(&self, path: &Path) -> io::Result<bool> {
+        let mut held = held();
+        let found = fs::metadata(path).and_then(|it| {
+            let is_ours = held.get_or_insert_default().contains(&(it.dev(), it.ino()));
+            Ok(is_ours
+                || fcntl_getlk(fs::File::open(path)?, &FlockType::WriteLock.into())?.is_some())
+        });
+        let missing = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory];
+        found.or_else(|error| if missing.contains(&error.kind()) { Ok(false) } else { Err(error) })
+    }
+}
+
 impl FileSystem for RealFs {
     type File = RealFile;
     type Lock = RealLock;
 
     fn open(&self, path: &Path, how: OpenHow) -> io::Result<RealFile> {
         let mut options = OpenOptions::new();
-        options.read(true).mode(0o644);
+        // Only this file has records and is outside the log directory, in one that may be open.
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        options.read(true).mode(if name.starts_with(BOOTSTRAP_FILE) { 0o640 } else { 0o644 });
         match how {
             OpenHow::Read => &mut options,
             OpenHow::Write => options.write(true),
@@ -94,13 +113,16 @@ impl FileSystem for RealFs {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        match fs::create_dir(path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
-            result => result,
-        }
+        // The umask decides for the group, which containers with changing user ids rely on.
+        create_dir(path, 0o770)
+    }
+
+    fn create_parent_dir(&self, path: &Path) -> io::Result<()> {
+        create_dir(path, 0o777)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        // On Apple's systems this is F_FULLFSYNC.
         fs::File::open(path)?.sync_all()
     }
 
@@ -162,6 +184,14 @@ impl FileSystem for RealFs {
                 Err(error) => return Err(error),
             }
         }
+    }
+}
+
+/// Unlike a later `chmod`, this keeps an inherited setgid bit and leaves an existing directory alone.
+fn create_dir(path: &Path, mode: u32) -> io::Result<()> {
+    match fs::DirBuilder::new().mode(mode).create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
+        result => result,
     }
 }
 
@@ -238,6 +268,8 @@ impl File for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        // On Apple's systems this is F_FULLFSYNC, which unlike fsync flushes the drive's cache. A
+        // file system without it returns an error; there is no fallback to a weaker call.
         self.0.sync_data()
     }
 
@@ -260,6 +292,7 @@ impl File for RealFile {
         }
     }
 
+    // macOS has no such call. The guide's limits ask for a reboot after a failed sync there.
     #[cfg(not(target_os = "linux"))]
     fn drop_cache(&self) -> io::Result<()> {
         Ok(())

@@ -18,7 +18,7 @@ use crate::fs::{FileSystem, OpenHow};
 use crate::recovery::{Evidence, RecoveryPlan};
 use crate::scan::{Scan, find_batch, open_with_size};
 use crate::snapshot::remove_if_there;
-use crate::store::{LOG_DIR, not_formatted};
+use crate::store::{LOG_DIR, read_identity};
 use crate::synced::{self, Stored};
 use crate::{checkpoint, meta_properties, quarantine, small_file};
 
@@ -161,7 +161,7 @@ pub fn status<F: FileSystem>(fs: &F, dir: &Path) -> Result<Option<Repair>, Stora
 ///
 /// An I/O error, or the reason why a start would refuse the log.
 pub fn inspect<F: FileSystem>(fs: &F, dir: &Path) -> Result<Inspection, StorageError> {
-    let meta = meta_properties::read(fs, dir)?.ok_or_else(|| not_formatted(fs, dir))?;
+    let meta = read_identity(fs, dir)?;
     let log_dir = dir.join(LOG_DIR);
     let evidence = Evidence::read(fs, &log_dir, Some(&meta))?;
     let plan = RecoveryPlan::new(fs, &log_dir, &names(fs, &log_dir)?, &evidence, OpenHow::Read)?;

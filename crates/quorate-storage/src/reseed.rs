@@ -1,7 +1,8 @@
 //! Replaces a directory's log and identity after a quorum has been lost. Nothing is deleted.
 //!
-//! `meta.properties` is renamed first and written last, so neither Quorate nor Kafka starts on a
-//! partial result. After a crash, repeat the call with the same `tag`.
+//! The old `meta.properties` is renamed before anything else changes, so neither Quorate nor Kafka
+//! starts on a partial result. The new one is written first, under another name, and renamed last:
+//! while that name exists, the installation must be repeated with the same `tag`.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,13 @@ use crate::{checkpoint, quorum_state, small_file, synced};
 
 /// Kafka ignores regular files in a data directory.
 const MARKER_FILE: &str = "quorate-recovery";
+
+/// The recovery tools keep facts for a later recovery in this file.
+#[doc(hidden)]
+pub const HISTORY_FILE: &str = "quorate-recovery-history";
+
+/// The new `meta.properties` until the installation is complete.
+const UNFINISHED_FILE: &str = "meta.properties.unfinished";
 
 /// The recovery that was last installed in a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +56,30 @@ pub fn marker<F: FileSystem>(fs: &F, dir: &Path) -> Result<Option<Marker>, Stora
     };
     let reason = "is not `1 PLAN-ID OFFSET EPOCH`; copy the file from another node, or remove it";
     parse().map(Some).ok_or_else(|| StorageError::unreadable(&path, "line 1", reason))
+}
+
+/// Fails if an [`install`] has begun in the data directory `dir` and has not finished.
+#[doc(hidden)]
+pub fn check_finished<F: FileSystem>(fs: &F, dir: &Path) -> Result<(), StorageError> {
+    // The prefix includes the file's temporary name. The caller's next step reports an I/O error.
+    match fs.list(dir).into_iter().flatten().find(|name| name.starts_with(UNFINISHED_FILE)) {
+        None => Ok(()),
+        Some(name) => Err(StorageError::unreadable(
+            dir,
+            name,
+            "`quorate recover install` did not finish here; repeat it with the same plan",
+        )),
+    }
+}
+
+/// Replaces the [`HISTORY_FILE`] of the data directory `dir` atomically and durably.
+#[doc(hidden)]
+pub fn write_history<F: FileSystem>(
+    fs: &F,
+    dir: &Path,
+    content: &[u8],
+) -> Result<(), StorageError> {
+    small_file::replace(fs, &dir.join(HISTORY_FILE), content)
 }
 
 fn write_marker<F: FileSystem>(
@@ -169,6 +201,22 @@ pub fn install<F: FileSystem>(
     seed: &Seed,
     now_ms: i64,
 ) -> Result<(), StorageError> {
+    install_with(fs, dir, tag, seed, now_ms, |log_dir| {
+        checkpoint::write(fs, log_dir, seed.id, std::slice::from_ref(&seed.snapshot)).map(drop)
+    })
+}
+
+/// Like [`install`], for a snapshot that is not in memory. `write_snapshot` writes it durably into
+/// the given log directory, in place of the seed's.
+#[doc(hidden)]
+pub fn install_with<F: FileSystem, E: From<StorageError>>(
+    fs: &F,
+    dir: &Path,
+    tag: &str,
+    seed: &Seed,
+    now_ms: i64,
+    write_snapshot: impl FnOnce(&Path) -> Result<(), E>,
+) -> Result<(), E> {
     while_locked(fs, dir, || {
         let old_meta = format!("{}.{tag}", meta_properties::FILE_NAME);
         if let Some(meta) = meta_properties::read(fs, dir)? {
@@ -179,18 +227,20 @@ pub fn install<F: FileSystem>(
             if is_marked || has(fs, dir, &old_meta)? || has(fs, dir, &old_log_name(tag))? {
                 let reason = "has changed since this recovery was installed; make a new plan";
                 let path = dir.join(meta_properties::FILE_NAME);
-                return Err(StorageError::unreadable(&path, "directory.id", reason));
+                return Err(StorageError::unreadable(&path, "directory.id", reason).into());
             }
-            rename(fs, dir, meta_properties::FILE_NAME, &old_meta)?;
         }
+        let identity = meta_properties::format(&seed.meta, now_ms);
+        small_file::replace(fs, &dir.join(UNFINISHED_FILE), identity.as_bytes())?;
+        rename(fs, dir, meta_properties::FILE_NAME, &old_meta)?;
         retire_log(fs, dir, tag, &old_meta)?;
         let log_dir = dir.join(LOG_DIR);
         fs.create_dir(&log_dir).map_err(StorageError::io("create", &log_dir))?;
         small_file::sync_parent(fs, &log_dir)?;
-        checkpoint::write(fs, &log_dir, seed.id, std::slice::from_ref(&seed.snapshot))?;
+        write_snapshot(&log_dir)?;
         quorum_state::write(fs, &log_dir, &seed.election)?;
         write_marker(fs, dir, tag, seed.id)?;
-        meta_properties::write(fs, dir, &seed.meta, now_ms)
+        Ok(rename(fs, dir, UNFINISHED_FILE, meta_properties::FILE_NAME)?)
     })
 }
 
@@ -214,17 +264,17 @@ fn retire_log<F: FileSystem>(
     }
 }
 
-fn while_locked<F: FileSystem>(
+fn while_locked<F: FileSystem, E: From<StorageError>>(
     fs: &F,
     dir: &Path,
-    work: impl FnOnce() -> Result<(), StorageError>,
-) -> Result<(), StorageError> {
+    work: impl FnOnce() -> Result<(), E>,
+) -> Result<(), E> {
     let _lock = lock(fs, dir)?;
     // An earlier attempt may have been killed between a rename and its sync.
     fs.sync_dir(dir).map_err(StorageError::io("sync", dir))?;
     work()?;
     let path = dir.join(LOCK_FILE);
-    fs.remove(&path).map_err(StorageError::io("remove", &path))
+    Ok(fs.remove(&path).map_err(StorageError::io("remove", &path))?)
 }
 
 /// Renames an entry durably, if it exists.

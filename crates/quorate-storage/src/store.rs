@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use quorate_core::io::ElectionState;
+use quorate_core::wording::term;
 use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch};
 use quorate_wire::control::ControlRecord;
 
@@ -233,7 +234,7 @@ pub(crate) fn check_epochs(
     };
     let reason = format!(
         "{election} is below {what}: either this file was restored from an older backup, or \
-         that batch is damaged{BEFORE_ADVICE}restore both together; or {LEAVE}"
+         that batch is damaged{BEFORE_ADVICE}{LEAVE}"
     );
     let path = log_dir.join(quorum_state::FILE_NAME);
     Err(StorageError::unreadable(&path, "leaderEpoch", reason))
@@ -262,22 +263,32 @@ fn check_formatted<F: FileSystem>(
     node: NodeId,
 ) -> Result<MetaProperties, StorageError> {
     let path = dir.join(meta_properties::FILE_NAME);
-    let Some(meta) = meta_properties::read(fs, dir)? else {
-        return Err(not_formatted(fs, dir));
-    };
+    let meta = read_identity(fs, dir)?;
     if meta.node != node {
         return Err(StorageError::Foreign {
             path,
             field: "node.id",
             found: meta.node.to_string(),
             expected: node.to_string(),
-            next: "this is another node's directory; correct node.id or metadata.log.dir in the configuration",
+            next: term(
+                "this is another node's directory; correct node.id or metadata.log.dir in the configuration",
+                "this is another node's directory; correct the node id or the path",
+            ),
         });
     }
     Ok(meta)
 }
 
-pub(crate) fn not_formatted<F: FileSystem>(fs: &F, dir: &Path) -> StorageError {
+/// Reads the identity of a directory whose format or installation is complete.
+pub(crate) fn read_identity<F: FileSystem>(
+    fs: &F,
+    dir: &Path,
+) -> Result<MetaProperties, StorageError> {
+    crate::reseed::check_finished(fs, dir)?;
+    meta_properties::read(fs, dir)?.ok_or_else(|| not_formatted(fs, dir))
+}
+
+fn not_formatted<F: FileSystem>(fs: &F, dir: &Path) -> StorageError {
     let names = |dir: &Path| match fs.list(dir) {
         Ok(names) => Ok(names),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -287,23 +298,32 @@ pub(crate) fn not_formatted<F: FileSystem>(fs: &F, dir: &Path) -> StorageError {
         (Ok(own), Ok(log)) => (own, log),
         (Err(error), _) | (_, Err(error)) => return error,
     };
+    let bootstrap = crate::checkpoint::file_name(crate::checkpoint::BOOTSTRAP);
+    let has_state = |name: &&String| {
+        let is_snapshot = name.ends_with(".checkpoint") && **name != bootstrap;
+        is_snapshot || name.ends_with(".log") || *name == quorum_state::FILE_NAME
+    };
     let dir = dir.to_owned();
-    if let Some(name) =
-        log.iter().find(|name| name.ends_with(".log") || *name == quorum_state::FILE_NAME)
-    {
-        return StorageError::HalfFormatted {
-            dir,
-            found: format!("{LOG_DIR}/{name}"),
-            next: "a replica has run here; restore meta.properties, because the other voters \
-             identify this replica by its directory.id",
+    if let Some(name) = log.iter().find(has_state) {
+        let next = match crate::last_identity(fs, &dir) {
+            Ok(Some(_)) => term(
+                "a node has run here; `quorate format --no-initial-controllers --ignore-formatted` \
+                 with its cluster id restores that file and keeps the log",
+                "a node has run here; keep the directory, and join the other voters from an empty one",
+            ),
+            _ => LEAVE,
         };
+        return StorageError::HalfFormatted { dir, found: format!("{LOG_DIR}/{name}"), next };
     }
     let leftover = own.iter().find(|name| *name == BOOTSTRAP_FILE || *name == LOG_DIR);
     if let Some(name) = leftover {
         return StorageError::HalfFormatted {
             dir,
             found: name.clone(),
-            next: "formatting did not finish; remove that and run `quorate format` again",
+            next: term(
+                "formatting did not finish; run `quorate format` again",
+                "formatting did not finish; format the directory again",
+            ),
         };
     }
     StorageError::Unformatted { dir }

@@ -14,7 +14,7 @@ use crate::fs::{FileSystem, OpenHow};
 use crate::recovery::{self, Evidence, Note, RecoveryPlan};
 use crate::scan::LogBatch;
 use crate::snapshot::SnapshotFile;
-use crate::store::{LOCK_FILE, LOG_DIR, check_epochs, last_epoch, not_formatted};
+use crate::store::{LOCK_FILE, LOG_DIR, check_epochs, last_epoch, read_identity};
 use crate::{meta_properties, partition_metadata, quorum_state, removed, repair, segment};
 
 mod log;
@@ -62,8 +62,7 @@ pub fn verify<F: FileSystem>(
         verifier.apply_plan(dir, read_evidence())?;
         return Ok(verifier.report);
     }
-    let formatted = meta_properties::read(fs, dir);
-    verifier.check(formatted.and_then(|meta| meta.ok_or_else(|| not_formatted(fs, dir))))?;
+    verifier.check(read_identity(fs, dir))?;
     let names = fs.list(dir).map_err(StorageError::io("list", dir))?;
     let bootstrap = match SnapshotFile::open(fs, &dir.join(BOOTSTRAP_FILE))? {
         Some(file) => {

@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorate_admin::{Admin, Connector, Endpoint, block_on};
+use quorate_admin::{Admin, Connector, block_on};
 
 pub use self::setup::ClusterBuilder;
 use crate::kafka::Release;
@@ -147,8 +147,7 @@ impl ProcessCluster {
     /// Returns an admin client for the running controllers.
     pub fn admin(&self) -> Admin {
         let running = self.controllers().filter(|node| node.is_running());
-        Admin::new(running.map(|node| Endpoint::new("127.0.0.1", node.port())))
-            .with_connector(self.connector.clone())
+        Admin::new(running.map(Node::address)).with_connector(self.connector.clone())
     }
 
     /// Sets how [`ProcessCluster::admin`] and [`ProcessCluster::probe`] connect to secured

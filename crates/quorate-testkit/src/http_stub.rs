@@ -86,8 +86,7 @@ fn serve(stream: impl Read + Write, respond: &Respond) -> Result<()> {
 fn tls_config(identity: &Identity) -> Result<Arc<ServerConfig>> {
     let chain = CertificateDer::pem_slice_iter(identity.chain_pem().as_bytes());
     let key = PrivateKeyDer::from_pem_slice(identity.key_pem().as_bytes())?;
-    #[allow(deprecated, reason = "it only lacks post-quantum key exchange")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder =
         ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let chain = chain.collect::<Result<_, _>>()?;

@@ -4,10 +4,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
 
 use crate::HttpStub;
@@ -140,7 +140,7 @@ impl State {
 fn new_key() -> EcdsaKeyPair {
     let random = SystemRandom::new();
     let pkcs8 = EcdsaKeyPair::generate_pkcs8(&ES256, &random).expect("randomness");
-    EcdsaKeyPair::from_pkcs8(&ES256, pkcs8.as_ref(), &random).expect("a new key is valid")
+    EcdsaKeyPair::from_pkcs8(&ES256, pkcs8.as_ref()).expect("a new key is valid")
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {

@@ -1,10 +1,12 @@
 //! One controller or broker: its configuration, its directory and its process.
 
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_admin::Endpoint;
 
 use crate::kafka::{Release, SERVER, SERVER_OPTIONS};
 use crate::ports::free_port;
@@ -49,6 +51,8 @@ pub struct NodeSpec {
     host: &'static str,
     kafka_opts: String,
     uses_launcher: bool,
+    /// The program and the arguments that run the node in another network namespace.
+    outer: Vec<OsString>,
 }
 
 impl NodeSpec {
@@ -60,6 +64,7 @@ impl NodeSpec {
             host: "127.0.0.1",
             kafka_opts: String::new(),
             uses_launcher: false,
+            outer: Vec::new(),
         }
     }
 
@@ -83,6 +88,13 @@ impl NodeSpec {
     /// Sets the listener's host name, which must resolve to 127.0.0.1.
     pub fn host(self, host: &'static str) -> NodeSpec {
         NodeSpec { host, ..self }
+    }
+
+    /// Runs the node through `outer`, which enters a network namespace that the test has made. The
+    /// cluster's admin client then uses the node's [host](NodeSpec::host), which resolves to there.
+    pub fn within(self, outer: &Command) -> NodeSpec {
+        let words = [outer.get_program()].into_iter().chain(outer.get_args());
+        NodeSpec { outer: words.map(OsString::from).collect(), ..self }
     }
 
     /// Adds JVM options, which Quorate gets in `KAFKA_OPTS`.
@@ -239,7 +251,17 @@ impl Node {
                     .args(args);
             }
         }
-        command
+        let [program, args @ ..] = &self.spec.outer[..] else { return command };
+        let mut outer = Command::new(program);
+        outer.args(args).arg(command.get_program()).args(command.get_args());
+        outer.envs(command.get_envs().filter_map(|(key, value)| Some((key, value?))));
+        outer
+    }
+
+    /// Returns the address at which the test reaches the listener.
+    pub(crate) fn address(&self) -> Endpoint {
+        let host = if self.spec.outer.is_empty() { "127.0.0.1" } else { self.spec.host };
+        Endpoint::new(host, self.port)
     }
 
     /// Starts the node with `launch`, which gets its name, command and log file. Pass

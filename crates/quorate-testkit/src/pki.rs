@@ -1,16 +1,21 @@
 //! A certificate authority for tests. Keys are ECDSA P-256, and everything is PEM.
 
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CrlDistributionPoint,
+    DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, RevokedCertParams,
 };
 
 const DAY: Duration = Duration::from_secs(86_400);
+
+static NEXT_SERIAL: AtomicU64 = AtomicU64::new(1);
 
 /// A root or intermediate certificate authority.
 #[derive(Debug)]
@@ -52,8 +57,35 @@ impl Authority {
     /// Issues a certificate with a new key.
     pub fn sign(&self, leaf: &Leaf) -> Result<Identity> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-        let certificate = leaf.params()?.signed_by(&key, &self.issuer)?.pem();
-        Ok(Identity { chain: certificate + &self.intermediates, key: key.serialize_pem() })
+        let (mut params, serial) = (leaf.params()?, NEXT_SERIAL.fetch_add(1, Ordering::Relaxed));
+        params.serial_number = Some(serial.into());
+        let certificate = params.signed_by(&key, &self.issuer)?.pem();
+        Ok(Identity { chain: certificate + &self.intermediates, key: key.serialize_pem(), serial })
+    }
+
+    /// Issues a revocation list that is valid during `hours`, which count from now.
+    pub fn revocation_list(&self, revoked: &[&Identity], hours: Range<i32>) -> Result<String> {
+        let now =
+            rcgen::date_time_ymd(1970, 1, 1) + SystemTime::now().duration_since(UNIX_EPOCH)?;
+        let [this_update, next_update] = [hours.start, hours.end].map(|hours| {
+            let distance = DAY / 24 * hours.unsigned_abs();
+            if hours < 0 { now - distance } else { now + distance }
+        });
+        let entry = |identity: &&Identity| RevokedCertParams {
+            serial_number: identity.serial.into(),
+            revocation_time: this_update,
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let params = CertificateRevocationListParams {
+            this_update,
+            next_update,
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: revoked.iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        Ok(params.signed_by(&self.issuer)?.pem()?)
     }
 
     /// Writes `<name>.keystore.pem` and `<name>.truststore.pem` into `dir`, for a new certificate
@@ -75,7 +107,7 @@ impl Authority {
 fn authority_params(name: &str) -> Result<CertificateParams> {
     let mut params = Leaf::new(name).hosts(&[]).params()?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.extended_key_usages.clear();
     Ok(params)
 }
@@ -88,6 +120,7 @@ pub struct Leaf {
     not_before: SystemTime,
     not_after: SystemTime,
     client_auth: bool,
+    list_url: Option<String>,
 }
 
 impl Leaf {
@@ -100,6 +133,7 @@ impl Leaf {
             not_before: now - DAY,
             not_after: now + 365 * DAY,
             client_auth: true,
+            list_url: None,
         }
     }
 
@@ -128,6 +162,12 @@ impl Leaf {
         Self { client_auth: false, ..self }
     }
 
+    /// Adds the distribution point of a revocation list.
+    #[must_use]
+    pub fn listed_at(self, url: &str) -> Self {
+        Self { list_url: Some(url.to_owned()), ..self }
+    }
+
     fn params(&self) -> Result<CertificateParams> {
         let mut params = CertificateParams::new(self.hosts.clone())?;
         params.distinguished_name = DistinguishedName::new();
@@ -135,6 +175,8 @@ impl Leaf {
         let epoch = rcgen::date_time_ymd(1970, 1, 1);
         params.not_before = epoch + self.not_before.duration_since(UNIX_EPOCH)?;
         params.not_after = epoch + self.not_after.duration_since(UNIX_EPOCH)?;
+        let point = |url: &String| CrlDistributionPoint { uris: vec![url.clone()] };
+        params.crl_distribution_points = self.list_url.iter().map(point).collect();
         params.use_authority_key_identifier_extension = true;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         if self.client_auth {
@@ -149,6 +191,7 @@ impl Leaf {
 pub struct Identity {
     chain: String,
     key: String,
+    serial: u64,
 }
 
 impl Identity {

@@ -5,10 +5,14 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use bytes::Bytes;
+
+/// The delay that a [`SlowLink`] makes up for. Sleeps last longer than requested, which would
+/// otherwise lower a high rate.
+const MAX_ARREARS: Duration = Duration::from_millis(20);
 
 /// A proxy to a port of 127.0.0.1 that delivers responses slowly. It runs until the process exits.
 #[derive(Debug)]
@@ -23,10 +27,14 @@ impl SlowLink {
         let carried = Arc::<AtomicUsize>::default();
         let counter = carried.clone();
         let port = serve(target, move |client, server| {
+            let mut free_at = Instant::now();
             let throttle = |bytes| {
                 counter.fetch_add(bytes, Ordering::Relaxed);
                 let seconds = bytes as f64 / f64::from(bytes_per_second);
-                thread::sleep(Duration::from_secs_f64(seconds));
+                let now = Instant::now();
+                free_at += free_at.elapsed().saturating_sub(MAX_ARREARS);
+                free_at += Duration::from_secs_f64(seconds);
+                thread::sleep(free_at.saturating_duration_since(now));
             };
             thread::scope(|scope| {
                 scope.spawn(|| copy(client, server, |_| {}));
@@ -165,7 +173,7 @@ fn copy_requests(
     }
 }
 
-fn copy(mut from: &TcpStream, mut to: &TcpStream, after_write: impl Fn(usize)) {
+fn copy(mut from: &TcpStream, mut to: &TcpStream, mut after_write: impl FnMut(usize)) {
     let mut buffer = [0; 8192];
     let _ = to.set_nodelay(true);
     while let Ok(len @ 1..) = from.read(&mut buffer)

@@ -17,6 +17,8 @@ pub struct Usage {
     pub resident_kib: u64,
     /// The peak resident set size, in KiB.
     pub peak_kib: u64,
+    /// The part of the resident set that no file backs, in KiB.
+    pub anonymous_kib: u64,
 }
 
 /// Reads the usage of a process since it started.
@@ -42,7 +44,8 @@ pub fn of(pid: u32) -> Result<Usage> {
     }
     let status = text(proc.join("status"))?;
     let (resident_kib, peak_kib) = (field(&status, "VmRSS:")?, field(&status, "VmHWM:")?);
-    Ok(Usage { cpu_seconds, switches, resident_kib, peak_kib })
+    let anonymous_kib = field(&status, "RssAnon:")?;
+    Ok(Usage { cpu_seconds, switches, resident_kib, peak_kib, anonymous_kib })
 }
 
 fn field(status: &str, name: &str) -> Result<u64> {

@@ -5,6 +5,8 @@
 use std::fmt;
 use std::process::ExitCode;
 
+use quorate_node::app::BackupError;
+
 /// Why the process ends, as scripts see it. The numbers are part of the interface; `--help` lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
@@ -84,6 +86,14 @@ impl From<quorate_offline::Error> for Failure {
             ErrorKind::Internal => Exit::Internal,
             _ => Exit::Refused,
         };
+        Failure { exit, message: error.to_string() }
+    }
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Failure {
+        let is_directory = matches!(error, BackupError::Storage(_));
+        let exit = if is_directory { Exit::Directory } else { Exit::Refused };
         Failure { exit, message: error.to_string() }
     }
 }

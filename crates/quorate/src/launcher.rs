@@ -2,7 +2,6 @@
 //! every other command line to the real Java. See `docs/operating/hosts.md`.
 
 mod command_line;
-mod options;
 mod real_java;
 
 use std::env;
@@ -42,15 +41,19 @@ fn run_controller(command: &ServerCommand) -> Result<(), Failure> {
         #[command(flatten)]
         args: run::Args,
     }
-    let ignored = env::var(options::IGNORE_VARIABLE).unwrap_or_default();
-    let warnings = options::check(&command.jvm_options, &ignored)?;
-    JvmOptions::from_words(command.jvm_options.iter().map(String::as_str)).set_current();
+    let options = JvmOptions::from_words(command.jvm_options.iter().map(String::as_str));
+    let jmx = options.get("com.sun.management.jmxremote.port").map(|_| {
+        "the JMX port stays closed, because only a JVM can serve it; scrape the JMX exporter's port \
+         or quorate.http.listener instead"
+            .to_owned()
+    });
+    options.set_current();
     let overrides =
         command.overrides.iter().map(|(key, value)| format!("--override={key}={value}"));
     let words = ["java".to_owned(), format!("--config={}", command.file)];
     let Run { args } = Run::try_parse_from(words.into_iter().chain(overrides))
         .map_err(|error| Failure::new(format!("invalid arguments: {}", error.kind())))?;
-    run::run_for_launcher(&args, warnings)
+    run::run_for_launcher(&args, jmx)
 }
 
 /// Without `process.roles`, the file is a ZooKeeper broker's, or one that Kafka refuses.

@@ -1,4 +1,4 @@
-//! Restarts of a real process.
+//! Restarts and joins of real processes.
 
 use std::path::Path;
 use std::process::Command;
@@ -53,4 +53,39 @@ fn a_restart_replays_nothing_unless_the_database_is_lost() {
     node.end(End::Kill).unwrap();
 
     assert_eq!(increment(dir, 1).1, "a=103 (this run: applied 1, snapshots loaded 0)");
+}
+
+#[test]
+fn a_new_node_loads_counters_and_files_from_a_snapshot() {
+    let root = tempfile::tempdir().unwrap();
+    let [first, second, file, copy] = ["1", "2", "file", "copy"].map(|it| root.path().join(it));
+    let [one, two] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port().unwrap()));
+    stdout_of(Command::new(COUNTERS).arg("format").arg(&first).arg(&one)).unwrap();
+    stdout_of(Command::new(COUNTERS).arg("join").arg(&second).arg("2")).unwrap();
+    let start = |dir: &Path, address: &str| {
+        let mut command = Command::new(COUNTERS);
+        command.arg("node").arg(dir).args([address, address, &one]);
+        let mut node = Process::start_piped("counters", &mut command, &dir.join("log")).unwrap();
+        let lines = node.stdout_lines().unwrap();
+        move |line: &str| {
+            node.send_line(line).unwrap();
+            lines.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("{:?}", node.check()))
+        }
+    };
+    let mut leader = start(&first, &one);
+    leader("add a");
+    std::fs::write(&file, b"0123456789".repeat(350_000)).unwrap();
+    // These exceed the default snapshot interval.
+    for name in ["b"].into_iter().chain(["c"; 9]) {
+        let response = leader(&format!("put {name} {}", file.display()));
+        assert_eq!(response, format!("{name}: 3500000 bytes"));
+    }
+    wait_for("a snapshot", TIMEOUT, || Ok(has_snapshot(&first).then_some(()))).unwrap();
+
+    let mut joiner = start(&second, &two);
+    assert_eq!(joiner(&format!("voter 2 {two}")), "node 2 is a voter");
+    assert_eq!(joiner("add a"), "a=2 (this run: applied 1, snapshots loaded 1)");
+    assert_eq!(joiner(&format!("get b {}", copy.display())), "b: 3500000 bytes");
+    assert!(std::fs::read(copy).unwrap() == std::fs::read(file).unwrap());
+    assert!(joiner("get d d").ends_with("no such file"));
 }

@@ -1,8 +1,8 @@
 //! A linearizable key-value store that speaks the Redis protocol. See the README.
 
-mod commands;
+pub(crate) mod commands;
 mod server;
-mod store;
+pub(crate) mod store;
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -70,7 +70,7 @@ fn voter(text: &str) -> Result<(i32, String)> {
     Ok((id.parse()?, address.to_owned()))
 }
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let log = tracing_subscriber::fmt().with_ansi(std::io::stderr().is_terminal());
     log.with_writer(std::io::stderr).init();
     let result = match Cli::parse() {

@@ -21,6 +21,7 @@ const POWER_CUT_OVERRIDE: &str = "QUORATE_POWER_CUT_BIN";
 const SELF_CONTAINED_OVERRIDE: &str = "QUORATE_SELF_CONTAINED_BIN";
 
 const POWER_CUT: &[&str] = &["--features", "power-cut"];
+const GSSAPI: &[&str] = &["--features", "gssapi"];
 
 /// Returns the release binary.
 pub fn release(check: &str) -> Result<PathBuf> {
@@ -68,7 +69,13 @@ pub fn power_cut(check: &str) -> Result<PathBuf> {
 
 /// Returns the build with Kerberos, which has its own target directory too.
 pub fn gssapi(check: &str) -> Result<PathBuf> {
-    let build = || build(check, None, &target().join("gssapi"), &["--features", "gssapi"]);
+    let build = || build(check, None, &target().join("gssapi"), GSSAPI);
+    overridden(check)?.map_or_else(build, Ok)
+}
+
+/// Returns the build with Kerberos and link-time optimization, for packages.
+pub fn lto_gssapi(check: &str) -> Result<PathBuf> {
+    let build = || build_as("lto", check, None, &target().join("gssapi"), GSSAPI);
     overridden(check)?.map_or_else(build, Ok)
 }
 

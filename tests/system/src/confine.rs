@@ -10,7 +10,7 @@ use quorate_testkit::{Process, stdout_of};
 
 use crate::case::Stage;
 use crate::step::root;
-use crate::{doctor, fencing, images, kubernetes, network};
+use crate::{doctor, drills, fencing, images, kubernetes, network};
 
 /// The environment variables that give a confined copy of this process its case and directory.
 const CASE: &str = "QUORATE_CONFINED_CASE";
@@ -105,7 +105,8 @@ pub fn run_if_confined() {
     let dir = PathBuf::from(dir);
     let stage = Stage { name, binary: dir.join("quorate"), dir: dir.join("tmp/case") };
     let run = || {
-        let groups = [doctor::CASES, fencing::CASES, images::CASES, kubernetes::CASES];
+        let groups =
+            [doctor::CASES, drills::CASES, fencing::CASES, images::CASES, kubernetes::CASES];
         let mut cases = groups.into_iter().flatten();
         let (_, case) = cases.find(|(name, _)| *name == stage.name).context("no such case")?;
         network::create()?;

@@ -10,6 +10,7 @@ mod nodes;
 mod quorum;
 mod registrations;
 mod security;
+mod settings;
 
 use std::process::Command;
 
@@ -23,6 +24,7 @@ use crate::confine::{self, Confined, Users};
 
 const KAFKA: &str = "4.4.0";
 const JAVA: &str = "java";
+const DENIED_BROKER: &str = "denied-broker";
 
 pub(crate) const CASES: &[Confined] = &[
     ("healthy", logs::healthy_under_load),
@@ -44,6 +46,10 @@ pub(crate) const CASES: &[Confined] = &[
     ("peer-security", security::peers),
     ("registrations", registrations::stale),
     ("brokers", brokers::early_fencings),
+    ("broker-faults", brokers::faults),
+    ("settings", settings::differ),
+    ("super-users", security::denied_fake_broker),
+    (DENIED_BROKER, security::denied_broker),
     (JAVA, nodes::with_java),
 ];
 
@@ -53,18 +59,22 @@ pub(crate) struct Options {
     /// Run only these cases.
     #[arg(value_parser = CASES.iter().map(|(name, _)| *name).collect::<Vec<_>>())]
     cases: Vec<String>,
-    /// Leave out the case with a Java controller.
+    /// Leave out the cases with Apache Kafka.
     #[arg(long, conflicts_with = "cases")]
     quick: bool,
 }
 
 pub(crate) fn cases(options: &Options) -> Vec<Case> {
     let is_selected = |name: &&str| match options.cases.is_empty() {
-        true => !options.quick || *name != JAVA,
+        true => !options.quick || ![JAVA, DENIED_BROKER].contains(name),
         false => options.cases.iter().any(|case| case == name),
     };
     let cases = CASES.iter().map(|(name, _)| *name).filter(is_selected).map(|name| match name {
-        JAVA => Case::with_kafka("doctor::java", KAFKA, |stage, _| confined(JAVA, stage)),
+        JAVA | DENIED_BROKER => {
+            Case::with_kafka(&format!("doctor::{name}"), KAFKA, move |stage, _| {
+                confined(name, stage)
+            })
+        }
         _ => Case::new(format!("doctor::{name}"), move |stage| confined(name, stage)),
     });
     cases.map(|case| case.built_by(binary::debug)).collect()

@@ -22,7 +22,8 @@ use crate::{binary, licenses};
 
 const KAFKA: &str = VERSIONS[0];
 
-pub(crate) const CASES: &[Confined] = &[("own", own), ("overlay", overlay), ("compose", compose)];
+pub(crate) const CASES: &[Confined] =
+    &[("own", own), ("overlay", overlay), ("compose", compose), ("kerberos", kerberos)];
 
 const CONTROLLERS: [&str; 3] = ["controller-1", "controller-2", "controller-3"];
 
@@ -40,12 +41,13 @@ pub(crate) fn cases(options: &Options) -> Vec<Case> {
     let is_selected =
         |name: &&str| options.cases.is_empty() || options.cases.iter().any(|case| case == name);
     let cases = CASES.iter().map(|(name, _)| *name).filter(is_selected).map(|name| {
-        Case::with_kafka(&format!("images::{name}"), KAFKA, move |stage, _| {
+        let case = Case::with_kafka(&format!("images::{name}"), KAFKA, move |stage, _| {
             confine::run(name, stage, Users::All)?;
-            Ok("the controllers served Kafka".to_owned())
-        })
+            Ok("the image works".to_owned())
+        });
+        case.built_by(if name == "kerberos" { binary::gssapi } else { binary::self_contained })
     });
-    cases.map(|case| case.built_by(binary::self_contained)).collect()
+    cases.collect()
 }
 
 /// Our image has no C library. Each controller finds its peers in another way.
@@ -83,6 +85,32 @@ fn own(stage: &Stage) -> Result<()> {
     let overlay = build::overlay(stage, &build::kafka()?)?;
     round_trip(stage, &mut engine.run(&overlay, &broker())?, "own")?;
     controllers.into_iter().try_for_each(Container::stop_cleanly)
+}
+
+/// The variant with Kerberos has the libraries to resolve its name and to load a keytab.
+fn kerberos(stage: &Stage) -> Result<()> {
+    // A keytab of version 2 with one AES key for the principal `k@R`.
+    const KEYTAB: &str = "\x05\x02\0\0\0\x25\0\x01\0\x01R\0\x01k\0\0\0\x01\0\0\0\0\x01\
+        \0\x11\0\x100123456789abcdef";
+    const JAAS: &str = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
+        keyTab=\"/etc/keytab\" principal=\"k@R\";";
+    let image = build::own_with(stage, &["--build-arg=KERBEROS=true"])?;
+    let prefix = image.root.join("opt/quorate");
+    let texts = prefix.join("share/doc/quorate/third-party");
+    licenses::check(&prefix.join("bin/quorate"), &texts)?;
+    ensure!(texts.join("libgssapi-krb5-2/copyright").exists(), "Kerberos has no licence text");
+    let engine = Engine::start(stage, vec![CONTROLLERS[0]])?;
+    let service = Service { etc: vec![("keytab", KEYTAB.to_owned())], ..controller(1) }
+        .with("QUORATE_NEW_CLUSTER", "static")
+        .with("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@controller-1:9093")
+        .with("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER,LOGIN")
+        .with("KAFKA_LISTENERS", "CONTROLLER://:9093,LOGIN://:9094")
+        .with("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "CONTROLLER:PLAINTEXT,LOGIN:SASL_PLAINTEXT")
+        .with("KAFKA_LISTENER_NAME_LOGIN_GSSAPI_SASL_JAAS_CONFIG", JAAS);
+    let mut container = engine.run(&image, &service)?;
+    container.wait_for_line("leader epoch=")?;
+    stdout_of(&mut describe(&container, CONTROLLERS[0]))?;
+    container.stop_cleanly()
 }
 
 /// Only the image differs from a cluster of Apache's image, so Kafka's wrapper formats the volumes.

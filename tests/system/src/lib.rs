@@ -19,6 +19,7 @@ mod idle;
 mod images;
 pub mod interop;
 mod kubernetes;
+mod large_join;
 pub mod licenses;
 pub mod load;
 pub mod markdown;
@@ -62,6 +63,8 @@ pub enum Group {
     /// Runs the pods of the Kubernetes manifest, and Strimzi's configuration against a real API server.
     #[command(subcommand)]
     Kubernetes(kubernetes::Options),
+    /// Joins a node to a library cluster with a large state on disk, over a slow link.
+    LargeJoin(large_join::Options),
     /// Runs a Kafka broker on three Quorate controllers, and kills the active one.
     Demo(demo::Options),
     /// Checks the memory of three controllers that hold a million partitions.
@@ -93,6 +96,7 @@ impl Group {
             Group::Images(options) => images::cases(&options),
             Group::Interop(options) => interop::cases(options),
             Group::Kubernetes(options) => kubernetes::cases(options),
+            Group::LargeJoin(options) => vec![large_join::case(options)],
             Group::Demo(options) => vec![demo::case(&options)],
             Group::Partitions(options) => vec![partitions::case(options)],
             Group::Monitoring(options) => monitoring::cases(options),

@@ -123,6 +123,8 @@ impl Scene {
         self.browser.wait_for("#brokers .badge", |text| text == ["active", "active", "fenced"])?;
         self.browser.wait_for("#offline td:first-child", |text| text == ["audit-log"; 3])?;
         self.browser.wait_for("#offline td:last-child", |text| text == ["broker 103"; 3])?;
+        self.browser.wait_for("#findings li.bad", |text| text.concat().contains("3 of 27"))?;
+        self.browser.wait_for("#banner.bad #verdict", |text| text == ["Ready"])?;
         Ok(String::new())
     }
 

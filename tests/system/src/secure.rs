@@ -1,7 +1,9 @@
-//! `cargo xtask secure`: three Quorate voters with TLS, under load.
+//! `cargo xtask secure`: three Quorate voters with TLS under load, and certificate paths.
 
+mod chains;
 mod migrate;
 pub mod pki;
+mod revoke;
 mod rotate;
 mod stall;
 
@@ -25,9 +27,9 @@ const WORKLOAD: [&str; 2] = ["--workload", "inflight=16,size=100,rate=500"];
 #[derive(Args)]
 pub(crate) struct Options {
     /// The scenarios to run.
-    #[arg(value_enum, default_values = ["rotate", "migrate", "stall"])]
+    #[arg(value_enum, default_values = ["rotate", "revoke", "migrate", "stall", "chains"])]
     scenarios: Vec<Scenario>,
-    /// Uses no Java nodes, and shorter floods.
+    /// Uses shorter floods and no Java, so it leaves out `chains`.
     #[arg(long)]
     quick: bool,
 }
@@ -36,10 +38,14 @@ pub(crate) struct Options {
 enum Scenario {
     /// Replaces the CA and all certificates, with no election and no failed request.
     Rotate,
+    /// Revokes clients by a file and by a distribution point, with no election.
+    Revoke,
     /// Follows docs/operating/enable-tls.md in a dynamic and a static quorum.
     Migrate,
     /// Keeps 2,000 handshakes stalled at each voter, and restarts voters meanwhile.
     Stall,
+    /// Compares the verdicts on generated certificate chains with the JDK's.
+    Chains,
 }
 
 pub(crate) fn cases(options: &Options) -> Vec<Case> {
@@ -54,6 +60,9 @@ pub(crate) fn cases(options: &Options) -> Vec<Case> {
         |name, holds_all| Case::new(name, move |stage| stall::run(stage, holds_all, is_quick));
     let cases = options.scenarios.iter().flat_map(|scenario| match scenario {
         Scenario::Rotate => vec![Case::new("secure::rotate", rotate::run)],
+        Scenario::Revoke => vec![Case::new("secure::revoke", revoke::run)],
+        Scenario::Chains if is_quick => Vec::new(),
+        Scenario::Chains => vec![Case::with_kafka("secure::chains", VERSIONS[0], chains::run)],
         Scenario::Migrate => vec![
             migrate("secure::migrate::dynamic", false),
             migrate("secure::migrate::static", true),

@@ -23,7 +23,8 @@ pub(super) fn check_duplicates() -> Result<String> {
     deny(&binary, &["--deny=unnecessary-skip", "--deny=unmatched-skip", "bans"])
 }
 
-fn deny(packages: &[&str], check: &[&str]) -> Result<String> {
+/// Runs one of cargo-deny's checks on some packages.
+pub(crate) fn deny(packages: &[&str], check: &[&str]) -> Result<String> {
     output(cargo().args(["deny", "--version"])).context(INSTALL)?;
     let mut deny = cargo();
     deny.args(["deny", "--locked"]).args(packages);

@@ -36,9 +36,17 @@ pub(super) fn archives(tarball: &Path, package: &Path) -> Result<String> {
     serve_broker(&binary, &dir.join("etc/quorate/controller.properties"), dir)
 }
 
+/// Checks that the package's binary links the Kerberos library, and that apt would install it.
+pub(super) fn needs_kerberos(package: &Path) -> Result<String> {
+    let depends = stdout_of(Command::new("dpkg-deb").arg("--field").arg(package).arg("Depends"))?;
+    ensure!(depends.contains("libgssapi-krb5"), "the binary has no Kerberos: it needs {depends}");
+    Ok(depends.trim().to_owned())
+}
+
 /// Packages every crate and builds it from its archive.
 pub(super) fn cargo_package() -> Result<String> {
-    succeed(cargo().args(["package", "--workspace", "--locked"]))?;
+    // xtask depends on a crate that has no version to publish.
+    succeed(cargo().args(["package", "--workspace", "--exclude", "xtask", "--locked"]))?;
     Ok(String::new())
 }
 

@@ -8,11 +8,11 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use quorate_testkit::stdout_of;
 
-use super::{VERSION, copy, with_parents};
+use super::{copy, with_parents};
 use crate::step::succeed;
 
 /// Moves the files below `prefix` into a package in `out`, and returns its path.
-pub(super) fn build(prefix: &Path, work: &Path, out: &Path) -> Result<PathBuf> {
+pub(super) fn build(prefix: &Path, version: &str, work: &Path, out: &Path) -> Result<PathBuf> {
     let tree = work.join("debian/quorate");
     fs::rename(prefix, with_parents(tree.join("usr"))?)?;
     fs::remove_dir_all(tree.join("usr/launcher"))?;
@@ -31,7 +31,7 @@ pub(super) fn build(prefix: &Path, work: &Path, out: &Path) -> Result<PathBuf> {
     let name = std::env::var("DEBFULLNAME").unwrap_or_else(|_| "Local build".to_owned());
     let email = std::env::var("DEBEMAIL").unwrap_or_else(|_| "root@localhost".to_owned());
     let control = format!(
-        "Package: quorate\nVersion: {VERSION}\nArchitecture: {architecture}\n\
+        "Package: quorate\nVersion: {version}\nArchitecture: {architecture}\n\
          Maintainer: {name} <{email}>\nDepends: adduser, {libraries}\n\
          Section: net\nPriority: optional\n\
          Description: KRaft controller for Apache Kafka\n \
@@ -40,7 +40,7 @@ pub(super) fn build(prefix: &Path, work: &Path, out: &Path) -> Result<PathBuf> {
     );
     fs::write(tree.join("DEBIAN/control"), control)?;
 
-    let package = out.join(format!("quorate_{VERSION}_{architecture}.deb"));
+    let package = out.join(format!("quorate_{version}_{architecture}.deb"));
     succeed(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(&tree))?;
     succeed(Command::new("dpkg-deb").args(["--root-owner-group", "-b"]).arg(&tree).arg(&package))?;
     Ok(package)

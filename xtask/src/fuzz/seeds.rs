@@ -43,7 +43,7 @@ impl Seeds<'_> {
         Ok(fs::write(folder.join(format!("{:05}", self.count)), parts.concat())?)
     }
 
-    /// The names and mapping rules that were compared with Java.
+    /// The names and mapping rules that were compared with Java, and some stores.
     fn of_tls(&mut self) -> Result<()> {
         for file in ["names.jsonl", "rules.jsonl"] {
             for line in fs::read_to_string(root().join("testdata/tls").join(file))?.lines() {
@@ -55,7 +55,12 @@ impl Seeds<'_> {
                 }
             }
         }
-        Ok(())
+        // The other stores take thousands of iterations to open.
+        for name in ["aes.p12", "legacy.p12", "mac.p12", "plain.p12", "scrypt.pem"] {
+            let store = fs::read(root().join(format!("testdata/tls/cheap-{name}")))?;
+            self.put("stores", &[&[name.ends_with(".p12").into()], &store])?;
+        }
+        self.put("stores", &[&[0], &fs::read(root().join("testdata/tls/tutorial.jks"))?])
     }
 
     fn of_line(&mut self, line: &Value) -> Result<()> {

@@ -1,13 +1,16 @@
-//! The `kv` processes: three voters and two observers at first.
+//! The `kv` processes: three voters and two observers at first. They run `kv-faulty`, and the odd
+//! ones start with their state on disk.
 
 use std::collections::BTreeMap;
-use std::path::Path;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use anyhow::{Context, Result, ensure};
-use quorate_testkit::{End, Process, Signal, wait_for};
+use quorate_testkit::{End, Process, Signal, matching_lines, wait_for};
 use redis_protocol::resp2::types::OwnedFrame;
 
+use super::stalls::HANG;
 use crate::kv::{Client, Layout, Member, Status};
 use crate::network::{self, NODES};
 
@@ -16,6 +19,7 @@ const FLAGS: [&str; 4] = ["--snapshot-bytes", "65536", "--timeout-ms", "4000"];
 
 pub(super) struct Cluster {
     layout: Layout,
+    dir: PathBuf,
     running: BTreeMap<u8, Process>,
 }
 
@@ -27,13 +31,19 @@ impl Cluster {
             client: network::client_address(id),
         };
         let layout = Layout::format(binary, dir, NODES.map(member).to_vec(), 3)?;
-        let mut cluster = Cluster { layout, running: BTreeMap::new() };
-        NODES.into_iter().try_for_each(|node| cluster.restart(node))?;
+        let mut cluster = Cluster { layout, dir: dir.to_owned(), running: BTreeMap::new() };
+        for node in NODES {
+            fs::create_dir(cluster.app_dir(node))?;
+            cluster.reset_state(node, node % 2 == 1)?;
+            cluster.restart(node)?;
+        }
         Ok(cluster)
     }
 
     pub(super) fn restart(&mut self, node: u8) -> Result<()> {
-        let process = self.layout.start(node, Some(network::command(node)), &FLAGS)?;
+        let mut command = network::command(node);
+        command.env("KV_FAULTS", self.app_dir(node));
+        let process = self.layout.start(node, Some(command), &FLAGS)?;
         self.running.insert(node, process);
         Ok(())
     }
@@ -46,11 +56,67 @@ impl Cluster {
         self.running.get_mut(&node).context("the node is not running")?.signal(signal)
     }
 
+    /// Sends SIGTERM, and returns the time until the exit and whether the node left a blocked call
+    /// behind. Any other failure is an error.
+    pub(super) fn shut_down(&mut self, node: u8) -> Result<(Duration, bool)> {
+        let mut process = self.running.remove(&node).context("the node is not running")?;
+        let began = Instant::now();
+        process.signal(Signal::TERM)?;
+        let (status, took) = (process.wait(HANG)?, began.elapsed());
+        let log = self.dir.join(format!("node{node}.log"));
+        let errors = matching_lines(&log, |line| line.starts_with("error: "))?;
+        let was_blocked = status.code() == Some(1)
+            && errors.last().is_some_and(|line| line.contains("has not returned"));
+        ensure!(status.success() || was_blocked, "node {node} ended with {status}: {errors:?}");
+        Ok((took, was_blocked))
+    }
+
+    /// Fails if a node has exited.
+    pub(super) fn check(&mut self) -> Result<()> {
+        self.running.values_mut().try_for_each(Process::check)
+    }
+
+    /// Deletes all data of a stopped node.
+    pub(super) fn wipe(&self, node: u8, is_on_disk: bool) -> Result<()> {
+        self.layout.replace_disk(node)?;
+        self.reset_state(node, is_on_disk)
+    }
+
+    /// Empties the application's state of a stopped node.
+    pub(super) fn reset_state(&self, node: u8, is_on_disk: bool) -> Result<()> {
+        let journal = self.app_dir(node).join("journal");
+        Ok(if is_on_disk { fs::write(journal, "") } else { remove(&journal) }?)
+    }
+
+    pub(super) fn is_on_disk(&self, node: u8) -> bool {
+        self.app_dir(node).join("journal").exists()
+    }
+
+    pub(super) fn set_fault(&self, node: u8, fault: &str) -> Result<()> {
+        let dir = self.app_dir(node);
+        remove(&dir.join("hit"))?;
+        fs::write(dir.join("next"), fault)?;
+        Ok(fs::rename(dir.join("next"), dir.join("fault"))?)
+    }
+
+    pub(super) fn end_fault(&self, node: u8) -> Result<()> {
+        Ok(fs::remove_file(self.app_dir(node).join("fault"))?)
+    }
+
+    /// Whether the application has called the method of its fault.
+    pub(super) fn was_hit(&self, node: u8) -> bool {
+        self.app_dir(node).join("hit").exists()
+    }
+
+    fn app_dir(&self, node: u8) -> PathBuf {
+        self.dir.join(format!("app{node}"))
+    }
+
     /// Waits until all nodes agree on the leader and the voters, and each serves a write and a read.
     pub(super) fn wait_until_healthy(&mut self) -> Result<Status> {
         let mut views = Vec::new();
-        let healthy = wait_for("a healthy cluster", Duration::from_secs(90), || {
-            self.running.values_mut().try_for_each(Process::check)?;
+        let healthy = wait_for("a healthy cluster", HANG, || {
+            self.check()?;
             views = NODES.map(status).to_vec();
             let Some(view) = views[0].clone().filter(|view| view.leader.is_some()) else {
                 return Ok(None);
@@ -69,6 +135,10 @@ pub(super) fn status(node: u8) -> Option<Status> {
 
 pub(super) fn connect(node: u8, timeout: Duration) -> Result<Client> {
     Client::connect(network::client_address(node), timeout)
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    if path.exists() { fs::remove_file(path) } else { Ok(()) }
 }
 
 fn serves(node: u8) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::markdown::Page;
 
@@ -24,6 +24,30 @@ pub(super) fn check(root: &Path, pages: &[PathBuf]) -> Result<usize> {
     Ok(count)
 }
 
+/// Checks the paths below `docs/` that a message or an alert rule names, and returns their number.
+pub(super) fn check_mentions(root: &Path, text: &str) -> Result<usize> {
+    let root = root.canonicalize()?;
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/._-#".contains(c));
+    let links = words.filter(|word| word.starts_with("docs/") && word.contains(".md"));
+    let follow = |link: &str| {
+        follow(&root, &root.join("README.md"), link.trim_end_matches('.'))
+            .with_context(|| format!("the link to {link} is broken"))
+    };
+    Ok(links.map(follow).collect::<Result<Vec<()>>>()?.len())
+}
+
+/// Checks that each alert rule links to its own heading, and returns the number of rules.
+pub(super) fn check_runbooks(root: &Path, rules: &str) -> Result<usize> {
+    let mut count = 0;
+    for rule in rules.split("- alert: ").skip(1) {
+        let name = rule.lines().next().unwrap_or_default();
+        let runbook = format!("runbook: docs/operating/alerts.md#{}", name.to_lowercase());
+        ensure!(rule.lines().any(|line| line.trim() == runbook), "{name} lacks `{runbook}`");
+        count += check_mentions(root, &runbook)?;
+    }
+    Ok(count)
+}
+
 /// Whether the link is a URL, or a path to a Rust item, which rustdoc checks.
 fn is_checked_elsewhere(link: &str) -> bool {
     link.contains("://") || link.contains("::")
@@ -40,6 +64,16 @@ fn follow(root: &Path, page: &Path, link: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_alert_links_to_its_heading() {
+        let root = crate::step::root();
+        let rules = std::fs::read_to_string(root.join(super::super::ALERTS)).expect("the rules");
+        assert!(check_runbooks(&root, &rules).expect("valid links") > 0);
+        for rule in ["- alert: A\n", "- alert: A\n  runbook: docs/operating/alerts.md#a"] {
+            assert!(check_runbooks(&root, rule).is_err(), "{rule}");
+        }
+    }
 
     #[test]
     fn missing_files_and_headings_are_reported() {

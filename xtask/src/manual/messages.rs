@@ -1,9 +1,10 @@
-//! Checks that the messages on the troubleshooting page exist in the source.
+//! Checks that the messages on the troubleshooting page exist in the source, and that the pages
+//! which messages name exist too.
 
 use std::fs;
 use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::markdown::Page;
 use crate::step::root;
@@ -23,6 +24,7 @@ pub(super) fn check(sources: &[PathBuf]) -> Result<usize> {
         let relative = path.strip_prefix(root())?;
         if !relative.iter().any(|part| TEST_CODE.iter().any(|name| part == *name)) {
             let code = production_code(&fs::read_to_string(path)?);
+            super::links::check_mentions(&root(), &code).context(relative.display().to_string())?;
             missing.retain(|message| !code.contains(message));
         }
     }

@@ -109,11 +109,28 @@ fn check_output(blocks: &[Block], dir: &Path) -> Result<()> {
         }
         let mut printed = output.lines();
         for expected in text.lines() {
-            let is_printed = printed.any(|actual| actual == expected);
+            let is_printed = printed.any(|actual| shape(actual) == shape(expected));
             ensure!(is_printed, "line {line}: expected {expected:?} in {output:?}");
         }
     }
     Ok(())
+}
+
+/// Masks what differs between runs in a field of `quorum describe`: ids, and all numbers but the
+/// count of tolerated failures.
+fn shape(line: &str) -> String {
+    let is_field =
+        line.split_once(":  ").is_some_and(|(name, _)| name.chars().all(char::is_alphabetic));
+    if !is_field || line.starts_with("FailuresTolerated:") {
+        return line.to_owned();
+    }
+    let is_word = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+    let parts = line.split_inclusive(|c| !is_word(c)).map(|part| {
+        let word = part.trim_end_matches(|c| !is_word(c));
+        let varies = word.len() == 22 || word.parse::<i64>().is_ok();
+        if varies { part.replacen(word, "*", 1) } else { part.to_owned() }
+    });
+    parts.collect()
 }
 
 fn write_kafka_scripts(kafka: &Release, bin: &Path) -> Result<()> {
@@ -170,6 +187,8 @@ mod tests {
             "```sh\necho $UNSET_PLACEHOLDER\n```",
             "```sh\nexit\n```\n```sh\ntrue\n```",
             "```sh\necho a\n```\n```text\nb\n```",
+            "```sh\necho 'FailuresTolerated:  0'\n```\n```text\nFailuresTolerated:  1\n```",
+            "```sh\necho 'Field:  1 up'\n```\n```text\nField:  1 down\n```",
             "```sh\ncargo test\n```",
             "```sh\ncargo doc\n```",
             "```sh\ncargo run --release -- dev\n```",

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::net::TcpStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use quorate_core::message::code::NOT_CONTROLLER;
@@ -31,11 +31,17 @@ pub(super) struct Controller {
     segment: File,
     position: u64,
     markers: u32,
+    logs_decisions: bool,
 }
 
 impl Controller {
     /// Starts the only voter of a static quorum, at the oldest `metadata.version`.
-    pub(super) fn start(binary: &Path, dir: &Path, spec: NodeSpec) -> Result<Controller> {
+    pub(super) fn start(
+        binary: &Path,
+        dir: &Path,
+        spec: NodeSpec,
+        logs_decisions: bool,
+    ) -> Result<Controller> {
         // Formatting with Quorate saves the start of a JVM.
         let builder = ProcessCluster::builder(binary, dir).controllers([NodeSpec::quorate()]);
         let builder = builder.static_voters(true).cluster_id(CLUSTER_ID);
@@ -56,7 +62,34 @@ impl Controller {
         ];
         let (name, stream, state) = (node.name(), connect(&cluster)?, State::default());
         let segment = File::open(node.log_dir().join("00000000000000000000.log"))?;
-        Ok(Controller { name, symbols, state, cluster, stream, segment, position: 0, markers: 0 })
+        Ok(Controller {
+            name,
+            symbols,
+            state,
+            cluster,
+            stream,
+            segment,
+            position: 0,
+            markers: 0,
+            logs_decisions,
+        })
+    }
+
+    pub(super) fn log(&self) -> Result<PathBuf> {
+        Ok(self.cluster.node(1)?.log())
+    }
+
+    /// Puts a decision about this topic into the authorizer's log, if that is on.
+    pub(super) fn mark(&mut self, topic: &str) -> Result<()> {
+        if self.logs_decisions {
+            let resource =
+                json!({"resourceType": 2, "resourceName": topic, "configurationKeys": []});
+            let body = json!({
+                "resources": [resource], "includeSynonyms": false, "includeDocumentation": false,
+            });
+            self.call(&Call::new(ApiKey::DescribeConfigs, body))?;
+        }
+        Ok(())
     }
 
     pub(super) fn send(&mut self, call: &Call) -> Result<()> {

@@ -321,10 +321,6 @@ const RULES: &[Rule] = &[
             && it.java.response["shouldShutDown"] == true
             && it.quorate.response["shouldShutDown"] == false
     }),
-    rule("A voter cannot be unregistered", |it| {
-        let message = it.quorate.response["errorMessage"].text();
-        it.is(UnregisterController) && it.is_rejected(42) && message.ends_with("the voter set.")
-    }),
     rule("A lost copy is not in the ISR or the ELR", |it| it.disqualifies(|id| it.is_lost(id, 1))),
     rule("A replica that moves from a lost directory to another one counts as empty", |it| {
         it.is(AssignReplicasToDirs) && it.disqualifies(|id| it.is_lost(id, 0) || it.is_lost(id, 1))

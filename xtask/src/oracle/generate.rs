@@ -61,7 +61,7 @@ const THEMES: [&[(ApiKey, usize)]; 4] = [
     ],
 ];
 
-const FORWARDED: &[ApiKey] = &[
+pub(super) const FORWARDED: &[ApiKey] = &[
     CreateTopics,
     DeleteTopics,
     CreateAcls,
@@ -132,7 +132,10 @@ impl Generator {
     }
 
     pub(super) fn next(&self, state: &State) -> Call {
-        let api = self.pick(if self.chance(75) { &self.theme } else { APIS });
+        self.request(self.pick(if self.chance(75) { &self.theme } else { APIS }), state)
+    }
+
+    pub(super) fn request(&self, api: ApiKey, state: &State) -> Call {
         let version = self.pick(&api.versions().collect::<Vec<_>>());
         let body = (self.topic_request(api, state))
             .or_else(|| self.broker_request(api, version, state))

@@ -10,6 +10,7 @@ use quorate_wire::message::ApiKey;
 use super::call::Call;
 use super::compare::{Failure, Outcome, Verdict, judge};
 use super::controller::Controller;
+use super::decisions::{self, BEGIN, END, LOGGER};
 use super::generate::{corrupts_java, feature_update};
 use super::reset::reset;
 use super::{OLDEST, View};
@@ -65,15 +66,27 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    pub(super) fn start(binary: &Path, dir: &Path, configuration: Configuration) -> Result<Pair> {
+    pub(super) fn start(
+        binary: &Path,
+        dir: &Path,
+        configuration: Configuration,
+        logs_decisions: bool,
+    ) -> Result<Pair> {
         let own = if configuration == Configuration::Secured { SECURED } else { "" };
-        let properties = [PROPERTIES, NO_IDLE_WRITES, NO_SNAPSHOTS, SMALL_JVM, own].concat();
+        let mut properties = [PROPERTIES, NO_IDLE_WRITES, NO_SNAPSHOTS, SMALL_JVM, own].concat();
+        let mut specs = (NodeSpec::quorate(), NodeSpec::java(&Release::installed("4.4.0")?));
+        if logs_decisions {
+            properties += decisions::PROPERTIES;
+            specs.0 =
+                specs.0.args(&["--log", &format!("info,{LOGGER}=trace"), "--log-format", "json"]);
+            specs.1 = specs.1.kafka_opts(&format!("-Dorg.slf4j.simpleLogger.log.{LOGGER}=trace"));
+        }
         let start = |name: &str, spec: NodeSpec| {
             let dir = dir.join(configuration.name()).join(name);
-            Controller::start(binary, &dir, spec.properties(&properties))
+            Controller::start(binary, &dir, spec.properties(&properties), logs_decisions)
         };
-        let quorate = start("quorate", NodeSpec::quorate())?;
-        let java = start("java", NodeSpec::java(&Release::installed("4.4.0")?))?;
+        let quorate = start("quorate", specs.0)?;
+        let java = start("java", specs.1)?;
         Ok(Pair { java, quorate, configuration, level: OLDEST, is_stale: true })
     }
 
@@ -118,6 +131,8 @@ impl Pair {
             self.java.wait_for_publishers()?;
             self.is_stale = false;
         }
+        self.java.mark(BEGIN)?;
+        self.quorate.mark(BEGIN)?;
         self.java.send(call)?;
         self.quorate.send(call)?;
         let quorate = observe(&mut self.quorate, call).with_context(|| call.to_string())?;
@@ -154,6 +169,7 @@ impl Pair {
 
 fn observe(controller: &mut Controller, call: &Call) -> Result<Outcome> {
     let mut response = controller.receive(call)?;
+    controller.mark(END)?;
     let mut codes: Vec<_> = response.all("errorCode").into_iter().map(View::int).collect();
     codes.sort_unstable();
     codes.dedup();

@@ -1,11 +1,14 @@
 //! The preconditions and safety checks of a voter change.
 
+use quorate_core::wording::term;
 use quorate_wire::Uuid;
+use quorate_wire::message::Listener;
 
-use super::{Proposal, VoterChange};
+use super::{Proposal, VoterChange, joining};
 use crate::ErrorKind::{Rejected, TimedOut, Unsafe};
+use crate::error::printable;
 use crate::quorum::Quorum;
-use crate::{Error, Result, Voters, join_ids};
+use crate::{Endpoint, Error, Result, Voters, join_ids};
 
 pub(super) enum Verdict {
     Ready(Proposal),
@@ -50,21 +53,12 @@ impl VoterChange {
             let nodes = description.nodes.iter().filter(|node| node.node_id == id);
             let mut proposal = self.proposal(quorum, current, voters);
             proposal.listeners = nodes.flat_map(|node| node.listeners.clone()).collect();
-            return Ok(Verdict::Ready(proposal));
+            return self.check_address(proposal, quorum);
         }
         let running = running.filter(|directory| self.directory.is_none_or(|d| d == *directory));
         match running.collect::<Vec<_>>().as_slice() {
             [one] => Ok(Verdict::Ready(self.proposal(quorum, *one, voters.with(id, true)))),
-            [] => {
-                let with = self.directory.map(|id| format!(" with directory {id}"));
-                let with = with.unwrap_or_default();
-                let reason =
-                    TimedOut.error(format!("node {id}{with} is not an observer of this quorum"));
-                Ok(Verdict::NotYet(reason.next(
-                    "format the new node with --no-initial-controllers and this cluster's id, list \
-                     the voters in controller.quorum.bootstrap.servers, and start it",
-                )))
-            }
+            [] => Ok(Verdict::NotYet(joining::obstacle(self, quorum))),
             several => {
                 let ids = several.iter().map(Uuid::to_string).collect::<Vec<_>>().join(", ");
                 Err(Rejected
@@ -72,9 +66,40 @@ impl VoterChange {
                         "{} processes use node id {id} (directories: {ids})",
                         several.len()
                     ))
-                    .next("stop all but one, or choose one with --directory"))
+                    .next(term(
+                        "stop all but one, or choose one with --directory",
+                        "stop all but one",
+                    )))
             }
         }
+    }
+
+    /// Rejects another address for a node that is a voter already.
+    fn check_address(&self, proposal: Proposal, quorum: &Quorum) -> Result<Verdict> {
+        let Some(given) = &self.listener else { return Ok(Verdict::Ready(proposal)) };
+        let is_given = |it: &Listener| {
+            it.host.eq_ignore_ascii_case(&given.host)
+                && it.port == given.port
+                && (given.name.is_empty() || it.name.eq_ignore_ascii_case(&given.name))
+        };
+        if proposal.listeners.iter().any(is_given) {
+            return Ok(Verdict::Ready(proposal));
+        }
+        let address = |it: &Listener| match given.name.is_empty() {
+            true => Endpoint::new(&it.host, it.port).to_string(),
+            false => format!("{}://{}", it.name, Endpoint::new(&it.host, it.port)),
+        };
+        let current: Vec<String> = proposal.listeners.iter().map(address).collect();
+        let (id, current, new) = (self.id, printable(&current.join(", ")), address(given));
+        let message = format!("node {id} is already a voter at {current}, not {new}");
+        if quorum.view(id).is_some_and(|view| view.listeners.iter().any(is_given)) {
+            let step = "the node reports its new address to the leader itself: retry";
+            return Ok(Verdict::NotYet(TimedOut.error(message).next(step)));
+        }
+        Err(Rejected.error(message).next(format!(
+            "nothing was changed: to move the voter, restart it with {new} as its advertised \
+             address, and it updates the voter set itself"
+        )))
     }
 
     fn check_removal(&self, quorum: &Quorum) -> Result<Proposal> {
@@ -89,12 +114,16 @@ impl VoterChange {
         if let Some(given) = self.directory.filter(|given| *given != directory) {
             return Err(Rejected
                 .error(format!("voter {id} has directory {directory}, not {given}"))
-                .next("omit --directory to remove it anyway"));
+                .next(term(
+                    "omit --directory to remove it anyway",
+                    "omit the directory to remove it anyway",
+                )));
         }
         if voters.size() == 1 {
-            return Err(Rejected
-                .error(format!("node {id} is the only voter"))
-                .next("add another voter first: `quorate quorum add --help`"));
+            return Err(Rejected.error(format!("node {id} is the only voter")).next(term(
+                "add another voter first: `quorate quorum add --help`",
+                "add another voter first",
+            )));
         }
         let mut proposal = self.proposal(quorum, directory, voters.without(id));
         if id == description.partition.leader_id {
@@ -122,7 +151,10 @@ impl VoterChange {
         let Some(target) = target.cloned().map(join_ids) else { return Ok(()) };
         let message =
             format!("a reassignment to voters {target} is in progress and would undo this change");
-        let step = "run `quorate quorum reassign --cancel` first, or change its --target";
+        let step = term(
+            "run `quorate quorum reassign --cancel` first, or change its --target",
+            "call `Admin::cancel_reassignment` first",
+        );
         Err(Unsafe.error(message).next(step))
     }
 
@@ -156,8 +188,10 @@ fn check_majority(proposal: &Proposal) -> Result<()> {
         "cannot {} node {id}: {down} down or unhealthy, so the quorum would lose its majority",
         if proposal.is_addition { "add" } else { "remove" }
     );
-    Err(Unsafe.error(message).next(
+    Err(Unsafe.error(message).next(term(
         "start the voters that are down, or first remove those that will not return; --force \
          overrides this check",
-    ))
+        "start the voters that are down, or first remove those that will not return; \
+         `VoterChange::force` overrides this check",
+    )))
 }

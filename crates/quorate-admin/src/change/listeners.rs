@@ -1,5 +1,6 @@
 //! Finding the listeners of a node that is to become a voter.
 
+use quorate_core::wording::term;
 use quorate_wire::Uuid;
 use quorate_wire::message::{ApiKey, DescribeClusterRequest, Listener};
 
@@ -25,10 +26,13 @@ pub(super) async fn find(
         _ => registered(id, quorum).await.into_iter().collect(),
     };
     if listeners.is_empty() {
-        return Err(ErrorKind::Rejected.error(format!("the address of node {id} is unknown")).next(
-            "if it is a controller, pass --endpoint HOST:PORT, as the other controllers reach it; \
-             for a Quorate node it is enough to add it to --bootstrap-controller",
-        ));
+        return Err(ErrorKind::Rejected
+            .error(format!("the address of node {id} is unknown"))
+            .next(term(
+                "if it is a controller, pass --endpoint HOST:PORT, as the other controllers reach \
+                 it; for a Quorate node it is enough to add it to --bootstrap-controller",
+                "pass its address to `VoterChange::listener`",
+            )));
     }
     for listener in listeners.iter_mut().filter(|listener| listener.name.is_empty()) {
         listener.name = quorum.description.default_listener().unwrap_or("CONTROLLER").to_owned();
@@ -57,7 +61,10 @@ pub(super) async fn check(id: i32, listeners: &[Listener], quorum: &Quorum) -> R
     };
     Err(ErrorKind::Rejected
         .error(format!("cannot add node {id}: {endpoint} is the listener of {owner}"))
-        .next(format!("if node {id} is a controller, pass its controller listener as --endpoint")))
+        .next(term(
+            format!("if node {id} is a controller, pass its controller listener as --endpoint"),
+            format!("pass the advertised address of node {id}"),
+        )))
 }
 
 /// Looks up the address that a controller registered in the metadata log (KIP-919).

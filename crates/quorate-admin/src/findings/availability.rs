@@ -1,5 +1,6 @@
 //! Voters that are down, and a missing leader, where no other finding explains them.
 
+use quorate_core::wording::term;
 use quorate_wire::message::DescribedVoter;
 
 use super::links::Links;
@@ -103,7 +104,10 @@ fn no_leader(links: &Links<'_>, has_repair: bool) -> Finding {
     } else if links.voters.is_empty() {
         (
             "no leader was found, and the voters are not known yet".to_owned(),
-            "Check that controller.quorum.bootstrap.servers lists running voters",
+            term(
+                "Check that controller.quorum.bootstrap.servers lists running voters",
+                "Check that the node's peers are running voters",
+            ),
         )
     } else {
         (

@@ -1,5 +1,7 @@
 //! The reasons why this client could not examine a node.
 
+use quorate_core::wording::term;
+
 use super::links::Links;
 use super::{Finding, FindingKind, is_at};
 use crate::error::Detail;
@@ -22,14 +24,20 @@ pub(super) fn refusals(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> 
             FindingKind::AuthorizationFailed,
             "this command is denied by",
             &unauthorized,
-            "Pass --command-config for a principal that has DESCRIBE on the cluster",
+            term(
+                "Pass --command-config for a principal that has DESCRIBE on the cluster",
+                "Use a connector whose principal the authorizer accepts",
+            ),
         ),
         summarize(
             FindingKind::AuthenticationFailed,
             "this command cannot authenticate with",
             &unauthenticated,
-            "Pass --command-config with the listener's security.protocol, trust store and \
+            term(
+                "Pass --command-config with the listener's security.protocol, trust store and \
              credentials",
+                "Use a connector with the listener's protocol, trust store and credentials",
+            ),
         ),
     ];
     findings.into_iter().flatten().collect()
@@ -58,16 +66,24 @@ pub(super) fn silences(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> 
     let silent = links.survey.unreachable.iter().filter(|node| node.absence == Absence::Silent);
     let (unresolved, silent): (Vec<_>, Vec<_>) =
         silent.filter(|node| !is_explained(node)).partition(|node| is_unresolved(node));
+    let (brokers, silent): (Vec<_>, Vec<_>) =
+        silent.into_iter().partition(|node| node.detail == Some(Detail::Broker));
     let (kind, step) = match links.survey.nodes.is_empty() && findings.is_empty() {
         true => (
             NoController,
-            "Check --bootstrap-controller and the network, and start the controllers that are \
+            term(
+                "Check --bootstrap-controller and the network, and start the controllers that are \
              stopped",
+                "Check the addresses and the network, and start the nodes that are stopped",
+            ),
         ),
         false => (
             NotExamined,
-            "Check --bootstrap-controller, or run this command on a host that reaches every \
+            term(
+                "Check --bootstrap-controller, or run this command on a host that reaches every \
              controller",
+                "Check the addresses, or use a host that reaches every node",
+            ),
         ),
     };
     let lookup = unresolved.first().map(|node| {
@@ -82,7 +98,16 @@ pub(super) fn silences(links: &Links<'_>, findings: &[Finding]) -> Vec<Finding> 
         ),
         summarize(kind, "this command gets no response from", &silent, step),
     ];
-    findings.into_iter().flatten().collect()
+    let broker = summarize(
+        kind,
+        "this command finds no controller at",
+        &brokers,
+        term(
+            "List only controllers in --bootstrap-controller",
+            "List only the nodes of this cluster",
+        ),
+    );
+    broker.into_iter().chain(findings.into_iter().flatten()).collect()
 }
 
 fn is_unresolved(node: &UnreachableNode) -> bool {

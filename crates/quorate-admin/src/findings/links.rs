@@ -1,5 +1,6 @@
 //! Faults of the network, from each node's account of whom it reaches and who reaches it.
 
+use quorate_core::wording::term;
 use quorate_wire::message::{DescribeReplicaResponse, DescribedLink, DescribedVoter};
 
 use super::{ADDRESS_STEP, Finding, FindingKind, is_at, is_voter, voters_of};
@@ -99,8 +100,13 @@ impl<'a> Links<'a> {
         let is_cut_off = |view: &DescribeReplicaResponse| {
             self.between(view.node_id, view.leader_id).any(|edge| !edge.is(DescribedLink::OK))
         };
-        self.leader.is_some()
-            || self.survey.views().any(|(_, view)| follows_a_leader(view) && !is_cut_off(view))
+        // A node with a new disk can respond at the address of a leader that is gone.
+        let is_refuted = |view: &DescribeReplicaResponse| {
+            let named = || self.survey.views().filter(|(_, it)| it.node_id == view.leader_id);
+            named().next().is_some() && named().all(|(_, it)| it.leader_id != it.node_id)
+        };
+        let mut following = self.survey.views().filter(|(_, view)| follows_a_leader(view));
+        self.leader.is_some() || following.any(|(_, view)| !is_cut_off(view) && !is_refuted(view))
     }
 
     /// Whether a voter has responded to this client, if only to refuse it.
@@ -125,6 +131,11 @@ impl<'a> Links<'a> {
 
     pub(super) fn is_fetching(&self, id: i32) -> bool {
         self.leader.is_some_and(|leader| leader.voter(id).is_some_and(|it| leader.is_live(it)))
+    }
+
+    /// Whether a node's latest attempt to reach another has succeeded.
+    pub(super) fn reaches(&self, from: i32, to: i32) -> bool {
+        self.between(from, to).any(|edge| edge.is(DescribedLink::OK))
     }
 
     /// Whether a node cannot resolve the host name of a voter.
@@ -154,8 +165,11 @@ impl<'a> Links<'a> {
         let denied = self.with(DescribedLink::UNAUTHORIZED).collect();
         findings.extend(blame(AuthorizationFailed, denied, |edge| {
             let cause = format!("{} denies the requests of node {}", edge.target(), edge.from);
-            let step = "List the principals of all controllers in super.users on every controller. \
-                        The denying node logs the principal with `access denied`";
+            let step = term(
+                "List the principals of all controllers in super.users on every controller. \
+                        The denying node logs the principal with `access denied`",
+                "Let the authorizer of every node accept the principals of all nodes",
+            );
             (cause, step.to_owned())
         }));
         let is_misplaced = |id| {

@@ -110,11 +110,13 @@ impl Upgrades {
                  `kafka-cluster.sh unregister --id {id}`"
             )
         } else if self.metadata_version >= UNREGISTER_CONTROLLER_SINCE {
-            "Start it with a newer release, or unregister it with kafka-cluster.sh".to_owned()
+            "Start it with a newer release. If it is retired, unregister it with kafka-cluster.sh"
+                .to_owned()
         } else {
             format!(
-                "Start a current release once with node.id={id}, as an observer, to replace the \
-                 registration. See docs/reference/controller.md"
+                "Start it with a newer release. If it is retired, start a current release once with \
+                 node.id={id}, as an observer on a new directory and without auto-join. See \
+                 docs/reference/controller.md"
             )
         };
         Finding::new(FindingKind::StaleRegistration, id, &cause, &step)

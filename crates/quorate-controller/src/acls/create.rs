@@ -13,6 +13,7 @@ use super::{
     UNKNOWN_ELEMENT, check_writable,
 };
 use crate::activation::Role;
+use crate::audit::{acl_text, audit};
 use crate::authorizer::{Resource, hosts};
 use crate::error::{ApiError, code};
 use crate::records::Records;
@@ -69,7 +70,10 @@ fn create_all(
         }
         results.push(AclCreationResult::default());
     }
-    records.append(turn, "creating ACLs")?;
+    records.append(turn)?;
+    for acl in &new {
+        audit!(turn, acl = acl_text(acl), "creating an ACL");
+    }
     Ok(CreateAclsResponse { results, ..Default::default() })
 }
 

@@ -28,6 +28,11 @@ pub(crate) fn heartbeat(
     responder: Responder<BrokerHeartbeatRequest>,
 ) {
     let result = active.brokers.heartbeat(turn, responder.request(), responder.arrival());
+    let id = responder.request().broker_id;
+    match &result {
+        Ok(_) => turn.requests.health.on_heartbeat(turn.cx.now(), id),
+        Err(error) => turn.requests.health.on_rejected(id, &responder.reply.request, error),
+    }
     responder.respond(turn, result);
 }
 
@@ -71,7 +76,7 @@ impl Brokers {
             // The next incarnation need not wait for the session to expire.
             self.end_session(id);
             // The log has no controlled shutdown for a broker that led no partition.
-            self.stopped.insert(id, epoch);
+            self.stopped.insert(id, (epoch, turn.now()));
         }
         let is_fenced = self.check_epoch(turn.latest(), id, epoch)?.is_fenced();
         Ok(BrokerHeartbeatResponse {
@@ -90,7 +95,7 @@ impl Brokers {
             (false, true) => State::ShuttingDown {
                 is_handed_over: !is_being_removed && self.others_have_taken_over(latest, id),
             },
-            (true, false) if self.stopped.get(&id) != Some(&broker.epoch()) => {
+            (true, false) if self.stopped_at(broker).is_none() => {
                 State::Fenced { is_being_removed }
             }
             (true, _) => State::Stopped,

@@ -17,6 +17,7 @@ use super::Brokers;
 use super::offsets::Mark;
 use super::removal::FenceReason;
 use crate::active::Active;
+use crate::audit::audit;
 use crate::error::{ApiError, code};
 use crate::request::Responder;
 use crate::turn::Turn;
@@ -40,8 +41,11 @@ pub(crate) fn register(
             let reason = error.message.as_deref().unwrap_or_default();
             warn!(broker = request.broker_id, ?reason, "rejected a broker registration");
         }
+        turn.requests.health.on_rejected(request.broker_id, &responder.reply.request, &error);
         return responder.respond(turn, Err(error));
     }
+    turn.requests.health.on_registered(turn.cx.now(), request.broker_id);
+    let previous = turn.latest().broker(request.broker_id);
     if has_restarted {
         brokers.end_session(request.broker_id);
         // The registration can still fail, and an unfenced broker must have a session.
@@ -72,6 +76,7 @@ pub(crate) fn unregister(
         return responder
             .respond(turn, Err(ApiError::new(code::BROKER_ID_NOT_REGISTERED, message)));
     }
+    audit!(turn, broker = id, "request to unregister a broker");
     active.brokers.removals.unregister(responder);
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::change::{APPEND, DELETE, Edit, SET, SUBTRACT};
 use super::resource::{invalid_config, invalid_request};
+use crate::audit::audit;
 use crate::error::ApiError;
 use crate::turn::Turn;
 
@@ -64,10 +65,11 @@ fn check_edit(levels: &BTreeMap<String, String>, edit: &Edit<'_>) -> Result<(), 
 
 /// Applies the last of the checked edits of each logger.
 pub(super) fn apply(turn: &mut Turn<'_, '_>, edits: &[Edit<'_>]) {
-    let Some(loggers) = &mut turn.requests.loggers else { return };
     let levels = edits.iter().map(|edit| (edit.name, edit.value.filter(|_| edit.operation == SET)));
     for (logger, level) in levels.collect::<BTreeMap<_, _>>() {
-        tracing::warn!(logger, to = level.unwrap_or("inherited"), "changing a log level");
-        loggers.set_level(logger, level);
+        audit!(WARN: turn, logger, to = level.unwrap_or("inherited"), "changing a log level");
+        if let Some(loggers) = &mut turn.requests.loggers {
+            loggers.set_level(logger, level);
+        }
     }
 }

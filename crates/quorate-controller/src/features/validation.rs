@@ -89,12 +89,15 @@ fn check_other_nodes(turn: &Turn<'_, '_>, name: &str, level: i16) -> Result<(), 
     for controller in latest.controllers().filter(|it| it.controller_id != local) {
         check_range("Controller", controller.controller_id, range(&controller.features), level)?;
     }
-    // Voters report their `kraft.version` range to the Raft layer, and the configured voters no
-    // longer count once the quorum is dynamic.
-    if name == KRAFT_VERSION || turn.kraft_version() > 0 {
+    // Voters report their `kraft.version` range to the Raft layer.
+    if name == KRAFT_VERSION {
         return Ok(());
     }
-    let mut voters = turn.config.static_voters.iter().map(|id| id.0);
+    // Differs from Kafka, which checks only a static voter set. A voter of a dynamic one could be
+    // unregistered, and then stop at a level that it does not support (KAFKA-20865).
+    let voters =
+        if turn.kraft_version() > 0 { turn.cx.voters() } else { &turn.config.static_voters };
+    let mut voters = voters.iter().map(|id| id.0);
     match voters.find(|&id| id != local && latest.controller(id).is_none()) {
         Some(id) => {
             Err(format!("controller {id} has not registered, and may not support this feature"))

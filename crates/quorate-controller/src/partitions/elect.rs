@@ -13,6 +13,7 @@ use quorate_wire::message::{
 
 use super::planner::{Election, Planner, Target};
 use crate::active::Active;
+use crate::audit::audit;
 use crate::brokers::Brokers;
 use crate::error::{ApiError, MAX_MESSAGES, code};
 use crate::request::Responder;
@@ -37,6 +38,9 @@ pub(crate) fn elect_leaders(
     };
     match responder.check_timeout(turn, request.timeout_ms).and(election) {
         Ok(election) => {
+            let topics = request.topic_partitions.as_ref().map(Vec::len);
+            let unclean = election == Election::Unclean;
+            audit!(turn, unclean, topics, "request to elect partition leaders");
             let progress = Progress { election, ..Progress::default() };
             active.brokers.queue_election(PendingElection { responder, progress });
         }

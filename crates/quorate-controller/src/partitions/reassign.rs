@@ -7,11 +7,11 @@ use quorate_wire::message::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use tracing::info;
 
 use super::planner::{Election, Planner, Target};
 use super::reassignments::{Assignment, without};
 use crate::active::Active;
+use crate::audit::audit;
 use crate::configs;
 use crate::error::{ApiError, MAX_MESSAGES, code};
 use crate::request::Responder;
@@ -94,7 +94,7 @@ fn reassign_all(
     let partitions = records.len();
     active.brokers.append_atomic(turn, records)?;
     if partitions > 0 {
-        info!(partitions, "changing partition reassignments");
+        audit!(turn, partitions, "changing partition reassignments");
     }
     Ok(AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: may_resize,

@@ -1,5 +1,7 @@
 //! CreateTopics. Each topic is validated on its own, and the valid ones are written in one batch.
 
+use std::collections::BTreeSet;
+
 use quorate_metadata::TOPIC_RESOURCE;
 use quorate_wire::Uuid;
 use quorate_wire::message::{
@@ -7,12 +9,12 @@ use quorate_wire::message::{
     SharedTopicResult,
 };
 use quorate_wire::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord, TopicRecord};
-use tracing::info;
 
 use super::assignment::{Assigner, Layout, requested_partitions};
 use super::defaults::{TopicDefaults, config_entry};
 use super::{check_batch_size, check_new_name, check_partition_count, deduplicate};
 use crate::active::Active;
+use crate::audit::audit;
 use crate::authorizer::{Operation, Resource};
 use crate::configs::schema::{MIN_INSYNC_REPLICAS, TOPIC_CONFIGS};
 use crate::configs::{self, Source, TopicConfigs, check_topic_configs};
@@ -55,7 +57,7 @@ fn create_all(
     let (request, access) = (responder.request(), responder.access(turn));
     check_partition_count([request.topics.len()], "partitions")?;
     let may_create_all = access.allows_quietly(Operation::Create, Resource::Cluster);
-    let (mut allowed, mut refused) = (Vec::new(), Vec::new());
+    let (mut allowed, mut refused, mut hidden) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (topic, is_repeated) in deduplicate(&request.topics, |&topic| &topic.name) {
         let name = &topic.name;
         let error = if is_repeated {
@@ -63,11 +65,17 @@ fn create_all(
         } else if name == METADATA_TOPIC {
             let message = format!("Creation of internal topic {name} is prohibited.");
             ApiError::new(code::INVALID_REQUEST, message)
-        } else if !may_create_all && !access.allows(Operation::Create, Resource::Topic(name)) {
-            ApiError::new(code::TOPIC_AUTHORIZATION_FAILED, "Authorization failed.")
         } else {
-            allowed.push(topic);
-            continue;
+            let resource = Resource::Topic(name);
+            let may_create = may_create_all || access.allows(Operation::Create, resource);
+            if !access.allows_quietly(Operation::DescribeConfigs, resource) {
+                hidden.insert(name);
+            }
+            if may_create {
+                allowed.push(topic);
+                continue;
+            }
+            ApiError::new(code::TOPIC_AUTHORIZATION_FAILED, "Authorization failed.")
         };
         refused.push((name, Err(error)));
     }
@@ -95,13 +103,11 @@ fn create_all(
         valid.iter().try_for_each(|topic| topic.add_records(has_elr, &mut assigner, sink))
     })?;
     if let Some(first) = valid.first().filter(|_| !request.validate_only) {
-        info!(topics = valid.len(), first = first.name, "creating topics");
+        audit!(turn, topics = valid.len(), first = first.name, "creating topics");
     }
 
     let results = outcomes.into_iter().chain(refused).map(|(name, outcome)| match outcome {
-        Ok(topic) if access.allows_quietly(Operation::DescribeConfigs, Resource::Topic(name)) => {
-            topic.result(defaults)
-        }
+        Ok(topic) if !hidden.contains(name) => topic.result(defaults),
         Ok(topic) => SharedTopicResult {
             name: name.clone(),
             topic_id: topic.id,

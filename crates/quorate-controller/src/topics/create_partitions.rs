@@ -6,11 +6,11 @@ use quorate_wire::message::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 };
-use tracing::info;
 
 use super::assignment::{Assigner, Layout};
 use super::{check_batch_size, check_partition_count, deduplicate};
 use crate::active::Active;
+use crate::audit::audit;
 use crate::authorizer::{Operation, Resource};
 use crate::error::{ApiError, code};
 use crate::quotas::MutationQuota;
@@ -76,7 +76,7 @@ fn create_all(
     if !request.validate_only
         && let Some(first) = results.iter().find(|result| result.error_code == code::NONE)
     {
-        info!(partitions, topics = valid.len(), first = first.name, "adding partitions");
+        audit!(turn, partitions, topics = valid.len(), first = first.name, "adding partitions");
     }
     Ok(CreatePartitionsResponse { results, ..Default::default() })
 }

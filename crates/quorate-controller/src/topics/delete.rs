@@ -6,10 +6,10 @@ use quorate_metadata::{Metadata, Topic};
 use quorate_wire::Uuid;
 use quorate_wire::message::{DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse};
 use quorate_wire::metadata::{MetadataRecord, RemoveTopicRecord};
-use tracing::info;
 
 use super::deduplicate;
 use crate::active::Active;
+use crate::audit::audit;
 use crate::authorizer::{Operation, Resource};
 use crate::error::{ApiError, code};
 use crate::quotas::MutationQuota;
@@ -53,8 +53,15 @@ fn delete_all(
 ) -> Result<DeleteTopicsResponse, ApiError> {
     let (request, access) = (responder.request(), responder.access(turn));
     let may_delete_all = access.allows_quietly(Operation::Delete, Resource::Cluster);
-    let allows =
-        |operation, name: &str| may_delete_all || access.allows(operation, Resource::Topic(name));
+    // As in Kafka, both operations are decided once for each name.
+    let mut decided = BTreeMap::new();
+    let mut permissions = |name| match may_delete_all {
+        true => [true; 2],
+        false => *decided.entry(name).or_insert_with(|| {
+            [Operation::Describe, Operation::Delete]
+                .map(|it| access.allows(it, Resource::Topic(name)))
+        }),
+    };
     let invalid = |target, message| result(target, ApiError::new(code::INVALID_REQUEST, message));
 
     let names = request.topic_names.iter().map(|name| (Some(name.as_str()), Uuid::ZERO));
@@ -79,7 +86,7 @@ fn delete_all(
             }
             (_, false) => {
                 responder.check_timeout(turn, request.timeout_ms)?;
-                match find(turn.latest(), target, allows) {
+                match find(turn.latest(), target, &mut permissions) {
                     Ok(topic) => {
                         *mentions.entry(topic.id()).or_default() += 1;
                         found.push(topic);
@@ -106,23 +113,23 @@ fn delete_all(
     let topics = records.len();
     turn.append_atomic(records)?;
     if let Some(first) = responses.iter().find(|result| result.error_code == code::NONE) {
-        info!(topics, first = first.name, "deleting topics");
+        audit!(turn, topics, first = first.name, "deleting topics");
     }
     Ok(DeleteTopicsResponse { responses, ..Default::default() })
 }
 
 /// Finds a topic that the client may delete. A client that may not describe a topic learns neither
-/// whether its name exists nor which name its id has.
+/// whether its name exists nor which name its id has. `permissions` gives DESCRIBE and DELETE.
 fn find<'a>(
     latest: &'a Metadata,
     target: Target<'a>,
-    allows: impl Fn(Operation, &str) -> bool,
+    mut permissions: impl FnMut(&'a str) -> [bool; 2],
 ) -> Result<Topic<'a>, (Target<'a>, ApiError)> {
     let unknown = |code, noun| {
         (target, ApiError::new(code, format!("This server does not host this {noun}.")))
     };
     let topic = match target {
-        (Some(name), _) if !allows(Operation::Describe, name) => {
+        (Some(name), _) if !permissions(name)[0] => {
             return Err((target, Resource::Topic(name).denied()));
         }
         (Some(name), _) => latest
@@ -132,10 +139,11 @@ fn find<'a>(
             latest.topic(id).ok_or_else(|| unknown(code::UNKNOWN_TOPIC_ID, "topic ID"))?
         }
     };
-    if allows(Operation::Delete, topic.name()) {
+    let [may_describe, may_delete] = permissions(topic.name());
+    if may_delete {
         return Ok(topic);
     }
-    let name = Some(topic.name()).filter(|name| allows(Operation::Describe, name));
+    let name = Some(topic.name()).filter(|_| may_describe);
     Err(((name, target.1), Resource::Topic(topic.name()).denied()))
 }
 

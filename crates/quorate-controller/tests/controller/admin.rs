@@ -1,10 +1,12 @@
 //! Configs, quotas, credentials, ACLs and authorization.
 
 mod acls;
+mod audit;
 mod authorization;
 pub(crate) mod configs;
 mod credentials;
 mod failures;
+mod permissions;
 mod quotas;
 
 use std::net::IpAddr;
@@ -77,6 +79,11 @@ fn user(name: &str) -> Client<'_> {
 impl Client<'_> {
     /// Forwards a request at its highest version.
     fn call<R: Request>(self, h: &mut Harness, request: &R) -> R::Response {
+        let response = h.call(&self.envelope(request));
+        decode_response::<R>(*R::VERSIONS.end(), response.response_data.unwrap())
+    }
+
+    fn envelope<R: Request>(self, request: &R) -> EnvelopeRequest {
         let mut principal = BytesMut::from(&[0, 0][..]);
         let data = DefaultPrincipalData {
             kind: "User".into(),
@@ -89,12 +96,11 @@ impl Client<'_> {
             IpAddr::V4(address) => address.octets().to_vec(),
             IpAddr::V6(address) => address.octets().to_vec(),
         };
-        let response = h.call(&EnvelopeRequest {
+        EnvelopeRequest {
             request_principal: Some(principal.freeze()),
             client_host_address: address.into(),
             ..envelope(request)
-        });
-        decode_response::<R>(*R::VERSIONS.end(), response.response_data.unwrap())
+        }
     }
 }
 

@@ -128,15 +128,17 @@ fn a_stale_controller_registration_is_named_and_can_be_replaced_or_removed() {
 
 /// KAFKA-20865.
 #[test]
-fn a_voter_cannot_be_unregistered() {
+fn an_unregistered_voter_blocks_feature_updates_until_it_is_removed() {
     let mut h = at(33);
+    h.host.push(ServiceInput::KRaftVersion(KRaftVersion(1)));
+    h.host.push(ServiceInput::Voters(vec![NodeId(NODE), NodeId(OTHER_NODE)]));
     register_other(&mut h, 33);
     let request = UnregisterControllerRequest { controller_id: OTHER_NODE, ..Default::default() };
-    for (voters, code) in [(&[NODE, OTHER_NODE][..], INVALID_REQUEST), (&[NODE], 0)] {
-        h.host.push(ServiceInput::Voters(voters.iter().copied().map(NodeId).collect()));
-        assert_eq!(forward(&mut h, 0, &request).error_code, code);
-        assert_eq!(h.state().controller(OTHER_NODE).is_none(), code == 0);
-    }
+    assert_eq!(forward(&mut h, 0, &request).error_code, 0);
+    let ending = "controller 3001 has not registered, and may not support this feature";
+    refuses(&mut h, 1, &[(GROUP, 1)], ending);
+    h.host.push(ServiceInput::Voters(vec![NodeId(NODE)]));
+    accepts(&mut h, 1, &[(GROUP, 1)]);
 }
 
 #[test]

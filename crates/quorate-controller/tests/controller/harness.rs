@@ -9,7 +9,8 @@ use bytes::Bytes;
 use quorate_controller::{Controller, ControllerConfig};
 use quorate_core::{Endpoint, Epoch, Instant, ListenerName, NodeId};
 use quorate_driver::service::{
-    HostConfig, ReplyId, RequestContext, ServiceAction, ServiceHost, ServiceInput, ServiceRequest,
+    HostConfig, Principal, ReplyId, RequestContext, ServiceAction, ServiceHost, ServiceInput,
+    ServiceRequest,
 };
 use quorate_driver::{CommittedBatch, LeaderToken, Leadership, StateMachine};
 use quorate_metadata::features::LATEST_PRODUCTION;
@@ -41,6 +42,8 @@ pub(crate) struct Harness {
     pub(crate) actions: Vec<ServiceAction>,
     /// Unless this is set, a resignation fails the test.
     pub(crate) may_resign: bool,
+    /// The sender of direct requests.
+    pub(crate) principal: Principal,
     standby: Controller,
     now: Instant,
     epoch: Epoch,
@@ -109,6 +112,7 @@ impl Harness {
             replies: BTreeMap::new(),
             actions: Vec::new(),
             may_resign: false,
+            principal: Principal::anonymous(),
             standby: Controller::new(config()),
             now: Instant::default(),
             epoch: Epoch(0),
@@ -180,7 +184,8 @@ impl Harness {
     /// Queues a request frame that arrived earlier.
     pub(crate) fn send_frame_from(&mut self, arrival: Instant, frame: Bytes) -> Option<ReplyId> {
         let listener = ListenerName::new("CONTROLLER");
-        let context = RequestContext::anonymous(listener, Ipv4Addr::LOCALHOST.into(), arrival);
+        let mut context = RequestContext::anonymous(listener, Ipv4Addr::LOCALHOST.into(), arrival);
+        context.principal = self.principal.clone();
         let request = ServiceRequest::parse(frame, context).ok()?;
         self.requests += 1;
         let id = ReplyId::new(self.requests);

@@ -20,6 +20,7 @@ use crate::message::{ErrorCode, Unreachable, UpdateVoterRequest, Via};
 use crate::outbox::Turn;
 use crate::replica::Replica;
 use crate::role::Role;
+use crate::wording::term;
 
 /// The number of fetch timeouts for which probes may fail without an alarm. A new pod's name often
 /// takes seconds to resolve.
@@ -92,7 +93,8 @@ impl Replica {
         {
             let message = format!(
                 "voter {voter} advertises {endpoint}, but the leader does not reach it there, and \
-                 keeps the recorded address. Correct that voter's advertised.listeners"
+                 keeps the recorded address. Correct that voter's {}",
+                term("advertised.listeners", "advertised address")
             );
             self.raise(turn.now, AlarmKind::WrongAddress, voter, message);
         }

@@ -1,17 +1,78 @@
 //! Encodings of commands, replies and snapshot items.
 
-use bytes::Bytes;
+#[cfg(feature = "serde")]
+mod compact;
+#[cfg(feature = "serde")]
+mod exact;
+#[cfg(feature = "serde")]
+mod json;
+mod standard;
+#[cfg(test)]
+mod tests;
 
+use std::cell::Cell;
+use std::iter;
+
+#[cfg(feature = "serde")]
+pub use self::{compact::Compact, json::Json};
 use super::Result;
+
+/// The rules that `Json` follows, which depend on where the bytes are stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// Restores a value exactly or fails.
+    Exact,
+    /// Entries of format 1. Older releases apply them too, so every result equals theirs.
+    Format1Log,
+    /// Snapshots of format 1, and calls from the application's methods, where an error would stop
+    /// every replica. Accepts what older releases accept, but parses floats exactly.
+    Lenient,
+    /// Calls from elsewhere in a program. Encodes exactly, but may be decoding old data.
+    Outside,
+}
+
+thread_local! {
+    static MODE: Cell<Mode> = const { Cell::new(Mode::Outside) };
+}
+
+/// Runs `call` with `mode` set on this thread. An argument would not reach a `Json` type inside a
+/// user's own [`Codec`].
+pub(super) fn with_mode<T>(mode: Mode, call: impl FnOnce() -> T) -> T {
+    struct Restore(Mode);
+
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            MODE.set(self.0);
+        }
+    }
+
+    let _restore = Restore(MODE.replace(mode));
+    call()
+}
 
 /// The encoding of a command, a reply or a snapshot item.
 ///
 /// Encoded values are stored, so later versions of a program must still decode them. `decode` also
 /// receives bytes from the network, and must give the same result on every replica.
 ///
-/// The provided encodings are stable. Integers are big-endian. Strings and bytes are stored as they
-/// are. `bool`, `Option` and `Result` start with a byte that is 1 for `true`, `Some` and `Ok`, and
-/// otherwise 0. Each field of a tuple but the last starts with its length as a `u32`.
+/// The provided encodings are stable, and restore a value exactly or fail. A *field* is a value
+/// after its length as a `u32`.
+///
+/// | Type | Encoding |
+/// |---|---|
+/// | Integers, `f32`, `f64`, `char` | Big-endian. `usize` and `isize` have 64 bits, and `char` has 32. |
+/// | `String`, `Box<str>`, `Arc<str>`, `Bytes`, `Vec<u8>` | The bytes as they are |
+/// | `()` | Nothing |
+/// | `bool`, `Option`, `Result` | 1 for `true`, `Some` and `Ok`, otherwise 0; then any value |
+/// | Tuples of 2 to 12 | Each value but the last as a field, then the last |
+/// | Arrays, `Vec`, `VecDeque`, `Box<[T]>`, `Arc<[T]>` | Each element as a field. Floats and integers of a fixed width have no length. |
+/// | `BTreeSet`, `BTreeMap` | Each key as a field, and any value as a field after it |
+/// | `HashSet`, `HashMap` | The same, in the order of the encoded keys |
+/// | `Duration`, `SystemTime` | Nanoseconds as a `u128`; a time counts from 1970 |
+/// | `IpAddr`, `Ipv4Addr`, `Ipv6Addr` | 4 or 16 bytes |
+/// | `Arc<T>` | As `T` |
+///
+/// With the feature `serde`, `Json` and `Compact` cover your own types.
 pub trait Codec: Sized {
     /// Appends the encoding to `out`, which may already hold other data.
     ///
@@ -24,135 +85,30 @@ pub trait Codec: Sized {
     /// # Errors
     /// The bytes are not a valid encoding.
     fn decode(bytes: &[u8]) -> Result<Self>;
-}
 
-/// Gives a serde type a [`Codec`] that uses JSON: `impl Json for Command {}`. Needs the feature
-/// `serde`.
-#[cfg(feature = "serde")]
-pub trait Json: serde::Serialize + serde::de::DeserializeOwned {}
-
-#[cfg(feature = "serde")]
-impl<T: Json> Codec for T {
-    fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
-        Ok(serde_json::to_writer(out, self)?)
+    /// Encodes the elements of a sequence. Numbers override it, which keeps `Vec<u8>` raw bytes.
+    #[doc(hidden)]
+    fn __encode_elements(items: &[Self], out: &mut Vec<u8>) -> Result<()> {
+        encode_fields(items, out)
     }
 
-    fn decode(bytes: &[u8]) -> Result<T> {
-        Ok(serde_json::from_slice(bytes)?)
+    /// Reverses `__encode_elements`.
+    #[doc(hidden)]
+    fn __decode_elements(bytes: &[u8]) -> Result<Vec<Self>> {
+        decode_fields(bytes).collect()
     }
 }
 
-macro_rules! integers {
-    ($($type:ty),*) => {$(
-        impl Codec for $type {
-            fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
-                out.extend_from_slice(&self.to_be_bytes());
-                Ok(())
-            }
-
-            fn decode(bytes: &[u8]) -> Result<$type> {
-                exactly(bytes).map(<$type>::from_be_bytes)
-            }
-        }
-    )*};
-}
-integers!(u32, u64, i32, i64);
-
-macro_rules! byte_strings {
-    ($($type:ty: $decode:expr),*) => {$(
-        impl Codec for $type {
-            fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
-                out.extend_from_slice(self.as_ref());
-                Ok(())
-            }
-
-            fn decode(bytes: &[u8]) -> Result<$type> {
-                $decode(bytes)
-            }
-        }
-    )*};
-}
-byte_strings!(
-    Vec<u8>: |bytes| Ok(<[u8]>::to_vec(bytes)),
-    Bytes: |bytes| Ok(Bytes::copy_from_slice(bytes)),
-    String: |bytes| Ok(str::from_utf8(bytes)?.to_owned())
-);
-
-impl Codec for () {
-    fn encode(&self, _: &mut Vec<u8>) -> Result<()> {
-        Ok(())
-    }
-
-    fn decode(bytes: &[u8]) -> Result<()> {
-        exactly(bytes).map(|[]| ())
-    }
+fn encode_fields<'a, T: Codec + 'a>(
+    items: impl IntoIterator<Item = &'a T>,
+    out: &mut Vec<u8>,
+) -> Result<()> {
+    items.into_iter().try_for_each(|item| put_field(item, out))
 }
 
-impl Codec for bool {
-    fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
-        out.push(u8::from(*self));
-        Ok(())
-    }
-
-    fn decode(bytes: &[u8]) -> Result<bool> {
-        Ok(Option::<()>::decode(bytes)?.is_some())
-    }
-}
-
-impl<T: Codec> Codec for Option<T> {
-    fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
-        out.push(u8::from(self.is_some()));
-        self.as_ref().map_or(Ok(()), |value| value.encode(out))
-    }
-
-    fn decode(bytes: &[u8]) -> Result<Option<T>> {
-        Ok(Result::<T, ()>::decode(bytes)?.ok())
-    }
-}
-
-impl<T: Codec, E: Codec> Codec for Result<T, E> {
-    fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
-        out.push(u8::from(self.is_ok()));
-        match self {
-            Ok(value) => value.encode(out),
-            Err(error) => error.encode(out),
-        }
-    }
-
-    fn decode(bytes: &[u8]) -> Result<Result<T, E>> {
-        match bytes {
-            [1, value @ ..] => T::decode(value).map(Ok),
-            [0, error @ ..] => E::decode(error).map(Err),
-            _ => Err("expected a byte that is 0 or 1".into()),
-        }
-    }
-}
-
-impl<A: Codec, B: Codec> Codec for (A, B) {
-    fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
-        put_field(&self.0, out)?;
-        self.1.encode(out)
-    }
-
-    fn decode(mut bytes: &[u8]) -> Result<(A, B)> {
-        Ok((A::decode(take_field(&mut bytes)?)?, B::decode(bytes)?))
-    }
-}
-
-impl<A: Codec, B: Codec, C: Codec> Codec for (A, B, C) {
-    fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
-        put_field(&self.0, out)?;
-        put_field(&self.1, out)?;
-        self.2.encode(out)
-    }
-
-    fn decode(bytes: &[u8]) -> Result<(A, B, C)> {
-        <(A, (B, C))>::decode(bytes).map(|(a, (b, c))| (a, b, c))
-    }
-}
-
-fn exactly<const N: usize>(bytes: &[u8]) -> Result<[u8; N]> {
-    bytes.try_into().map_err(|_| format!("expected {N} bytes, but found {}", bytes.len()).into())
+/// Each item takes at least four bytes, so the input bounds their number. Stop at the first error.
+fn decode_fields<T: Codec>(mut bytes: &[u8]) -> impl Iterator<Item = Result<T>> {
+    iter::from_fn(move || (!bytes.is_empty()).then(|| T::decode(take_field(&mut bytes)?)))
 }
 
 /// Appends a value after its length.

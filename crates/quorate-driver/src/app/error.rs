@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_core::Offset;
 
+use super::codec::{Mode, with_mode};
 use super::{Result, SessionId};
 
 /// The reason why a write has no reply. [`is_unknown`](WriteError::is_unknown) tells whether it is
@@ -51,10 +52,22 @@ pub enum WriteError {
     },
     /// An earlier attempt was applied, but its reply is not available.
     #[error(
-        "the command was already applied, but its reply exceeded 1 MiB or cannot be encoded and \
-         decoded"
+        "the command was already applied, but its reply was too large to keep, or cannot be \
+         encoded and decoded"
     )]
     ReplyNotKept,
+    /// Not every node has the version that the command [requires](super::App::required_version).
+    #[error(
+        "not applied: the command requires version {required} of the application on every node, \
+         but {}; upgrade and start all nodes first",
+        lowest.map_or("not all have reported theirs".to_owned(), |it| format!("one has {it}"))
+    )]
+    VersionTooLow {
+        /// The version that the command requires.
+        required: u32,
+        /// The lowest version among the nodes, if it is known.
+        lowest: Option<u32>,
+    },
 }
 
 impl WriteError {
@@ -96,9 +109,15 @@ pub enum StateError {
     },
 }
 
+/// Calls code of the application. It may use a codec for data of its own, which an earlier release
+/// may have written, so the strict rules apply only where the library itself asks for them.
+pub(super) fn as_application<T>(call: impl FnOnce() -> T) -> T {
+    with_mode(Mode::Lenient, call)
+}
+
 /// Calls the application, and turns its error or panic into a message.
 pub(super) fn guarded<T>(call: impl FnOnce() -> Result<T>) -> Result<T, String> {
-    match catch_unwind(AssertUnwindSafe(call)) {
+    match catch_unwind(AssertUnwindSafe(|| as_application(call))) {
         Ok(result) => result.map_err(|error| {
             let causes = std::iter::successors(error.source(), |cause| cause.source());
             causes.fold(error.to_string(), |text, cause| match cause.to_string() {

@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_core::message::ErrorCode;
-use quorate_core::{Epoch, OffsetAndEpoch};
+use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_rpc::ApiKey;
-use quorate_wire::message::EnvelopeResponse;
+use quorate_wire::message::{EnvelopeRequest, EnvelopeResponse};
 
+use super::error::guarded;
 use super::forward::{Forward, put_rejection};
 use super::state::State;
-use super::{App, Applied, SharedState, StateError, record};
+use super::{App, Applied, Level, Reports, SharedState, StateError, record, reports};
+use crate::lane::failure;
 use crate::service::{ApiSpec, Authorizer, Context, Service, ServiceEvent, ServiceRequest};
 use crate::{CommittedBatch, Leadership, SnapshotReader, SnapshotRecords, StateMachine};
 
@@ -31,17 +34,23 @@ pub enum Update<R> {
     Loaded(OffsetAndEpoch),
     /// The application failed. The machine ignores all later input, and the node must stop.
     Failed(String),
+    /// The level has changed. It precedes the update of the batch or snapshot that changed it.
+    #[doc(hidden)]
+    Level(Level),
 }
 
 /// The service that applies an [`App`]'s commands and, on the leader, appends forwarded writes.
 pub struct Machine<A: App> {
     state: State<A>,
+    reports: Reports,
     writer: u64,
     report: Box<dyn FnMut(Update<A::Reply>) + Send>,
     authorizer: Option<Arc<dyn Authorizer>>,
     has_failed: bool,
     /// The last epoch that this node led.
     led: Option<Epoch>,
+    /// The epoch of the first batch of control records since the start.
+    first_epoch: Option<Epoch>,
     /// The number of each writer's last request that was appended in that epoch.
     forwarded: BTreeMap<u64, u64>,
 }
@@ -57,20 +66,27 @@ impl<A: App> Machine<A> {
         cluster: &str,
         writer: u64,
         log_has: impl FnOnce(OffsetAndEpoch) -> bool,
-        report: impl FnMut(Update<A::Reply>) + Send + 'static,
+        mut report: impl FnMut(Update<A::Reply>) + Send + 'static,
     ) -> Result<Machine<A>, StateError> {
+        let state = State::open(app, cluster, log_has)?;
+        if state.level != Level::FIRST {
+            report(Update::Level(state.level));
+        }
         Ok(Machine {
-            state: State::open(app, cluster, log_has)?,
+            reports: Reports::new(cluster, state.version, state.level),
+            state,
             writer,
             report: Box::new(report),
             authorizer: None,
             has_failed: false,
             led: None,
+            first_epoch: None,
             forwarded: BTreeMap::new(),
         })
     }
 
-    /// Sets the authorizer of all requests. It sees forwarded writes as [`ApiKey::Envelope`].
+    /// Sets the authorizer of all requests. It sees forwarded writes as [`ApiKey::Envelope`], and
+    /// the nodes' reports of their versions and digests as [`ApiKey::Fetch`].
     #[must_use]
     pub fn with_authorizer(self, authorizer: Option<Arc<dyn Authorizer>>) -> Machine<A> {
         Machine { authorizer, ..self }
@@ -81,30 +97,79 @@ impl<A: App> Machine<A> {
         self.state.shared.clone()
     }
 
+    /// Returns the versions and digests that this node reports and receives.
+    #[doc(hidden)]
+    pub fn reports(&self) -> Reports {
+        self.reports.clone()
+    }
+
     /// Returns the records of a snapshot of the current state, unless the application has failed.
     pub fn records(&self) -> Option<SnapshotRecords> {
-        self.state.snapshot()
+        // New nodes and backups would copy a wrong state, and the log could no longer correct it.
+        match self.reports.divergence().filter(|it| !it.majority.is_empty()) {
+            Some(_) => Some(Box::new(failure("the state has diverged").into_iter())),
+            None => self.state.snapshot(),
+        }
     }
 
     fn run(&mut self, step: impl FnOnce(&mut State<A>) -> Result<Update<A::Reply>, String>) {
         if !self.has_failed {
             let update = step(&mut self.state);
             self.has_failed = update.is_err();
+            if self.has_failed {
+                // The log moves on, so neither a read nor a snapshot may see this state.
+                self.state.shared.close();
+            }
+            if matches!(update, Ok(Update::Applied(..) | Update::Loaded(_)))
+                && self.reports.on_changed(self.state.level)
+            {
+                (self.report)(Update::Level(self.state.level));
+            }
             (self.report)(update.unwrap_or_else(Update::Failed));
+        }
+    }
+
+    /// Takes the digest at the end of a batch, where a state on disk is committed.
+    fn take_digest(&self, end: Offset) {
+        match self.state.shared.read(|app| guarded(|| app.digest())) {
+            Some(Ok(digest)) => self.reports.on_digest(end, digest),
+            Some(Err(error)) => {
+                tracing::error!(target: "quorate_node::app", ?error, "`App::digest` failed");
+            }
+            None => {}
+        }
+    }
+
+    /// Returns the data of the response to a report or to forwarded writes.
+    fn serve(
+        &mut self,
+        request: &ServiceRequest,
+        cx: &mut Context<'_>,
+    ) -> Result<Vec<u8>, ErrorCode> {
+        let envelope = request.decode::<EnvelopeRequest>();
+        let is_report =
+            envelope.as_ref().is_ok_and(|it| it.request_data.starts_with(&reports::HEADER));
+        if let Some(authorizer) = &self.authorizer {
+            // A replica that may not write must still report its version.
+            let api = if is_report { ApiKey::Fetch } else { request.api() };
+            authorizer.authorize(api, request.context())?;
+        }
+        let envelope = envelope.map_err(|_| ErrorCode::INVALID_REQUEST)?;
+        match is_report {
+            true => {
+                self.reports.on_report(cx.now(), &envelope).map_err(|_| ErrorCode::INVALID_REQUEST)
+            }
+            false => self.append(&envelope, cx),
         }
     }
 
     /// Appends the valid records of a request once, and returns the list of the others.
     fn append(
         &mut self,
-        request: &ServiceRequest,
+        envelope: &EnvelopeRequest,
         cx: &mut Context<'_>,
     ) -> Result<Vec<u8>, ErrorCode> {
-        if let Some(authorizer) = &self.authorizer {
-            authorizer.authorize(request.api(), request.context())?;
-        }
-        let envelope = request.decode().map_err(|_| ErrorCode::INVALID_REQUEST)?;
-        let forward = Forward::decode(&envelope).map_err(|_| ErrorCode::INVALID_REQUEST)?;
+        let forward = Forward::decode(envelope).map_err(|_| ErrorCode::INVALID_REQUEST)?;
         if forward.cluster != self.state.cluster {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
@@ -119,7 +184,9 @@ impl<A: App> Machine<A> {
         for (index, record) in forward.records.into_iter().enumerate() {
             let bytes = record.len() + Context::RECORD_OVERHEAD;
             let checked = match bytes <= limit {
-                true => record::validate::<A::Command>(&record),
+                true => {
+                    record::validate::<A::Command>(&record, self.state.level, self.state.version)
+                }
                 false => Err(format!("{bytes} bytes exceed the batch limit of {limit} bytes")),
             };
             if let Err(reason) = checked {
@@ -151,15 +218,26 @@ impl<A: App> StateMachine for Machine<A> {
     fn apply(&mut self, batch: &CommittedBatch) {
         let (end, writer) = (OffsetAndEpoch::new(batch.end_offset(), batch.epoch()), self.writer);
         self.run(|state| Ok(Update::Applied(end, state.apply(batch, writer)?)));
+        if std::mem::take(&mut self.state.is_digest_due) {
+            self.take_digest(end.offset);
+        }
+    }
+
+    fn bootstrap(&mut self, records: &[Bytes]) {
+        let is_empty = self.state.resumed.is_none_or(|at| at.offset == Offset::ZERO);
+        if is_empty && records == [Level::of_new_cluster()] {
+            self.reports.set_new(true);
+        }
     }
 
     fn skip_control_batch(&mut self, end: OffsetAndEpoch) {
+        self.first_epoch.get_or_insert(end.epoch);
         self.run(|state| state.skip(end).map(|()| Update::Control(end)));
     }
 
     fn load(&mut self, snapshot: &mut SnapshotReader<'_>) {
         let id = snapshot.id();
-        self.run(|state| state.load(id, snapshot).map(|()| Update::Loaded(id)));
+        self.run(|state| super::history::load(state, id, snapshot).map(|()| Update::Loaded(id)));
     }
 
     fn snapshot(&mut self) -> Option<SnapshotRecords> {
@@ -171,6 +249,10 @@ impl<A: App> StateMachine for Machine<A> {
     }
 
     fn leader_changed(&mut self, leadership: &Leadership) {
+        // Only the first leader knows that its cluster is new. This disk may replace a lost one.
+        if self.first_epoch.is_some_and(|first| first < leadership.epoch) {
+            self.reports.set_new(false);
+        }
         if leadership.token.is_some() && self.led != Some(leadership.epoch) {
             self.led = Some(leadership.epoch);
             self.forwarded.clear();
@@ -188,10 +270,13 @@ impl<A: App> Service for Machine<A> {
     }
 
     fn handle(&mut self, event: ServiceEvent, cx: &mut Context<'_>) {
+        if matches!(event, ServiceEvent::Activated) && self.reports.is_new_cluster() {
+            cx.append(vec![Level::of_new_cluster()]).expect("a leader takes a small record");
+        }
         let ServiceEvent::Request { id, request } = event else { return };
         let mut response = EnvelopeResponse::default();
-        match self.append(&request, cx) {
-            Ok(rejections) => response.response_data = Some(rejections.into()),
+        match self.serve(&request, cx) {
+            Ok(data) => response.response_data = Some(data.into()),
             Err(error) => response.error_code = error.0,
         }
         // The writer learns of the commit from its own log, so the response does not wait for it.

@@ -6,12 +6,15 @@ use std::fmt;
 use bytes::Bytes;
 use quorate_core::Offset;
 
-use super::codec::take;
+use super::codec::{take, with_mode};
+use super::level::Level;
 use super::{Codec, Result, WriteError, record};
 
 // These limits decide which commands are applied, so they belong to the stored format.
 const MAX_REPLY_BYTES: usize = 1 << 20;
 const MAX_TOTAL_BYTES: usize = 16 << 20;
+/// In format 2, replies of up to this size are dropped only after all larger ones.
+const SMALL_REPLY_BYTES: usize = 1 << 10;
 
 /// Identifies a session on every node of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -44,12 +47,18 @@ impl Session {
     fn reply_bytes(&self) -> usize {
         self.reply.as_ref().map_or(0, Bytes::len)
     }
+
+    /// Its place in the order in which replies are dropped.
+    fn reply_rank(&self) -> (bool, Offset) {
+        (self.reply_bytes() <= SMALL_REPLY_BYTES, self.used)
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
     sessions: BTreeMap<SessionId, Session>,
     by_use: BTreeMap<Offset, SessionId>,
+    by_reply: BTreeMap<(bool, Offset), SessionId>,
     reply_bytes: usize,
     changed: BTreeSet<SessionId>,
 }
@@ -81,12 +90,21 @@ impl Sessions {
         sequence: u64,
         at: Offset,
         reply: &impl Codec,
+        level: Level,
     ) {
         // The command is committed, so a reply without an encoding must not stop the replicas.
         let mut encoded = Vec::new();
-        let is_kept = reply.encode(&mut encoded).is_ok() && encoded.len() <= MAX_REPLY_BYTES;
+        let is_encoded = with_mode(level.log_mode(), || reply.encode(&mut encoded).is_ok());
+        let is_kept = is_encoded && encoded.len() <= MAX_REPLY_BYTES;
         let reply = is_kept.then(|| Bytes::copy_from_slice(&encoded));
         self.insert(id, Session { sequence, used: at, reply });
+        // Format 1 evicts whole sessions instead.
+        while level.format > 1
+            && self.reply_bytes > MAX_TOTAL_BYTES
+            && let Some((_, id)) = self.by_reply.pop_first()
+        {
+            self.insert(id, Session { reply: None, ..self.sessions[&id] });
+        }
         self.evict(usize::MAX);
     }
 
@@ -119,6 +137,9 @@ impl Sessions {
     fn insert(&mut self, id: SessionId, session: Session) {
         self.remove(id);
         self.by_use.insert(session.used, id);
+        if session.reply_bytes() > 0 {
+            self.by_reply.insert(session.reply_rank(), id);
+        }
         self.reply_bytes += session.reply_bytes();
         self.sessions.insert(id, session);
     }
@@ -127,6 +148,7 @@ impl Sessions {
         self.changed.insert(id);
         if let Some(session) = self.sessions.remove(&id) {
             self.by_use.remove(&session.used);
+            self.by_reply.remove(&session.reply_rank());
             self.reply_bytes -= session.reply_bytes();
         }
     }

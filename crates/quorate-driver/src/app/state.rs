@@ -1,16 +1,16 @@
 //! The replicated state: the application, its sessions and its place in the log.
 
-use std::sync::{Arc, PoisonError, RwLock, TryLockError};
-
 use bytes::Bytes;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 
-use super::codec::take;
+use super::codec::{put_field, take, take_field, with_mode};
 use super::error::guarded;
+use super::level::Level;
 use super::record::{self, Body, Record};
 use super::sessions::Sessions;
 use super::{
-    App, Codec, Context, Result, SessionId, Snapshot, SnapshotReader, StateError, WriteError,
+    App, Codec, Context, Result, SessionId, SharedState, Snapshot, SnapshotReader, StateError,
+    WriteError,
 };
 use crate::{CommittedBatch, SnapshotRecords};
 
@@ -39,46 +39,18 @@ pub enum Output<R> {
     Session(SessionId),
 }
 
-/// Read access to the application from any thread.
-pub struct SharedState<A>(Arc<RwLock<Option<A>>>);
-
-impl<A> SharedState<A> {
-    /// Reads the application between two batches. Returns `None` once it has failed or stopped.
-    pub fn read<T>(&self, read: impl FnOnce(&A) -> T) -> Option<T> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).as_ref().map(read)
-    }
-
-    /// Like [`read`](SharedState::read), but does not wait.
-    ///
-    /// # Errors
-    /// Returns the closure while a batch is applied or a snapshot is loaded.
-    pub fn try_read<T, F: FnOnce(&A) -> T>(&self, read: F) -> Result<Option<T>, F> {
-        match self.0.try_read() {
-            Ok(app) => Ok(app.as_ref().map(read)),
-            Err(TryLockError::Poisoned(app)) => Ok(app.into_inner().as_ref().map(read)),
-            Err(TryLockError::WouldBlock) => Err(read),
-        }
-    }
-
-    /// Changes the application. A failure drops it, because its state may be half changed.
-    fn change<T>(&self, change: impl FnOnce(&mut A) -> Result<T>) -> Result<T, String> {
-        let mut slot = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        let app = slot.as_mut().ok_or("the application has stopped")?;
-        guarded(|| change(app)).inspect_err(|_| *slot = None)
-    }
-}
-
-impl<A> Clone for SharedState<A> {
-    fn clone(&self) -> SharedState<A> {
-        SharedState(self.0.clone())
-    }
-}
-
 pub(super) struct State<A> {
     pub(super) shared: SharedState<A>,
     pub(super) cluster: String,
     /// The position at the start, if the state is on disk.
     pub(super) resumed: Option<OffsetAndEpoch>,
+    /// The end of the last batch or snapshot in the state.
+    pub(super) position: OffsetAndEpoch,
+    pub(super) level: Level,
+    /// The version of the application.
+    pub(super) version: u32,
+    /// Whether the last batch has asked for a digest.
+    pub(super) is_digest_due: bool,
     sessions: Sessions,
 }
 
@@ -88,9 +60,12 @@ impl<A: App> State<A> {
         cluster: &str,
         log_has: impl FnOnce(OffsetAndEpoch) -> bool,
     ) -> Result<State<A>, StateError> {
-        let mut sessions = Sessions::default();
+        let (mut sessions, mut level, mut version) = (Sessions::default(), Level::FIRST, 0);
         let stored = guarded(|| {
-            app.open()?.map(|entries| restore(&entries, cluster, &mut sessions)).transpose()
+            let restore = |entries: Vec<_>| restore(&entries, cluster, &mut sessions, &mut level);
+            let stored = app.open()?.map(restore).transpose()?;
+            version = app.version();
+            level.check_version(version).map(|()| stored)
         });
         let stored = stored.map_err(StateError::Open)?;
         if let Some((position, state)) = &stored {
@@ -104,9 +79,13 @@ impl<A: App> State<A> {
         }
         drop(sessions.take_changes());
         Ok(State {
-            shared: SharedState(Arc::new(RwLock::new(Some(app)))),
+            shared: SharedState::new(app),
             cluster: cluster.to_owned(),
+            position: stored.as_ref().map(|(position, _)| *position).unwrap_or_default(),
             resumed: stored.map(|(position, _)| position),
+            level,
+            version,
+            is_digest_due: false,
             sessions,
         })
     }
@@ -123,8 +102,8 @@ impl<A: App> State<A> {
             for (offset, bytes) in batch.records() {
                 at.offset = offset;
                 let record = Record::parse(bytes)?;
-                let result = self.apply_record(app, &at, record.body)?;
-                if record.writer == writer {
+                let result = self.apply_record(app, at, &record)?;
+                if let Some(result) = result.transpose().filter(|_| record.writer == writer) {
                     results.push(Applied { number: record.number, offset, result });
                 }
             }
@@ -134,16 +113,27 @@ impl<A: App> State<A> {
         Ok(results)
     }
 
+    /// The outer error stops the node, and the inner one refuses the write.
     fn apply_record(
         &mut self,
         app: &mut A,
-        at: &Context,
-        body: Body<'_>,
-    ) -> Result<Result<Output<A::Reply>, WriteError>> {
-        let reply = match body {
-            Body::Command(command) => app.apply(at, Codec::decode(command)?)?,
+        at: Context,
+        record: &Record<'_>,
+    ) -> Result<Result<Option<Output<A::Reply>>, WriteError>> {
+        if let Err(error) = self.level.allows(record.required) {
+            return Ok(Err(error));
+        }
+        self.level.required = self.level.required.max(record.required);
+        self.level.check_version(self.version)?;
+        let (level, at) = (self.level, Context { version: self.level.required, ..at });
+        let mut apply = |command| match level.format {
+            1 => with_mode(level.log_mode(), || app.apply(&at, Codec::decode(command)?)),
+            _ => app.apply(&at, with_mode(level.log_mode(), || Codec::decode(command))?),
+        };
+        let reply = match record.body {
+            Body::Command(command) => apply(command)?,
             Body::OpenSession { limit } => {
-                return Ok(Ok(Output::Session(self.sessions.open(at.offset, limit))));
+                return Ok(Ok(Some(Output::Session(self.sessions.open(at.offset, limit)))));
             }
             Body::SessionCommand { session, sequence, command } => {
                 match self.sessions.check(session, sequence) {
@@ -153,14 +143,22 @@ impl<A: App> State<A> {
                         Err(_) => return Ok(Err(WriteError::ReplyNotKept)),
                     },
                     Ok(None) => {
-                        let reply = app.apply(at, Codec::decode(command)?)?;
-                        self.sessions.on_applied(session, sequence, at.offset, &reply);
+                        let reply = apply(command)?;
+                        self.sessions.on_applied(session, sequence, at.offset, &reply, level);
                         reply
                     }
                 }
             }
+            Body::Level(level) => {
+                self.level.change(level);
+                return Ok(Ok(None));
+            }
+            Body::Check => {
+                self.is_digest_due = true;
+                return Ok(Ok(None));
+            }
         };
-        Ok(Ok(Output::Reply(reply)))
+        Ok(Ok(Some(Output::Reply(reply))))
     }
 
     /// Moves past a batch of control records.
@@ -175,7 +173,9 @@ impl<A: App> State<A> {
         records: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<(), String> {
         let loaded = self.shared.clone().change(|app| {
-            let mut reader = SnapshotReader::open(records, &mut self.sessions)?;
+            let (level, mut reader) = SnapshotReader::open(records, &mut self.sessions)?;
+            level.check_version(self.version)?;
+            self.level = level;
             app.load(&mut reader)?;
             reader.finish()?;
             self.commit(app, id)
@@ -185,42 +185,57 @@ impl<A: App> State<A> {
 
     pub(super) fn snapshot(&self) -> Option<SnapshotRecords> {
         let snapshot = self.shared.read(|app| guarded(|| app.snapshot()))?;
-        Some(snapshot.unwrap_or_else(Snapshot::failed).into_records(&self.sessions))
+        Some(snapshot.unwrap_or_else(Snapshot::failed).into_records(self.level, &self.sessions))
     }
 
     fn commit(&mut self, app: &mut A, position: OffsetAndEpoch) -> Result<()> {
+        self.position = position;
         let sessions = self.sessions.take_changes();
         if self.resumed.is_none() {
             return Ok(());
         }
-        let mut entry = record::begin(record::POSITION);
+        let has_level = self.level.format > 1;
+        let mut entry =
+            record::begin(if has_level { record::POSITION_AND_LEVEL } else { record::POSITION });
         position.offset.0.encode(&mut entry)?;
         position.epoch.0.encode(&mut entry)?;
-        self.cluster.encode(&mut entry)?;
+        if has_level {
+            put_field(&self.cluster, &mut entry)?;
+            self.level.encode(&mut entry)?;
+        } else {
+            self.cluster.encode(&mut entry)?;
+        }
         app.commit(&[(POSITION_KEY, Some(entry))].into_iter().chain(sessions).collect::<Vec<_>>())
     }
 }
 
-/// Drops the application even if readers remain, so that it closes its files.
 impl<A> Drop for State<A> {
     fn drop(&mut self) {
-        self.shared.0.write().unwrap_or_else(PoisonError::into_inner).take();
+        self.shared.close();
     }
 }
 
-/// Restores the sessions from a progress table, and returns its position and cluster id.
+/// Restores the sessions and the level from a progress table, and returns its position and cluster id.
 fn restore(
     entries: &[(u64, Vec<u8>)],
     cluster: &str,
     sessions: &mut Sessions,
+    level: &mut Level,
 ) -> Result<(OffsetAndEpoch, String)> {
     let start = OffsetAndEpoch::new(Offset::ZERO, Epoch(0));
     let mut found = entries.is_empty().then(|| (start, cluster.to_owned()));
     for (key, entry) in entries {
         match (*key, record::split(entry)?) {
-            (POSITION_KEY, (record::POSITION, mut fields)) => {
+            (
+                POSITION_KEY,
+                (kind @ (record::POSITION | record::POSITION_AND_LEVEL), mut fields),
+            ) => {
                 let offset = Offset(i64::from_be_bytes(take(&mut fields)?));
                 let epoch = Epoch(i32::from_be_bytes(take(&mut fields)?));
+                if kind == record::POSITION_AND_LEVEL {
+                    let cluster = take_field(&mut fields)?;
+                    (*level, fields) = (Level::decode(fields)?, cluster);
+                }
                 found = Some((OffsetAndEpoch::new(offset, epoch), String::decode(fields)?));
             }
             (1.., (record::SESSION, fields)) => sessions.restore(fields)?,

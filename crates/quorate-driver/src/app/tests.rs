@@ -1,3 +1,5 @@
+mod format_2;
+
 use std::net::Ipv4Addr;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -163,7 +165,7 @@ fn a_later_format_or_an_incomplete_snapshot_stops_the_machine() {
         Update::Failed(message) => message,
         other => panic!("{other:?}"),
     };
-    let later = Fixture::new().apply_record(Bytes::from_static(b"Q\x02\x01"));
+    let later = Fixture::new().apply_record(Bytes::from_static(b"Q\x03\x01"));
     assert!(failure(later).contains("upgrade this node"));
     let mut records: Vec<_> = Fixture::new().host.snapshot().unwrap().collect();
     assert!(matches!(Fixture::new().load(records.clone()), Update::Loaded(_)));
@@ -173,7 +175,7 @@ fn a_later_format_or_an_incomplete_snapshot_stops_the_machine() {
 }
 
 #[test]
-fn stored_replies_are_bounded() {
+fn stored_replies_are_bounded_in_format_1() {
     let mut fixture = Fixture::new();
     for _ in 1..=18 {
         fixture.apply(Proposal::open_session(100)).unwrap();

@@ -213,6 +213,7 @@ impl<T, R> Writer<T, R> {
                 self.on_epoch(id.epoch);
             }
             Update::Failed(_) => self.stop(),
+            Update::Level(_) => {}
         }
     }
 

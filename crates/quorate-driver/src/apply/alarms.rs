@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_core::alarms::AlarmKind;
+use quorate_core::wording::term;
 use quorate_rpc::diagnostics::add_alarm;
 
 const STALLED_AFTER: Duration = Duration::from_secs(5);
@@ -29,9 +30,11 @@ impl ApplyState {
         if let Some(age) = self.task_age.filter(|age| *age >= limit) {
             let message = format!(
                 "the apply thread of node {node} has made no progress for {} s, so the node \
-                 applies no records and serves no brokers. If it leads, run `quorate quorum \
-                 transfer --to ID`. Check its host and its log, and restart it if this lasts",
-                age.as_secs()
+                 applies no records and its clients wait. Check its host and its log, and restart \
+                 it if this lasts. A leader hands over by itself to a voter that keeps up; if it \
+                 still leads, check the other voters, or {}",
+                age.as_secs(),
+                term("run `quorate quorum transfer --to ID`", "call `transfer_leadership`")
             );
             add_alarm(encoded, AlarmKind::StalledApply, node, message);
         }

@@ -44,6 +44,8 @@ const EXPANSION_FACTOR: u64 = 4;
 #[derive(Debug)]
 pub(crate) struct Trigger {
     triggers: SnapshotTriggers,
+    /// See [`Limits::scales_snapshot_interval`](crate::Limits::scales_snapshot_interval).
+    pub(crate) is_scaled: bool,
     /// The end of the last snapshot, and the bytes applied since.
     last: Mark,
     /// The value to restore to `last` if the snapshot being written fails.
@@ -70,6 +72,7 @@ impl Trigger {
     pub(crate) fn new(triggers: SnapshotTriggers, end: Offset, now: Instant) -> Trigger {
         Trigger {
             triggers,
+            is_scaled: false,
             last: Mark { end, bytes: 0, at: now },
             before: None,
             failures: 0,
@@ -91,7 +94,8 @@ impl Trigger {
 
     pub(crate) fn on_loaded(&mut self, end: Offset, size: u64, now: Instant) {
         let is_writing = self.is_writing();
-        *self = Trigger { size, ..Trigger::new(self.triggers, end, now) };
+        *self =
+            Trigger { size, is_scaled: self.is_scaled, ..Trigger::new(self.triggers, end, now) };
         self.before = is_writing.then_some(self.last);
     }
 
@@ -108,6 +112,7 @@ impl Trigger {
     /// Whether the byte threshold is reached.
     pub(crate) fn has_enough(&self) -> bool {
         self.last.bytes >= self.triggers.bytes_between
+            && (!self.is_scaled || self.last.bytes >= self.size)
     }
 
     /// Whether a snapshot was taken and has not ended.
@@ -128,7 +133,8 @@ impl Trigger {
 
     /// The time until which the next snapshot waits for a burst, if it may.
     fn end_of_burst(&self) -> Option<Instant> {
-        let may_wait = self.size >= LARGE_SNAPSHOT
+        let may_wait = !self.is_scaled
+            && self.size >= LARGE_SNAPSHOT
             && self.last.bytes < self.size.saturating_mul(EXPANSION_FACTOR);
         let since = self.delayed_since.unwrap_or(self.applied_at);
         may_wait.then(|| (self.applied_at + BURST_GAP).min(since + LONGEST_DELAY))
@@ -217,6 +223,16 @@ mod tests {
         assert_eq!(trigger.due(Offset(6)), Some(start + step + BURST_GAP), "the burst ends");
         trigger.triggers.interval = Some(step * 5);
         assert_eq!(burst(&mut trigger, start, 100), step * 5, "the interval is not exceeded");
+    }
+
+    #[test]
+    fn a_scaled_interval_is_the_size_of_the_last_snapshot() {
+        let start = Instant::default();
+        for (size, batch_bytes, batches) in [(10, 50, 2), (440 << 20, 1 << 20, 440)] {
+            let mut trigger = Trigger { is_scaled: true, ..trigger(start) };
+            trigger.on_loaded(Offset(5), size, start);
+            assert_eq!(burst(&mut trigger, start, batch_bytes), BURST_GAP / 2 * batches);
+        }
     }
 
     #[test]

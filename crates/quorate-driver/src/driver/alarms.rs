@@ -35,6 +35,10 @@ pub(super) struct Alarms {
     empty_vote_at: Option<Instant>,
     /// The timestamp of the batch at offset 0, if it was appended since the start.
     first_batch_ms: Option<i64>,
+    /// The reason why the last snapshot failed, unless a later one succeeded.
+    snapshot_error: Option<String>,
+    /// The message of the alarm `state-diverged`.
+    pub(super) divergence: Option<String>,
 }
 
 impl Alarms {
@@ -60,7 +64,29 @@ impl Alarms {
         });
         let mut alarms = replica.alarms(now);
         alarms.retain(|alarm| !(is_harmless && alarm.kind == AlarmKind::EmptyLogVote));
+        let node = replica.id();
+        let failing = self.snapshot_error.as_ref().map(|reason| {
+            format!(
+                "node {node} cannot write a snapshot, so its log grows without limit. Remove the \
+                 cause, and the node tries again by itself. The error is: {reason}"
+            )
+        });
+        let own = [
+            (AlarmKind::SnapshotsFailing, failing),
+            (AlarmKind::StateDiverged, self.divergence.clone()),
+        ];
+        alarms.extend(own.into_iter().filter_map(|(kind, it)| Some(Alarm::new(kind, node, it?))));
         alarms
+    }
+
+    /// Records the result of a snapshot. The reason can quote the state, so it is cut and escaped.
+    pub(super) fn on_snapshot(&mut self, error: Option<&str>) {
+        let printable = |c: char| if c.is_control() { ' ' } else { c };
+        self.snapshot_error = error.map(|text| text.chars().take(300).map(printable).collect());
+    }
+
+    pub(super) fn snapshot_error(&self) -> Option<&str> {
+        self.snapshot_error.as_deref()
     }
 
     pub(super) fn on_write(&mut self, write: &StoreWrite) {

@@ -14,7 +14,7 @@ use crate::service::ReplyId;
 /// The ids of these requests are apart from the replica's, which count from 1.
 const FIRST_CALL: u64 = 1 << 62;
 
-/// The settings and numbering of requests to the leader.
+/// The settings and numbering of requests to other nodes.
 pub(super) struct Calls {
     last_id: u64,
     pub(super) request_timeout: Duration,
@@ -42,6 +42,7 @@ impl<R: Replies> Driver<R> {
             ExtensionRequest::TransferLeader { to, timeout } => {
                 self.on_remote_transfer(now, id, to, timeout);
             }
+            ExtensionRequest::DescribeApply => self.on_describe_apply(now, id),
             _ => {
                 let error = ErrorCode::UNSUPPORTED_VERSION;
                 let response = ExtensionResponse::rejection(request.api(), error);
@@ -60,6 +61,7 @@ impl<R: Replies> Driver<R> {
     ) {
         self.on_read_index_response(now, id, &response);
         self.on_transfer_response(now, id, &response);
+        self.lag.on_response(id, response);
     }
 
     /// The endpoint of the leader that this replica follows.
@@ -74,9 +76,18 @@ impl<R: Replies> Driver<R> {
         timeout: Duration,
     ) -> Option<CorrelationId> {
         let endpoint = self.followed_endpoint()?.clone();
+        Some(self.call_endpoint(endpoint, request, timeout))
+    }
+
+    pub(super) fn call_endpoint(
+        &mut self,
+        endpoint: Endpoint,
+        request: ExtensionRequest,
+        timeout: Duration,
+    ) -> CorrelationId {
         self.calls.last_id += 1;
         let id = CorrelationId(self.calls.last_id);
         self.actions.extension_requests.push((endpoint, id, request, timeout));
-        Some(id)
+        id
     }
 }

@@ -36,6 +36,10 @@ impl Handover {
         self.held_until.is_some()
     }
 
+    pub(super) fn is_shutdown_requested(&self) -> bool {
+        self.shutdown != Shutdown::NotRequested
+    }
+
     pub(super) fn deadline(&self) -> Option<Instant> {
         match self.shutdown {
             Shutdown::Delayed { until } => Some(self.held_until.map_or(until, |at| at.min(until))),

@@ -18,6 +18,10 @@ const PAUSE_FACTOR: u32 = 11;
 /// The longest pause. A round's measured duration can include unrelated work.
 const MAX_PAUSE: Duration = Duration::from_millis(50);
 
+/// The factor by which responses grow while an observer catches up after a download. It has one
+/// request in flight, so small responses would leave most of its link unused.
+const CATCH_UP_FACTOR: u32 = 16;
+
 /// A client that appends this soon after a commit is taken to wait for each commit.
 const SYNCHRONOUS_GAP: Duration = Duration::from_micros(100);
 /// The idle time after which such a client is taken to have stopped.
@@ -51,11 +55,14 @@ impl<R, C> Observers<R, C> {
         &mut self,
         reply: R,
         mut response: Response<LogRange>,
+        is_catching_up: bool,
     ) -> Option<(R, Response<LogRange>)> {
         match &mut response {
             Response::Fetch(fetch) if fetch.error == ErrorCode::NONE => {
                 if let FetchOutcome::Records(range) = &mut fetch.outcome {
-                    range.max_bytes = range.max_bytes.min(self.limits.observer_response_bytes);
+                    let factor = if is_catching_up { CATCH_UP_FACTOR } else { 1 };
+                    let limit = self.limits.observer_response_bytes.saturating_mul(factor);
+                    range.max_bytes = range.max_bytes.min(limit);
                 }
                 self.waiting.push_back((reply, response));
                 None
@@ -205,7 +212,7 @@ mod tests {
     fn waiting(count: i32) -> Observers<i32, i32> {
         let mut observers = Observers::new(Limits::default());
         for number in 0..count {
-            assert!(observers.push(number, answer(ErrorCode::NONE)).is_none());
+            assert!(observers.push(number, answer(ErrorCode::NONE), false).is_none());
         }
         observers
     }
@@ -302,7 +309,9 @@ mod tests {
         let mut observers = waiting(1);
         let (_, response) = observers.pop(0, 0).expect("it waits");
         assert_eq!(range(&response).max_bytes, observers.limits.observer_response_bytes);
+        assert_eq!(observers.push(0, answer(ErrorCode::NONE), true), None);
+        assert_eq!(range(&observers.pop(0, 0).expect("it waits").1).max_bytes, 1 << 20);
         let refusal = answer(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        assert_eq!(observers.push(1, refusal.clone()), Some((1, refusal)));
+        assert_eq!(observers.push(1, refusal.clone(), false), Some((1, refusal)));
     }
 }

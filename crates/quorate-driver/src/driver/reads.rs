@@ -75,7 +75,7 @@ pub(super) struct Reads {
     retry_at: Option<Instant>,
     /// Confirmed reads by their index.
     applying: BTreeMap<Offset, Vec<Read>>,
-    applied: Offset,
+    pub(super) applied: Offset,
     count: usize,
     /// The time of the next search for reads that have timed out.
     expires_at: Instant,

@@ -15,6 +15,7 @@ use crate::{Filled, unreadable};
 pub(super) struct PendingRequest<T> {
     reply: T,
     is_observer: bool,
+    is_catching_up: bool,
 }
 
 impl<R: Replies> Driver<R> {
@@ -27,7 +28,8 @@ impl<R: Replies> Driver<R> {
             Request::FetchSnapshot(fetch) => !self.replica.voters().contains(&fetch.replica),
             _ => false,
         };
-        self.requests.insert(id, PendingRequest { reply, is_observer });
+        let is_catching_up = self.track_fetcher(now, &request);
+        self.requests.insert(id, PendingRequest { reply, is_observer, is_catching_up });
         self.step(now, Input::Request { id, via, request });
     }
 
@@ -82,11 +84,12 @@ impl<R: Replies> Driver<R> {
         id: RequestId,
         response: Response<LogRange>,
     ) {
-        let Some(PendingRequest { reply, is_observer }) = self.requests.remove(&id) else {
+        let Some(PendingRequest { reply, is_observer, is_catching_up }) = self.requests.remove(&id)
+        else {
             return self.respond_to_service(id, &response);
         };
         let immediate = match is_observer {
-            true => self.observers.push(reply, response),
+            true => self.observers.push(reply, response, is_catching_up),
             false => Some((reply, response)),
         };
         if let Some((reply, response)) = immediate {
@@ -108,7 +111,7 @@ impl<R: Replies> Driver<R> {
         is_observer: bool,
     ) -> usize {
         if let Response::DescribeReplica(description) = &mut response {
-            self.snapshots.add_download_rate(now, description);
+            self.snapshots.describe_downloads(now, description);
             let diagnostics = self.alarms.diagnostics(now, &self.replica);
             self.actions.responses.push((reply, response, Vec::from_iter(diagnostics)));
             return 0;

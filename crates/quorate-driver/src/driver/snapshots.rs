@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::io::{Input, Snapshot, SnapshotWrite};
-use quorate_core::message::ReplicaDescription;
+use quorate_core::message::{ReplicaDescription, Request};
 use quorate_core::{Instant, Offset, OffsetAndEpoch};
 use quorate_rpc::create_snapshot::SnapshotWish;
 use quorate_rpc::records;
@@ -44,7 +44,16 @@ impl<R: Replies> SnapshotState<R> {
         [self.requests.due(), log_at].into_iter().flatten().fold(self.clean_at, Instant::min)
     }
 
-    pub(super) fn add_download_rate(&self, now: Instant, description: &mut ReplicaDescription) {
+    /// Adds the rate of this node's download, or the observers that download from this leader.
+    pub(super) fn describe_downloads(&self, now: Instant, description: &mut ReplicaDescription) {
+        if let Some(changes) = &mut description.changes {
+            // Kafka sends no endpoints, and a broker must not be listed as a possible voter.
+            for (key, endpoints) in self.served.downloaders(now) {
+                if !endpoints.is_empty() && !description.voters.contains(&key) {
+                    changes.observers.entry(key).or_insert_with(|| endpoints.clone());
+                }
+            }
+        }
         if let (Some(described), Some(download)) = (&mut description.download, &self.download)
             && described.id == download.id
         {
@@ -137,12 +146,26 @@ impl<R: Replies> Driver<R> {
                     target: TARGET, snapshot = %id, reason,
                     "a snapshot failed and will be retried later"
                 );
+                self.alarms.on_snapshot(Some(&reason));
                 self.end_snapshot(now, Err(NotTaken::Failed(reason)));
             }
             SnapshotEvent::Dropped => self.end_snapshot(now, Err(NotTaken::Overtaken)),
+            SnapshotEvent::Expired(below) => self.delete_unneeded(below),
             SnapshotEvent::CleanFailed(error) => self.on_clean_failed(now, &error),
             SnapshotEvent::Broken(error) => self.on_storage_failed(now, error),
         }
+    }
+
+    /// Tracks the replicas that fetch a snapshot from this leader. Returns whether the request is
+    /// part of the catch-up that follows.
+    pub(super) fn track_fetcher(&mut self, now: Instant, request: &Request) -> bool {
+        let (served, known) = (&mut self.snapshots.served, self.replica.snapshots());
+        match request {
+            Request::Fetch(fetch) => return served.on_fetch(fetch, known, self.committed, now),
+            Request::FetchSnapshot(fetch) => served.on_fetch_snapshot(fetch, known, now),
+            _ => {}
+        }
+        false
     }
 
     pub(super) fn queue_snapshot_writes(&mut self, now: Instant) {
@@ -185,6 +208,7 @@ impl<R: Replies> Driver<R> {
 
     fn on_frozen(&mut self, now: Instant, snapshot: Snapshot) {
         self.recorder.on_snapshot_created(now, snapshot.size);
+        self.alarms.on_snapshot(None);
         self.notices.push(Notice::SnapshotWritten(snapshot.size));
         let took = now.since(self.snapshots.requests.writing_since().unwrap_or(now));
         tracing::info!(
@@ -217,6 +241,15 @@ impl<R: Replies> Driver<R> {
             let grace = self.limits.new_snapshot_grace;
             let at_most = max_log_start(&known, self.snapshots.frozen, grace, now);
             self.actions.snapshot_jobs.push(SnapshotJob::Clean { known, keep, at_most });
+        }
+    }
+
+    /// Deletes the expired snapshots that only an older one, which a fetcher needs, has kept.
+    fn delete_unneeded(&mut self, below: Offset) {
+        for id in self.snapshots.served.unneeded(self.replica.snapshots()) {
+            if id.offset < below && self.replica.forget_snapshot(id) {
+                self.actions.snapshot_jobs.push(SnapshotJob::Discard(id));
+            }
         }
     }
 }

@@ -187,6 +187,18 @@ impl<R: Replies> Driver<R> {
         }
     }
 
+    /// Sets the message of the alarm `state-diverged`. Returns the progress of all replicas if this
+    /// one leads, and the reason why its snapshots fail.
+    #[doc(hidden)]
+    pub fn on_app_report(
+        &mut self,
+        now: Instant,
+        divergence: Option<String>,
+    ) -> (Option<QuorumDescription>, Option<String>) {
+        self.alarms.divergence = divergence;
+        (self.replica.describe_quorum(now), self.alarms.snapshot_error().map(str::to_owned))
+    }
+
     /// Returns the encoded diagnostics of a DescribeReplica response.
     pub fn diagnostics(&self, now: Instant) -> Option<Bytes> {
         self.alarms.diagnostics(now, &self.replica)

@@ -23,8 +23,7 @@ const MAX_REQUESTS: usize = 16;
 type Outcome = Result<Transferred, TransferError>;
 
 struct Transfer {
-    id: ReplyId,
-    is_remote: bool,
+    origin: Origin,
     to: NodeId,
     /// The time by which the target must have caught up.
     deadline: Instant,
@@ -33,6 +32,14 @@ struct Transfer {
     /// Whether a leader may have received the request without responding.
     is_in_doubt: bool,
     stage: Stage,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Origin {
+    Local(ReplyId),
+    Remote(ReplyId),
+    /// This leader's state machine lags.
+    Lag,
 }
 
 enum Stage {
@@ -81,7 +88,7 @@ impl<R: Replies> Driver<R> {
     /// Begins a leadership transfer to `to`, which has `timeout` to catch up. It ends in one of the
     /// [`transfer_results`](super::Actions::transfer_results).
     pub fn on_transfer(&mut self, now: Instant, id: ReplyId, to: NodeId, timeout: Duration) {
-        self.queue_transfer(now, id, false, to, timeout);
+        self.queue_transfer(now, Origin::Local(id), to, timeout);
     }
 
     pub(super) fn on_remote_transfer(
@@ -91,23 +98,24 @@ impl<R: Replies> Driver<R> {
         to: NodeId,
         timeout: Duration,
     ) {
-        self.queue_transfer(now, id, true, to, timeout);
+        self.queue_transfer(now, Origin::Remote(id), to, timeout);
     }
 
-    fn queue_transfer(
-        &mut self,
-        now: Instant,
-        id: ReplyId,
-        is_remote: bool,
-        to: NodeId,
-        timeout: Duration,
-    ) {
+    pub(super) fn transfer_for_lag(&mut self, now: Instant, to: NodeId, timeout: Duration) {
+        self.queue_transfer(now, Origin::Lag, to, timeout);
+    }
+
+    fn queue_transfer(&mut self, now: Instant, origin: Origin, to: NodeId, timeout: Duration) {
         let timeout = timeout.min(MAX_TRANSFER_TIMEOUT);
-        // The target keeps at least half of the time to catch up.
-        let (deadline, start_by) = (now + timeout, now + self.handover.timeout.min(timeout / 2));
+        let wait = match origin {
+            // The service runs on the thread that lags, so it would not finish its work in time.
+            Origin::Lag => Duration::ZERO,
+            // The target keeps at least half of the time to catch up.
+            _ => self.handover.timeout.min(timeout / 2),
+        };
+        let (deadline, start_by) = (now + timeout, now + wait);
         let stage = Stage::Queued { retry_at: None };
-        let transfer =
-            Transfer { id, is_remote, to, deadline, start_by, is_in_doubt: false, stage };
+        let transfer = Transfer { origin, to, deadline, start_by, is_in_doubt: false, stage };
         if self.transfers.0.len() >= MAX_REQUESTS {
             return self.finish_transfer(&transfer, Err(TransferError::Busy));
         }
@@ -165,6 +173,7 @@ impl<R: Replies> Driver<R> {
         let (to, timeout) = (transfer.to, transfer.deadline.since(now));
         let epoch = self.replica.epoch_and_leader().0;
         let is_leader = self.replica.leading_epoch().is_some();
+        let is_local = matches!(transfer.origin, Origin::Local(_));
         let wait = timeout + ELECTION_WAIT + self.calls.request_timeout;
         transfer.stage = if is_leader && to == self.replica.id() {
             Stage::Done(Ok(Transferred::new(to, epoch)))
@@ -180,10 +189,10 @@ impl<R: Replies> Driver<R> {
                 }
                 Err(error) => Stage::Done(Err(error)),
             }
-        } else if transfer.is_remote || timeout.is_zero() {
+        } else if !is_local || timeout.is_zero() {
             Stage::Done(Err(if transfer.is_in_doubt {
                 TransferError::Unknown
-            } else if transfer.is_remote || is_connection_free {
+            } else if !is_local || is_connection_free {
                 TransferError::NoLeader
             } else {
                 TransferError::Busy
@@ -240,11 +249,14 @@ impl<R: Replies> Driver<R> {
     }
 
     fn finish_transfer(&mut self, transfer: &Transfer, outcome: Outcome) {
-        if transfer.is_remote {
-            let response = ExtensionResponse::TransferLeader(outcome);
-            self.actions.extension_responses.push((transfer.id, response));
-        } else {
-            self.actions.transfer_results.push((transfer.id, outcome));
+        match transfer.origin {
+            Origin::Local(id) => self.actions.transfer_results.push((id, outcome)),
+            Origin::Remote(id) => {
+                let response = ExtensionResponse::TransferLeader(outcome);
+                self.actions.extension_responses.push((id, response));
+            }
+            // The search for a successor continues for as long as this replica leads and lags.
+            Origin::Lag => {}
         }
     }
 

@@ -46,10 +46,7 @@ impl HostConfig {
     /// # Errors
     /// The operating system provides no random bytes.
     pub fn with_random_seed() -> std::io::Result<HostConfig> {
-        let mut seed = [0; 32];
-        // Linux never returns a short read for up to 256 bytes.
-        rustix::rand::getrandom(&mut seed[..], rustix::rand::GetRandomFlags::empty())?;
-        Ok(HostConfig::new(seed))
+        crate::random::bytes().map(HostConfig::new)
     }
 }
 

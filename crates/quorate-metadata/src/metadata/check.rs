@@ -49,6 +49,9 @@ impl Metadata {
             self.topic(id.topic).ok_or_else(|| format!("partition {id} has no topic"))?;
             rebuilt.write(Write::Partition(*id, Some(row.to_vec())));
         }
+        for (key, value) in self.configs.iter() {
+            rebuilt.write(Write::Config(key.clone(), Some(value.clone())));
+        }
         for (key, value) in self.encoded.iter() {
             rebuilt.write(Write::Encoded(key.clone(), Some(value.clone())));
         }
@@ -68,6 +71,9 @@ impl Metadata {
         }
         if let Some(id) = self.topics.rows.first_difference(&other.topics.rows, PartialEq::eq) {
             return Some(format!("the partition count of topic {id}"));
+        }
+        if let Some(topic) = self.suspended.first_difference(&other.suspended, <()>::eq) {
+            return Some(format!("the suspended retention of topic {topic}"));
         }
         if self.summary.counts != other.summary.counts {
             return Some(format!("{:?}", self.summary.counts));

@@ -7,7 +7,7 @@ use quorate_wire::{UnknownTags, Uuid};
 
 use super::{ConfigValue, Metadata};
 use crate::key::{ConfigKey, Key, TagsKey};
-use crate::{Broker, NO_LEADER, Partition, PartitionId};
+use crate::{Broker, NO_LEADER, Partition, PartitionId, SUSPENDED_LIMIT, TOPIC_RESOURCE};
 
 /// A new value for one row. `None` removes the row.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ impl Metadata {
             }
             Write::Partition(id, row) => *row = self.set_partition(*id, row.as_deref()),
             Write::Tags(key, tags) => *tags = self.tags.set(key, tags.as_ref()),
-            Write::Config(key, value) => *value = self.configs.set(key, value.as_ref()),
+            Write::Config(key, value) => *value = self.set_config(key, value.as_ref()),
             Write::Encoded(key, value) => {
                 let old = self.encoded.set(key, value.as_ref());
                 if let Key::Acl(_) = key {
@@ -51,6 +51,18 @@ impl Metadata {
             }
         }
         write
+    }
+
+    fn set_config(&mut self, key: &ConfigKey, new: Option<&ConfigValue>) -> Option<ConfigValue> {
+        let old = self.configs.set(key, new);
+        if key.resource_type == TOPIC_RESOURCE
+            && new.into_iter().chain(&old).any(|(value, _)| **value == *SUSPENDED_LIMIT)
+        {
+            let is_suspended =
+                self.configs(TOPIC_RESOURCE, &key.resource).any(|(_, it)| it == SUSPENDED_LIMIT);
+            self.suspended.set(&key.resource, is_suspended.then_some(&()));
+        }
+        old
     }
 
     fn set_broker(&mut self, id: i32, new: Option<&Arc<Broker>>) -> Option<Arc<Broker>> {

@@ -29,7 +29,7 @@ impl Server {
         let (mut caller, mut reader) = (Caller::anonymous(peer), FrameReader::default());
         // Boxed, so that an established connection does not keep the memory of its login.
         let login = Box::pin(timeout(deadline, async {
-            let mut stream = inbound.encrypt(tcp, &mut caller).await?;
+            let mut stream = inbound.encrypt(tcp, &mut caller, self.limits.rejections()).await?;
             self.log_in(&mut stream, &mut reader, &mut caller, None).await.then_some(stream)
         }));
         let result = tokio::select! {
@@ -78,7 +78,9 @@ impl Server {
             Ok(Decoded::Answer(response)) => Some(response),
             _ => None,
         };
-        inbound.log_in(Link { stream, reader, caller, api_versions }, first).await
+        inbound
+            .log_in(Link { stream, reader, caller, api_versions }, first, self.limits.rejections())
+            .await
     }
 }
 

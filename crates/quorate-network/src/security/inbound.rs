@@ -12,11 +12,12 @@ use quorate_rpc::sasl::{Handshake, Rejection, Step};
 use quorate_rpc::service::Principal;
 use quorate_security::sasl::{CredentialSource, Login, ServerSasl, ServerStep};
 use quorate_security::tls::ServerTls;
-use quorate_security::{SecurityError, Settings, rustls};
+use quorate_security::{Finding, SecurityError, Settings, rustls};
+use quorate_wire::message::DescribedRejection;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 use tracing::{debug, warn};
 
 use super::explain;
@@ -24,6 +25,7 @@ use super::lane::INBOUND;
 use super::reload::Reloader;
 use crate::caller::Caller;
 use crate::frame::{FrameError, FrameReader, write_all};
+use crate::rejections::Rejections;
 use crate::stream::Stream;
 use crate::warn::Warnings;
 use crate::{ListenerSecurity, SecurityProtocol};
@@ -42,6 +44,8 @@ pub(crate) struct Inbound {
     listener: ListenerName,
     tls: Option<(ServerTls, Reloader)>,
     sasl: Option<ServerSasl>,
+    findings: Vec<Finding>,
+    /// The texts of `findings`.
     warnings: Vec<String>,
     /// `connections.max.reauth.ms`, for the mechanisms that have it.
     max_lifetimes: BTreeMap<&'static str, Duration>,
@@ -106,6 +110,19 @@ impl ListenerSecurity {
         protocol: SecurityProtocol,
         credentials: Arc<dyn CredentialSource>,
     ) -> Result<ListenerSecurity, SecurityError> {
+        let security = ListenerSecurity::load(settings, listener, protocol, credentials)?;
+        security.findings().iter().for_each(Finding::log);
+        Ok(security)
+    }
+
+    /// Like [`ListenerSecurity::new`], but leaves it to the caller to log the findings.
+    #[doc(hidden)]
+    pub fn load(
+        settings: &Settings,
+        listener: &ListenerName,
+        protocol: SecurityProtocol,
+        credentials: Arc<dyn CredentialSource>,
+    ) -> Result<ListenerSecurity, SecurityError> {
         if protocol == SecurityProtocol::Plaintext {
             return Ok(ListenerSecurity::default());
         }
@@ -133,12 +150,13 @@ impl ListenerSecurity {
         let token_bytes =
             number(&own, "sasl.server.max.receive.size")?.unwrap_or(DEFAULT_TOKEN_BYTES);
         let delay_ms = number(settings, "connection.failed.authentication.delay.ms")?;
+        let stores = tls.iter().flat_map(|(_, reloader)| &reloader.findings);
+        let findings: Vec<_> =
+            stores.chain(sasl.iter().flat_map(ServerSasl::findings)).cloned().collect();
         let inbound = Inbound {
             listener: listener.clone(),
-            warnings: super::warnings(
-                tls.as_ref().map(|(_, reloader)| reloader),
-                sasl.as_ref().map_or(&[], ServerSasl::warnings),
-            ),
+            warnings: Finding::texts(&findings),
+            findings,
             tls,
             sasl,
             max_lifetimes,
@@ -168,6 +186,12 @@ impl ListenerSecurity {
     pub fn warnings(&self) -> &[String] {
         self.inbound.as_ref().map_or(&[], |inbound| &inbound.warnings)
     }
+
+    /// The [warnings](Self::warnings) with their impact.
+    #[doc(hidden)]
+    pub fn findings(&self) -> &[Finding] {
+        self.inbound.as_ref().map_or(&[], |inbound| &inbound.findings)
+    }
 }
 
 /// Reads an integer. A negative one counts as 0.
@@ -186,23 +210,45 @@ impl Inbound {
     }
 
     /// Runs the TLS handshake, if there is one. Logs a failure and returns `None`.
-    pub(crate) async fn encrypt(&self, tcp: TcpStream, caller: &mut Caller) -> Option<Stream> {
+    pub(crate) async fn encrypt(
+        &self,
+        tcp: TcpStream,
+        caller: &mut Caller,
+        rejections: &Rejections,
+    ) -> Option<Stream> {
         let Some((tls, _)) = &self.tls else { return Some(Stream::Plain(tcp)) };
         // Do not occupy the other thread before the client has sent something.
         tcp.readable().await.ok()?;
-        let (tls, has_sasl) = (tls.clone(), self.sasl.is_some());
+        let (server, has_sasl) = (tls.clone(), self.sasl.is_some());
         let handshake = async move {
             // Requests are small and connections many, so reads bypass the buffer.
-            let accept = TlsAcceptor::from(tls.config()).accept(BufReader::with_capacity(1, tcp));
-            let stream = accept.into_fallible().await?;
+            let tcp = BufReader::with_capacity(1, tcp);
+            let mut acceptor = LazyConfigAcceptor::new(Default::default(), tcp);
+            let start = (&mut acceptor).await.map_err(|error| (error, acceptor.take_io()))?;
+            let config = server.deferring_config(&start.client_hello());
+            let accept = start.into_stream(config).into_fallible();
+            let stream = accept.await.map_err(|(error, socket)| (error, Some(socket)))?;
+            let chain = stream.get_ref().1.peer_certificates();
             // With SASL, the login decides the principal.
-            let chain = stream.get_ref().1.peer_certificates().filter(|_| !has_sasl);
-            Ok((tls.principal(chain), stream))
+            Ok((
+                server.principal(chain.filter(|_| !has_sasl)),
+                server.poll_revocation(chain),
+                stream,
+            ))
         };
-        let result: Result<_, (std::io::Error, _)> = match INBOUND.run(handshake).await {
-            Ok(result) => result,
+        let result = match INBOUND.run(handshake).await {
+            Ok(Ok((name, status, stream))) => {
+                let (tls, chain) = (tls.clone(), stream.get_ref().1.peer_certificates());
+                let chain = chain.map(<[_]>::to_vec);
+                let check = move || tls.poll_revocation(chain.as_deref());
+                match INBOUND.await_revocation(status, check).await {
+                    Ok(()) => Ok((name, stream)),
+                    Err(error) => Err((error, Some(stream.into_inner().0))),
+                }
+            }
+            Ok(Err(failure)) => Err(failure),
             Err(error) => {
-                self.log_failure(&self.failures[0], caller.peer, None, &error.to_string());
+                self.on_failure(rejections, caller.peer, None, &error.to_string());
                 return None;
             }
         };
@@ -211,7 +257,7 @@ impl Inbound {
                 caller.principal = Principal::new("User", &name);
                 return Some(Stream::Tls(Box::new(stream.into())));
             }
-            Ok((Err(error), stream)) => (error.to_string(), stream.into_inner().0),
+            Ok((Err(error), stream)) => (error.to_string(), Some(stream.into_inner().0)),
             Err((error, socket)) => match error.get_ref().and_then(|error| error.downcast_ref()) {
                 Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => {
                     ("the client does not use TLS; check its security protocol".to_owned(), socket)
@@ -219,7 +265,7 @@ impl Inbound {
                 _ => (explain(&error)?, socket),
             },
         };
-        self.log_failure(&self.failures[0], caller.peer, None, &reason);
+        self.on_failure(rejections, caller.peer, None, &reason);
         // The socket stays open meanwhile, so that a reset does not overtake the alert.
         sleep(self.failure_delay).await;
         None
@@ -227,7 +273,12 @@ impl Inbound {
 
     /// Runs the SASL exchange, if there is one. A re-authentication passes its first frame. Logs a
     /// failure and returns `false`.
-    pub(crate) async fn log_in(&self, mut link: Link<'_>, first: Option<Bytes>) -> bool {
+    pub(crate) async fn log_in(
+        &self,
+        mut link: Link<'_>,
+        first: Option<Bytes>,
+        rejections: &Rejections,
+    ) -> bool {
         let Some(sasl) = &self.sasl else { return true };
         let (rejection, user) = match self.exchange(sasl, &mut link, first).await {
             Ok(()) => return true,
@@ -236,8 +287,7 @@ impl Inbound {
         };
         let renewing = link.caller.session.map(|_| link.caller.principal.name().to_owned());
         let principal = user.or(renewing).map(|user| format!("User:{user}"));
-        let limit = &self.failures[usize::from(principal.is_some())];
-        self.log_failure(limit, link.caller.peer, principal.as_deref(), &rejection.reason);
+        self.on_failure(rejections, link.caller.peer, principal.as_deref(), &rejection.reason);
         sleep(self.failure_delay).await;
         drop(write_all(link.stream, &rejection.response, None).await);
         false
@@ -327,15 +377,18 @@ impl Inbound {
         Ok(response)
     }
 
-    /// The fields are escaped, because the client chooses part of their text.
-    fn log_failure(
+    /// Records and logs a failure. The fields are escaped, because the client chooses part of
+    /// their text.
+    fn on_failure(
         &self,
-        limit: &Warnings,
+        rejections: &Rejections,
         peer: SocketAddr,
         principal: Option<&str>,
         reason: &str,
     ) {
-        let listener = &self.listener;
+        let kind = DescribedRejection::UNAUTHENTICATED;
+        rejections.record(DescribedRejection::new(-1, kind, peer.ip(), reason));
+        let (listener, limit) = (&self.listener, &self.failures[usize::from(principal.is_some())]);
         match limit.admit(peer.ip()) {
             Some(suppressed) => {
                 warn!(%listener, %peer, principal, reason, suppressed, "authentication failed");

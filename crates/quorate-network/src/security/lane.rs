@@ -4,8 +4,11 @@
 //! a node's own connections. The threads start on first use and serve the whole process.
 
 use std::sync::LazyLock;
+use std::task::Poll;
 use std::{io, thread};
 
+use quorate_security::rustls;
+use quorate_security::tls::REVOCATION_POLL_INTERVAL;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -40,6 +43,25 @@ impl Lane {
         let mut task = JoinSet::new();
         task.spawn_on(future, self.handle()?);
         Ok(task.join_next().await.expect("a task was spawned")?)
+    }
+
+    /// Repeats a revocation check on this lane until it has its lists. Other handshakes continue.
+    pub(super) async fn await_revocation(
+        &self,
+        mut status: Poll<Result<(), rustls::Error>>,
+        check: impl Fn() -> Poll<Result<(), rustls::Error>> + Clone + Send + 'static,
+    ) -> io::Result<()> {
+        let mut pause = REVOCATION_POLL_INTERVAL;
+        loop {
+            if let Poll::Ready(result) = status {
+                return result.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error));
+            }
+            tokio::time::sleep(pause).await;
+            // Each check verifies the chain again.
+            pause = (pause * 2).min(16 * REVOCATION_POLL_INTERVAL);
+            let check = check.clone();
+            status = self.run(async move { check() }).await?;
+        }
     }
 
     /// Runs a function that blocks. Callers queue here, so that a cancelled one leaves no work.

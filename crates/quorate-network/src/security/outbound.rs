@@ -10,7 +10,7 @@ use quorate_rpc::ApiKey;
 use quorate_rpc::sasl::{ILLEGAL_SASL_STATE, MAX_FRAMES, UNSUPPORTED_SASL_MECHANISM};
 use quorate_security::sasl::{ClientSasl, ClientStep};
 use quorate_security::tls::ClientTls;
-use quorate_security::{SecurityError, Settings};
+use quorate_security::{Finding, SecurityError, Settings};
 use quorate_wire::message::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
@@ -34,6 +34,8 @@ const READ_BUFFER_BYTES: usize = 64 << 10;
 pub(crate) struct Outbound {
     tls: Option<(ClientTls, Reloader)>,
     sasl: Option<ClientSasl>,
+    findings: Vec<Finding>,
+    /// The texts of `findings`.
     warnings: Vec<String>,
 }
 
@@ -55,7 +57,7 @@ impl Connector {
         })?;
         let mechanism = settings.get("sasl.mechanism").unwrap_or(DEFAULT_MECHANISM);
         let sasl = protocol.has_sasl().then(|| ClientSasl::for_tool(settings, mechanism));
-        Connector::build(settings, protocol, sasl.transpose()?)
+        Connector::build(settings, protocol, sasl.transpose()?).inspect(Connector::log_findings)
     }
 
     /// Creates the connector of a node from its server properties, as a Kafka controller does: with
@@ -64,6 +66,16 @@ impl Connector {
     /// # Errors
     /// As [`Connector::new`].
     pub fn for_listener(
+        settings: &Settings,
+        listener: &ListenerName,
+        protocol: SecurityProtocol,
+    ) -> Result<Connector, SecurityError> {
+        Connector::load(settings, listener, protocol).inspect(Connector::log_findings)
+    }
+
+    /// Like [`Connector::for_listener`], but leaves it to the caller to log the findings.
+    #[doc(hidden)]
+    pub fn load(
         settings: &Settings,
         listener: &ListenerName,
         protocol: SecurityProtocol,
@@ -86,6 +98,16 @@ impl Connector {
         self.outbound.as_ref().map_or(&[], |outbound| &outbound.warnings)
     }
 
+    /// The [warnings](Self::warnings) with their impact.
+    #[doc(hidden)]
+    pub fn findings(&self) -> &[Finding] {
+        self.outbound.as_ref().map_or(&[], |outbound| &outbound.findings)
+    }
+
+    fn log_findings(&self) {
+        self.findings().iter().for_each(Finding::log);
+    }
+
     fn build(
         settings: &Settings,
         protocol: SecurityProtocol,
@@ -100,11 +122,10 @@ impl Connector {
             Ok((tls.clone(), Reloader::start(used_by, move || tls.reload())?))
         });
         let tls: Option<(ClientTls, Reloader)> = tls.transpose()?;
-        let warnings = super::warnings(
-            tls.as_ref().map(|(_, reloader)| reloader),
-            sasl.as_ref().map_or(&[], ClientSasl::warnings),
-        );
-        let outbound = Outbound { tls, sasl, warnings };
+        let stores = tls.iter().flat_map(|(_, reloader)| &reloader.findings);
+        let findings: Vec<_> =
+            stores.chain(sasl.iter().flat_map(ClientSasl::findings)).cloned().collect();
+        let outbound = Outbound { tls, sasl, warnings: Finding::texts(&findings), findings };
         Ok(Connector { protocol, outbound: Some(Arc::new(outbound)), ..Connector::default() })
     }
 }
@@ -166,9 +187,16 @@ fn renew_after(lifetime: Duration) -> Duration {
 async fn encrypt(tls: ClientTls, host: &str, tcp: TcpStream) -> Result<Stream, Failure> {
     let name = tls.server_name(host).map_err(|error| Failure::denied(error.to_string()))?;
     let tcp = BufReader::with_capacity(READ_BUFFER_BYTES, tcp);
-    let handshake = async move { TlsConnector::from(tls.config()).connect(name, tcp).await };
-    let stream =
-        OUTBOUND.run(handshake).await.flatten().map_err(|error| Failure::from_io(&error))?;
+    let client = tls.clone();
+    let handshake = async move {
+        let stream = TlsConnector::from(client.deferring_config()).connect(name, tcp).await?;
+        Ok((client.poll_revocation(stream.get_ref().1.peer_certificates()), stream))
+    };
+    let failure = |error| Failure::from_io(&error);
+    let (status, stream) = OUTBOUND.run(handshake).await.flatten().map_err(failure)?;
+    let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
+    let check = move || tls.poll_revocation(chain.as_deref());
+    OUTBOUND.await_revocation(status, check).await.map_err(failure)?;
     Ok(Stream::Tls(Box::new(stream.into())))
 }
 

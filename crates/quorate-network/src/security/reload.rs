@@ -4,8 +4,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use quorate_security::SecurityError;
 use quorate_security::tls::{Notice, Severity};
+use quorate_security::{Finding, SecurityError};
 use tracing::{error, info, warn};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -13,8 +13,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// A thread that reloads the stores of a listener or a connector, until this value is dropped.
 #[derive(Debug)]
 pub(super) struct Reloader {
-    /// The warnings and errors of the first check.
-    pub(super) warnings: Vec<String>,
+    /// The warnings and errors of the first check, which the owner logs.
+    pub(super) findings: Vec<Finding>,
     _stop: mpsc::Sender<()>,
 }
 
@@ -24,9 +24,10 @@ impl Reloader {
         used_by: String,
         reload: impl Fn() -> Vec<Notice> + Send + 'static,
     ) -> Result<Reloader, SecurityError> {
-        let first = reload();
+        let mut first = reload();
+        let findings = Finding::of_notices(&first).collect();
+        first.retain(|notice| notice.severity() == Severity::Info);
         log(&used_by, &first);
-        let problems = first.iter().filter(|notice| notice.severity() != Severity::Info);
         let (stop, stopped) = mpsc::channel();
         let watch = move || {
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
@@ -36,7 +37,7 @@ impl Reloader {
         thread::Builder::new().name("quorate-reload".to_owned()).spawn(watch).map_err(|error| {
             SecurityError::new("cannot start a thread", error, "check `ulimit -u`")
         })?;
-        Ok(Reloader { warnings: problems.map(Notice::to_string).collect(), _stop: stop })
+        Ok(Reloader { findings, _stop: stop })
     }
 }
 

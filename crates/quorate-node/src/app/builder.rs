@@ -7,20 +7,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{Endpoint, Endpoints, ListenerName};
-use quorate_driver::app::{Machine, Proposal, Writer};
+use quorate_driver::app::{LATEST_FORMAT, Machine, Proposal, Writer};
 use quorate_driver::service::Authorizer;
 use quorate_driver::{Directory, OpenError, random_directory_id};
 use quorate_network::{Connector, ListenerSecurity};
-use quorate_storage::{Options, RealFs, RollLimits, meta_properties};
+use quorate_storage::{Options, RealFs, RollLimits, meta_properties, reseed};
 
 use super::error::parse_address;
+use super::join::{Membership, become_voter};
 use super::link::Link;
 use super::replicated::Inner;
 use super::sender::Sender;
-use super::{App, LISTENER, Replicated, StartError};
+use super::{App, FormatError, LISTENER, Replicated, StartError};
+use crate::readiness::Readiness;
 use crate::{Node, NodeConfig};
 
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+const MIN_SNAPSHOT_INTERVAL_BYTES: u64 = 32 << 20;
 const MIN_SEGMENT_BYTES: u64 = 16 << 10;
 
 type Configure = Box<dyn FnOnce(&mut NodeConfig) + Send>;
@@ -32,9 +35,12 @@ pub struct Builder<A> {
     listen: Option<String>,
     advertise: Option<String>,
     peers: Vec<String>,
+    membership: Option<Membership>,
     timeout: Duration,
-    snapshot_bytes: u64,
+    snapshot_bytes: Option<u64>,
     max_sessions: u32,
+    max_format: u8,
+    digest_interval: Duration,
     connector: Connector,
     security: Option<ListenerSecurity>,
     authorizer: Option<Arc<dyn Authorizer>>,
@@ -49,15 +55,48 @@ impl<A: App> Builder<A> {
             listen: None,
             advertise: None,
             peers: Vec::new(),
+            membership: None,
             timeout: Duration::from_secs(10),
-            snapshot_bytes: 32 << 20,
+            snapshot_bytes: None,
             max_sessions: 10_000,
+            max_format: LATEST_FORMAT,
+            digest_interval: Duration::from_secs(60),
             connector: Connector::default(),
             security: None,
             authorizer: None,
             configure: Vec::new(),
             app: std::marker::PhantomData,
         }
+    }
+
+    /// Lets the start create the cluster named `cluster`, or join it, as node `node`. Pass the same
+    /// voters, each an id and a `host:port`, on every node and at every start. It replaces
+    /// [`format()`](super::format()), and is safe on a lost disk.
+    ///
+    /// | The directory | The node |
+    /// |---|---|
+    /// | Is this node's | Starts as usual. |
+    /// | Is empty, and so are those of **all** other listed voters | Creates the cluster with them, once all are running. |
+    /// | Is empty, and another node has records | Copies the log, and then replaces its old disk among the voters. |
+    /// | Is empty, and no node responded at the start | Takes the identity of its old disk. It votes once it has the log and all other voters have responded. |
+    /// | Is empty, and `node` is not listed | Joins as an observer. |
+    ///
+    /// In the fourth case the old disk must never return, because the node would vote with outdated
+    /// records. So do not start a node whose volume has failed to mount.
+    ///
+    /// Nothing else records that a cluster has existed. So keep the list current, or name the other
+    /// nodes in [`peers`](Builder::peers): each of them must then respond before a cluster is
+    /// created. A voter that was [removed](Replicated::remove_voter) stays out while it has its disk.
+    pub fn create_or_join(
+        self,
+        cluster: &str,
+        node: i32,
+        voters: impl IntoIterator<Item = (i32, impl AsRef<str>)>,
+    ) -> Self {
+        let voters = voters.into_iter().map(|(id, at)| (id, at.as_ref().to_owned())).collect();
+        let membership = Membership { cluster: cluster.to_owned(), node, voters };
+        let advertise = self.advertise.clone().or(membership.address().cloned());
+        Builder { membership: Some(membership), advertise, ..self }
     }
 
     /// Sets the `host:port` to bind. The default is the advertised address.
@@ -84,17 +123,35 @@ impl<A: App> Builder<A> {
         Builder { timeout: timeout.min(MAX_TIMEOUT), ..self }
     }
 
-    /// Sets the amount of log between two snapshots. The default is 32 MiB. The log stays below
-    /// about 2.5 times this size. Raise it for a large state, because each snapshot writes all of
-    /// it.
+    /// Sets the amount of log between two snapshots. By default it is the size of the last
+    /// snapshot, and at least 32 MiB, so that the cost of a write does not grow with the state.
+    ///
+    /// With an explicit amount, a snapshot of 16 MiB or more delays the next one until writes pause
+    /// for 100 ms. That delay ends after 30 seconds, or at four times the snapshot's size in log.
+    /// The [guide](super#disk-space) gives the resulting size of the directory.
     pub fn snapshot_bytes(self, snapshot_bytes: u64) -> Self {
-        Builder { snapshot_bytes, ..self }
+        Builder { snapshot_bytes: Some(snapshot_bytes), ..self }
     }
 
     /// Sets the number of sessions that the cluster keeps. The default is 10,000. The setting of
     /// the node that opens a session decides how many others that evicts.
     pub fn max_sessions(self, max_sessions: u32) -> Self {
         Builder { max_sessions, ..self }
+    }
+
+    /// Sets the newest stored format that this node agrees to. The default is the newest one, 2.
+    ///
+    /// A cluster that release 0.1.1 created switches to format 2 a few seconds after its last node
+    /// was upgraded, and that release cannot open it afterwards. Set 1 on all nodes to keep the way
+    /// back open. The setting has no effect once the cluster has switched.
+    pub fn max_format(self, max_format: u8) -> Self {
+        Builder { max_format, ..self }
+    }
+
+    /// Sets how often this node, while it leads, has all nodes compare their
+    /// [digests](App::digest). The default is one minute. An idle cluster compares nothing.
+    pub fn digest_interval(self, digest_interval: Duration) -> Self {
+        Builder { digest_interval, ..self }
     }
 
     /// Sets how this node connects to the others. The default is plaintext.
@@ -137,7 +194,17 @@ impl<A: App> Builder<A> {
             let limit = self.max_sessions;
             StartError::Setting(format!("max_sessions is {limit}, but must be from 1 to 1048576"))
         })?;
-        let directory = self.open()?;
+        if self.max_format == 0 {
+            return Err(StartError::Setting("max_format is 0, but formats start at 1".to_owned()));
+        }
+        if let Some(membership) = &self.membership {
+            membership.prepare(&self.dir, &self.peers, &self.connector, self.timeout)?;
+            self.peers.extend(membership.voters.iter().map(|(_, address)| address.clone()));
+        }
+        let mut directory = self.open()?;
+        if self.membership.is_some() {
+            directory.guard_empty_voter(&Default::default())?;
+        }
         let config = self.config(&directory)?;
         let random = random_directory_id().map_err(crate::StartError::Thread)?;
         let writer = random.as_bytes()[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte));
@@ -151,27 +218,64 @@ impl<A: App> Builder<A> {
             .with_authorizer(self.authorizer);
         link.set_resumed(crate::StateMachine::resumes_at(&machine));
         let (state, core) = (machine.state(), config.core.clone());
+        let reports = machine.reports();
+        reports.set_max_format(self.max_format.min(LATEST_FORMAT));
+        // `configure` can set the interval too.
+        let is_scaled = self.snapshot_bytes.is_none()
+            && config.snapshots.bytes_between == MIN_SNAPSHOT_INTERVAL_BYTES;
         let mut builder = Node::builder(directory, config).connector(self.connector.clone());
+        builder.limits.scales_snapshot_interval = is_scaled;
         if let Some(security) = self.security {
             builder = builder.listener_security(ListenerName::new(LISTENER), security);
         }
         let node = Arc::new(builder.start_service(machine)?);
-        let sender = Sender::new(&link, node.handle(), &core, &self.connector);
+        let sender = Sender::new(
+            &link,
+            node.handle(),
+            &core,
+            &self.connector,
+            reports,
+            self.digest_interval,
+        );
         node.runtime.spawn(sender.run());
+        let advertised = core.endpoints.get(&core.default_listener).cloned();
+        let readiness = Readiness::new(core.fetch_timeout, "the application").into();
         let admin =
             quorate_admin::Admin::new(core.endpoints.into_values().chain(core.bootstrap_servers))
                 .with_connector(self.connector);
+        if let Some(address) = advertised.filter(|_| self.membership.is_some()) {
+            node.runtime.spawn(become_voter(
+                self.dir,
+                node.handle().clone(),
+                admin.clone(),
+                address,
+            ));
+        }
         let barriers = Default::default();
-        Ok(Replicated(Arc::new(Inner { node, link, state, barriers, admin, open_session })))
+        Ok(Replicated(Arc::new(Inner {
+            node,
+            link,
+            state,
+            barriers,
+            admin,
+            readiness,
+            open_session,
+        })))
+    }
+
+    fn interval_bytes(&self) -> u64 {
+        self.snapshot_bytes.unwrap_or(MIN_SNAPSHOT_INTERVAL_BYTES)
     }
 
     fn open(&self) -> Result<Directory<RealFs>, StartError> {
+        reseed::check_finished(&RealFs, &self.dir)
+            .map_err(|_| FormatError::UnfinishedRecovery(self.dir.clone()))?;
         let meta = meta_properties::read(&RealFs, &self.dir).map_err(OpenError::Storage)?;
         let node = meta.ok_or_else(|| StartError::NotFormatted(self.dir.clone()))?.node;
         // Only whole segments are deleted, so they must be small beside a snapshot interval.
         let mut limits = RollLimits::default();
         limits.segment_bytes =
-            (self.snapshot_bytes / 4).clamp(MIN_SEGMENT_BYTES, limits.segment_bytes);
+            (self.interval_bytes() / 4).clamp(MIN_SEGMENT_BYTES, limits.segment_bytes);
         limits.preallocate_bytes = limits.preallocate_bytes.min(limits.segment_bytes);
         let directory = Directory::open(RealFs, Options { dir: self.dir.clone(), node, limits })?;
         for note in directory.notes() {
@@ -201,7 +305,10 @@ impl<A: App> Builder<A> {
         config.core.endpoints = Endpoints::from([(name.clone(), advertise)]);
         let servers = &mut config.core.bootstrap_servers;
         for peer in &self.peers {
-            servers.push(parse_address(peer)?);
+            let peer = parse_address(peer)?;
+            if !servers.contains(&peer) {
+                servers.push(peer);
+            }
         }
         for endpoint in voters.ids().filter_map(|id| voters.endpoint(id, &name)) {
             if !servers.contains(endpoint) {
@@ -212,8 +319,8 @@ impl<A: App> Builder<A> {
             let next = "pass the address of a running node to `peers`";
             return Err(StartError::Setting(format!("node {node} knows no other node; {next}")));
         }
-        config.snapshots.bytes_between = self.snapshot_bytes;
-        config.retention.bytes = Some(self.snapshot_bytes);
+        config.snapshots.bytes_between = self.interval_bytes();
+        config.retention.bytes = Some(self.interval_bytes());
         self.configure.drain(..).for_each(|change| change(&mut config));
         Ok(config)
     }

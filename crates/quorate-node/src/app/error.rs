@@ -6,14 +6,18 @@ use quorate_admin::ErrorKind;
 use quorate_core::Endpoint;
 use quorate_driver::OpenError;
 use quorate_driver::app::StateError;
-use quorate_storage::StorageError;
+use quorate_storage::{StorageError, backup};
 
 /// The reason why a directory was not formatted.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FormatError {
     /// The directory has an identity already. Nothing was changed.
-    #[error("{} is already formatted, for node {node} of cluster {cluster:?}", dir.display())]
+    #[error(
+        "{} is already formatted, for node {node} of cluster {cluster:?}; check the path, the \
+         cluster's name and the node id",
+        dir.display()
+    )]
     AlreadyFormatted {
         /// The directory.
         dir: PathBuf,
@@ -24,11 +28,14 @@ pub enum FormatError {
     },
     /// The directory has lost its identity, but holds a log or a vote. Nothing was changed.
     #[error(
-        "{} has no meta.properties, but a node has used it before; restore that file, or format \
-         an empty directory",
+        "{} has no meta.properties, but a node has used it before; keep it, and join the other \
+         voters from an empty directory with `Format::joining`",
         .0.display()
     )]
     NotEmpty(PathBuf),
+    /// A [`Recovery`](super::Recovery) was interrupted. Nothing was changed.
+    #[error("a restore or a recovery of {} did not finish; repeat it", .0.display())]
+    UnfinishedRecovery(PathBuf),
     /// The cluster id, a node id or the list of voters is invalid.
     #[error("cannot format: {0}")]
     Invalid(String),
@@ -74,6 +81,80 @@ pub enum StartError {
     /// The listener or the threads cannot start.
     #[error(transparent)]
     Node(#[from] crate::StartError),
+    /// The directory cannot be formatted, is another node's, or has an unfinished recovery.
+    #[error(transparent)]
+    Format(#[from] FormatError),
+    /// The directory is empty, and a silent peer may have the cluster. Nothing was changed.
+    #[error(
+        "cannot tell whether the cluster exists: {reason}; start that peer and try again, or leave \
+         it out of `peers`, which need not name the listed voters"
+    )]
+    Undecided {
+        /// The peer's address, and the failure.
+        reason: String,
+    },
+}
+
+/// The reason why a backup, a restore or a recovery has failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// A file or a directory is of the wrong kind or cluster, or an argument is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// A backup or a log is damaged or incomplete, or comes from a later release.
+    #[error("{0}")]
+    Damaged(String),
+    /// A backup cannot be read.
+    #[error("{0}")]
+    Unreadable(String),
+    /// A node of the old cluster is running, or may be. Nothing was changed.
+    #[error(
+        "a node of this cluster may be running at {address}: {reason}; stop all nodes first, or \
+         check the TLS and SASL settings"
+    )]
+    Running {
+        /// The node's address.
+        address: String,
+        /// The evidence.
+        reason: String,
+    },
+    /// This backup was restored into the directory before. Nothing was changed.
+    #[error(
+        "{} already has this backup, and may have later commands; start the node, or move the \
+         directory away to go back again",
+        .0.display()
+    )]
+    AlreadyRestored(PathBuf),
+    /// An address is invalid.
+    #[error(transparent)]
+    Address(#[from] InvalidAddress),
+    /// The leader cannot be found or read.
+    #[error(transparent)]
+    Download(#[from] quorate_admin::Error),
+    /// A node's directory is locked, or cannot be read or written.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// Another file cannot be read or written.
+    #[error("cannot use {}: {source}", path.display())]
+    Io {
+        /// The file or directory.
+        path: PathBuf,
+        /// The cause.
+        source: std::io::Error,
+    },
+}
+
+#[doc(hidden)]
+impl From<backup::Error> for BackupError {
+    fn from(backup::Error { kind, message, next_step }: backup::Error) -> BackupError {
+        let text = next_step.into_iter().fold(message, |text, step| format!("{text}; {step}"));
+        match kind {
+            backup::ErrorKind::Io => BackupError::Unreadable(text),
+            backup::ErrorKind::Invalid => BackupError::Invalid(text),
+            backup::ErrorKind::Damaged => BackupError::Damaged(text),
+        }
+    }
 }
 
 /// The reason why a node has stopped.
@@ -92,6 +173,13 @@ pub enum Stopped {
     /// A thread of the node panicked.
     #[error("a thread of the node panicked; its message is on stderr")]
     Died,
+    /// The node has stopped, but the application had not returned 15 seconds later. The text
+    /// describes the call. No data is lost, and the process can exit.
+    #[error(
+        "the node has stopped, but {0} has not returned; the directory stays locked until it \
+         does, or until the process exits"
+    )]
+    Blocked(String),
 }
 
 /// The reason why a voter was not added or removed.

@@ -7,23 +7,30 @@ use std::sync::Arc;
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::voters::{Voter, VoterSet};
 use quorate_core::{DirectoryId, Endpoints, ListenerName, NodeId};
+use quorate_driver::app::Level;
 use quorate_driver::random_directory_id;
 use quorate_rpc::records::control_out;
 use quorate_storage::format::{self, Contents, WriteError};
 use quorate_storage::meta_properties::{self, MetaProperties};
-use quorate_storage::{LOG_DIR, RealFs, StorageError};
+use quorate_storage::{LOG_DIR, RealFs, StorageError, reseed};
 
 use super::error::parse_address;
-use super::{FormatError, LISTENER};
+use super::{FormatError, InvalidAddress, LISTENER};
 use crate::clock::wall_ms;
 
 /// Prepares the directory of node `node` in the cluster named `cluster`. Call it once, when the
 /// node is created, and finish with a method of [`Format`].
 ///
 /// Never format a directory just because it is empty. After the loss of a disk, that would create a
-/// second cluster, or a voter that has forgotten its records. Use [`Format::joining`] then.
+/// second cluster, or a voter that has forgotten its records. Use [`Format::joining`] then,
+/// or let [`Builder::create_or_join`](super::Builder::create_or_join) decide.
 pub fn format(dir: impl Into<PathBuf>, cluster: &str, node: i32) -> Format {
-    Format { dir: dir.into(), cluster: cluster.to_owned(), node: NodeId(node) }
+    Format {
+        dir: dir.into(),
+        cluster: cluster.to_owned(),
+        node: NodeId(node),
+        is_under_repair: false,
+    }
 }
 
 /// A directory that is about to be formatted. See [`format()`].
@@ -33,6 +40,7 @@ pub struct Format {
     dir: PathBuf,
     cluster: String,
     node: NodeId,
+    is_under_repair: bool,
 }
 
 impl Format {
@@ -82,6 +90,11 @@ impl Format {
         self.write(id, None)
     }
 
+    /// Keeps the node from voting until a leader has restored its log.
+    pub(super) fn under_repair(self, is_under_repair: bool) -> Format {
+        Format { is_under_repair, ..self }
+    }
+
     fn random_id(&self) -> Result<DirectoryId, FormatError> {
         random_directory_id().map_err(|source| self.io(source))
     }
@@ -92,7 +105,8 @@ impl Format {
 
     fn write(self, id: DirectoryId, voters: Option<VoterSet>) -> Result<(), FormatError> {
         self.check()?;
-        let created = format::create_dirs(&RealFs, &self.dir.join(LOG_DIR));
+        let created = format::create_dirs(&RealFs, &self.dir)
+            .and_then(|()| format::create_dirs(&RealFs, &self.dir.join(LOG_DIR)));
         match created.and_then(|()| format::leftovers(&RealFs, &self.dir)) {
             Ok(leftovers) if leftovers.is_empty() => {}
             Ok(_) => return Err(FormatError::NotEmpty(self.dir)),
@@ -102,12 +116,14 @@ impl Format {
             Err(error) => return Err(error.into()),
         }
         let mut control = vec![ControlRecord::KRaftVersion(KRaftVersion(1))];
+        let data =
+            Vec::from_iter((voters.is_some() && !self.is_under_repair).then(Level::of_new_cluster));
         control.extend(voters.map(ControlRecord::Voters));
         let contents = Contents {
             meta: MetaProperties { cluster: self.cluster, node: self.node, directory: Some(id) },
             bootstrap_file: None,
-            checkpoint: Some((control.iter().map(control_out).collect(), Vec::new())),
-            is_under_repair: false,
+            checkpoint: Some((control.iter().map(control_out).collect(), data)),
+            is_under_repair: self.is_under_repair,
         };
         format::write(&RealFs, &self.dir, contents, wall_ms()).map_err(|error| match error {
             WriteError::Content(error) => invalid(error),
@@ -115,15 +131,11 @@ impl Format {
         })
     }
 
-    fn check(&self) -> Result<(), FormatError> {
-        let Format { dir, cluster, node } = self;
-        if !(1..=255).contains(&cluster.len()) || !cluster.bytes().all(|b| b.is_ascii_graphic()) {
-            let rule = "must have 1 to 255 ASCII characters, without spaces";
-            return Err(invalid(format!("the cluster id {cluster:?} {rule}")));
-        }
-        if !node.is_replica() {
-            return Err(invalid(format!("the node id {node} is negative")));
-        }
+    pub(super) fn check(&self) -> Result<(), FormatError> {
+        let dir = &self.dir;
+        check_identity(&self.cluster, self.node).map_err(FormatError::Invalid)?;
+        reseed::check_finished(&RealFs, dir)
+            .map_err(|_| FormatError::UnfinishedRecovery(dir.clone()))?;
         match meta_properties::read(&RealFs, dir)? {
             Some(MetaProperties { cluster, node, .. }) => {
                 Err(FormatError::AlreadyFormatted { dir: dir.clone(), cluster, node: node.0 })
@@ -131,6 +143,17 @@ impl Format {
             None => Ok(()),
         }
     }
+}
+
+pub(super) fn check_identity(cluster: &str, node: NodeId) -> Result<(), String> {
+    if !(1..=255).contains(&cluster.len()) || !cluster.bytes().all(|b| b.is_ascii_graphic()) {
+        let rule = "must have 1 to 255 ASCII characters, without spaces";
+        return Err(format!("the cluster id {cluster:?} {rule}"));
+    }
+    if !node.is_replica() {
+        return Err(format!("the node id {node} is negative"));
+    }
+    Ok(())
 }
 
 fn invalid(reason: impl ToString) -> FormatError {
@@ -145,7 +168,7 @@ fn initial_directory_id(node: NodeId) -> DirectoryId {
     DirectoryId::from_bytes(bytes).expect("the id is not zero")
 }
 
-fn voter(directory: DirectoryId, address: &str) -> Result<Voter, FormatError> {
+pub(super) fn voter(directory: DirectoryId, address: &str) -> Result<Voter, InvalidAddress> {
     Ok(Voter {
         directory: Some(directory),
         endpoints: Endpoints::from([(ListenerName::new(LISTENER), parse_address(address)?)]),

@@ -9,38 +9,13 @@ use quorate_driver::app::{Output, Proposal, Update, WriteError, Writer};
 use quorate_driver::driver::StopReason;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
-use super::Stopped;
+use super::{Status, Stopped};
 use crate::clock::Clock;
 
 /// The memory of unfinished writes at which further ones wait.
 const MAX_PENDING_BYTES: u32 = 32 << 20;
 /// The memory of a write besides its record.
 const WRITE_OVERHEAD: u32 = 512;
-
-/// A node's own view of its cluster. It can be behind that of other nodes.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Status {
-    /// This node's id.
-    pub id: i32,
-    /// The current epoch.
-    pub epoch: Epoch,
-    /// The id of its leader, once known.
-    pub leader: Option<i32>,
-    /// The ids of the voters, in ascending order.
-    pub voters: Vec<i32>,
-    /// The offset below which this node has applied the log.
-    pub applied: Offset,
-    /// The reason why this node has stopped, if it has.
-    pub stopped: Option<Stopped>,
-}
-
-impl Status {
-    /// Whether this node leads, as far as it knows.
-    pub fn is_leader(&self) -> bool {
-        self.leader == Some(self.id)
-    }
-}
 
 type Outcome<R> = Result<(Offset, Output<R>), WriteError>;
 
@@ -64,21 +39,13 @@ pub(super) struct Link<R> {
 
 impl<R> Link<R> {
     pub(super) fn new(id: NodeId, writer: Writer<Waiter<R>, R>, timeout: Duration) -> Link<R> {
-        let status = Status {
-            id: id.0,
-            epoch: Epoch(0),
-            leader: None,
-            voters: Vec::new(),
-            applied: Offset::ZERO,
-            stopped: None,
-        };
         Link {
             writer: Mutex::new(writer),
             capacity: Semaphore::new(MAX_PENDING_BYTES as usize),
             failure: OnceLock::new(),
             clock: Clock::start(),
             timeout,
-            status: watch::Sender::new(status),
+            status: watch::Sender::new(Status::new(id)),
             unsent: Notify::new(),
             control: Notify::new(),
             stop: Notify::new(),
@@ -96,6 +63,11 @@ impl<R> Link<R> {
             writer.submit(proposal, self.clock.now() + self.timeout, Waiter(reply, bytes));
         });
         outcome.await.unwrap_or(Err(WriteError::Unknown))
+    }
+
+    /// Fails the writes that have not been queued yet, and all later ones.
+    pub(super) fn refuse_writes(&self) {
+        self.capacity.close();
     }
 
     /// Locks the writer, for a call that neither ends nor queues a write.
@@ -129,6 +101,11 @@ impl<R> Link<R> {
                 self.set_applied(end.offset);
                 self.control.notify_one();
             }
+            Update::Level(level) => {
+                self.status.send_modify(|status| {
+                    (status.format, status.lowest_version) = (level.format, level.lowest);
+                });
+            }
             Update::Failed(error) => {
                 tracing::error!(?error, "the application failed, and the node stops");
                 self.failure.get_or_init(|| error.clone());
@@ -155,13 +132,15 @@ impl<R> Link<R> {
     }
 
     /// Publishes the end of the node.
-    pub(super) fn on_stopped(&self, reason: StopReason) -> Stopped {
+    pub(super) fn on_stopped(&self, reason: StopReason, blocked_call: Option<&str>) -> Stopped {
         let stopped = match (reason, self.failure.get()) {
             // A damaged snapshot also fails the load, but the storage error says why.
             (StopReason::StorageFailed(error), _) => Stopped::Storage(error),
             (_, Some(error)) => Stopped::App(error.clone()),
             (StopReason::ShutDown, None) => Stopped::ShutDown,
-            (StopReason::Died, None) => Stopped::Died,
+            (StopReason::Died, None) => {
+                blocked_call.map_or(Stopped::Died, |call| Stopped::Blocked(call.to_owned()))
+            }
         };
         self.update(Writer::stop);
         self.status.send_modify(|status| {

@@ -46,20 +46,29 @@ impl<A: App> Replicated<A> {
         timeout(self.0.link.timeout, read).await.map_err(|_| ReadError::TimedOut)?
     }
 
-    /// Does not block the executor, because a commit or a load can hold the state for long.
+    /// Does not block the executor, because a commit or a load can hold the state for long. The
+    /// next batch waits for a reader in the queue.
     async fn read_between_batches<T>(
         &self,
         mut read: impl FnOnce(&A) -> T,
     ) -> Result<T, ReadError> {
-        let mut applied: Option<watch::Receiver<Offset>> = None;
+        let state = &self.0.state;
+        let mut waiting: Option<(watch::Receiver<Offset>, _)> = None;
         loop {
-            read = match self.0.state.try_read(read) {
+            read = match state.try_read(read) {
                 Ok(value) => return value.ok_or(ReadError::Stopped),
                 Err(read) => read,
             };
-            match &mut applied {
-                Some(applied) => applied.changed().await.map_err(|_| ReadError::Stopped)?,
-                None => applied.insert(self.0.node.handle().applied()).mark_unchanged(),
+            match &mut waiting {
+                Some((applied, turn)) => {
+                    applied.changed().await.map_err(|_| ReadError::Stopped)?;
+                    // The apply thread may have given up on the old place.
+                    *turn = state.queue();
+                }
+                None => waiting
+                    .insert((self.0.node.handle().applied(), state.queue()))
+                    .0
+                    .mark_unchanged(),
             }
         }
     }

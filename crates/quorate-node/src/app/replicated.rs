@@ -30,6 +30,7 @@ pub(super) struct Inner<A: App> {
     pub(super) state: SharedState<A>,
     pub(super) barriers: Barriers,
     pub(super) admin: Admin,
+    pub(super) readiness: std::sync::Mutex<crate::readiness::Readiness>,
     pub(super) open_session: Proposal,
 }
 
@@ -62,18 +63,49 @@ impl<A: App> Replicated<A> {
         &self,
         command: impl Borrow<A::Command>,
     ) -> Result<Written<A::Reply>, WriteError> {
-        self.submit(Proposal::command(command.borrow(), None)?).await
+        self.submit(Proposal::of::<A>(command.borrow(), None)?).await
     }
 
     pub(super) async fn submit(&self, command: Proposal) -> Result<Written<A::Reply>, WriteError> {
+        if self.0.link.status.borrow().format == 1 {
+            command.check_format_1::<A::Command>()?;
+        }
+        self.check_version(command.required()).await?;
         match self.0.link.write(command).await? {
             (offset, Output::Reply(reply)) => Ok(Written { reply, offset }),
             _ => Err(WriteError::Unknown),
         }
     }
 
+    /// Keeps a command out of the log while a node may be unable to read it. The replicas check the
+    /// version again when they apply the command.
+    async fn check_version(&self, required: u32) -> Result<(), WriteError> {
+        let lowest = || self.0.link.status.borrow().lowest_version;
+        if required == 0 || lowest() >= Some(required) {
+            return Ok(());
+        }
+        // This node may be behind, and the nodes of a new cluster need a moment to report.
+        let mut has_caught_up = false;
+        let current = async {
+            self.0.barriers.wait(self.0.node.handle()).await.ok()?;
+            has_caught_up = true;
+            let is_known = |it: &Status| it.lowest_version.is_some() || it.format == 1;
+            self.watch().wait_for(|it| is_known(it) || it.stopped.is_some()).await.ok().map(drop)
+        };
+        let waited = tokio::time::timeout(self.0.link.timeout, current).await;
+        match lowest() {
+            lowest if lowest >= Some(required) => Ok(()),
+            _ if waited == Ok(None) => Err(WriteError::Stopped),
+            lowest if has_caught_up => Err(WriteError::VersionTooLow { required, lowest }),
+            _ => Err(WriteError::Unavailable),
+        }
+    }
+
     /// Makes a running observer a voter. It waits until the node has caught up and the change is
     /// committed. `address` is the node's advertised `host:port`.
+    ///
+    /// The call fails after 30 seconds in which the node has neither advanced in its snapshot
+    /// download nor gained on the log. It succeeds for a node that is a voter at `address` already.
     ///
     /// # Errors
     /// See [`VoterError`].
@@ -123,11 +155,14 @@ impl<A: App> Replicated<A> {
     }
 
     /// Stops the node, for all clones, and waits until its directory is closed and the application
-    /// is dropped. A leader first hands over to another voter.
+    /// is dropped. New writes fail with [`WriteError::Stopped`], and unfinished ones get five seconds
+    /// to finish. A leader then hands over to another voter.
     ///
     /// # Errors
-    /// The node failed, before or during the shutdown.
+    /// The node failed, before or during the shutdown, or the application is
+    /// [blocked](Stopped::Blocked). At the default settings, the latter is known within 30 seconds.
     pub async fn shutdown(&self) -> Result<(), Stopped> {
+        self.0.link.refuse_writes();
         self.0.link.stop.notify_one();
         match self.stopped().await {
             Stopped::ShutDown => Ok(()),
@@ -140,10 +175,15 @@ impl<A: App> Replicated<A> {
         self.report_stop().await
     }
 
+    /// Ends all writes at once, as a crash would.
+    pub(crate) fn abandon_writes(&self) {
+        self.0.link.update(quorate_driver::app::Writer::stop);
+    }
+
     /// Returns a future that publishes the node's end. It does not keep the node running.
     pub(super) fn report_stop(&self) -> impl Future<Output = Stopped> + use<A> {
         let (node, link) = (self.0.node.clone(), self.0.link.clone());
-        async move { link.on_stopped(node.stopped().await) }
+        async move { link.on_stopped(node.stopped().await, node.blocked_call()) }
     }
 }
 

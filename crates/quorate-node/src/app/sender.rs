@@ -6,23 +6,28 @@ use std::time::Duration;
 
 use quorate_core::config::Config;
 use quorate_core::{Epoch, ListenerName, NodeId};
-use quorate_driver::app::Writer;
+use quorate_driver::app::{Reports, Writer};
 use quorate_driver::{LeaderToken, Leadership, Outcome};
 use quorate_network::{Client, Connector};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::link::Link;
 use crate::Handle;
 
 const BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// The time for which a shutdown waits for unfinished writes.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Sender<R> {
-    link: Arc<Link<R>>,
-    handle: Handle,
-    id: NodeId,
+    pub(super) link: Arc<Link<R>>,
+    pub(super) handle: Handle,
+    pub(super) id: NodeId,
     listener: ListenerName,
-    request_timeout: Duration,
+    pub(super) request_timeout: Duration,
+    pub(super) fetch_timeout: Duration,
+    pub(super) reports: Reports,
+    pub(super) digest_interval: Duration,
     connector: Connector,
 }
 
@@ -32,6 +37,8 @@ impl<R: Send + 'static> Sender<R> {
         handle: &Handle,
         config: &Config,
         connector: &Connector,
+        reports: Reports,
+        digest_interval: Duration,
     ) -> Sender<R> {
         Sender {
             link: link.clone(),
@@ -39,6 +46,9 @@ impl<R: Send + 'static> Sender<R> {
             id: config.node,
             listener: config.default_listener.clone(),
             request_timeout: config.request_timeout,
+            fetch_timeout: config.fetch_timeout,
+            reports,
+            digest_interval,
             connector: connector.clone(),
         }
     }
@@ -49,7 +59,17 @@ impl<R: Send + 'static> Sender<R> {
         tokio::spawn(this.clone().expire());
         tokio::spawn(this.clone().follow_voters());
         tokio::spawn(this.clone().follow_leaders());
+        tokio::spawn(this.clone().report_to_leaders());
         this.link.stop.notified().await;
+        this.link.refuse_writes();
+        let drained = async {
+            while this.link.writer().deadline().is_some() {
+                sleep(BACKOFF).await;
+            }
+        };
+        if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+            tracing::warn!("shutting down with unfinished writes");
+        }
         this.handle.shut_down().await;
     }
 
@@ -95,6 +115,18 @@ impl<R: Send + 'static> Sender<R> {
         }
     }
 
+    async fn report_to_leaders(self: Arc<Self>) {
+        let mut changes = self.handle.leadership();
+        loop {
+            let Leadership { epoch, leader, token } = changes.borrow_and_update().clone();
+            tokio::select! {
+                biased;
+                changed = changes.changed() => if changed.is_err() { return },
+                () = self.report(epoch, leader, token) => {}
+            }
+        }
+    }
+
     async fn wait_for_work(&self, epoch: Epoch) {
         while !self.link.writer().has_work(epoch) {
             self.link.unsent.notified().await;
@@ -102,6 +134,8 @@ impl<R: Send + 'static> Sender<R> {
     }
 
     async fn append(&self, token: LeaderToken) {
+        // The log of a new cluster begins with its format, which decides how commands are decoded.
+        drop(self.handle.applied().wait_for(|_| !self.reports.is_new_cluster()).await);
         loop {
             self.wait_for_work(token.epoch()).await;
             let Some((batch, records)) = self.link.writer().next_batch(token.epoch()) else {
@@ -158,7 +192,11 @@ impl<R: Send + 'static> Sender<R> {
         Ok(self.link.update(|writer| writer.on_response(&response)))
     }
 
-    async fn connect(&self, leader: NodeId, timeout: Duration) -> Result<Client, String> {
+    pub(super) async fn connect(
+        &self,
+        leader: NodeId,
+        timeout: Duration,
+    ) -> Result<Client, String> {
         let description = self.handle.describe().await.ok_or("the node has stopped")?;
         // A leader that is removing itself is only in the committed set.
         let mut sets = std::iter::once(&description.voters).chain(&description.committed_voters);

@@ -10,8 +10,9 @@ use super::{App, Replicated, SessionId, WriteError, Written};
 /// A sequence of commands, each of which is applied once however often it is retried.
 ///
 /// The cluster remembers the last reply of each session, and evicts the least recently used ones
-/// beyond [`Builder::max_sessions`](super::Builder::max_sessions) or 16 MiB of replies. A session
-/// keeps its node running.
+/// beyond [`Builder::max_sessions`](super::Builder::max_sessions). Beyond 16 MiB of replies it drops
+/// old, large ones, whose retries then fail with [`WriteError::ReplyNotKept`]. A session keeps its
+/// node running.
 pub struct Session<A: App> {
     node: Replicated<A>,
     id: SessionId,
@@ -47,7 +48,7 @@ impl<A: App> Replicated<A> {
         sequence: u64,
         command: impl Borrow<A::Command>,
     ) -> Result<Written<A::Reply>, WriteError> {
-        self.submit(Proposal::command(command.borrow(), Some((session, sequence)))?).await
+        self.submit(Proposal::of::<A>(command.borrow(), Some((session, sequence)))?).await
     }
 }
 
@@ -57,17 +58,24 @@ impl<A: App> Session<A> {
         self.id
     }
 
-    /// Writes the next command. Once it is applied, no earlier command of the session can be.
+    /// Writes the next command. Once it is applied, no earlier command of the session can be. The
+    /// command becomes the one to [retry](Session::retry) at this call, even if the future is never
+    /// polled.
     ///
     /// # Errors
     /// See [`WriteError`]. After [`WriteError::Unknown`], call [`retry`](Session::retry).
-    pub async fn write(
+    pub fn write(
         &mut self,
         command: impl Borrow<A::Command>,
-    ) -> Result<Written<A::Reply>, WriteError> {
-        (self.sequence, self.last, self.may_be_applied) = (self.sequence + 1, None, false);
-        self.last = Some(Proposal::command(command.borrow(), Some((self.id, self.sequence)))?);
-        self.retry().await
+    ) -> impl Future<Output = Result<Written<A::Reply>, WriteError>> {
+        (self.sequence, self.may_be_applied) = (self.sequence + 1, false);
+        let proposal = Proposal::of::<A>(command.borrow(), Some((self.id, self.sequence)));
+        self.last = None;
+        let recorded = proposal.map(|proposal| self.last = Some(proposal));
+        async move {
+            recorded?;
+            self.retry().await
+        }
     }
 
     /// Sends the last command again. If it was applied already, this returns its original reply.

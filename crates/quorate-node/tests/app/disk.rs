@@ -10,17 +10,23 @@ use quorate_node::app::{
 
 /// The state that a database would have committed.
 #[derive(Clone, Default)]
-struct Stored {
-    sum: u64,
+pub(crate) struct Stored {
+    pub(crate) sum: u64,
     progress: BTreeMap<u64, Vec<u8>>,
 }
 
 #[derive(Default)]
-struct Sum {
+pub(crate) struct Sum {
     stored: Arc<Mutex<Stored>>,
-    sum: u64,
-    applies: u32,
-    loads: u32,
+    pub(crate) sum: u64,
+    pub(crate) applies: u32,
+    pub(crate) loads: u32,
+}
+
+impl Sum {
+    pub(crate) fn on(stored: &Arc<Mutex<Stored>>) -> Sum {
+        Sum { stored: stored.clone(), ..Sum::default() }
+    }
 }
 
 impl App for Sum {
@@ -58,12 +64,15 @@ impl App for Sum {
     }
 }
 
-async fn start(dir: &Path, stored: &Arc<Mutex<Stored>>) -> Result<Replicated<Sum>, StartError> {
-    let app = Sum { stored: stored.clone(), ..Sum::default() };
+pub(crate) async fn start(
+    dir: &Path,
+    stored: &Arc<Mutex<Stored>>,
+) -> Result<Replicated<Sum>, StartError> {
+    let app = Sum::on(stored);
     Replicated::builder(dir).listen("127.0.0.1:0").timeout(crate::LONG).start(app).await
 }
 
-fn formatted(cluster: &str) -> tempfile::TempDir {
+pub(crate) fn formatted(cluster: &str) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     app::format(dir.path(), cluster, 1).standalone("127.0.0.1:1").unwrap();
     dir
@@ -90,7 +99,7 @@ async fn a_state_resumes_with_its_sessions_and_only_on_its_own_log() {
         let node = start(dir.path(), &stored).await.unwrap();
         assert_eq!(node.write_once(session.id(), 3, 100).await.unwrap().reply, 111);
         let found = node.read(|app| (app.sum, app.applies, app.loads)).await;
-        assert_eq!(found, Ok((111, applies, loads)));
+        assert_eq!((found, node.status().format), (Ok((111, applies, loads)), 2));
         node.shutdown().await.unwrap();
     }
 

@@ -68,7 +68,9 @@ async fn a_failed_load_stops_the_node_and_a_failed_snapshot_does_not() {
     write(&node, "no load").await;
     node.snapshot().await.unwrap();
     write(&node, "no snapshot").await;
-    assert!(matches!(node.snapshot().await, Err(NotTaken::Failed(_))));
+    assert!(matches!(node.snapshot().await, Err(NotTaken::Failed(it)) if it == "no snapshot"));
+    eventually(|| node.status().snapshot_error.as_deref() == Some("no snapshot")).await;
+    assert!(crate::alarms(&node).await.contains("snapshots-failing: node 1 cannot write"));
     assert_eq!(write(&node, "still running").await, 3);
     cluster.restart(1).await.unwrap();
     assert!(cluster.node(1).stopped().await.to_string().contains("cannot restore"));

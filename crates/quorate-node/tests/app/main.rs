@@ -1,8 +1,17 @@
 //! The typed API, on real sockets and files.
 
 mod disk;
+mod download;
+mod fairness;
+mod fleet;
+mod joining;
 mod lifecycle;
+mod messages;
+mod metrics;
 mod old_releases;
+mod recovery;
+mod stalls;
+mod versions;
 mod writes;
 
 use std::time::Duration;
@@ -60,6 +69,16 @@ async fn write(node: &Replicated<List>, command: &str) -> u64 {
 
 async fn list(node: &Replicated<List>) -> Vec<String> {
     node.read(|list| list.0.clone()).await.unwrap()
+}
+
+/// The alarms that a node gives to the tools, one per line.
+async fn alarms<A: App>(node: &Replicated<A>) -> String {
+    let endpoint =
+        quorate_node::admin::Endpoint::new("127.0.0.1", node.local_addresses()[0].port());
+    let mut connection = quorate_node::admin::Connection::open(&endpoint, LONG).await.unwrap();
+    let findings =
+        quorate_node::admin::diagnose_node(&connection.describe_replica().await.unwrap());
+    findings.iter().map(|it| format!("{}: {}\n", it.kind.code(), it.message)).collect()
 }
 
 async fn eventually(mut condition: impl FnMut() -> bool) {

@@ -21,5 +21,13 @@ async fn a_store_of_db4b96c_keeps_its_state_and_sessions() {
     }
     write(&node, "f").await;
     assert_eq!(list(&node).await, ["a", "b", "c", "d", "e", "f"]);
+
+    crate::eventually(|| node.status().format == 2).await;
+    node.snapshot().await.unwrap();
+    node.shutdown().await.unwrap();
+    let builder = Replicated::builder(dir.path()).listen("127.0.0.1:0").timeout(LONG);
+    let node = builder.start(List::default()).await.unwrap();
+    assert_eq!(node.write_once(SessionId(7), 2, "again".to_owned()).await.unwrap().reply, 5);
+    assert_eq!((list(&node).await.len(), node.status().format), (6, 2));
     node.shutdown().await.unwrap();
 }

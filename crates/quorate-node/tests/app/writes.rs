@@ -110,6 +110,16 @@ async fn sessions_survive_snapshots_and_expire_with_an_error() {
     assert_eq!(list(&third).await, ["a", "b", "c"]);
 }
 
+#[tokio::test]
+async fn a_write_that_is_never_polled_is_the_one_to_retry() {
+    let cluster = cluster(1).await;
+    let mut session = cluster.node(1).session().await.unwrap();
+    session.write("a".to_owned()).await.unwrap();
+    drop(session.write("b".to_owned()));
+    assert_eq!(session.retry().await.unwrap().reply, 2);
+    assert_eq!(list(&cluster.node(1)).await, ["a", "b"]);
+}
+
 struct NoForwarding;
 
 impl Authorizer for NoForwarding {

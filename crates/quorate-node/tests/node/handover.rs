@@ -1,7 +1,7 @@
 //! A shutdown or a leadership transfer does not interrupt a service's work.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,8 @@ struct Shared {
     /// The most records that a node has applied.
     applied: AtomicUsize,
     voters: AtomicUsize,
+    /// While this is set, a node with unfinished work does not return from `apply`.
+    blocks: AtomicBool,
 }
 
 /// Appends one record in each step.
@@ -33,6 +35,9 @@ struct Worker {
 
 impl StateMachine for Worker {
     fn apply(&mut self, batch: &CommittedBatch) {
+        while self.remaining > 0 && self.shared.blocks.load(SeqCst) {
+            std::thread::sleep(STEP);
+        }
         self.applied += batch.records().count();
         self.shared.applied.fetch_max(self.applied, SeqCst);
     }
@@ -131,5 +136,21 @@ fn work_that_starts_during_a_transfer_continues_when_the_transfer_fails() {
         };
         assert!(tokio::join!(transfer, start_work).0.is_err());
         until(|| shared.applied.load(SeqCst) == 11).await;
+    });
+}
+
+#[test]
+fn unfinished_work_does_not_keep_a_blocked_leader() {
+    run(async {
+        let (_cluster, _, shared) = working(3, 1 << 30, Duration::from_secs(600)).await;
+        shared.blocks.store(true, SeqCst);
+        let applied = shared.applied.load(SeqCst);
+        // The leader may tick before it blocks. After that, only a successor takes a step.
+        until(|| {
+            shared.requested.store(1, SeqCst);
+            shared.applied.load(SeqCst) > applied + 100
+        })
+        .await;
+        shared.blocks.store(false, SeqCst);
     });
 }

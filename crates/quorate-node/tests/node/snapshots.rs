@@ -252,7 +252,8 @@ async fn overtake(is_begun: bool) {
     assert_eq!(own.await.unwrap(), Err(NotTaken::Overtaken));
     let mut dropped = table.events();
     dropped.retain(|event| matches!(event, Event::SnapshotDropped(_)));
-    assert_eq!(dropped, [Event::SnapshotDropped(Some("quorate-snapshot".to_owned()))]);
+    let thread = if is_begun { "quorate-view" } else { "quorate-snapshot" };
+    assert_eq!(dropped, [Event::SnapshotDropped(Some(thread.to_owned()))]);
     let names = || files(&cluster, 2, "checkpoint").into_iter().map(|(name, _)| name);
     until(|| names().eq([checkpoint::file_name(last)])).await;
     until(|| files(&cluster, 2, "part").is_empty()).await;

@@ -1,6 +1,7 @@
 //! Applies a plan to the metadata log directory of one controller or broker.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use quorate_core::message::KRaftVersion;
 use quorate_core::{DirectoryId, Endpoint};
@@ -11,10 +12,13 @@ use quorate_storage::{FileSystem, LOG_DIR, format};
 use serde::Serialize;
 
 use super::file::{Manifest, NewVoter, PlanFile};
+use super::inventory::{self, Inventory};
 use super::plan::UNCLEAN_ELECTION;
+use super::risks::Risks;
 use super::sources::Source;
 use super::{Position, probe, unusable};
 use crate::ErrorKind::{Damaged, Directory, Mismatch, Unsafe};
+use crate::directories::State;
 use crate::{Error, OnProgress, Result, clock, directories};
 
 /// The change to one directory.
@@ -29,14 +33,25 @@ pub enum Action {
     Nothing,
 }
 
-/// Checks everything, and changes the directory only if `execute` is set.
+/// The result of an installation, or of its dry run.
+#[allow(missing_docs)]
+pub struct Installation {
+    pub action: Action,
+    /// The replicas at risk on a broker that the plan has not inspected.
+    pub risks: Risks,
+}
+
+/// Checks everything. It changes the directory only if `execute` is set and `accepted` has every
+/// risk.
 pub fn run(
     fs: &impl FileSystem,
     plan: &PlanFile,
     config: &Config,
+    accepted: &[String],
     execute: bool,
     progress: OnProgress<'_>,
-) -> Result<Action> {
+) -> Result<Installation> {
+    let nothing = || Ok(Installation { action: Action::Nothing, risks: Risks::default() });
     let (manifest, dir) = (&plan.manifest, &config.metadata_dir);
     let found = directories::survey(fs, &config.directories);
     directories::check_identity(&found, &manifest.cluster_id, config.node)
@@ -46,27 +61,37 @@ pub fn run(
     let voter = manifest.voters.iter().find(|voter| voter.id == config.node.0);
     let wanted = voter.map(|voter| identity(manifest, voter, config)).transpose()?;
     if wanted.is_some() && wanted == current {
-        return Ok(Action::Nothing);
+        return nothing();
     }
     for (dir, _) in &found {
         reseed::check_unlocked(fs, dir).map_err(unusable)?;
     }
     let is_marked = check_marker(fs, manifest, config)?;
     let has_log = fs.stat(&dir.join(LOG_DIR)).is_ok();
-    if current.is_some() && has_log {
-        let end = Source::read(fs, dir, progress)?.end;
+    let source = (current.is_some() && has_log).then(|| Source::read(fs, dir, progress));
+    let end = source.transpose()?.map(|source| source.end);
+    if let Some(end) = end {
         let follows_plan =
             end.offset >= manifest.start.offset && end.generation() == manifest.start.generation();
         if wanted.is_none() && is_marked && follows_plan {
-            return Ok(Action::Nothing);
+            return nothing();
         }
         check_not_newer(manifest, config, end)?;
     }
+    let risks = match config.broker && (has_log || !is_marked) {
+        true => compare_disk(fs, plan, config, &found, end, progress)?,
+        false => Risks::default(),
+    };
+    let execute = execute && risks.check_accepted(accepted).is_ok();
+    let write_history = || match &plan.basis {
+        Some(basis) if config.broker => basis.history.write(fs, dir),
+        _ => Ok(()),
+    };
     let Some(wanted) = wanted else {
         if config.controller {
             return Err(Mismatch
                 .error(format!("controller {} is not a voter of this plan", config.node))
-                .next("it is retired: wipe it, and add it later with `quorate quorum add`"));
+                .next(advice_for_retired(fs, config)));
         }
         if current.is_none() {
             return Err(Directory
@@ -74,10 +99,12 @@ pub fn run(
                 .next("check --config; a newly formatted broker needs no plan"));
         }
         if execute {
+            write_history()?;
             let start = manifest.start.into();
             reseed::move_log_aside(fs, dir, &manifest.id, start).map_err(unusable)?;
         }
-        return Ok(if is_marked && !has_log { Action::Nothing } else { Action::MoveLogAside });
+        let action = if is_marked && !has_log { Action::Nothing } else { Action::MoveLogAside };
+        return Ok(Installation { action, risks });
     };
     // Every partition starts without a leader, so the first broker to start would lead them all.
     if config.enables_unclean_elections() {
@@ -89,16 +116,62 @@ pub fn run(
     let addresses = manifest.voters.iter().filter_map(|voter| split_host_port(&voter.address));
     let mut endpoints = config.quorum_endpoints();
     endpoints.extend(addresses.map(|(host, port)| Endpoint::new(host, port)));
-    let step = "stop the old quorum; if the new one is running, add this node as a replaced disk";
+    let step = match config.broker {
+        true => {
+            "stop the old quorum; if the new one has run, keep this broker's directories, and \
+             make a new plan that includes them"
+        }
+        false => "stop the old quorum; if the new one is running, add this node as a replaced disk",
+    };
     probe::check_no_leader(endpoints, config.connector()?, step)?;
     if execute {
         format::create_dirs(fs, dir)?;
+        write_history()?;
         let version = KRaftVersion(manifest.kraft_version);
         let seed = Seed::new(wanted, manifest.start.into(), plan.snapshot.clone(), version);
         reseed::install(fs, dir, &manifest.id, &seed, clock::now_ms())
             .map_err(|error| unusable(error).next("correct the cause, and repeat this command"))?;
     }
-    Ok(Action::InstallSnapshot)
+    Ok(Installation { action: Action::InstallSnapshot, risks })
+}
+
+/// Reads a broker's partitions, unless the plan has a current inventory of each directory. `end` is
+/// that of its metadata log.
+fn compare_disk(
+    fs: &impl FileSystem,
+    plan: &PlanFile,
+    config: &Config,
+    found: &[(PathBuf, State)],
+    end: Option<Position>,
+    progress: OnProgress<'_>,
+) -> Result<Risks> {
+    let Some(basis) = &plan.basis else { return Ok(Risks::default()) };
+    let (mut paths, mut is_inspected) = (Vec::new(), true);
+    for (dir, state) in found {
+        let State::Formatted(meta) = state else { continue };
+        let end = end.filter(|_| *dir == config.metadata_dir);
+        is_inspected &= meta.directory.is_some_and(|id| basis.has_inspected(&id.to_string(), end));
+        paths.push(dir.clone());
+    }
+    if is_inspected && !paths.is_empty() {
+        return Ok(Risks::default());
+    }
+    Ok(basis.compare(config.node.0, &Inventory::read(fs, &paths, progress)?.directories))
+}
+
+/// The next step for a controller that has no place in the new quorum.
+fn advice_for_retired(fs: &impl FileSystem, config: &Config) -> String {
+    if config.broker || config.directories.iter().any(|dir| inventory::has_replicas(fs, dir)) {
+        let file = config.file.display();
+        return format!(
+            "keep its directories, which are a broker's; to make it only a broker, set \
+             process.roles=broker in {file}, take the controller listener out of listeners, and \
+             repeat this command"
+        );
+    }
+    "check --plan and --config; if they are right, this controller is retired: keep it stopped, \
+     and once the new quorum runs, move its directory aside and add it with `quorate quorum add`"
+        .to_owned()
 }
 
 /// The new meta.properties of a voter whose configuration fits the plan.
@@ -166,16 +239,20 @@ fn check_not_newer(manifest: &Manifest, config: &Config, end: Position) -> Resul
         return Ok(());
     }
     let if_running = match config.controller {
-        true => "wipe this controller and add it with `quorate quorum add`".to_owned(),
+        true => String::from(
+            "keep this node stopped and its directories as they are, as the only copy of the newer \
+             changes; a controller without partitions can rejoin with a new, empty directory",
+        ),
         false => format!(
-            "isolate the retired voters, back up this broker's partitions, move {LOG_DIR} out of \
-             its data directories, and repeat this command; the newer changes are then lost"
+            "keep this broker stopped, and recover again (docs/operating/recover.md#late-hosts). \
+             To give up the newer changes instead, isolate the retired voters, move {LOG_DIR} out \
+             of its data directories, and repeat this command, which then lists the messages at risk"
         ),
     };
     Err(Unsafe
         .error(format!("{dir} has metadata up to {end}, which is newer than the plan's sources"))
         .next(format!(
-            "if the new quorum has never run, make a new plan with this directory as a --source \
-             and with new inventories. If it has, {if_running}"
+            "if the new quorum has never run, make a new plan with this directory as a --source, \
+             new inventories and another --output. If it has, {if_running}"
         )))
 }

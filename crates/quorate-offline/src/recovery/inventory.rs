@@ -9,12 +9,15 @@ use quorate_storage::{FileSystem, LOG_DIR, StorageError, reseed};
 use quorate_wire::Uuid;
 use serde::{Deserialize, Serialize};
 
+use super::evidence::View;
+use super::history::History;
 use super::sources::Source;
 use super::{Position, stopped_node, unusable};
 use crate::log_dir::{self, LogDir};
 use crate::{Error, ErrorKind, OnProgress, Progress, Result, clock};
 
 const VERSION: u32 = 1;
+pub(super) const MAX_FILE_BYTES: u64 = 1 << 30;
 const MAX_TEXT_BYTES: u64 = 64 << 20;
 /// A client can write any id. No controller has issued a higher one than this.
 const MAX_PRODUCER_ID: i64 = 1 << 60;
@@ -41,6 +44,12 @@ pub struct Directory {
     pub directory_id: Option<String>,
     /// The end of the metadata log, if this directory has one.
     pub metadata_end: Option<Position>,
+    /// The topics in that log, or in the log that a plan has moved aside. Release 0.1.1 lacks it.
+    #[serde(default)]
+    pub(super) metadata: Option<View>,
+    /// The history file of the last installed plan.
+    #[serde(default)]
+    pub(super) history: History,
     /// The start of the last plan that was installed in this directory.
     pub last_recovery: Option<Position>,
     pub replicas: Vec<Replica>,
@@ -57,7 +66,8 @@ pub struct Replica {
     pub end_offset: i64,
     /// Each leader epoch with its first offset, in ascending order.
     pub epochs: Vec<(i32, i64)>,
-    /// The time of the last write to the log, in milliseconds since 1970.
+    /// The time of the last write to the log, in milliseconds since 1970. A copy changes it, so it
+    /// decides nothing.
     pub modified_ms: i64,
     /// The highest producer id in the last segment.
     pub producer_id: Option<i64>,
@@ -65,6 +75,16 @@ pub struct Replica {
 }
 
 impl Directory {
+    /// Stands for a broker whose disks are empty. It has no cluster id.
+    pub(super) fn empty(name: &Path, node_id: i32) -> Directory {
+        let path = name.display().to_string();
+        Directory { path, node_id, taken_ms: clock::now_ms(), ..Directory::default() }
+    }
+
+    pub(super) fn id(&self) -> Option<Uuid> {
+        self.directory_id.as_ref()?.parse().ok()
+    }
+
     /// Describes each damaged file.
     pub fn damage(&self) -> impl Iterator<Item = String> {
         self.replicas.iter().flat_map(move |Replica { topic, partition, damage, .. }| {
@@ -92,6 +112,11 @@ impl Replica {
         (end < self.end_offset).then_some(end)
     }
 
+    /// Whether this replica has messages that `other` lacks, and that may have been acknowledged.
+    pub(super) fn has_more_than(&self, other: &Replica) -> bool {
+        self.rank() > other.rank() && self.truncation(other).is_some()
+    }
+
     fn end_of_epoch(&self, epoch: i32) -> i64 {
         let next = self.epochs.iter().find(|(later, _)| *later > epoch);
         next.map_or(self.end_offset, |(_, start)| self.end_offset.min(*start))
@@ -105,11 +130,23 @@ impl Inventory {
         paths: &[PathBuf],
         progress: OnProgress<'_>,
     ) -> Result<Inventory> {
+        Inventory::read_beside(fs, paths, &[], progress)
+    }
+
+    /// Like [`Inventory::read`], while brokers change the `running` directories.
+    pub(super) fn read_beside(
+        fs: &impl FileSystem,
+        paths: &[PathBuf],
+        running: &[PathBuf],
+        progress: OnProgress<'_>,
+    ) -> Result<Inventory> {
         let mut directories = Vec::new();
         for path in paths {
             match fs.stat(path).is_ok_and(|it| it.is_file) {
                 true => directories.extend(read_file(fs, path)?),
-                false => directories.push(read_directory(fs, path, progress)?),
+                false => {
+                    directories.push(read_directory(fs, path, running.contains(path), progress)?)
+                }
             }
         }
         let mut seen = BTreeSet::new();
@@ -133,7 +170,7 @@ fn read_file(fs: &impl FileSystem, path: &Path) -> Result<Vec<Directory>> {
     };
     let file = log_dir::reader(fs, path).map_err(|error| cannot_read(path, &error))?;
     let inventory: Inventory =
-        serde_json::from_reader(file).map_err(|it| invalid(it.to_string()))?;
+        serde_json::from_reader(file.take(MAX_FILE_BYTES)).map_err(|it| invalid(it.to_string()))?;
     if inventory.inventory_version != VERSION {
         return Err(invalid(format!("version {} is not supported", inventory.inventory_version)));
     }
@@ -149,14 +186,21 @@ fn read_file(fs: &impl FileSystem, path: &Path) -> Result<Vec<Directory>> {
     Ok(inventory.directories)
 }
 
-fn read_directory(fs: &impl FileSystem, dir: &Path, progress: OnProgress<'_>) -> Result<Directory> {
+fn read_directory(
+    fs: &impl FileSystem,
+    dir: &Path,
+    is_running: bool,
+    progress: OnProgress<'_>,
+) -> Result<Directory> {
     let mut names = fs.list(dir).map_err(|error| cannot_read(dir, &error))?;
     names.sort_unstable();
     let meta = stopped_node(fs, dir, "use a directory from the broker's log.dirs")?;
+    let marker = reseed::marker(fs, dir).map_err(unusable)?;
     let mut directory = Directory {
         path: dir.display().to_string(),
         taken_ms: clock::now_ms(),
-        last_recovery: reseed::marker(fs, dir).map_err(unusable)?.map(|it| it.start.into()),
+        last_recovery: marker.as_ref().map(|it| it.start.into()),
+        history: History::read(fs, dir)?,
         cluster_id: meta.cluster,
         node_id: meta.node.0,
         directory_id: meta.directory.map(|id| id.to_string()),
@@ -164,19 +208,36 @@ fn read_directory(fs: &impl FileSystem, dir: &Path, progress: OnProgress<'_>) ->
     };
     for (index, name) in names.iter().enumerate() {
         if name == LOG_DIR {
-            directory.metadata_end = Some(Source::read(fs, dir, progress)?.end);
+            let source = Source::read(fs, dir, progress)?;
+            directory.metadata_end = Some(source.end);
+            directory.metadata = Some(source.view(fs, progress));
         } else if let Some((topic, partition)) = parse_name(name)
             && fs.stat(&dir.join(name)).is_ok_and(|it| it.is_dir)
         {
-            directory.replicas.extend(read_replica(fs, &dir.join(name), topic, partition)?);
+            directory.replicas.extend(match is_running {
+                true => read_live_replica(fs, &dir.join(name), topic, partition)?,
+                false => read_replica(fs, &dir.join(name), topic, partition)?,
+            });
         }
         progress(Progress::Directory { path: dir, done: index, total: names.len() });
+    }
+    // Without a log, the broker has not fetched since the last plan was installed.
+    if let Some(marker) = marker.filter(|_| directory.metadata.is_none())
+        && let Some(old_log) = reseed::old_log_path(fs, dir, &marker.tag).map_err(unusable)?
+    {
+        let source = Source::read(fs, &old_log, progress).ok();
+        directory.metadata = source.map(|source| source.view(fs, progress));
     }
     Ok(directory)
 }
 
+/// Whether a data directory has the log of any partition.
+pub(super) fn has_replicas(fs: &impl FileSystem, dir: &Path) -> bool {
+    fs.list(dir).unwrap_or_default().iter().any(|name| parse_name(name).is_some())
+}
+
 /// Names that end in `-delete`, `-future` or `-stray` are not current replicas.
-fn parse_name(name: &str) -> Option<(&str, i32)> {
+pub(super) fn parse_name(name: &str) -> Option<(&str, i32)> {
     let (topic, partition) = name.rsplit_once('-')?;
     is_topic(topic).then_some((topic, partition.parse().ok()?))
 }
@@ -184,6 +245,20 @@ fn parse_name(name: &str) -> Option<(&str, i32)> {
 fn is_topic(name: &str) -> bool {
     let is_legal = |c: u8| c.is_ascii_alphanumeric() || b"._-".contains(&c);
     (1..=249).contains(&name.len()) && name.bytes().all(is_legal) && name != "__cluster_metadata"
+}
+
+/// A running broker deletes segments and whole replicas, and its last batch may be half written.
+fn read_live_replica(
+    fs: &impl FileSystem,
+    dir: &Path,
+    topic: &str,
+    partition: i32,
+) -> Result<Option<Replica>> {
+    let read = || read_replica(fs, dir, topic, partition);
+    match read().or_else(|_| read()).or_else(|_| read()) {
+        Err(_) if fs.stat(dir).is_err() => Ok(None),
+        result => Ok(result?.map(|replica| Replica { damage: Vec::new(), ..replica })),
+    }
 }
 
 /// Returns `None` for a directory that its broker had only begun to create.
@@ -263,6 +338,6 @@ fn read_text(fs: &impl FileSystem, path: &Path) -> Result<String> {
     }
 }
 
-fn cannot_read(path: &Path, error: &io::Error) -> Error {
+pub(super) fn cannot_read(path: &Path, error: &io::Error) -> Error {
     ErrorKind::Directory.error(format!("cannot read {}: {error}", path.display()))
 }

@@ -1,205 +1,32 @@
-//! Reconciles the topics and partitions of the metadata with the replicas that the brokers have.
+//! Reconciles one partition of the metadata with the replicas that the brokers have.
 //!
 //! Every partition is left as after a shutdown of the whole cluster: without a leader, and with
 //! one replica that may become the leader. The others join the ISR by catching up with it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use quorate_metadata::{Metadata, NO_LEADER, TOPIC_RESOURCE};
-use quorate_wire::Uuid;
-use quorate_wire::metadata::{
-    ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
-};
+use quorate_metadata::NO_LEADER;
+use quorate_wire::metadata::PartitionRecord;
 
-use super::inventory::{Directory, Replica};
+use super::evidence::Knowledge;
+use super::late::Planned;
 use super::plan::overflow;
-use super::risks::{Kind, Risks};
-use crate::ErrorKind::Invalid;
+use super::risks::Kind;
+use super::topics::{Found, Reconciler, UNASSIGNED};
 use crate::Result;
 
-/// Kafka's directory id for a replica whose broker has yet to report where it is (KIP-858).
-const UNASSIGNED: Uuid = Uuid(1_u128.to_be_bytes());
-
-/// A stray directory name must not create an unbounded number of partitions.
-const MAX_MISSING_PARTITIONS: usize = 10_000;
-
-/// A replica on a broker's disk.
-#[derive(Clone, Copy)]
-struct Found<'a> {
-    broker: i32,
-    directory: Uuid,
-    replica: &'a Replica,
-}
-
-/// The replicas of one topic id, by partition index.
-type FoundTopic<'a> = BTreeMap<i32, Vec<Found<'a>>>;
-
-pub(super) struct Reconciler<'a> {
-    pub(super) metadata: &'a Metadata,
-    pub(super) directories: &'a [Directory],
-    /// The new voters. A broker among them gets a new id for its metadata log directory.
-    pub(super) voters: Vec<i32>,
-    pub(super) epoch_margin: i32,
-    pub(super) is_complete: bool,
-    pub(super) risks: &'a mut Risks,
-    /// Changes that lose nothing.
-    pub(super) changes: &'a mut Vec<String>,
-}
-
-impl<'a> Reconciler<'a> {
-    /// Returns the records that turn the metadata into that of the new quorum.
-    pub(super) fn records(&mut self) -> Result<Vec<MetadataRecord>> {
-        let metadata = self.metadata;
-        let inspected: BTreeSet<i32> = self.directories.iter().map(|dir| dir.node_id).collect();
-        self.report_unchecked(&inspected);
-        let mut by_name = self.found();
-        for topic in metadata.topics(None) {
-            by_name.entry(topic.name()).or_default();
-        }
-        let mut records = Vec::new();
-        for (name, mut by_id) in by_name {
-            let recorded = metadata.topic_by_name(name).map(|topic| topic.id());
-            // A name has several ids if the topic was created again while a broker was down.
-            let latest = by_id.iter().max_by_key(|(_, found)| {
-                found.values().flatten().map(|it| it.replica.modified_ms).max()
-            });
-            let certain = recorded.filter(|_| self.is_complete);
-            let Some(id) = certain.or(latest.map(|(id, _)| *id)).or(recorded) else { continue };
-            let found = by_id.remove(&id).unwrap_or_default();
-            for Found { broker, replica, .. } in by_id.values().flat_map(|it| it.values().flatten())
-            {
-                let (index, id) = (replica.partition, &replica.topic_id);
-                let item = format!("{name}-{index} with topic id {id} on broker {broker}");
-                self.risks.add(Kind::StrayReplicas, item);
-            }
-            if recorded != Some(id) {
-                records.extend(self.rebuild_topic(name, id, recorded, found.len()));
-            }
-            for record in self.partitions(name, id, &found)? {
-                let found = found.get(&record.partition_id).map_or(&[][..], Vec::as_slice);
-                let record = self.reconcile(name, record, found, &inspected)?;
-                records.push(MetadataRecord::Partition(record));
-            }
-        }
-        Ok(records)
-    }
-
-    fn found(&self) -> BTreeMap<&'a str, BTreeMap<Uuid, FoundTopic<'a>>> {
-        let mut topics = BTreeMap::<_, BTreeMap<_, FoundTopic<'_>>>::new();
-        for dir in self.directories {
-            let id = dir.directory_id.as_ref().and_then(|id| id.parse().ok());
-            let (broker, directory) = (dir.node_id, id.unwrap_or(UNASSIGNED));
-            for replica in &dir.replicas {
-                let Ok(topic_id) = replica.topic_id.parse() else { continue };
-                // Brokers match replicas by topic id, so a renamed directory is no new topic.
-                let name = self.metadata.topic(topic_id).map_or(&*replica.topic, |it| it.name());
-                let topic = topics.entry(name).or_default().entry(topic_id).or_default();
-                let found = Found { broker, directory, replica };
-                topic.entry(replica.partition).or_default().push(found);
-            }
-        }
-        topics
-    }
-
-    fn report_unchecked(&mut self, inspected: &BTreeSet<i32>) {
-        // The recorded leaders then stay, and they have every acknowledged message.
-        if self.is_complete && inspected.is_empty() {
-            return;
-        }
-        let given: BTreeSet<_> =
-            self.directories.iter().filter_map(|dir| dir.directory_id.clone()).collect();
-        let mut brokers: BTreeSet<i32> = self.metadata.brokers().map(|it| it.id()).collect();
-        brokers.extend(self.metadata.partitions(None).flat_map(|it| it.replicas()));
-        if brokers.is_empty() && inspected.is_empty() {
-            self.risks.add(Kind::UncheckedReplicas, "all brokers".to_owned());
-        }
-        for id in brokers {
-            if !inspected.contains(&id) {
-                self.risks.add(Kind::UncheckedReplicas, format!("broker {id}"));
-                continue;
-            }
-            let directories = self.metadata.broker(id).map_or(&[][..], |it| it.directories());
-            for directory in directories.iter().filter(|it| !given.contains(&it.to_string())) {
-                let item = format!("directory {directory} of broker {id}");
-                self.risks.add(Kind::UncheckedReplicas, item);
-            }
-        }
-    }
-
-    fn rebuild_topic(
-        &mut self,
-        name: &str,
-        topic_id: Uuid,
-        replaced: Option<Uuid>,
-        partitions: usize,
-    ) -> Vec<MetadataRecord> {
-        let replaces = if replaced.is_some() { ", replaces a topic of that name" } else { "" };
-        let noun = if partitions == 1 { "partition" } else { "partitions" };
-        self.risks
-            .add(Kind::RebuiltTopics, format!("topic {name} ({partitions} {noun}{replaces})"));
-        let configs: &[_] = match name {
-            "__consumer_offsets" | "__transaction_state" => &[("cleanup.policy", "compact")],
-            _ => &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")],
-        };
-        let remove = |topic_id| RemoveTopicRecord { topic_id, ..Default::default() };
-        let mut records = Vec::from_iter(replaced.map(remove).map(MetadataRecord::RemoveTopic));
-        let topic = TopicRecord { name: name.to_owned(), topic_id, ..Default::default() };
-        records.push(MetadataRecord::Topic(topic));
-        records.extend(configs.iter().map(|(key, value)| config(TOPIC_RESOURCE, name, key, value)));
-        records
-    }
-
-    /// The recorded partitions of a topic, followed by those that were added later.
-    fn partitions(
-        &mut self,
-        name: &str,
-        topic_id: Uuid,
-        found: &FoundTopic<'_>,
-    ) -> Result<Vec<PartitionRecord>> {
-        let mut records: Vec<_> =
-            self.metadata.topic_partitions(topic_id).map(|it| it.to_record()).collect();
-        let first = records.last().map_or(0, |last| last.partition_id.saturating_add(1));
-        let Some((&last, example)) = found.last_key_value().filter(|(last, _)| **last >= first)
-        else {
-            return Ok(records);
-        };
-        if usize::try_from(last - first).is_ok_and(|n| n > found.len() + MAX_MISSING_PARTITIONS) {
-            return Err(Invalid.error(format!(
-                "a broker has {name}-{last}, but over {MAX_MISSING_PARTITIONS} lower partitions \
-                 are on no broker"
-            ))
-            .next("add the other brokers with --broker-data, or move that directory away"));
-        }
-        if !records.is_empty() {
-            self.risks.add(Kind::RebuiltTopics, format!("partitions {first} to {last} of {name}"));
-        }
-        for partition_id in first..=last {
-            let holders = found.get(&partition_id).unwrap_or(example);
-            let brokers: BTreeSet<i32> = holders.iter().map(|it| it.broker).collect();
-            let mut replicas = Vec::from_iter(brokers);
-            // Spreads the preferred leaders.
-            let shift = usize::try_from(partition_id).unwrap_or(0) % replicas.len().max(1);
-            replicas.rotate_left(shift);
-            records.push(PartitionRecord {
-                partition_id,
-                topic_id,
-                replicas,
-                ..Default::default()
-            });
-        }
-        Ok(records)
-    }
-
-    fn reconcile(
+impl Reconciler<'_> {
+    /// Returns the partition's record in the new quorum.
+    pub(super) fn reconcile(
         &mut self,
         topic: &str,
         old: PartitionRecord,
-        found: &[Found<'_>],
-        inspected: &BTreeSet<i32>,
+        on_disk: &[Found<'_>],
     ) -> Result<PartitionRecord> {
         let name = format!("{topic}-{}", old.partition_id);
+        let found = &self.without_former_replicas(&name, &old, on_disk);
         let mut new = old.clone();
-        new.replicas = replicas(&old.replicas, found, inspected);
+        new.replicas = self.replicas(&old.replicas, found);
         if new.replicas != old.replicas {
             (new.adding_replicas, new.removing_replicas) = Default::default();
             let (from, to) = (&old.replicas, &new.replicas);
@@ -210,32 +37,20 @@ impl<'a> Reconciler<'a> {
                 let on_disk = found.iter().find(|it| it.broker == *broker).map(|it| it.directory);
                 let at = old.replicas.iter().position(|it| it == broker);
                 let recorded = at.and_then(|at| old.directories.get(at).copied());
-                let id = on_disk.or(recorded.filter(|_| !inspected.contains(broker)));
-                id.filter(|_| !self.voters.contains(broker)).unwrap_or(UNASSIGNED)
+                let id = on_disk.or(recorded.filter(|_| !self.is_inspected(*broker)));
+                // A broker that is a new voter gets a new id for its metadata log directory.
+                let is_voter = self.options.voters.iter().any(|(id, _)| id.0 == *broker);
+                id.filter(|_| !is_voter).unwrap_or(UNASSIGNED)
             };
             new.directories = new.replicas.iter().map(directory).collect();
         }
 
-        let leader = leader(&old, found, inspected);
-        if let Some(best) = found.iter().find(|it| Some(it.broker) == leader) {
-            for Found { broker, replica, .. } in found {
-                if let Some(to) = replica.truncation(best.replica) {
-                    let item = format!("{name} on broker {broker}: {} to {to}", replica.end_offset);
-                    self.risks.add(Kind::TruncatedReplicas, item);
-                }
-            }
-            if was_lagging(&old, best) {
-                let (broker, end) = (best.broker, best.replica.end_offset);
-                let in_sync = in_sync(&old);
-                let item =
-                    format!("{name}: broker {broker} ends at {end}; {in_sync:?} were in sync");
-                self.risks.add(Kind::UncleanLeader, item);
-            }
-            if old.leader != best.broker && old.leader != NO_LEADER {
-                let (from, to) = (old.leader, best.broker);
-                self.changes.push(format!("{name}: broker {to} leads instead of broker {from}"));
-            }
-        } else if found.is_empty() && new.replicas.iter().all(|it| inspected.contains(it)) {
+        let best = best(&old, found).map(|best| continuation(best, found).unwrap_or(best));
+        let leader = self.leader(&old, found, best);
+        self.report_uninspected_replicas(&name, &old, found, leader);
+        if let Some(best) = best.filter(|it| Some(it.broker) == leader) {
+            self.report_leader(&name, &old, found, best);
+        } else if found.is_empty() && new.replicas.iter().all(|it| self.is_inspected(*it)) {
             self.risks.add(Kind::EmptyPartitions, name.clone());
         }
         new.leader = NO_LEADER;
@@ -246,28 +61,175 @@ impl<'a> Reconciler<'a> {
             new.isr = if elr.is_some() { Vec::new() } else { vec![leader] };
             (new.eligible_leader_replicas, new.last_known_elr) = (elr.clone(), elr);
         }
+        let leaders = in_sync(&new);
+        // The recorded leader has all that was acknowledged up to its epoch. A follower may have
+        // left the ISR since.
+        let is_trusted = self.is_complete || old.leader == NO_LEADER || leader == Some(old.leader);
+        let is_waiting = leaders.iter().any(|it| !self.is_inspected(*it));
+        let trusted_epoch = is_waiting.then_some(if is_trusted { old.leader_epoch } else { -1 });
+        let best = best.map(|it| (it.broker, it.replica));
+        self.logs.push(
+            old.topic_id,
+            topic,
+            Planned::new(&new.replicas, leaders, best, trusted_epoch),
+        );
 
-        let on_disk = found.iter().flat_map(|it| &it.replica.epochs).map(|(epoch, _)| *epoch);
+        let on_disk = on_disk.iter().flat_map(|it| &it.replica.epochs).map(|(epoch, _)| *epoch);
         let leader_epoch = on_disk.fold(old.leader_epoch.max(0), i32::max);
+        let margin = self.options.margins.partition_epochs;
         let advance = |epoch: i32| {
-            let next = epoch.checked_add(self.epoch_margin);
-            let next = next.filter(|next| next.checked_add(self.epoch_margin).is_some());
+            let next = epoch.checked_add(margin).filter(|next| next.checked_add(margin).is_some());
             next.ok_or_else(|| overflow(&format!("epoch {epoch} of {name}")))
         };
         new.leader_epoch = advance(leader_epoch)?;
         new.partition_epoch = advance(old.partition_epoch.max(leader_epoch))?;
         Ok(new)
     }
-}
 
-/// Every broker that has the partition keeps it. A recorded replica that is known to lack it
-/// stays only to keep up the replication factor.
-fn replicas(recorded: &[i32], found: &[Found<'_>], inspected: &BTreeSet<i32>) -> Vec<i32> {
-    let holders: BTreeSet<i32> = found.iter().map(|it| it.broker).collect();
-    let added: Vec<i32> = holders.iter().copied().filter(|it| !recorded.contains(it)).collect();
-    let lacking = recorded.iter().filter(|it| inspected.contains(it) && !holders.contains(it));
-    let dropped: Vec<&i32> = lacking.take(added.len()).collect();
-    recorded.iter().filter(|it| !dropped.contains(it)).copied().chain(added).collect()
+    fn is_inspected(&self, broker: i32) -> bool {
+        self.inspected.contains_key(&broker)
+    }
+
+    /// Leaves out the copies on brokers that were down when the partition was moved away from them,
+    /// unless such a copy has the most that is left.
+    fn without_former_replicas<'a>(
+        &mut self,
+        name: &str,
+        old: &PartitionRecord,
+        on_disk: &[Found<'a>],
+    ) -> Vec<Found<'a>> {
+        let (mut current, former): (Vec<Found<'a>>, Vec<_>) = on_disk.iter().partition(|it| {
+            old.replicas.contains(&it.broker)
+                || it.knowledge >= Knowledge::Anything
+                || it.replica.rank().0 > old.leader_epoch
+        });
+        let has_more = |it: &Found<'_>, others: &[Found<'_>]| {
+            let best = best(old, others).map(|best| best.replica);
+            it.replica.end_offset > 0 && best.is_none_or(|best| it.replica.has_more_than(best))
+        };
+        let is_waiting = in_sync(old).iter().any(|it| !self.is_inspected(*it));
+        let is_needed = |it: &&Found<'_>| !is_waiting && has_more(it, &current);
+        let needed = best(old, &former).filter(is_needed).copied();
+        current.extend(needed);
+        for it in former.iter().filter(|it| needed.is_none_or(|kept| kept.broker != it.broker)) {
+            let item = format!("{name} on broker {}, which is no longer a replica", it.broker);
+            // A later leader on an uninspected broker can have committed any of its messages.
+            let differs = best(old, &current)
+                .is_some_and(|best| it.replica.truncation(best.replica).is_some());
+            match has_more(it, &current) || differs && !self.uninspected.is_empty() {
+                true => self.risks.add(Kind::StrayReplicas, item),
+                false => self.changes.push(format!("{item}, is not served")),
+            }
+        }
+        current
+    }
+
+    /// Every broker that has the partition keeps it. A recorded replica that is known to lack it
+    /// stays only to keep up the replication factor.
+    fn replicas(&self, recorded: &[i32], found: &[Found<'_>]) -> Vec<i32> {
+        let holders: BTreeSet<i32> = found.iter().map(|it| it.broker).collect();
+        let added: Vec<i32> = holders.iter().copied().filter(|it| !recorded.contains(it)).collect();
+        let lacking = recorded.iter().filter(|it| self.is_inspected(**it) && !holders.contains(it));
+        let dropped: Vec<&i32> = lacking.take(added.len()).collect();
+        recorded.iter().filter(|it| !dropped.contains(it)).copied().chain(added).collect()
+    }
+
+    /// The only replica that may lead. `None` keeps the recorded candidates.
+    fn leader(
+        &self,
+        old: &PartitionRecord,
+        found: &[Found<'_>],
+        best: Option<&Found<'_>>,
+    ) -> Option<i32> {
+        let in_sync = in_sync(old);
+        let recorded = Some(old.leader).filter(|it| *it != NO_LEADER);
+        let unchecked = recorded.iter().chain(&in_sync).copied().find(|it| !self.is_inspected(*it));
+        let Some(best) = best else {
+            // The recorded leader is the least likely to lag, unless it is known to have no log.
+            let is_new = in_sync.is_empty() && old.leader_epoch < 0;
+            return match recorded {
+                Some(_) => unchecked.or(recorded),
+                None => old.replicas.first().copied().filter(|_| is_new),
+            };
+        };
+        // An inspected replica that was lagging must not take over from an uninspected one.
+        let is_outdated =
+            was_lagging(old, best) && !found.iter().any(|it| in_sync.contains(&it.broker));
+        let is_awaited = self.options.wait_for.contains(&old.leader)
+            && best.replica.rank().0 <= old.leader_epoch;
+        Some(unchecked.filter(|_| is_outdated || is_awaited).unwrap_or(best.broker))
+    }
+
+    fn report_leader(
+        &mut self,
+        name: &str,
+        old: &PartitionRecord,
+        found: &[Found<'_>],
+        best: &Found<'_>,
+    ) {
+        for Found { broker, replica, .. } in found {
+            if let Some(to) = replica.truncation(best.replica) {
+                let item = format!("{name} on broker {broker}: {} to {to}", replica.end_offset);
+                self.risks.add(Kind::TruncatedReplicas, item);
+            }
+        }
+        // If no replica has reached the recorded epoch, the best one has all that an intact member
+        // of the ISR has.
+        let in_sync = in_sync(old);
+        let is_intact =
+            |it: &Found<'_>| in_sync.contains(&it.broker) && it.replica.damage.is_empty();
+        let is_covered = best.replica.rank().0 < old.leader_epoch && found.iter().any(is_intact);
+        if was_lagging(old, best) && !is_covered {
+            let (broker, end) = (best.broker, best.replica.end_offset);
+            let item = format!("{name}: broker {broker} ends at {end}; {in_sync:?} were in sync");
+            self.risks.add(Kind::UncleanLeader, item);
+        }
+        if old.leader != best.broker && self.is_inspected(old.leader) {
+            let (from, to) = (old.leader, best.broker);
+            self.changes.push(format!("{name}: broker {to} leads instead of broker {from}"));
+        }
+    }
+
+    /// Names each replica that was not inspected, and that may have more than the chosen one.
+    fn report_uninspected_replicas(
+        &mut self,
+        name: &str,
+        old: &PartitionRecord,
+        found: &[Found<'_>],
+        leader: Option<i32>,
+    ) {
+        if !self.names_uninspected() {
+            return;
+        }
+        let candidates = leader.map_or_else(|| in_sync(old), |it| vec![it]);
+        let instead = match found.iter().find(|it| Some(it.broker) == leader) {
+            Some(it) => format!("broker {} leads from offset {}", it.broker, it.replica.end_offset),
+            None => format!("it waits for {candidates:?}"),
+        };
+        for (index, &broker) in old.replicas.iter().enumerate() {
+            let registered = self.metadata.broker(broker).map_or(&[][..], |it| it.directories());
+            let is_omitted = |id: &&_| {
+                registered.contains(id)
+                    && found.iter().all(|it| it.broker != broker)
+                    && self.options.directories.iter().all(|dir| dir.id() != Some(**id))
+            };
+            let item = match old.directories.get(index).filter(is_omitted) {
+                Some(id) if self.is_inspected(broker) => {
+                    format!("{name}: broker {broker} had it in directory {id}; {instead}")
+                }
+                _ if self.is_inspected(broker) => continue,
+                _ if candidates.contains(&broker) => {
+                    format!("{name}: it is offline until broker {broker} returns")
+                }
+                _ if broker == old.leader => {
+                    format!("{name}: broker {broker} was the leader; {instead}")
+                }
+                _ if self.is_complete => continue,
+                _ => format!("{name}: broker {broker} may have led later; {instead}"),
+            };
+            self.risks.add(Kind::UncheckedReplicas, item);
+        }
+    }
 }
 
 /// The recorded ISR and ELR.
@@ -283,36 +245,20 @@ fn was_lagging(old: &PartitionRecord, found: &Found<'_>) -> bool {
         && !in_sync(old).contains(&found.broker)
 }
 
-/// The only replica that may lead. `None` keeps the recorded candidates.
-fn leader(old: &PartitionRecord, found: &[Found<'_>], inspected: &BTreeSet<i32>) -> Option<i32> {
+/// The replica with the latest messages.
+fn best<'a, 'b>(old: &PartitionRecord, found: &'b [Found<'a>]) -> Option<&'b Found<'a>> {
     let in_sync = in_sync(old);
-    let recorded = Some(old.leader).filter(|it| *it != NO_LEADER);
     let preference = |broker| {
-        (Some(broker) == recorded, in_sync.contains(&broker), old.replicas.first() == Some(&broker))
+        (broker == old.leader, in_sync.contains(&broker), old.replicas.first() == Some(&broker))
     };
-    let Some(best) = found.iter().max_by_key(|it| (it.replica.rank(), preference(it.broker)))
-    else {
-        // The recorded leader is the least likely to lag, unless it is known to have no log.
-        let unchecked = recorded.iter().chain(&in_sync).find(|it| !inspected.contains(it));
-        let is_new = in_sync.is_empty() && old.leader_epoch < 0;
-        return match recorded {
-            Some(_) => unchecked.copied().or(recorded),
-            None => old.replicas.first().copied().filter(|_| is_new),
-        };
-    };
-    // An inspected replica that was lagging must not take over from an uninspected one.
-    let is_outdated =
-        was_lagging(old, best) && !found.iter().any(|it| in_sync.contains(&it.broker));
-    let unchecked = recorded.iter().chain(&in_sync).find(|it| !inspected.contains(it));
-    Some(unchecked.copied().filter(|_| is_outdated).unwrap_or(best.broker))
+    found.iter().max_by_key(|it| (it.replica.rank(), preference(it.broker)))
 }
 
-pub(super) fn config(resource_type: i8, resource: &str, name: &str, value: &str) -> MetadataRecord {
-    MetadataRecord::Config(ConfigRecord {
-        resource_type,
-        resource_name: resource.to_owned(),
-        name: name.to_owned(),
-        value: Some(value.to_owned()),
-        ..Default::default()
-    })
+/// A replica that has missed an earlier recovery, and that has all messages of `best` and more.
+fn continuation<'a, 'b>(best: &Found<'_>, found: &'b [Found<'a>]) -> Option<&'b Found<'a>> {
+    let late = found.iter().filter(|it| it.knowledge == Knowledge::BeforeRecovery);
+    let longer = late.filter(|it| it.replica.end_offset > best.replica.end_offset);
+    longer
+        .filter(|it| best.replica.truncation(it.replica).is_none())
+        .max_by_key(|it| it.replica.rank())
 }

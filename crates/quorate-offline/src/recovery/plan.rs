@@ -1,5 +1,7 @@
 //! Turns the surviving metadata into the first snapshot of a new quorum.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::retired::{RECOVERY_EPOCH_MARGIN, RECOVERY_OFFSET_MARGIN};
@@ -9,15 +11,21 @@ use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE, encode_record}
 use quorate_rpc::records::control_out;
 use quorate_server::{split_host_port, uuid};
 use quorate_storage::SnapshotContent;
+use quorate_wire::Uuid;
 use quorate_wire::metadata::{
-    MetadataRecord, ProducerIdsRecord, RegisterBrokerRecord, UnregisterControllerRecord,
+    ConfigRecord, MetadataRecord, ProducerIdsRecord, RegisterBrokerRecord,
+    UnregisterControllerRecord,
 };
 use serde::Serialize;
 
+use super::cleanup;
+use super::evidence::{self, Knowledge, Origin, View};
 use super::file::{Manifest, NewVoter, PlanFile};
+use super::history::History;
 use super::inventory::Directory;
-use super::partitions::{Reconciler, config};
+use super::late::{Basis, Logs};
 use super::risks::{Kind, Risks};
+use super::topics::Reconciler;
 use super::{Base, Position};
 use crate::ErrorKind::{Damaged, Invalid, Mismatch};
 use crate::format::voters::voter;
@@ -58,6 +66,10 @@ pub struct PlanOptions<'a> {
     pub listener: ListenerName,
     pub directories: &'a [Directory],
     pub margins: Margins,
+    /// The id that a topic name keeps. `None` leaves out a topic that only brokers have.
+    pub topics: &'a [(String, Option<Uuid>)],
+    /// Uninspected brokers that keep their recorded leaderships.
+    pub wait_for: &'a [i32],
 }
 
 /// A plan, with the facts that the operator reviews.
@@ -95,6 +107,27 @@ pub fn parse_voters(entries: &[String]) -> Result<Vec<(NodeId, Endpoint)>> {
     Ok(voters)
 }
 
+/// Parses `--topic`.
+pub fn parse_topics(entries: &[String]) -> Result<Vec<(String, Option<Uuid>)>> {
+    let mut topics: Vec<(String, Option<Uuid>)> = Vec::new();
+    for entry in entries {
+        let parsed = entry.split_once('=').and_then(|(name, id)| match id {
+            "none" => Some((name.to_owned(), None)),
+            _ => Some((name.to_owned(), Some(id.parse().ok()?))),
+        });
+        let topic = parsed.ok_or_else(|| {
+            Invalid
+                .error(format!("--topic has {entry}, which is not NAME=ID or NAME=none"))
+                .next("the dry run lists the topic ids")
+        })?;
+        if topics.iter().any(|other| other.0 == topic.0) {
+            return Err(Invalid.error(format!("--topic repeats {}", topic.0)));
+        }
+        topics.push(topic);
+    }
+    Ok(topics)
+}
+
 /// The controller listener of the new quorum: the given one, or else that of the old quorum.
 pub fn listener(replay: &Replay, given: Option<&str>) -> Result<ListenerName> {
     let recorded = replay.quorum.voters.iter().flat_map(|it| &it.endpoints).map(|it| &it.name);
@@ -118,7 +151,9 @@ pub fn listener(replay: &Replay, given: Option<&str>) -> Result<ListenerName> {
 /// Reconciles the metadata with the brokers' inventories. It reads and writes no file.
 pub fn build(mut base: Base, wanted: &PlanOptions<'_>) -> Result<Plan> {
     wanted.directories.iter().try_for_each(|dir| review_inventory(&mut base, dir))?;
-    let Base { cluster_id, mut replay, highest, newest_log, is_complete, mut risks, .. } = base;
+    let Base {
+        cluster_id, mut replay, highest, newest_log, is_complete, removed, mut risks, ..
+    } = base;
     let (base, margins) = (Position::from(replay.end), wanted.margins);
     let known = wanted.directories.iter().filter_map(|dir| dir.metadata_end);
     let newest_log = newest_log.map(|end| known.fold(end, Ord::max));
@@ -131,16 +166,20 @@ pub fn build(mut base: Base, wanted: &PlanOptions<'_>) -> Result<Plan> {
     let generations = start.generation() - base.generation();
     let next_producer_id = next_producer_id(metadata, generations, wanted)?;
     let mut records = cluster_records(metadata, next_producer_id, &mut changes);
-    let mut reconciler = Reconciler {
-        metadata,
-        directories: wanted.directories,
-        voters: wanted.voters.iter().map(|(id, _)| id.0).collect(),
-        epoch_margin: margins.partition_epochs,
-        is_complete,
-        risks: &mut risks,
-        changes: &mut changes,
-    };
-    records.extend(reconciler.records()?);
+    if let Some(items) = risks.0.get_mut(&Kind::DamagedLog) {
+        let kept = removed.iter().filter_map(|id| metadata.topic(*id));
+        items.extend(
+            kept.map(|it| {
+                format!("topic {} is kept, but an unusable record deletes it", it.name())
+            }),
+        );
+    }
+    let origin = Origin { end: base, is_complete };
+    let view = View::new(base, true, Some(metadata), &removed);
+    let (topics, basis) =
+        reconcile(metadata, origin, start, &view, wanted, &mut risks, &mut changes)?;
+    records.extend(topics);
+    records.extend(cleanup::records(&basis.history.suspended));
     let id = start.into();
     for record in records {
         let value = encode_record(&record, version).map_err(|it| Damaged.error(it))?;
@@ -177,17 +216,79 @@ pub fn build(mut base: Base, wanted: &PlanOptions<'_>) -> Result<Plan> {
         listener: wanted.listener.to_string(),
         voters,
     };
-    let file = PlanFile { manifest, snapshot: Bytes::from(snapshot) };
+    let file = PlanFile { manifest, basis: Some(basis), snapshot: Bytes::from(snapshot) };
     let (topics, partitions) =
         (replay.metadata().topic_count(), replay.metadata().partition_count());
     Ok(Plan { file, base, risks, changes, topics, partitions })
+}
+
+/// Returns the changes to topics and partitions, and what they are based on.
+fn reconcile(
+    metadata: &Metadata,
+    origin: Origin,
+    start: Position,
+    view: &View,
+    options: &PlanOptions<'_>,
+    risks: &mut Risks,
+    changes: &mut Vec<String>,
+) -> Result<(Vec<MetadataRecord>, Basis)> {
+    let inspected = origin.knowledge(options.directories);
+    let mut uninspected: BTreeSet<i32> = metadata.brokers().map(|it| it.id()).collect();
+    uninspected.extend(metadata.partitions(None).flat_map(|it| it.replicas()));
+    uninspected.retain(|id| !inspected.contains_key(id));
+    if let Some(id) = options.wait_for.iter().find(|id| !uninspected.contains(id)) {
+        return Err(Invalid
+            .error(format!("--wait-for-broker has {id}, which is no uninspected broker"))
+            .next(format!(
+                "the brokers without an inventory are {:?}",
+                Vec::from_iter(uninspected)
+            )));
+    }
+    // A broker that has seen later configs may have kept messages that the recorded ones delete.
+    let may_be_newer = inspected.values().any(|it| *it >= Knowledge::Anything);
+    let is_suspended = !origin.is_complete && (may_be_newer || !uninspected.is_empty());
+
+    let views = options.directories.iter().filter_map(|dir| dir.metadata.as_ref());
+    let views: Vec<&View> = views.chain([view]).collect();
+    // The history of a later recovery replaces that of an earlier one.
+    let mut earlier: Vec<_> = options.directories.iter().collect();
+    earlier.sort_by_key(|dir| dir.last_recovery);
+    let remembered = earlier.iter().flat_map(|dir| &dir.history.views);
+    let mut condensed = evidence::condense(&Vec::from_iter(remembered.chain(views.clone())));
+    let deleted = &evidence::deleted_topics(&condensed);
+    let mut reconciler = Reconciler {
+        metadata,
+        options,
+        is_complete: origin.is_complete,
+        inspected,
+        uninspected,
+        deleted,
+        risks,
+        changes,
+        logs: Logs::default(),
+    };
+    let records = reconciler.records()?;
+    if let Some(newest) = evidence::newest(&views).filter(|it| it.end > origin.end) {
+        reconciler.report_missing(newest);
+    }
+    let logs = reconciler.logs;
+    let is_kept = |id: Uuid| logs.partition_count(&id.to_string()) > 0;
+    let earlier = earlier.iter().flat_map(|dir| &dir.history.suspended);
+    let earlier: BTreeMap<_, _> = earlier.map(|it| (&it.topic_id, it)).collect();
+    let suspended = metadata.topics(None).filter(|topic| is_kept(topic.id())).filter_map(|topic| {
+        let earlier = earlier.get(&topic.id().to_string()).copied();
+        cleanup::suspend(metadata, &topic, earlier, is_suspended)
+    });
+    condensed.push(View::at_start(start, logs.topic_ids()));
+    let history = History { views: condensed, suspended: suspended.collect() };
+    Ok((records, Basis::new(origin, options.directories, deleted, logs, history)))
 }
 
 /// Refuses an inventory that does not fit the metadata, and adds what it knows to `base`.
 fn review_inventory(base: &mut Base, dir: &Directory) -> Result<()> {
     let (broker, taken) = (dir.node_id, clock::utc(dir.taken_ms));
     let name = format!("{} of broker {broker}", dir.path);
-    if dir.cluster_id != base.cluster_id {
+    if dir.cluster_id != base.cluster_id && !dir.cluster_id.is_empty() {
         let (theirs, ours) = (&dir.cluster_id, &base.cluster_id);
         return Err(Mismatch.error(format!("{name} belongs to cluster {theirs}, not to {ours}")));
     }
@@ -212,7 +313,10 @@ fn review_inventory(base: &mut Base, dir: &Directory) -> Result<()> {
     // This is no proof, because a power failure can shorten the broker's metadata log.
     let registration = base.replay.metadata().broker(broker);
     let ran_later = registration.is_some_and(|it| !it.is_fenced() && it.epoch() > end.offset);
-    if ran_later || (end.offset > 0 && end.generation() < newest.generation()) {
+    // A broker that has missed a recovery has the old log, and never registered afterwards.
+    let generation = |offset| Position { offset, ..end }.generation();
+    let has_joined = registration.is_some_and(|it| generation(it.epoch()) > end.generation());
+    if ran_later || (end.offset > 0 && has_joined) {
         let item = format!("{name}: its inventory from {taken} seems outdated; it ends at {end}");
         base.risks.add(Kind::UncheckedReplicas, item);
     }
@@ -286,4 +390,14 @@ pub(super) fn overflow(what: &str) -> Error {
     Invalid
         .error(format!("{what} is too high to be advanced by its margin"))
         .next("lower --margin-factor, or leave out a source whose value is damaged")
+}
+
+pub(super) fn config(resource_type: i8, resource: &str, name: &str, value: &str) -> MetadataRecord {
+    MetadataRecord::Config(ConfigRecord {
+        resource_type,
+        resource_name: resource.to_owned(),
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+        ..Default::default()
+    })
 }

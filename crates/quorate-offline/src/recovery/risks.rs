@@ -19,11 +19,13 @@ pub enum Kind {
     EmptyPartitions,
     StrayReplicas,
     TruncatedReplicas,
+    AmbiguousTopics,
+    UnreachableHosts,
 }
 
 impl Kind {
-    /// Every kind, in the order of the report.
-    pub const ALL: [Kind; 10] = [
+    /// Every kind that can be accepted, in the order of the report.
+    pub const ALL: [Kind; 11] = [
         Kind::LostMetadata,
         Kind::DamagedLog,
         Kind::NewerMetadata,
@@ -34,6 +36,7 @@ impl Kind {
         Kind::EmptyPartitions,
         Kind::StrayReplicas,
         Kind::TruncatedReplicas,
+        Kind::UnreachableHosts,
     ];
 
     /// The name in `--accept` and in the report.
@@ -49,6 +52,8 @@ impl Kind {
             Kind::EmptyPartitions => "empty-partitions",
             Kind::StrayReplicas => "stray-replicas",
             Kind::TruncatedReplicas => "truncated-replicas",
+            Kind::AmbiguousTopics => "ambiguous-topics",
+            Kind::UnreachableHosts => "unreachable-hosts",
         }
     }
 
@@ -66,29 +71,40 @@ impl Kind {
             Kind::UncheckedReplicas => {
                 "Without current --broker-data for a directory, its replicas are not compared. \
                  Its broker truncates messages that the chosen leader lacks, and stops serving \
-                 partitions that were created or moved to it later."
+                 partitions that were created or moved to it later. With --wait-for-broker, the \
+                 partitions that it led stay offline until it returns."
             }
             Kind::DamagedReplicas => {
                 "These replicas count only up to their damage. If another replica leads, they \
                  lose the later messages, which may have been acknowledged."
             }
             Kind::UncleanLeader => {
-                "The best replica that was found was not in sync, and can lack acknowledged \
+                "The replica that will lead was not in sync, and can lack acknowledged \
                  messages. The others truncate them. Check that each inventory is current and has \
                  all of the broker's log.dirs."
             }
             Kind::RebuiltTopics => {
                 "These topics or partitions exist only on the brokers, and are added from there. \
-                 The configs of a new topic are unknown, so its retention is turned off."
+                 The configs of a new topic are unknown, so its retention is turned off. Leave out a \
+                 topic that was deleted with --topic NAME=none."
             }
             Kind::EmptyPartitions => "No broker has these partitions. They start empty.",
             Kind::StrayReplicas => {
-                "These replicas belong to another topic of the same name. Their broker renames \
-                 them to *-stray and does not serve them."
+                "The plan does not assign these replicas to their broker, which renames them to \
+                 *-stray and does not serve them."
             }
             Kind::TruncatedReplicas => {
                 "These replicas have messages that the chosen leader lacks, and truncate them. \
-                 Such messages were not acknowledged with acks=all, unless data was already lost."
+                 The messages may have been acknowledged with acks=all only if the plan lacks the \
+                 inventory of a broker, or if data was already lost."
+            }
+            Kind::UnreachableHosts => {
+                "The plan is made without the metadata and the replicas of these hosts. Their nodes \
+                 must stay stopped until they have the plan."
+            }
+            Kind::AmbiguousTopics => {
+                "These names have several topic ids, and no metadata log shows which is the \
+                 latest. Choose one for each name with --topic NAME=ID. The others are not served."
             }
         }
     }
@@ -105,11 +121,19 @@ impl Risks {
 
     /// The value of `--accept` that covers all risks.
     pub fn names(&self) -> String {
-        self.0.keys().map(|kind| kind.name()).collect::<Vec<_>>().join(",")
+        let kinds = self.0.keys().filter(|kind| Kind::ALL.contains(kind));
+        kinds.map(|kind| kind.name()).collect::<Vec<_>>().join(",")
     }
 
     /// Fails unless `accepted` has the name of every risk.
     pub fn check_accepted(&self, accepted: &[String]) -> Result<()> {
+        if let Some([first, ..]) = self.0.get(&Kind::AmbiguousTopics).map(Vec::as_slice) {
+            let name = first.split('=').next().unwrap_or_default();
+            return Err(Unsafe.error(format!("the topic name {name} has several ids")).next(
+                "nothing was written; choose one for each of the ambiguous-topics with --topic \
+                 NAME=ID, or add the missing sources and inventories",
+            ));
+        }
         let names = self.0.keys().map(|kind| kind.name());
         let open: Vec<_> = names.filter(|name| !accepted.iter().any(|it| it == name)).collect();
         if open.is_empty() {

@@ -146,7 +146,9 @@ fn assess(sources: &[Source], states: Vec<State>, replay: Replay) -> Result<(Bas
     let cluster_id = sources[0].meta.cluster.clone();
     let newest_log = Some(end);
     let source_ends = sources.iter().map(|source| (source.meta.node.0, source.end)).collect();
-    let base = Base { cluster_id, replay, highest, newest_log, source_ends, is_complete, risks };
+    let removed = sources.iter().flat_map(|source| &source.removed).copied().collect();
+    let base =
+        Base { cluster_id, replay, highest, newest_log, source_ends, is_complete, removed, risks };
     Ok((base, comparison))
 }
 

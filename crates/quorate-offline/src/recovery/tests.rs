@@ -1,5 +1,6 @@
 //! The planner, on directories of controllers and brokers in memory.
 
+mod cluster;
 mod histories;
 mod partitions;
 mod records;
@@ -11,13 +12,15 @@ use bytes::Bytes;
 use quorate_core::ListenerName;
 use quorate_storage::mem_fs::MemFs;
 use quorate_storage::{LOG_DIR, checkpoint, format};
-use quorate_wire::batch;
 use quorate_wire::metadata::{MetadataRecord, PartitionRecord};
+use quorate_wire::{Uuid, batch};
 
 use self::records::{feature, topic, uuid, voters};
+use super::Base;
+use super::file::PlanFile;
 use super::inventory::{Directory, Inventory};
 use super::plan::{self, Margins, Plan, PlanOptions};
-use super::risks::Kind;
+use super::risks::{Kind, Risks};
 use super::sources::{Comparison, compare};
 use crate::{ErrorKind, Result};
 
@@ -94,19 +97,42 @@ impl Site {
     fn recover_with(&self, sources: &[u8], directories: &[Directory]) -> Result<Outcome> {
         let paths: Vec<_> = sources.iter().map(|id| dir(*id)).collect();
         let (base, comparison) = compare(&self.0, &paths, &|_| ())?;
+        Ok(Outcome { comparison: Some(comparison), ..self.plan(base, directories, &[], &[])? })
+    }
+
+    fn base(&self, sources: &[u8]) -> Base {
+        let paths: Vec<_> = sources.iter().map(|id| dir(*id)).collect();
+        compare(&self.0, &paths, &|_| ()).unwrap().0
+    }
+
+    fn plan(
+        &self,
+        base: Base,
+        directories: &[Directory],
+        topics: &[(String, Option<Uuid>)],
+        wait_for: &[i32],
+    ) -> Result<Outcome> {
         let voters = &plan::parse_voters(&["7@c7:9093".to_owned()])?;
         let (listener, margins) = (ListenerName::new("CONTROLLER"), Margins::times(1));
-        let plan = plan::build(base, &PlanOptions { voters, listener, directories, margins })?;
+        let options = PlanOptions { voters, listener, directories, margins, topics, wait_for };
+        let plan = plan::build(base, &options)?;
         let path = self.write(7, LOG_DIR, "plan.checkpoint", &plan.file.snapshot);
         let values = checkpoint::read(&self.0, &path)?.unwrap().data;
         let records = values.into_iter().map(|it| MetadataRecord::decode(it).unwrap().0).collect();
-        Ok(Outcome { plan, comparison, records })
+        Ok(Outcome { plan, comparison: None, records })
+    }
+
+    /// The risks that `recover install` finds on a broker, with a plan that has been through a file.
+    fn install(&self, plan: &Plan, broker: u8) -> Risks {
+        let file = self.write(7, "", "plan", &plan.file.encode());
+        let basis = PlanFile::read(&self.0, &file).unwrap().basis.unwrap();
+        basis.compare(i32::from(broker), &self.inventory(&[broker]).unwrap())
     }
 }
 
 struct Outcome {
     plan: Plan,
-    comparison: Comparison,
+    comparison: Option<Comparison>,
     /// The metadata of the new quorum.
     records: Vec<MetadataRecord>,
 }

@@ -1,33 +1,25 @@
-//! The backup file: a version line, a header line, a snapshot (KIP-630) and a SHA-256 checksum.
-//! `docs/reference/files.md` describes the format.
+//! The backup of a controller's metadata. `docs/reference/files.md` describes the format.
 
-use std::fmt::Display;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_admin::Admin;
+use quorate_admin::download::from_leader;
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_storage::FileSystem;
-use quorate_wire::batch::{self, Batch, BatchHeader, HEADER_LEN};
+pub use quorate_storage::backup::FORMAT_VERSION;
+use quorate_storage::backup::{self as frame, Reader, Writer};
+use quorate_wire::batch;
 use quorate_wire::control::{
     ControlRecord, KRaftVersionRecord, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
 };
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 
-use super::Replay;
-use super::quorum::{self, MAX_BATCH_BYTES};
-use crate::ErrorKind::{Damaged, Invalid, Io, Remote};
-use crate::log_dir::{self, Reader};
+use super::{Replay, quorum};
+use crate::ErrorKind::Remote;
 use crate::{Error, OnProgress, Progress, Result, clock};
 
-const MAGIC: &str = "quorate-backup ";
-/// The version that this release reads and writes.
-pub const FORMAT_VERSION: u32 = 1;
-const CHECKSUM_BYTES: u64 = 32;
-const MAX_LINE_BYTES: u64 = 1 << 16;
 /// A batch is closed once its records reach this size.
 const BATCH_BYTES: usize = 1 << 18;
 
@@ -59,13 +51,21 @@ pub struct Backup {
     pub sha256: String,
 }
 
-/// Reads the committed metadata of a running quorum, and describes its origin.
+/// Reads the committed metadata of a running quorum, and describes its origin. Returns `None` if
+/// the quorum is that of an application.
 pub fn download(
     admin: &Admin,
     timeout: Duration,
     progress: OnProgress<'_>,
-) -> Result<(Header, Replay)> {
-    let (cluster_id, leader, replay) = quorum::read_with_origin(admin, timeout, progress)?;
+) -> Result<Option<(Header, Replay)>> {
+    let read = from_leader(admin, timeout, |leader, download| -> Result<_> {
+        if download.is_application() {
+            return Ok(None);
+        }
+        let cluster_id = download.cluster_id()?;
+        Ok(Some((cluster_id, leader.clone(), quorum::replay(leader, download, progress)?)))
+    });
+    let Some((cluster_id, leader, replay)) = read? else { return Ok(None) };
     if replay.metadata().metadata_version().is_none() {
         return Err(Remote
             .error("the quorum has not committed its initial metadata yet")
@@ -85,19 +85,14 @@ pub fn download(
         kraft_version: replay.quorum.kraft_version,
         voters,
     };
-    Ok((header, replay))
+    Ok(Some((header, replay)))
 }
 
 /// Writes a complete backup of `replay`.
 pub fn write(out: &mut dyn Write, header: &Header, replay: &Replay) -> io::Result<()> {
     let values = replay.image.snapshot();
     let mut values = values.ok_or_else(|| io::Error::other("the log has no metadata yet"))?;
-    let (mut out, mut digest) = (BufWriter::new(out), Sha256::new());
-    let mut put = |bytes: &[u8]| {
-        digest.update(bytes);
-        out.write_all(bytes)
-    };
-    put(format!("{MAGIC}{FORMAT_VERSION}\n{}\n", serde_json::to_string(header)?).as_bytes())?;
+    let mut out = Writer::new(out, &serde_json::to_string(header)?)?;
 
     let (epoch, time_ms) = (header.epoch, header.created_ms);
     let control = |offset, records: &[ControlRecord]| {
@@ -113,7 +108,7 @@ pub fn write(out: &mut dyn Write, header: &Header, replay: &Replay) -> io::Resul
             ControlRecord::Voters(VotersRecord { voters, ..Default::default() }),
         ]);
     }
-    put(&control(0, &records)?)?;
+    out.put(&control(0, &records)?)?;
     let mut offset = Offset::ZERO.plus(records.len());
     while values.len() > 0 {
         let (mut chunk, mut bytes) = (Vec::new(), 0);
@@ -123,53 +118,28 @@ pub fn write(out: &mut dyn Write, header: &Header, replay: &Replay) -> io::Resul
             bytes += value.len();
             chunk.push(value);
         }
-        put(&batch::encode_data(offset.0, epoch, time_ms, &chunk))?;
+        out.put(&batch::encode_data(offset.0, epoch, time_ms, &chunk))?;
         offset = offset.plus(chunk.len());
     }
-    put(&control(offset.0, &[ControlRecord::SnapshotFooter(SnapshotFooterRecord::default())])?)?;
-    out.write_all(&digest.finalize())?;
-    out.flush()
+    out.put(&control(
+        offset.0,
+        &[ControlRecord::SnapshotFooter(SnapshotFooterRecord::default())],
+    )?)?;
+    out.finish()
 }
 
 /// Verifies the checksum of a backup, and then replays all its records.
 pub fn read(fs: &impl FileSystem, path: &Path, progress: OnProgress<'_>) -> Result<Backup> {
-    let name = path.display();
-    let unreadable = |error: io::Error| Io.error(format!("cannot read {name}: {error}"));
-    // Checked before opening, which would block on a named pipe.
-    if !fs.stat(path).map_err(unreadable)?.is_file {
-        return Err(Invalid
-            .error(format!("{name} is not a regular file"))
-            .next("name a file that `quorate backup` wrote"));
-    }
-    let mut file = log_dir::reader(fs, path).map_err(unreadable)?;
-    let bytes = file.get_ref().size().map_err(unreadable)?;
+    let file = Reader::open(fs, path)?;
     let progress = |bytes| progress(Progress::File { path, bytes });
-
-    check_version(path, &line(&mut file).map_err(unreadable)?)?;
-    let content_bytes = bytes.saturating_sub(CHECKSUM_BYTES);
-    let mut file = Reader::rewind(file);
-    let checksum = verified_checksum(&mut file, content_bytes, &progress).map_err(unreadable)?;
-    let checksum = checksum.ok_or_else(|| damaged(path, "its checksum does not match"))?;
-
-    let mut content = Reader::rewind(file).take(content_bytes);
-    let header = line(&mut content).and_then(|_| line(&mut content)).map_err(unreadable)?;
-    let header: Header = serde_json::from_slice(&header)
-        .map_err(|error| damaged(path, format!("invalid header: {error}")))?;
-    let mut last = None;
-    let mut batches = std::iter::from_fn(|| {
-        progress(content_bytes - content.limit());
-        (content.limit() > 0).then(|| {
-            let batch = next_batch(&mut content).map_err(|error| damaged(path, error))?;
-            Ok(last.insert(batch).clone())
-        })
-    });
+    let sha256 = file.verify(&progress)?;
+    let header: Header = serde_json::from_slice(&file.header)
+        .map_err(|error| damaged(path, &format!("invalid header: {error}")))?;
+    let mut batches = file.batches(progress).map(|batch| batch.map_err(Error::from));
     let mut replay = Replay::new();
     replay
         .load(OffsetAndEpoch::new(Offset(header.end_offset), Epoch(header.epoch)), &mut batches)?;
-    let last = last.and_then(|batch| batch::control_records(&batch).ok()?.pop());
-    if !matches!(last, Some((_, ControlRecord::SnapshotFooter(_))))
-        || replay.image.metadata_version().is_none()
-    {
+    if replay.image.metadata_version().is_none() {
         return Err(damaged(path, "its snapshot is incomplete"));
     }
     if header.end_offset <= 0
@@ -178,75 +148,21 @@ pub fn read(fs: &impl FileSystem, path: &Path, progress: OnProgress<'_>) -> Resu
     {
         return Err(damaged(path, "its header is inconsistent"));
     }
-    let sha256 = checksum.map(|byte| format!("{byte:02x}")).concat();
-    Ok(Backup { header, replay, bytes, sha256 })
+    Ok(Backup { header, replay, bytes: file.bytes, sha256 })
 }
 
-fn damaged(path: &Path, reason: impl Display) -> Error {
-    Damaged
-        .error(format!("the backup {} is damaged or incomplete: {reason}", path.display()))
-        .next("use another copy of the file, or an earlier backup")
-}
-
-fn line(from: &mut impl BufRead) -> io::Result<Vec<u8>> {
-    let mut line = Vec::new();
-    from.take(MAX_LINE_BYTES).read_until(b'\n', &mut line)?;
-    Ok(line)
-}
-
-fn check_version(path: &Path, line: &[u8]) -> Result<()> {
-    let version = str::from_utf8(line).ok().and_then(|line| line.strip_prefix(MAGIC));
-    let name = path.display();
-    match version.and_then(|version| version.trim_end().parse::<u32>().ok()) {
-        Some(FORMAT_VERSION) => Ok(()),
-        Some(version) => Err(Damaged
-            .error(format!(
-                "the backup {name} has format version {version}; this release reads version \
-             {FORMAT_VERSION}"
-            ))
-            .next("use the release that wrote it, or a later one")),
-        None => Err(Invalid
-            .error(format!("{name} is not a backup, or its first line is damaged"))
-            .next("name a file that `quorate backup` wrote; decompress or decrypt it first")),
-    }
-}
-
-/// Returns the checksum that follows the first `len` bytes, if it matches them.
-fn verified_checksum(
-    file: &mut BufReader<Reader>,
-    len: u64,
-    progress: &dyn Fn(u64),
-) -> io::Result<Option<[u8; 32]>> {
-    let (mut content, mut digest) = (file.take(len), Sha256::new());
-    while let chunk @ [_, ..] = content.fill_buf()? {
-        digest.update(chunk);
-        let consumed = chunk.len();
-        content.consume(consumed);
-        progress(len - content.limit());
-    }
-    let mut stored = Vec::new();
-    file.take(CHECKSUM_BYTES).read_to_end(&mut stored)?;
-    let computed: [u8; 32] = digest.finalize().into();
-    Ok((stored == computed).then_some(computed))
-}
-
-fn next_batch(from: &mut impl Read) -> io::Result<Batch> {
-    let mut bytes = vec![0; HEADER_LEN];
-    from.read_exact(&mut bytes)?;
-    let len = BatchHeader::parse(&bytes).map_err(io::Error::other)?.total_len();
-    if !(HEADER_LEN..=MAX_BATCH_BYTES).contains(&len) {
-        return Err(io::Error::other(format!("a batch has {len} bytes")));
-    }
-    bytes.resize(len, 0);
-    from.read_exact(&mut bytes[HEADER_LEN..])?;
-    Ok(Batch::parse(&Bytes::from(bytes)).map_err(io::Error::other)?.0)
+fn damaged(path: &Path, reason: &str) -> Error {
+    frame::Error::damaged(path, reason).into()
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use quorate_storage::RealFs;
     use quorate_storage::mem_fs::MemFs;
+    use quorate_wire::batch::Batch;
     use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
+    use sha2::{Digest as _, Sha256};
 
     use super::*;
     use crate::replay::files;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::config::{Config, Prefetch};
 use super::{Mechanism, kerberos, oauth, plain, scram};
-use crate::{JvmOptions, SecurityError, Settings};
+use crate::{Finding, JvmOptions, SecurityError, Settings};
 
 /// One mechanism's state during one login.
 pub(super) type Steps = Box<dyn FnMut(&[u8]) -> Result<ClientStep, LoginError> + Send>;
@@ -18,6 +18,8 @@ pub struct ClientSasl {
     mechanism: Mechanism,
     initiator: Initiator,
     prefetch: Option<Prefetch>,
+    findings: Arc<[Finding]>,
+    /// The texts of `findings`.
     warnings: Arc<[String]>,
 }
 
@@ -57,7 +59,9 @@ impl ClientSasl {
             Mechanism::Gssapi => kerberos::initiator(&config)?,
         };
         let prefetch = config.prefetch.take();
-        Ok(Self { mechanism, initiator, prefetch, warnings: config.into_warnings().into() })
+        let findings = config.into_findings();
+        let warnings = Finding::texts(&findings).into();
+        Ok(Self { mechanism, initiator, prefetch, findings: findings.into(), warnings })
     }
 
     /// Starts to fetch and refresh the OAuth token, if any, before the first login. Does not block.
@@ -70,6 +74,12 @@ impl ClientSasl {
     /// Settings that are unsafe or have no effect. The caller should log them.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+
+    /// The [warnings](Self::warnings) with their impact.
+    #[doc(hidden)]
+    pub fn findings(&self) -> &[Finding] {
+        &self.findings
     }
 
     /// The name for the SaslHandshake request.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::jaas::{Entry, Jaas, Module};
 use super::{Mechanism, kerberos};
-use crate::{JvmOptions, SecurityError, Settings};
+use crate::{Finding, Impact, JvmOptions, SecurityError, Settings};
 
 pub(super) const PACKAGE: &str = "org.apache.kafka.common.security.";
 pub(super) const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
@@ -59,7 +59,7 @@ pub(super) struct Config {
     pub(super) jaas: Jaas,
     pub(super) prefetch: RefCell<Option<Prefetch>>,
     mechanism: Mechanism,
-    warnings: RefCell<Vec<String>>,
+    findings: RefCell<Vec<Finding>>,
 }
 
 impl Config {
@@ -84,7 +84,7 @@ impl Config {
             jaas,
             prefetch: RefCell::default(),
             mechanism,
-            warnings: RefCell::default(),
+            findings: RefCell::default(),
         };
         for key in [SERVER_HANDLER, LOGIN_HANDLER, CLIENT_HANDLER, LOGIN_CLASS] {
             config.handler(key)?;
@@ -192,11 +192,16 @@ impl Config {
 
     /// Records a warning about `subject`, a key or [`Config::origin`].
     pub(super) fn warn(&self, subject: &str, text: impl Display) {
-        self.warnings.borrow_mut().push(format!("{}: {text}", self.settings.full_key(subject)));
+        let text = format!("{}: {text}", self.settings.full_key(subject));
+        self.report(Finding::new(Impact::Warning, text));
     }
 
-    pub(super) fn into_warnings(self) -> Vec<String> {
-        self.warnings.into_inner()
+    pub(super) fn report(&self, finding: Finding) {
+        self.findings.borrow_mut().push(finding);
+    }
+
+    pub(super) fn into_findings(self) -> Vec<Finding> {
+        self.findings.into_inner()
     }
 
     fn report_ignored(&self) {

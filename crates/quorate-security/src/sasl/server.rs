@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use super::config::{Config, Prefetch};
 use super::{CredentialSource, Mechanism, bounded, kerberos, oauth, plain, scram};
-use crate::{JvmOptions, SecurityError, Settings};
+use crate::{Finding, JvmOptions, SecurityError, Settings};
 
 /// One mechanism's state during one login.
 pub(super) type Steps = Box<dyn FnMut(&[u8]) -> Result<ServerStep, Refusal> + Send>;
@@ -18,6 +18,8 @@ pub(super) type Acceptor = Arc<dyn Fn() -> Steps + Send + Sync>;
 pub struct ServerSasl {
     mechanisms: Arc<[(Mechanism, Acceptor)]>,
     prefetch: Option<Prefetch>,
+    findings: Arc<[Finding]>,
+    /// The texts of `findings`.
     warnings: Arc<[String]>,
 }
 
@@ -45,7 +47,7 @@ impl ServerSasl {
             return Err(settings.error(KEY, "no mechanism is enabled", next_step));
         }
         let mut mechanisms: Vec<(Mechanism, Acceptor)> = Vec::new();
-        let (mut warnings, mut prefetch) = (Vec::new(), None);
+        let (mut findings, mut prefetch) = (Vec::new(), None);
         for name in names {
             let mechanism = Mechanism::parse(name, settings.full_key(KEY))?;
             if mechanisms.iter().any(|(known, _)| *known == mechanism) {
@@ -60,9 +62,10 @@ impl ServerSasl {
             };
             mechanisms.push((mechanism, acceptor));
             prefetch = prefetch.or(config.prefetch.take());
-            warnings.extend(config.into_warnings());
+            findings.extend(config.into_findings());
         }
-        Ok(Self { mechanisms: mechanisms.into(), prefetch, warnings: warnings.into() })
+        let warnings = Finding::texts(&findings).into();
+        Ok(Self { mechanisms: mechanisms.into(), prefetch, findings: findings.into(), warnings })
     }
 
     /// Starts to fetch and refresh the OAuth key set, if any, before the first login. Does not block.
@@ -75,6 +78,12 @@ impl ServerSasl {
     /// Settings that are unsafe or have no effect. The caller should log them.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+
+    /// The [warnings](Self::warnings) with their impact.
+    #[doc(hidden)]
+    pub fn findings(&self) -> &[Finding] {
+        &self.findings
     }
 
     /// The names of the enabled mechanisms.

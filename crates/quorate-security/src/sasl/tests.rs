@@ -115,8 +115,8 @@ fn scram_checks_users_and_delegation_tokens() {
         assert_eq!(cause(try_with("bob", PASSWORD, false)), "unknown user");
 
         let hmac = |id: &str| {
-            let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA512, b"key");
-            let mac = ring::hmac::sign(&key, id.as_bytes());
+            let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA512, b"key");
+            let mac = aws_lc_rs::hmac::sign(&key, id.as_bytes());
             base64::engine::general_purpose::STANDARD.encode(mac)
         };
         let login = try_with("token", &hmac("token"), true).expect("valid");

@@ -6,13 +6,33 @@ use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 use x509_parser::asn1_rs::FromDer;
 use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::extensions::{
+    AuthorityKeyIdentifier, GeneralName, ParsedExtension, X509Extension,
+};
 use x509_parser::oid_registry::OID_X509_EXT_CERT_TYPE;
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::X509Version;
 
 use super::explain::{Problem, REISSUE};
-use super::name;
+use super::name::{self, Canonical};
+
+/// The encoded object identifiers of extensions.
+pub(super) mod id {
+    pub(in crate::tls) const SUBJECT_KEY: &[u8] = &[85, 29, 14];
+    pub(in crate::tls) const KEY_USAGE: &[u8] = &[85, 29, 15];
+    pub(in crate::tls) const ALTERNATIVE_NAMES: &[u8] = &[85, 29, 17];
+    pub(in crate::tls) const BASIC_CONSTRAINTS: &[u8] = &[85, 29, 19];
+    pub(in crate::tls) const DELTA_LIST: &[u8] = &[85, 29, 27];
+    pub(in crate::tls) const ISSUING_POINT: &[u8] = &[85, 29, 28];
+    pub(in crate::tls) const NAME_CONSTRAINTS: &[u8] = &[85, 29, 30];
+    pub(in crate::tls) const DISTRIBUTION_POINTS: &[u8] = &[85, 29, 31];
+    pub(in crate::tls) const POLICIES: &[u8] = &[85, 29, 32];
+    pub(in crate::tls) const POLICY_MAPPINGS: &[u8] = &[85, 29, 33];
+    pub(in crate::tls) const AUTHORITY_KEY: &[u8] = &[85, 29, 35];
+    pub(in crate::tls) const POLICY_CONSTRAINTS: &[u8] = &[85, 29, 36];
+    pub(in crate::tls) const EXTENDED_KEY_USAGE: &[u8] = &[85, 29, 37];
+    pub(in crate::tls) const INHIBIT_ANY_POLICY: &[u8] = &[85, 29, 54];
+}
 
 /// The side of a connection that presents a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +42,7 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    pub(super) fn usage_error(self) -> Problem {
+    fn usage_error(self) -> Problem {
         let usage = match self {
             Self::Server => "serverAuth",
             Self::Client => "clientAuth",
@@ -31,6 +51,7 @@ impl Purpose {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Certificate<'a>(pub(super) X509Certificate<'a>);
 
 impl<'a> Certificate<'a> {
@@ -49,6 +70,57 @@ impl<'a> Certificate<'a> {
         name::format(self.0.subject())
     }
 
+    pub(super) fn subject_name(&self) -> Canonical {
+        Canonical::of(self.0.subject())
+    }
+
+    pub(super) fn issuer_name(&self) -> Canonical {
+        Canonical::of(self.0.issuer())
+    }
+
+    /// The checks that Java's parser makes.
+    pub(super) fn is_well_formed(&self) -> bool {
+        let has_critical_names =
+            self.extension(id::ALTERNATIVE_NAMES).is_some_and(|it| it.critical);
+        let is_malformed = |it: &X509Extension<'_>| {
+            it.critical && matches!(it.parsed_extension(), ParsedExtension::ParseError { .. })
+        };
+        self.0.signature == self.0.signature_algorithm
+            && !self.0.extensions().iter().any(is_malformed)
+            && self.0.version().0 <= X509Version::V3.0
+            && (self.0.version() == X509Version::V3 || self.0.extensions().is_empty())
+            && name::is_complete(self.0.issuer())
+            && self.0.issuer().iter().next().is_some()
+            && (self.0.subject().iter().next().is_some() || has_critical_names)
+    }
+
+    pub(super) fn extension(&self, id: &[u8]) -> Option<&X509Extension<'a>> {
+        self.0.tbs_certificate.extensions().iter().find(|it| it.oid.as_bytes() == id)
+    }
+
+    fn authority(&self) -> Option<&AuthorityKeyIdentifier<'a>> {
+        match self.extension(id::AUTHORITY_KEY)?.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(authority) => Some(authority),
+            _ => None,
+        }
+    }
+
+    pub(super) fn authority_key_id(&self) -> Option<&[u8]> {
+        Some(self.authority()?.key_identifier.as_ref()?.0)
+    }
+
+    /// Whether this certificate's authority key identifier, if any, allows `issuer`.
+    pub(super) fn identifies(&self, issuer: &Certificate<'_>) -> bool {
+        let key_id = match issuer.extension(id::SUBJECT_KEY).map(|it| it.parsed_extension()) {
+            Some(ParsedExtension::SubjectKeyIdentifier(key)) => Some(key.0),
+            _ => None,
+        };
+        let serial = self.authority().and_then(|authority| authority.authority_cert_serial);
+        self.authority_key_id().zip(key_id).is_none_or(|(named, actual)| named == actual)
+            && (issuer.0.version() != X509Version::V3
+                || serial.is_none_or(|serial| serial == issuer.0.raw_serial()))
+    }
+
     /// The start of a sentence about this certificate.
     pub(super) fn described(&self) -> String {
         format!("the certificate {:?}", self.subject())
@@ -60,18 +132,18 @@ impl<'a> Certificate<'a> {
     }
 
     pub(super) fn not_before(&self) -> SystemTime {
-        UNIX_EPOCH + since_epoch(self.0.validity().not_before)
+        time(self.0.validity().not_before)
     }
 
     pub(super) fn not_after(&self) -> SystemTime {
-        UNIX_EPOCH + since_epoch(self.0.validity().not_after)
+        time(self.0.validity().not_after)
     }
 
     pub(super) fn check_validity(&self, now: UnixTime) -> Result<(), CertificateError> {
-        let validity = self.0.validity();
-        if now.as_secs() < since_epoch(validity.not_before).as_secs() {
+        let now = UNIX_EPOCH + Duration::from_secs(now.as_secs());
+        if now < self.not_before() {
             Err(CertificateError::NotValidYet)
-        } else if now.as_secs() > since_epoch(validity.not_after).as_secs() {
+        } else if now > self.not_after() {
             Err(CertificateError::Expired)
         } else {
             Ok(())
@@ -115,7 +187,7 @@ impl<'a> Certificate<'a> {
     }
 
     pub(super) fn is_self_issued(&self) -> bool {
-        self.0.subject().as_raw() == self.0.issuer().as_raw()
+        self.subject_name() == self.issuer_name()
     }
 
     /// As in Java, a certificate may sign others only if it is a CA's, or predates extensions.
@@ -126,21 +198,12 @@ impl<'a> Certificate<'a> {
         self.0.version() != X509Version::V3 || (self.0.is_ca() && allowed)
     }
 
-    pub(super) fn has_name_constraints(&self) -> bool {
-        !matches!(self.0.name_constraints(), Ok(None))
+    pub(super) fn may_sign_lists(&self) -> bool {
+        self.0.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.crl_sign()))
     }
 
-    pub(super) fn has_unknown_critical_extension(&self) -> bool {
-        self.0.extensions().iter().any(|extension| {
-            extension.critical
-                && !matches!(
-                    extension.parsed_extension(),
-                    ParsedExtension::BasicConstraints(_)
-                        | ParsedExtension::KeyUsage(_)
-                        | ParsedExtension::ExtendedKeyUsage(_)
-                        | ParsedExtension::SubjectAlternativeName(_)
-                )
-        })
+    pub(super) fn has_name_constraints(&self) -> bool {
+        self.extension(id::NAME_CONSTRAINTS).is_some()
     }
 
     /// `None` if the extension is malformed.
@@ -150,6 +213,6 @@ impl<'a> Certificate<'a> {
     }
 }
 
-fn since_epoch(time: ASN1Time) -> Duration {
-    Duration::from_secs(time.timestamp().try_into().unwrap_or(0))
+pub(super) fn time(time: ASN1Time) -> SystemTime {
+    UNIX_EPOCH + Duration::from_secs(time.timestamp().try_into().unwrap_or(0))
 }

@@ -120,7 +120,8 @@ pub fn explain(error: &Error) -> String {
         | Error::PeerIncompatible(_) => {
             return format!(
                 "{error}; compare ssl.enabled.protocols, ssl.cipher.suites and ssl.client.auth on \
-                 both sides, and check that no key is DSA or P-521"
+                 both sides, and check that the peer supports one of the key exchange groups X25519, P-256 \
+                 and P-384, and has no DSA key"
             );
         }
         Error::InvalidMessage(_) => {

@@ -7,7 +7,7 @@ use rustls::pki_types::ServerName;
 use x509_parser::extensions::GeneralName;
 
 use super::certificate::Certificate;
-use super::name;
+use super::{name, path};
 use crate::SecurityError;
 
 pub(super) fn server_name(host: &str) -> Result<ServerName<'static>, SecurityError> {
@@ -21,13 +21,14 @@ pub(super) fn server_name(host: &str) -> Result<ServerName<'static>, SecurityErr
 }
 
 /// An address must be among the alternative names. A host name must match a DNS name among them,
-/// or the common name if there is none. Name constraints cover neither the common name nor unusual
-/// wildcards, so a `constrained` chain cannot use those.
+/// or the common name if there is none. If one of the `issuers` has name constraints, only a name
+/// that they cover counts: no unusual wildcard, and no common name under the trusted CA's.
 pub(super) fn verify(
     certificate: &Certificate<'_>,
     expected: &ServerName<'_>,
-    constrained: bool,
+    issuers: &[Certificate<'_>],
 ) -> Result<(), CertificateError> {
+    let constrained = issuers.iter().any(Certificate::has_name_constraints);
     let (mut hosts, mut addresses) = (Vec::new(), Vec::new());
     for name in certificate.alternative_names().ok_or(CertificateError::BadEncoding)? {
         match *name {
@@ -36,8 +37,9 @@ pub(super) fn verify(
             _ => {}
         }
     }
-    if hosts.is_empty() && !constrained {
-        hosts.extend(name::common_name(certificate.0.subject()));
+    if hosts.is_empty() && !issuers.first().is_some_and(Certificate::has_name_constraints) {
+        let common = name::common_name(certificate.0.subject());
+        hosts.extend(common.filter(|name| !constrained || path::is_host_name(name)));
     }
     let usable =
         |pattern: &&String| !constrained || !pattern.trim_start_matches("*.").contains('*');

@@ -2,20 +2,17 @@
 
 use std::sync::Arc;
 
-use pkcs5::der::asn1::AnyRef;
-use pkcs5::der::{Decode, Encode, Tag, TagNumber};
 use rustls::client::ResolvesClientCert;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivateSec1KeyDer};
+use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{SignatureScheme, SupportedCipherSuite};
-use x509_parser::oid_registry as oid;
-use x509_parser::public_key::PublicKey;
 
 use super::certificate::{Certificate, Purpose};
-use super::explain::{NEW_KEY, Problem};
+use super::explain::Problem;
 use super::options::provider;
-use super::store::{KeyEntry, encode};
+use super::signature::Key;
+use super::store::KeyEntry;
 
 /// The usable entries of a key store; only those that suit the purpose, if any does.
 #[derive(Debug, Default)]
@@ -98,14 +95,7 @@ fn load(KeyEntry { key, chain }: KeyEntry) -> Result<CertifiedKey, Problem> {
     let leaf = parsed.first().ok_or_else(|| {
         Problem::new("the private key has no certificate", "add its certificate chain")
     })?;
-    if let Some(kind) = unsupported_key(leaf) {
-        let cause = format!(
-            "{} has {kind}, but only RSA (2048 to 4096 bits), P-256, P-384 and Ed25519 are supported",
-            leaf.described()
-        );
-        return Err(Problem::new(cause, NEW_KEY));
-    }
-    let key = with_public_point(&key, leaf).unwrap_or(key);
+    Key::check_for_handshakes(leaf.0.public_key()).map_err(|it| it.after(leaf.described()))?;
     let key = provider().key_provider.load_private_key(key).ok();
     let key = key.filter(|key| key.public_key().is_some_and(|key| *key == *leaf.public_key()));
     let key = key.ok_or_else(|| {
@@ -115,50 +105,4 @@ fn load(KeyEntry { key, chain }: KeyEntry) -> Result<CertifiedKey, Problem> {
         )
     })?;
     Ok(CertifiedKey::new(chain, key))
-}
-
-fn unsupported_key(leaf: &Certificate<'_>) -> Option<String> {
-    let key = leaf.0.public_key();
-    let algorithm = &key.algorithm.algorithm;
-    let curve = key.algorithm.parameters.as_ref().and_then(|curve| curve.as_oid().ok());
-    match key.parsed() {
-        Ok(PublicKey::RSA(rsa)) => {
-            let bits = rsa.modulus.iter().skip_while(|&&byte| byte == 0).count() * 8;
-            if !(2048..=4096).contains(&bits) || bits % 1024 != 0 {
-                return Some(format!("an RSA key of {bits} bits"));
-            }
-            let exponent = rsa.try_exponent().ok().filter(|&exponent| exponent < 65_537)?;
-            Some(format!("an RSA key with the exponent {exponent}"))
-        }
-        Ok(PublicKey::EC(_)) => match curve {
-            Some(curve) if [oid::OID_EC_P256, oid::OID_NIST_EC_P384].contains(&curve) => None,
-            Some(curve) if curve == oid::OID_NIST_EC_P521 => Some("a P-521 key".to_owned()),
-            _ => Some("a key on another curve".to_owned()),
-        },
-        _ if *algorithm == oid::OID_SIG_ED25519 => None,
-        _ if *algorithm == oid::OID_KEY_TYPE_DSA => Some("a DSA key".to_owned()),
-        _ => Some(format!("a key of the type {algorithm}")),
-    }
-}
-
-/// Java omits the optional public point from an EC key (RFC 5915), and ring requires it. This takes
-/// it from the certificate; ring then checks it against the private key.
-fn with_public_point(
-    key: &PrivateKeyDer<'_>,
-    leaf: &Certificate<'_>,
-) -> Option<PrivateKeyDer<'static>> {
-    let Ok(PublicKey::EC(point)) = leaf.0.public_key().parsed() else { return None };
-    let fields = |der| Vec::<AnyRef<'_>>::from_der(der).ok();
-    let sec1 = match key {
-        PrivateKeyDer::Pkcs8(key) => fields(key.secret_pkcs8_der())?.get(2)?.value(),
-        other => other.secret_der(),
-    };
-    let scalar = fields(sec1)?.get(1)?.value();
-    let padding = vec![0; (point.data().len() / 2).checked_sub(scalar.len())?];
-    let scalar = encode(Tag::OctetString, &[&padding, scalar]).ok()?;
-    let point = encode(Tag::BitString, &[&[0], point.data()]).ok()?;
-    let tag = Tag::ContextSpecific { constructed: true, number: TagNumber(1) };
-    let (version, point) = (1u8.to_der().ok()?, encode(tag, &[&point]).ok()?);
-    let complete = encode(Tag::Sequence, &[&version, &scalar, &point]).ok()?;
-    Some(PrivateSec1KeyDer::from(complete.to_vec()).into())
 }

@@ -3,7 +3,9 @@
 
 use std::fmt::Write;
 
+use unicode_normalization::UnicodeNormalization;
 use x509_parser::asn1_rs::{Any, Class, FromDer, Tag, ToDer};
+use x509_parser::oid_registry::OID_X509_COMMON_NAME;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 const KEYWORDS: [(&str, &str); 9] = [
@@ -29,20 +31,61 @@ pub fn distinguished_name(der: &[u8]) -> Option<String> {
 
 /// The parser stops at a malformed attribute without an error, which would shorten the name.
 pub(super) fn is_complete(name: &X509Name<'_>) -> bool {
-    fn items(mut der: &[u8]) -> Option<Vec<&[u8]>> {
-        let mut found = Vec::new();
-        while !der.is_empty() {
-            let (rest, item) = Any::from_der(der).ok()?;
-            found.push(item.data);
-            der = rest;
-        }
-        Some(found)
-    }
     let encoded = Any::from_der(name.as_raw()).ok().and_then(|(_, name)| items(name.data));
     encoded.is_some_and(|sets| {
-        let counts = sets.iter().map(|set| items(set).map(|attributes| attributes.len()));
+        let counts = sets.iter().map(|set| items(set.data).map(|attributes| attributes.len()));
         counts.eq(name.iter().map(|set| Some(set.iter().count())))
     })
+}
+
+/// Splits concatenated DER values.
+pub(super) fn items(mut der: &[u8]) -> Option<Vec<Any<'_>>> {
+    let mut found = Vec::new();
+    while !der.is_empty() {
+        let (rest, item) = Any::from_der(der).ok()?;
+        found.push(item);
+        der = rest;
+    }
+    Some(found)
+}
+
+/// A name in the form in which Java compares it, most general part first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Canonical(Vec<Vec<(String, Value)>>);
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Value {
+    /// Without differences of case, spacing and Unicode composition.
+    Text(String),
+    Encoded(Vec<u8>),
+}
+
+impl Canonical {
+    pub(super) fn of(name: &X509Name<'_>) -> Self {
+        let attribute = |attribute: &AttributeTypeAndValue<'_>| {
+            let (oid, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
+            let is_text = matches!(value.tag(), Tag::Utf8String | Tag::PrintableString)
+                && KEYWORDS.iter().any(|(known, _)| *known == oid);
+            let value = match text(value).filter(|_| is_text) {
+                Some(text) => {
+                    let words = Vec::from_iter(text.split(' ').filter(|word| !word.is_empty()));
+                    let joined = words.join(" ");
+                    let trimmed = joined.trim_matches(|c| c <= ' ');
+                    Value::Text(trimmed.to_uppercase().to_lowercase().nfkd().collect())
+                }
+                None => Value::Encoded(value.to_der_vec().unwrap_or_default()),
+            };
+            (oid, value)
+        };
+        let mut parts =
+            Vec::from_iter(name.iter().map(|set| Vec::from_iter(set.iter().map(attribute))));
+        parts.iter_mut().for_each(|set| set.sort());
+        Self(parts)
+    }
+
+    pub(super) fn is_within(&self, base: &Self) -> bool {
+        self.0.starts_with(&base.0)
+    }
 }
 
 pub(super) fn format(name: &X509Name<'_>) -> String {
@@ -52,9 +95,10 @@ pub(super) fn format(name: &X509Name<'_>) -> String {
     parts.join(",")
 }
 
-/// The most specific common name, unescaped.
+/// The common name that Java checks, unescaped: the first in the last part that has one.
 pub(super) fn common_name(name: &X509Name<'_>) -> Option<String> {
-    text(name.iter_common_name().last()?.attr_value())
+    let is_common = |it: &&AttributeTypeAndValue<'_>| *it.attr_type() == OID_X509_COMMON_NAME;
+    text(name.iter().filter_map(|set| set.iter().find(is_common)).last()?.attr_value())
 }
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {

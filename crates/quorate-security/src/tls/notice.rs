@@ -1,7 +1,7 @@
 //! The results of a reload, including warnings of expiry.
 
 use std::fmt;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use super::certificate::Certificate;
 
@@ -48,6 +48,20 @@ impl Notice {
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
+    }
+}
+
+/// Limits the notices of lasting conditions to one an hour each.
+#[derive(Default)]
+pub(super) struct Reminders(Vec<(Notice, Instant)>);
+
+impl Reminders {
+    /// Returns those of the `standing` notices that are new or due again.
+    pub(super) fn due(&mut self, mut standing: Vec<Notice>, now: Instant) -> Vec<Notice> {
+        self.0.retain(|(notice, given)| standing.contains(notice) && now - *given < HOUR);
+        standing.retain(|notice| !self.0.iter().any(|(given, _)| given == notice));
+        self.0.extend(standing.iter().map(|notice| (notice.clone(), now)));
+        standing
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
     ConfigBuilder, ConfigSide, SupportedCipherSuite, SupportedProtocolVersion, WantsVerifier,
@@ -55,9 +55,9 @@ const OTHER_KEYS: [&str; 19] = [
 const OBSOLETE_PROTOCOLS: [&str; 4] = ["TLSv1.1", "TLSv1", "SSLv3", "SSLv2Hello"];
 
 pub(super) fn provider() -> &'static CryptoProvider {
-    #[expect(deprecated, reason = "ring lacks post-quantum key exchange, as Java 17 to 25 do")]
-    static RING: LazyLock<CryptoProvider> = LazyLock::new(rustls::crypto::ring::default_provider);
-    &RING
+    static AWS_LC: LazyLock<CryptoProvider> =
+        LazyLock::new(rustls::crypto::aws_lc_rs::default_provider);
+    &AWS_LC
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -133,8 +133,8 @@ impl Options {
         Ok(Self {
             purpose,
             verify_host,
-            allow_dn_changes: flag(settings, ALLOW_DN_CHANGES)?,
-            allow_san_changes: flag(settings, ALLOW_SAN_CHANGES)?,
+            allow_dn_changes: flag(settings, ALLOW_DN_CHANGES, false)?,
+            allow_san_changes: flag(settings, ALLOW_SAN_CHANGES, false)?,
             suites,
             warnings,
             versions,
@@ -144,15 +144,9 @@ impl Options {
     pub(super) fn builder<S: ConfigSide>(
         &self,
         start: fn(Arc<CryptoProvider>) -> ConfigBuilder<S, WantsVersions>,
-        purpose: Purpose,
+        kx_groups: &[&'static dyn SupportedKxGroup],
     ) -> Result<ConfigBuilder<S, WantsVerifier>, SecurityError> {
-        use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
-        // A rustls server selects P-384 whenever it can, whatever the order. That adds milliseconds
-        // to each step of a failover.
-        let kx_groups = match purpose {
-            Purpose::Server => vec![X25519, SECP256R1],
-            Purpose::Client => vec![X25519, SECP256R1, SECP384R1],
-        };
+        let kx_groups = kx_groups.to_vec();
         let cipher_suites = self.suites.clone();
         start(Arc::new(CryptoProvider { cipher_suites, kx_groups, ..provider().clone() }))
             .with_protocol_versions(&self.versions)
@@ -164,8 +158,8 @@ fn unsupported(value: &str) -> String {
     format!("{value:?} is not supported")
 }
 
-fn flag(settings: &Settings, key: &str) -> Result<bool, SecurityError> {
-    let value = settings.get(key).unwrap_or("false");
+pub(super) fn flag(settings: &Settings, key: &str, default: bool) -> Result<bool, SecurityError> {
+    let Some(value) = settings.get(key) else { return Ok(default) };
     let parsed = value.to_ascii_lowercase().parse();
     parsed.map_err(|_| settings.error(key, unsupported(value), "use true or false"))
 }

@@ -1,8 +1,10 @@
 //! The stores in use, and their replacement when their content changes.
 //!
-//! The two stores reload independently, so that a bad key store never delays the removal of a CA.
+//! The stores and the revocation lists reload independently, so that a bad key store never delays
+//! the removal of a CA.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::time::{Duration, Instant, SystemTime};
 
 use rustls::CertificateError;
@@ -12,41 +14,58 @@ use super::certificate::{Certificate, Purpose};
 use super::explain::Problem;
 use super::host;
 use super::identity::Identities;
-use super::notice::{Expiry, ExpiryWatch, Notice, Severity};
+use super::notice::{Expiry, ExpiryWatch, Notice, Reminders, Severity};
 use super::options::{ALLOW_DN_CHANGES, ALLOW_SAN_CHANGES, ClientAuth, Options};
+use super::path::Path;
+use super::revocation::{self, Revocation};
 use super::store::{Content, Source};
 use super::trust::Trust;
+use super::verifier::Checks;
 use crate::{JvmOptions, SecurityError, Settings};
 
 /// A rejected file is tried again, because a certificate can become valid.
 const RETRY: Duration = Duration::from_secs(10);
 const REPEAT_ERROR: Duration = Duration::from_secs(600);
 
-type Build<C> = dyn Fn(Arc<Identities>, Arc<Trust>) -> C + Send + Sync;
+type Build<C> = dyn Fn(Arc<Identities>, Checks) -> C + Send + Sync;
 
 /// A rustls configuration that follows its stores.
 pub(super) struct Reloading<C> {
     /// Held while files are read, so connections never take it.
     stores: Mutex<Stores>,
-    current: Mutex<(Arc<C>, Vec<Expiry>)>,
+    current: Mutex<Arc<Current<C>>>,
     build: Box<Build<C>>,
+}
+
+/// The configuration for the next connection, and its parts.
+pub(super) struct Current<C> {
+    pub(super) config: Arc<C>,
+    pub(super) identities: Arc<Identities>,
+    pub(super) checks: Checks,
+    pub(super) expiries: Vec<Expiry>,
 }
 
 impl<C: 'static> Reloading<C> {
     pub(super) fn new(
         stores: Stores,
-        build: impl Fn(Arc<Identities>, Arc<Trust>) -> C + Send + Sync + 'static,
+        build: impl Fn(Arc<Identities>, Checks) -> C + Send + Sync + 'static,
     ) -> Arc<Self> {
         let current = Mutex::new(stores.current(&build));
         Arc::new(Self { stores: Mutex::new(stores), current, build: Box::new(build) })
     }
 
-    pub(super) fn config(&self) -> Arc<C> {
-        lock(&self.current).0.clone()
+    pub(super) fn current(&self) -> Arc<Current<C>> {
+        lock(&self.current).clone()
     }
 
-    pub(super) fn expiries(&self) -> Vec<Expiry> {
-        lock(&self.current).1.clone()
+    /// Returns a configuration whose handshakes do not wait for revocation lists.
+    pub(super) fn deferring(&self) -> Arc<C> {
+        let current = self.current();
+        if !current.checks.fetches() {
+            return current.config.clone();
+        }
+        let checks = Checks { defers: true, ..current.checks.clone() };
+        Arc::new((self.build)(current.identities.clone(), checks))
     }
 
     pub(super) fn reload(&self) -> Vec<Notice> {
@@ -63,7 +82,7 @@ impl<C: 'static> Reloading<C> {
         let (Some(leaf), Some(file)) = (stores.identities.leaf(), &stores.key_file) else {
             return Ok(());
         };
-        match host::verify(&leaf, name, false) {
+        match host::verify(&leaf, name, &[]) {
             Err(error) if stores.options.verify_host => {
                 Err(rejection(&leaf, &error).about(&file.source.label))
             }
@@ -72,7 +91,7 @@ impl<C: 'static> Reloading<C> {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -82,8 +101,12 @@ pub(super) struct Stores {
     presented: bool,
     key_file: Option<Watched>,
     trust_file: Option<Watched>,
+    list_file: Option<Watched>,
     identities: Arc<Identities>,
-    trust: Arc<Trust>,
+    checks: Checks,
+    /// Whether this is a node's side that verifies peers, as opposed to a tool's or an HTTPS client's.
+    admits_peers: bool,
+    reminders: Reminders,
     notices: Vec<Notice>,
 }
 
@@ -95,16 +118,26 @@ impl Stores {
         auth: ClientAuth,
     ) -> Result<Self, SecurityError> {
         let is_server = options.purpose == Purpose::Server;
+        let verifies_peers = !is_server || auth != ClientAuth::None;
         let mut stores = Self {
             notices: std::mem::take(&mut options.warnings),
             options,
             presented: is_server || auth != ClientAuth::None,
             key_file: None,
             trust_file: None,
+            list_file: None,
             identities: Arc::default(),
-            trust: Arc::default(),
+            checks: Checks::default(),
+            admits_peers: verifies_peers && settings.listener().is_some(),
+            reminders: Reminders::default(),
         };
-        let verifies_peers = !is_server || auth != ClientAuth::None;
+        if verifies_peers {
+            stores.checks.revocation = Revocation::read(settings, &JvmOptions::current())?;
+            if let Some(source) = Source::file(settings, revocation::LOCATION) {
+                stores.list_file =
+                    Some(Watched::open(source, |_, content| stores.load_lists(content))?);
+            }
+        }
         let source = match Source::trust_store(settings)? {
             None if verifies_peers => {
                 Source::trust_store(&Settings::new(JvmOptions::current().trust_store()))?
@@ -115,7 +148,7 @@ impl Stores {
             stores.trust_file =
                 Some(Watched::open(source, |source, content| stores.load_trust(source, content))?);
         } else if verifies_peers {
-            stores.trust = Arc::new(Trust::system());
+            stores.checks.trust = Arc::new(Trust::system());
             if is_server {
                 let cause =
                     "not set, so any client with a certificate from a public CA can connect";
@@ -153,10 +186,12 @@ impl Stores {
         Ok(stores)
     }
 
-    fn current<C>(&self, build: &Build<C>) -> (Arc<C>, Vec<Expiry>) {
+    fn current<C>(&self, build: &Build<C>) -> Arc<Current<C>> {
         let files = self.key_file.iter().chain(&self.trust_file);
         let expiries = files.flat_map(|file| file.expiry.expiries()).collect();
-        (Arc::new(build(self.identities.clone(), self.trust.clone())), expiries)
+        let (identities, checks) = (self.identities.clone(), self.checks.clone());
+        let config = Arc::new(build(identities.clone(), checks.clone()));
+        Arc::new(Current { config, identities, checks, expiries })
     }
 
     /// Whether a store changed.
@@ -171,14 +206,45 @@ impl Stores {
                 self.load_identities(source, content)
             })
         });
-        (self.trust_file, self.key_file) = (trust_file, key_file);
+        let mut list_file = self.list_file.take();
+        let new_lists = list_file.as_mut().is_some_and(|file| {
+            file.poll(false, &mut notices, |_, content| self.load_lists(content))
+        });
+        (self.trust_file, self.key_file, self.list_file) = (trust_file, key_file, list_file);
+        let standing = self.revocation_notices();
+        notices.extend(self.reminders.due(standing, Instant::now()));
         self.notices.append(&mut notices);
-        new_trust || new_keys
+        new_trust || new_keys || new_lists
+    }
+
+    /// Also checks this side's own chain, as its peers do. That keeps the usual lists fetched.
+    fn revocation_notices(&self) -> Vec<Notice> {
+        let Some(revocation) = &self.checks.revocation else { return Vec::new() };
+        let mut notices = revocation.refresh(SystemTime::now());
+        if self.admits_peers
+            && let (Ok(path), Some(file)) = (self.verify(&self.identities), &self.key_file)
+            && let Poll::Ready(Err(error)) = revocation.check(&path, false)
+        {
+            let error = rejection(path.leaf(), &error).about(&file.source.label);
+            notices.push(Notice::new(Severity::Error, error));
+        }
+        notices
+    }
+
+    fn load_lists(&mut self, content: &[u8]) -> Result<ExpiryWatch, Problem> {
+        let revocation = self.checks.revocation.clone().unwrap_or_default();
+        self.checks.revocation = Some(revocation.with_file(content)?);
+        Ok(ExpiryWatch::default())
     }
 
     fn load_trust(&mut self, source: &Source, content: &[u8]) -> Result<ExpiryWatch, Problem> {
-        self.trust = Arc::new(Trust::new(source.trusted(content)?)?);
-        Ok(ExpiryWatch::new(self.trust.certificates.iter().map(AsRef::as_ref), true))
+        let trust = Arc::new(Trust::new(source.trusted(content)?)?);
+        if self.admits_peers {
+            let differences = trust.differences().into_iter();
+            self.notices.extend(differences.map(|it| Notice::warning(it.about(&source.label))));
+        }
+        self.checks.trust = trust;
+        Ok(ExpiryWatch::new(self.checks.trust.certificates(), true))
     }
 
     fn load_identities(&mut self, source: &Source, content: &[u8]) -> Result<ExpiryWatch, Problem> {
@@ -194,10 +260,10 @@ impl Stores {
     }
 
     /// Verifies a key store against this side's own trust store.
-    fn verify(&self, identities: &Identities) -> Result<(), CertificateError> {
+    fn verify<'a>(&'a self, identities: &'a Identities) -> Result<Path<'a>, CertificateError> {
         let (leaf, intermediates) = identities.chain().ok_or(CertificateError::UnknownIssuer)?;
         let purpose = if self.presented { self.options.purpose } else { Purpose::Server };
-        self.trust.verify(leaf, intermediates, purpose, UnixTime::now()).map(drop)
+        self.checks.trust.verify(leaf, intermediates, purpose, UnixTime::now())
     }
 
     /// Rejects what no trust store and no passage of time can fix.

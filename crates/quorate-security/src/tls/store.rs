@@ -1,6 +1,11 @@
 //! Where a key store or trust store comes from, and its content in any format.
+//!
+//! A panic or a failed allocation would end every controller that reloads the same file. Each reader
+//! therefore limits the counts, lengths and iterations that a store can ask for.
 
+mod ber;
 mod jks;
+mod pbe;
 mod pem;
 mod pkcs12;
 
@@ -8,15 +13,17 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use pkcs5::der::asn1::AnyRef;
-use pkcs5::der::{self, Encode, Tag};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use zeroize::Zeroizing;
 
 use super::explain::{CONVERT_STORE, Problem};
 use crate::{Secret, SecurityError, Settings};
 
-const MAX_FILE_BYTES: u64 = 16 << 20;
+pub(super) const MAX_FILE_BYTES: u64 = 16 << 20;
+/// The most keys and certificates in a store. Java's `cacerts` has about 150.
+const MAX_ENTRIES: usize = 10_000;
+/// The longest private key, and the longest certificate of its chain.
+const MAX_KEY_BYTES: usize = 64 << 10;
 
 pub(super) type Content = Zeroizing<Vec<u8>>;
 
@@ -84,6 +91,19 @@ impl Source {
 
     pub(super) fn trust_store(settings: &Settings) -> Result<Option<Self>, SecurityError> {
         Self::new(settings, "ssl.truststore", &["ssl.truststore.certificates"])
+    }
+
+    /// The file that `key` names, which has no password.
+    pub(super) fn file(settings: &Settings, key: &str) -> Option<Self> {
+        let path = settings.get(key).filter(|path| !path.is_empty())?;
+        let label = format!("{}={path}", settings.full_key(key));
+        let password = Password { key: String::new(), value: None };
+        Some(Self {
+            label,
+            origin: Origin::File(path.into()),
+            key_password: password.clone(),
+            password,
+        })
     }
 
     fn new(
@@ -154,7 +174,7 @@ impl Source {
     pub(super) fn keys(&self, content: &[u8]) -> Result<Vec<KeyEntry>, Problem> {
         match self.format(content)? {
             Format::Jks => jks::keys(content, &self.password, &self.key_password),
-            Format::Pkcs12 => pkcs12::keys(content, &self.password),
+            Format::Pkcs12 => pkcs12::keys(content, &self.password, &self.key_password),
             Format::Pem => pem::keys(content, &self.key_password),
         }
     }
@@ -200,11 +220,16 @@ pub(crate) fn private_key(
     Ok(keys.map_err(|problem| problem.about(settings.full_key(file_key)))?.swap_remove(0).key)
 }
 
+fn too_many_entries() -> Problem {
+    let cause = format!("the store has more than {MAX_ENTRIES} entries");
+    Problem::new(cause, "remove those that this node does not need")
+}
+
 fn lines<'a>(values: impl Iterator<Item = &'a str>) -> Content {
     Content::new(values.flat_map(|value| value.bytes().chain([b'\n'])).collect())
 }
 
-fn read_file(path: &Path) -> io::Result<Content> {
+pub(super) fn read_file(path: &Path) -> io::Result<Content> {
     // Opening a named pipe could block forever.
     let metadata = fs::metadata(path)?;
     if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
@@ -213,9 +238,4 @@ fn read_file(path: &Path) -> io::Result<Content> {
     let mut content = Content::new(Vec::with_capacity(metadata.len().try_into().unwrap_or(0)));
     File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut content)?;
     Ok(content)
-}
-
-/// The DER value whose content is the concatenation of `parts`.
-pub(super) fn encode(tag: Tag, parts: &[&[u8]]) -> der::Result<Content> {
-    AnyRef::new(tag, &Content::new(parts.concat()))?.to_der().map(Content::new)
 }

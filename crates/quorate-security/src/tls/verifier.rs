@@ -1,6 +1,8 @@
 //! The verifiers that rustls calls during a handshake.
 
 use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
@@ -11,7 +13,58 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use super::certificate::{Certificate, Purpose};
 use super::host;
 use super::options::{ClientAuth, provider};
-use super::trust::{Trust, verify_signature};
+use super::path::Path;
+use super::revocation::Revocation;
+use super::trust::Trust;
+
+/// The pause between looks at a revocation list that is being fetched.
+pub const REVOCATION_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The checks of a peer's chain.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Checks {
+    pub(super) trust: Arc<Trust>,
+    pub(super) revocation: Option<Revocation>,
+    /// Whether a handshake continues while a revocation list is being fetched. Its owner must then
+    /// call [`Checks::poll`].
+    pub(super) defers: bool,
+}
+
+impl Checks {
+    pub(super) fn fetches(&self) -> bool {
+        self.revocation.as_ref().is_some_and(Revocation::fetches)
+    }
+
+    fn verify<'a>(
+        &'a self,
+        leaf: &'a CertificateDer<'_>,
+        intermediates: &'a [CertificateDer<'_>],
+        purpose: Purpose,
+        now: UnixTime,
+    ) -> Result<Path<'a>, CertificateError> {
+        let path = self.trust.verify(leaf, intermediates, purpose, now)?;
+        if let Some(revocation) = &self.revocation {
+            while revocation.check(&path, true)?.is_pending() && !self.defers {
+                std::thread::sleep(REVOCATION_POLL_INTERVAL);
+            }
+        }
+        Ok(path)
+    }
+
+    /// Finishes the checks that a handshake has deferred.
+    pub(super) fn poll(
+        &self,
+        chain: Option<&[CertificateDer<'_>]>,
+        purpose: Purpose,
+    ) -> Poll<Result<(), Error>> {
+        let revocation = self.revocation.as_ref().filter(|it| it.fetches());
+        let (Some(revocation), Some([leaf, intermediates @ ..])) = (revocation, chain) else {
+            return Poll::Ready(Ok(()));
+        };
+        let path = self.trust.verify(leaf, intermediates, purpose, UnixTime::now())?;
+        revocation.check(&path, true).map_err(Error::from)
+    }
+}
 
 /// The methods that both of rustls's verifier traits have.
 macro_rules! verify_signatures {
@@ -23,9 +76,15 @@ macro_rules! verify_signatures {
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             let schemes = algorithms().mapping.iter().filter(|(it, _)| *it == signature.scheme);
-            let candidates = schemes.flat_map(|(_, algorithms)| algorithms.iter().copied());
-            verify_signature(public_key(leaf)?, candidates, message, signature.signature())?;
-            Ok(HandshakeSignatureValid::assertion())
+            let mut candidates = schemes.flat_map(|(_, algorithms)| algorithms.iter());
+            let leaf = parse(leaf)?;
+            let key = &leaf.0.public_key().subject_public_key.data;
+            match candidates
+                .any(|it| it.verify_signature(key, message, signature.signature()).is_ok())
+            {
+                true => Ok(HandshakeSignatureValid::assertion()),
+                false => Err(CertificateError::BadSignature.into()),
+            }
         }
 
         fn verify_tls13_signature(
@@ -34,19 +93,22 @@ macro_rules! verify_signatures {
             leaf: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let key = public_key(leaf)?.into();
+            let key = parse(leaf)?.public_key().into();
             verify_tls13_signature_with_raw_key(message, &key, signature, &algorithms())
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            algorithms().supported_schemes()
+            use SignatureScheme::{ML_DSA_44, ML_DSA_65, ML_DSA_87};
+            let mut schemes = algorithms().supported_schemes();
+            schemes.retain(|scheme| !matches!(scheme, ML_DSA_44 | ML_DSA_65 | ML_DSA_87));
+            schemes
         }
     };
 }
 
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
-    pub(super) trust: Arc<Trust>,
+    pub(super) checks: Checks,
     pub(super) verify_host: bool,
 }
 
@@ -59,9 +121,9 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = self.trust.verify(leaf, intermediates, Purpose::Server, now)?;
+        let path = self.checks.verify(leaf, intermediates, Purpose::Server, now)?;
         if self.verify_host {
-            host::verify(&verified.leaf, name, verified.constrained)?;
+            host::verify(path.leaf(), name, path.issuers())?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -71,7 +133,7 @@ impl ServerCertVerifier for ServerVerifier {
 
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    pub(super) trust: Arc<Trust>,
+    pub(super) checks: Checks,
     pub(super) auth: ClientAuth,
 }
 
@@ -85,7 +147,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.trust.hints
+        &self.checks.trust.hints
     }
 
     fn verify_client_cert(
@@ -94,7 +156,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust.verify(leaf, intermediates, Purpose::Client, now)?;
+        self.checks.verify(leaf, intermediates, Purpose::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -106,6 +168,6 @@ fn algorithms() -> WebPkiSupportedAlgorithms {
 }
 
 /// rustls's own functions parse the certificate with webpki, which rejects X.509 v1.
-fn public_key<'a>(leaf: &'a CertificateDer<'_>) -> Result<&'a [u8], CertificateError> {
-    Ok(Certificate::parse(leaf).map_err(|_| CertificateError::BadEncoding)?.public_key())
+fn parse<'a>(leaf: &'a CertificateDer<'_>) -> Result<Certificate<'a>, CertificateError> {
+    Certificate::parse(leaf).map_err(|_| CertificateError::BadEncoding)
 }

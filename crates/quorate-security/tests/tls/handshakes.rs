@@ -64,7 +64,7 @@ fn the_exceptions_for_tutorials_admit_no_one_else() {
         ("signed-by-leaf.pem", "not-a-ca.pem", "not signed by a CA"),
         ("signed-by-leaf.pem", "ca.crt", "not signed by a CA"),
         ("self-signed.pem", "ed25519.pem", "the peer's certificate"),
-        ("constrained-v1.pem", "constrained.crt", "name constraints"),
+        ("constrained-v1.pem", "constrained.crt", "not for \"localhost\""),
         ("constrained-cn.pem", "constrained.crt", "not for \"localhost\""),
         ("constrained-intermediate.pem", "root.pem", "name constraints"),
         ("ca-true-critical.pem", "root.pem", "critical extension"),
@@ -148,5 +148,49 @@ fn protocols_and_suites_have_java_names() {
     ] {
         let connection = negotiate(&[], &[("ssl.cipher.suites", names)]).unwrap();
         assert_eq!(connection.negotiated_cipher_suite().unwrap().suite(), expected);
+    }
+}
+
+#[test]
+fn a_client_gets_p384_only_if_it_offers_nothing_else() {
+    use quorate_security::rustls::NamedGroup;
+    use quorate_security::rustls::crypto::CryptoProvider;
+    use quorate_security::rustls::crypto::aws_lc_rs::{default_provider, kx_group};
+    use quorate_security::rustls::pki_types::pem::PemObject;
+    use quorate_security::rustls::{RootCertStore, server::Acceptor};
+
+    let ca = Authority::new("ca").unwrap();
+    let node = server(&with(inline(&ca, &Leaf::new("node"), &ca), &[("ssl.client.auth", "none")]));
+    let mut roots = RootCertStore::empty();
+    roots.add(PemObject::from_pem_slice(ca.pem().as_bytes()).unwrap()).unwrap();
+    for (kx_groups, expected) in [
+        (vec![kx_group::SECP384R1], NamedGroup::secp384r1),
+        (vec![kx_group::X25519, kx_group::SECP384R1], NamedGroup::X25519),
+    ] {
+        let provider = Arc::new(CryptoProvider { kx_groups, ..default_provider() });
+        let client =
+            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let client =
+            Arc::new(client.unwrap().with_root_certificates(roots.clone()).with_no_client_auth());
+        let name = || "localhost".try_into().unwrap();
+        let (mut hello, mut acceptor) = (Vec::new(), Acceptor::default());
+        ClientConnection::new(client.clone(), name()).unwrap().write_tls(&mut hello).unwrap();
+        acceptor.read_tls(&mut &hello[..]).unwrap();
+        let config = node.deferring_config(&acceptor.accept().unwrap().unwrap().client_hello());
+        let connection = exchange(client, config, name()).unwrap();
+        assert_eq!(connection.negotiated_key_exchange_group().unwrap().name(), expected);
+    }
+}
+
+#[test]
+fn a_node_names_each_trusted_certificate_under_which_it_differs_from_java() {
+    for (truststore, cause) in [
+        ("rsa1024.pem", "an RSA key of 1024 bits is not supported"),
+        ("dsa.jks", "a DSA key is not supported"),
+        ("constrained.crt", "name constraints of the trusted CA"),
+    ] {
+        let notices = server(&stores("self-signed.pem", truststore)).reload();
+        let text = notices.iter().map(ToString::to_string).collect::<String>();
+        assert_fails(Err::<(), _>(text), &[truststore, "Java admits peers under [\"CN=", cause]);
     }
 }

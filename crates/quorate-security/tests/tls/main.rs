@@ -1,8 +1,10 @@
 //! Stores, handshakes and reloads, with the files that keytool and openssl write.
 
+mod damage;
 mod handshakes;
 mod java;
 mod reload;
+mod revocation;
 mod stores;
 
 use std::path::{Path, PathBuf};

@@ -24,6 +24,8 @@ fn stores_work_with_both_protocol_versions() {
         ("self-signed.pem", "self-signed.pem", short),
         ("self-signed-ec.p12", "self-signed-ec.p12", short),
         ("ed25519.pem", "ed25519.pem", short),
+        ("p521.pem", "p521.pem", short),
+        ("rsa8192.pem", "rsa8192.pem", short),
         ("fixed-certificate.pem", "ca.crt", node),
         ("fixed-key.p12", "fixed-key.p12", short),
         ("fixed-store.p12", "fixed-store.p12", short),
@@ -40,7 +42,6 @@ fn unsupported_stores_are_refused_at_startup_with_a_command() {
     for (keystore, cause, command) in [
         ("dsa.jks", "a DSA key", "keytool -genkeypair"),
         ("rsa1024.pem", "an RSA key of 1024 bits", "keytool -genkeypair"),
-        ("p521.pem", "a P-521 key", "keytool -genkeypair"),
         ("sha1.pem", "sha1WithRSAEncryption", "openssl x509 -req"),
         ("server-only.pem", "clientAuth", "openssl x509 -req"),
         ("openssl-trusted.pem", "TRUSTED CERTIFICATE", "openssl x509 -in"),
@@ -72,6 +73,25 @@ fn a_wrong_password_names_its_key() {
         let pairs = with(stores(keystore, truststore), &[(&key, "wrong-secret")]);
         assert_fails(start(&pairs), &["is wrong", &format!("check {key}")]);
     }
+}
+
+#[test]
+fn pkcs12_stores_may_be_in_ber_or_have_a_key_password() {
+    let content = std::fs::read(data("bouncy-castle.p12")).unwrap();
+    assert_eq!(content[..2], [0x30, 0x80], "the length is indefinite");
+    let bouncy = server(&stores("bouncy-castle.p12", "bouncy-castle-trust.p12"));
+    let client = tool(&stores("key-own-password.p12", "ca.crt"));
+    assert_eq!(connect(&client, &bouncy).unwrap(), "CN=localhost,O=Example");
+
+    let wrong = with(stores("key-own-password.p12", "ca.crt"), &[("ssl.key.password", "wrong")]);
+    assert_fails(start(&wrong), &["the private key is wrong", "check ssl.key.password"]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut content = std::fs::read(data("cheap-mac.p12")).unwrap();
+    let name = content.windows(9).position(|bytes| bytes == b"localhost").unwrap();
+    content[name] ^= 1;
+    std::fs::write(&file, content).unwrap();
+    let changed = [("ssl.truststore.location", file.path().to_str().unwrap())];
+    assert_fails(start(&with(stores("v1.pem", "trust.p12"), &changed)), &["the data is damaged"]);
 }
 
 #[test]

@@ -166,8 +166,8 @@ impl Config {
             };
             let message = format!("log directory {} {problem}", dir.display());
             problems.push(Error::new(ErrorKind::Directory, message).next(format!(
-                "check that the right disk is mounted, or set log.dirs={}; a controller needs \
-                 only that directory",
+                "check that the right disk is mounted. If this node has never been a broker, it \
+                 needs only log.dirs={}",
                 self.metadata_dir.display()
             )));
         }

@@ -97,7 +97,8 @@ pub fn is_secret(key: &str) -> bool {
 
 /// Returns whether the key has an effect only on a listener with TLS or SASL.
 pub(super) fn is_security(key: &str) -> bool {
-    const STARTS: [&str; 4] = ["ssl.", "sasl.", "connections.max.reauth.", "connection.failed."];
+    const STARTS: [&str; 5] =
+        ["ssl.", "quorate.ssl.", "sasl.", "connections.max.reauth.", "connection.failed."];
     STARTS.iter().any(|start| base_name(key).is_some_and(|name| name.starts_with(start)))
 }
 

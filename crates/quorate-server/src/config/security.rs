@@ -1,16 +1,19 @@
 //! Turns the TLS and SASL settings into the security of listeners and connections.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorate_controller::CredentialView;
-use quorate_core::ListenerName;
+use quorate_core::{ListenerName, NodeId};
 use quorate_network::sasl::{
     self, CredentialSource, DelegationToken, ScramCredential, ScramMechanism,
 };
 use quorate_network::{Connector, ListenerSecurity, SecurityError, SecurityProtocol, Settings};
+use quorate_security::{Finding, Impact};
 
+use super::jvm::Needs;
 use super::keys::{self, Support};
 use super::listeners::Listeners;
 use super::properties::Properties;
@@ -20,6 +23,8 @@ use crate::{Config, Error};
 const CLIENT_AUTH: &str = "ssl.client.auth";
 /// Kafka's default for the enabled mechanisms, and for the one between controllers.
 const DEFAULT_MECHANISM: &str = "GSSAPI";
+/// The most findings in an alarm.
+const MAX_WEAKNESSES: usize = 4;
 /// The keys that a listener reads only with a mechanism's prefix.
 const PER_MECHANISM: [&str; 4] = [
     "sasl.jaas.config",
@@ -92,18 +97,29 @@ pub(super) fn warnings(properties: &Properties, listeners: &Listeners) -> Vec<St
     warnings.iter().map(|warning| escape(&format!("{file}: {warning}")).into_owned()).collect()
 }
 
+/// Returns the message with which a node reports its weaknesses to `doctor`, if it has any.
+pub(crate) fn weakness_alarm(node: NodeId, findings: &[Finding]) -> Option<String> {
+    let mut weaknesses = findings.iter().filter(|finding| finding.impact == Impact::Weakness);
+    // The first sentence is the evidence, and the message has a size limit.
+    let texts = weaknesses.by_ref().take(MAX_WEAKNESSES).map(|it| it.text.replace(". ", "; "));
+    let causes = texts.collect::<Vec<_>>().join(", and ");
+    let more = if weaknesses.next().is_some() { ", and more" } else { "" };
+    let step = "Correct that node's settings as `quorate config check` says, and restart it";
+    (!causes.is_empty()).then(|| format!("node {node}: {causes}{more}. {step}"))
+}
+
 fn controller_mechanism(settings: &Settings) -> &str {
     settings.get(keys::CONTROLLER_MECHANISM).unwrap_or(DEFAULT_MECHANISM)
 }
 
-fn is_enabled(settings: &Settings, listener: &ListenerName, mechanism: &str) -> bool {
+pub(super) fn is_enabled(settings: &Settings, listener: &ListenerName, mechanism: &str) -> bool {
     let own = settings.for_listener(listener.as_str());
     let enabled = own.list(keys::ENABLED_MECHANISMS).unwrap_or_else(|| vec![DEFAULT_MECHANISM]);
     enabled.iter().any(|name| name.eq_ignore_ascii_case(mechanism))
 }
 
 impl Properties {
-    fn settings(&self) -> Settings {
+    pub(super) fn settings(&self) -> Settings {
         Settings::new(self.values.iter().map(|(key, value)| (key, &value.text)))
     }
 
@@ -130,7 +146,7 @@ impl Config {
         self.unresolved_security_keys().next().map_or(Ok(()), Err)?;
         let name = self.default_listener();
         let settings = self.properties.reloading_settings();
-        Connector::for_listener(&settings, name, self.listeners.protocols[name])
+        Connector::load(&settings, name, self.listeners.protocols[name])
             .map_err(|error| self.properties.security_error(&error))
     }
 
@@ -150,55 +166,72 @@ impl Config {
         let settings = self.properties.reloading_settings();
         let source = Arc::new(MetadataCredentials(credentials.clone()));
         self.listeners.protocols.iter().map(move |(name, protocol)| {
-            let security = ListenerSecurity::new(&settings, name, *protocol, source.clone());
+            let security = ListenerSecurity::load(&settings, name, *protocol, source.clone());
             Ok((name.clone(), security.map_err(|error| self.properties.security_error(&error))?))
         })
     }
 
-    /// Returns a warning if peers would reject a listener's certificate at its advertised address.
-    pub(crate) fn host_warning(
+    /// Lists what an operator must know about this node's security. `config check`, `migrate check`,
+    /// the startup log and `doctor` all report from this list.
+    pub(crate) fn security_findings(
         &self,
-        name: &ListenerName,
-        security: &ListenerSecurity,
-    ) -> Option<String> {
-        let endpoints = security.protocol().has_tls().then(|| self.listeners.endpoints())?;
-        let error = security.check_host(&endpoints.get(name)?.host).err()?;
-        Some(escape(&error.to_string()).into_owned())
+        listeners: &[(ListenerName, ListenerSecurity)],
+        connector: Option<&Connector>,
+    ) -> Vec<Finding> {
+        let mut all = self.jvm_findings();
+        for (name, security) in listeners {
+            all.extend_from_slice(security.findings());
+            all.extend(self.host_warning(name, security));
+        }
+        all.extend_from_slice(connector.map_or(&[], Connector::findings));
+        let mut seen = BTreeSet::new();
+        all.retain(|finding| seen.insert(finding.text.clone()));
+        all.iter().map(|finding| Finding::new(finding.impact, escape(&finding.text))).collect()
     }
 
-    /// Loads everything as a start would. Returns the errors, and keeps the warnings.
+    /// Returns a warning if peers would reject a listener's certificate at its advertised address.
+    fn host_warning(&self, name: &ListenerName, security: &ListenerSecurity) -> Option<Finding> {
+        let endpoints = security.protocol().has_tls().then(|| self.listeners.endpoints())?;
+        let error = security.check_host(&endpoints.get(name)?.host).err()?;
+        Some(Finding::new(Impact::Warning, error))
+    }
+
+    /// Loads everything as a start would. Returns the errors, and keeps the findings.
     pub(super) fn check_security(&mut self) -> Vec<Error> {
-        let view = CredentialView::default();
-        let listeners = self.listener_security(&view).map(|l| {
-            l.map(|(name, security)| {
-                security
-                    .warnings()
-                    .iter()
-                    .cloned()
-                    .chain(self.host_warning(&name, &security))
-                    .collect::<Vec<_>>()
-            })
-        });
-        let mut results: Vec<_> = listeners.collect();
-        // The connector would repeat the first listener's error in other words.
-        if results.iter().all(Result::is_ok) {
-            results.push(self.connector().map(|connector| connector.warnings().to_vec()));
-        }
-        let mut errors = Vec::new();
-        for result in results {
+        let (mut listeners, mut errors) = (Vec::new(), Vec::new());
+        for result in self.listener_security(&CredentialView::default()) {
             match result {
-                Ok(warnings) => {
-                    for warning in warnings.iter().map(|warning| escape(warning).into_owned()) {
-                        if !self.warnings.contains(&warning) {
-                            self.warnings.push(warning);
-                        }
-                    }
-                }
+                Ok(listener) => listeners.push(listener),
                 Err(error) if !errors.contains(&error) => errors.push(error),
                 Err(_) => {}
             }
         }
+        // The connector would repeat the first listener's error in other words.
+        let connector = errors.is_empty().then(|| self.connector());
+        let connector = connector.and_then(|it| it.map_err(|error| errors.push(error)).ok());
+        for Finding { impact, text, .. } in self.security_findings(&listeners, connector.as_ref()) {
+            self.security_problems.extend((impact != Impact::Warning).then(|| text.clone()));
+            self.warnings.push(text);
+        }
         errors
+    }
+
+    pub(super) fn security_needs(&self) -> Needs {
+        let (settings, protocols) = (self.properties.settings(), self.listeners.protocols.iter());
+        let mut needs = Needs { security: false, default_trust_store: false, https: false };
+        for (name, protocol) in protocols {
+            let own = settings.for_listener(name.as_str()).for_mechanism("OAUTHBEARER");
+            let get = |key| own.get(key).unwrap_or("").to_lowercase();
+            let stores = ["ssl.truststore.location", "ssl.truststore.certificates"].map(get);
+            let urls =
+                ["sasl.oauthbearer.jwks.endpoint.url", "sasl.oauthbearer.token.endpoint.url"];
+            needs.security |= *protocol != SecurityProtocol::Plaintext;
+            needs.https |=
+                protocol.has_sasl() && urls.map(get).iter().any(|it| it.starts_with("https:"));
+            needs.default_trust_store |=
+                needs.https || (protocol.has_tls() && stores.iter().all(String::is_empty));
+        }
+        needs
     }
 
     /// Whether a controller listener reads this TLS or SASL key.

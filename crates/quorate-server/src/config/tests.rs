@@ -1,4 +1,5 @@
 mod security;
+mod shared;
 mod table;
 mod values;
 

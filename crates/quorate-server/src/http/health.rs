@@ -2,16 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_admin::{Finding, FindingKind, Severity};
+use quorate_admin::Finding;
 use quorate_controller::Statistics;
 use quorate_node::NodeStatistics;
+use quorate_node::readiness::{NotReady, Readiness, apply_is_stuck};
 
 /// The Raft thread never blocks for long, except to recover a damaged directory.
 const RAFT_STUCK_AFTER: Duration = Duration::from_secs(60);
 /// One task of the apply thread can be the load of a large snapshot.
 const APPLY_STUCK_AFTER: Duration = Duration::from_secs(600);
-/// Twice the time for which a leader holds an idle Fetch.
-const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason why a check fails.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
@@ -19,6 +18,12 @@ pub(super) struct Reason {
     /// A stable name.
     pub(super) code: &'static str,
     pub(super) message: String,
+}
+
+impl From<NotReady> for Reason {
+    fn from(NotReady { code, message, .. }: NotReady) -> Reason {
+        Reason { code, message }
+    }
 }
 
 fn reason(code: &'static str, message: impl Into<String>) -> Reason {
@@ -42,26 +47,17 @@ pub(super) fn unresponsive(silence: Duration) -> (Option<Reason>, Reason) {
 
 /// A node without a quorum or with a stalled disk is live, because a restart would not help.
 pub(super) fn not_live(node: &NodeStatistics) -> Option<Reason> {
-    node.apply_task_age.filter(|age| *age >= APPLY_STUCK_AFTER).map(apply_is_stuck)
+    node.apply_task_age
+        .filter(|age| *age >= APPLY_STUCK_AFTER)
+        .map(|age| apply_is_stuck(age).into())
 }
 
-fn apply_is_stuck(age: Duration) -> Reason {
-    reason("unresponsive", format!("the apply thread has made no progress for {} s", age.as_secs()))
-}
-
-/// Decides whether a node is ready, from consecutive samples.
-pub(super) struct Health {
-    /// The time for which a node may fail to commit, fetch or apply, and stay ready.
-    timeout: Duration,
-    /// A high watermark that the controller has not reached yet, and when it was seen.
-    unapplied: Option<(i64, Instant)>,
-    /// Whether the controller has finished the replay at startup.
-    has_replayed: bool,
-}
+/// Decides whether a controller is ready, from consecutive samples.
+pub(super) struct Health(Readiness);
 
 impl Health {
     pub(super) fn new(fetch_timeout: Duration) -> Health {
-        Health { timeout: fetch_timeout.max(MIN_TIMEOUT), unapplied: None, has_replayed: false }
+        Health(Readiness::new(fetch_timeout, "the controller"))
     }
 
     pub(super) fn not_ready(
@@ -71,121 +67,16 @@ impl Health {
         controller: &Statistics,
         findings: &[Finding],
     ) -> Option<Reason> {
-        self.track_replay(now, node);
-        if node.is_stopping {
-            return Some(reason("stopping", "this node is shutting down"));
-        }
-        let own = findings.iter().find(|it| it.node == node.view.node_id && disables(it.kind));
-        if node.raft.is_retired {
-            let message = "this node's quorum has been replaced by a recovery; stop it and wipe it";
-            return Some(reason(FindingKind::RetiredVoter.code(), message));
-        }
-        if let Some(finding) = own {
-            return Some(reason(finding.kind.code(), &finding.message));
-        }
-        let explained = |mut reason: Reason| {
-            let is_cause =
-                |it: &&Finding| node.view.leader_id < 0 || it.severity() == Severity::Alarm;
-            if let Some(finding) = findings.iter().find(is_cause) {
-                reason.message = match finding.kind {
-                    // These begin by saying that there is no leader.
-                    FindingKind::MajorityDown | FindingKind::NoLeader => finding.message.clone(),
-                    _ => format!("{}: {}", reason.message, finding.message),
-                };
-            }
-            reason
-        };
-        self.not_committing(node).map(explained).or_else(|| self.behind(now, node, controller))
-    }
-
-    fn not_committing(&self, node: &NodeStatistics) -> Option<Reason> {
-        let (view, raft) = (&node.view, &node.raft);
-        if let Some(quorum) = &raft.quorum {
-            // Followers fetch from an idle leader too. It resigns only after 1.5 fetch timeouts.
-            let fetches = quorum.voters.iter().filter_map(|voter| voter.last_fetch);
-            let (live, all) =
-                (fetches.filter(|age| *age < self.timeout).count(), quorum.voters.len());
-            if live <= all / 2 {
-                let message = format!("this leader has heard from only {live} of {all} voters");
-                return Some(reason("not-committing", message));
-            }
-            if quorum.high_watermark.is_none() {
-                return Some(reason(
-                    "not-committing",
-                    "this leader has not committed in its epoch",
-                ));
-            }
-        } else if raft.responding_leader.is_none() {
-            return Some(match view.leader_id {
-                id if id < 0 || id == view.node_id => reason("no-leader", "there is no leader"),
-                id => reason("no-leader", format!("leader {id} does not respond to this node")),
-            });
-        }
-        let stalled = raft.uncommitted_for.filter(|age| *age >= self.timeout)?.as_secs();
-        Some(reason("not-committing", format!("records have been uncommitted for {stalled} s")))
-    }
-
-    fn behind(
-        &self,
-        now: Instant,
-        node: &NodeStatistics,
-        controller: &Statistics,
-    ) -> Option<Reason> {
-        let view = &node.view;
-        if view.download.is_some() {
-            return Some(reason("catching-up", "this node is downloading a snapshot"));
-        }
-        if node.raft.behind_for.is_none_or(|age| age >= self.timeout) {
-            let (leader, end) = (view.leader_id, view.log_end_offset);
-            let message =
-                format!("this node has not caught up with leader {leader}; its log ends at {end}");
-            return Some(reason("catching-up", message));
-        }
-        // The load of a snapshot at startup is one long task.
-        if let Some(age) =
-            node.apply_task_age.filter(|age| self.has_replayed && *age >= self.timeout)
-        {
-            return Some(apply_is_stuck(age));
-        }
-        let is_late = self.unapplied.is_some_and(|(_, since)| now - since >= self.timeout);
-        if is_late || !self.has_replayed {
-            let (applied, committed) = (node.applied, view.high_watermark);
-            let message = format!("the controller has applied the log to {applied} of {committed}");
-            return Some(reason("catching-up", message));
-        }
         let message = "this node leads, but is not the active controller yet";
-        (node.raft.quorum.is_some() && !controller.is_active).then(|| reason("activating", message))
+        let is_activating = node.raft.quorum.is_some() && !controller.is_active;
+        let not_ready = self.0.not_ready(now, node, findings).map(Reason::from);
+        not_ready.or_else(|| is_activating.then(|| reason("activating", message)))
     }
-
-    fn track_replay(&mut self, now: Instant, node: &NodeStatistics) {
-        let (applied, committed) = (node.applied.0, node.view.high_watermark);
-        let has_reached = self.unapplied.take_if(|(target, _)| *target <= applied).is_some();
-        if node.raft.behind_for.is_none() {
-            return;
-        }
-        self.has_replayed |= has_reached || applied >= committed;
-        if applied < committed {
-            self.unapplied.get_or_insert((committed, now));
-        }
-    }
-}
-
-/// Whether a node with this finding is of no use to its quorum, even if it has all records.
-fn disables(kind: FindingKind) -> bool {
-    use FindingKind::*;
-    matches!(
-        kind,
-        IntegrityFault
-            | ChangedVoterList
-            | UnderRepair
-            | StalledDisk
-            | ReplacedDirectory
-            | MetadataError
-    )
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_admin::FindingKind;
     use quorate_core::message::{QuorumDescription, ReplicaProgress};
     use quorate_core::{Endpoint, Epoch, NodeId, Offset, ReplicaKey};
     use quorate_wire::Message;

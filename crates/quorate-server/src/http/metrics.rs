@@ -19,6 +19,7 @@ use quorate_node::Histogram;
 
 pub(super) use self::history::History;
 use self::mbean::MBean;
+pub use self::process::count_dropped_log_lines;
 use super::sample::Sample;
 
 /// Every scraper and `promtool` read this format, which is not true of OpenMetrics.
@@ -58,7 +59,7 @@ pub(super) fn render(sample: Arc<Sample>) -> Result<String, fmt::Error> {
 pub(super) fn process(
     sample: &Sample,
 ) -> impl Iterator<Item = (&'static str, &'static str, MetricType, f64)> {
-    let metrics = table::PROCESS.iter().filter(|metric| metric.labels().is_empty());
+    let metrics = table::PROCESS.iter().filter(|metric| metric.name.starts_with("process_"));
     metrics.filter_map(|it| Some((it.name, it.help, it.kind(), it.series(sample).pop()?.1)))
 }
 

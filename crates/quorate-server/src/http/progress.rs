@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 const INTERVAL: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Each denial is logged by the leader, and is unlikely to go away.
-const DENIAL_BACKOFF: Duration = Duration::from_secs(300);
+pub(super) const DENIAL_BACKOFF: Duration = Duration::from_secs(300);
 /// The time for which a leader's response is shown.
 const MAX_AGE: Duration = Duration::from_secs(3);
 

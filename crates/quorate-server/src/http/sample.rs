@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate_admin::{Finding, diagnose_node};
+use quorate_admin::{Endpoint, Finding, diagnose_node, public_cluster_findings};
 use quorate_controller::Overview;
 use quorate_core::{ListenerName, NodeId};
 use quorate_network::{Connector, ListenerSecurity};
@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::health::{self, Health, Reason};
 use super::metrics::History;
 use super::progress::{self, Progress};
+use super::settings;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The time after which the Raft thread counts as not responding.
@@ -34,6 +35,8 @@ pub(crate) struct Sources {
     /// The controller's latest overview, and when it was made.
     pub(crate) overview: watch::Receiver<(Instant, Arc<Overview>)>,
     pub(crate) listeners: Vec<(ListenerName, ListenerSecurity)>,
+    /// The listener that `connector` is for.
+    pub(crate) default_listener: ListenerName,
     pub(crate) connector: Connector,
 }
 
@@ -58,6 +61,8 @@ pub(super) struct Sample {
     pub(super) overview: Option<Arc<Overview>>,
     pub(super) overview_age: Duration,
     pub(super) findings: Vec<Finding>,
+    /// The findings about brokers, topics and settings. They affect neither readiness nor metrics.
+    pub(super) cluster_findings: Vec<Finding>,
     /// Empty unless this node leads, or has just asked the leader.
     pub(super) voters: Vec<Progress>,
     pub(super) lag_history: VecDeque<Arc<LagPoint>>,
@@ -116,6 +121,14 @@ impl Sampler {
         let Ok(sources) = sources.await else { return };
         let (leader, leaders) = watch::channel(None);
         let (results, remote) = watch::channel(None);
+        let (voters, addresses) = watch::channel(Vec::new());
+        let (compared, comparison) = watch::channel(None);
+        tokio::spawn(settings::follow(
+            sources.connector.clone(),
+            addresses,
+            views.clone(),
+            compared,
+        ));
         tokio::spawn(progress::follow(sources.connector.clone(), leaders, views, results));
         while let Some(node) = self.request(&sources).await {
             leader.send_replace(node.raft.responding_leader.clone());
@@ -134,6 +147,16 @@ impl Sampler {
             let controller = sources.overview.borrow().1.statistics.clone();
             sample.not_ready =
                 self.health.not_ready(Instant::now(), &node, &controller, &sample.findings);
+            // The metadata of a node that is not ready can be old.
+            if let Some(overview) = sample.overview.as_ref().filter(|_| sample.not_ready.is_none())
+            {
+                sample.cluster_findings = public_cluster_findings(&overview.health, &node.view);
+            }
+            sample.cluster_findings.extend(settings::current(&comparison.borrow()));
+            let listeners = node.view.voters.iter().filter_map(|voter| {
+                voter.endpoints.iter().find(|it| it.name == sources.default_listener.as_str())
+            });
+            voters.send_replace(listeners.map(|it| Endpoint::new(&it.host, it.port)).collect());
             sample.node = Some(node);
             self.publish(sample);
             sleep(INTERVAL).await;

@@ -38,7 +38,7 @@ pub(super) fn render(sample: &Sample) -> Value {
         "highWatermark": view.map(|view| view.high_watermark).filter(|offset| *offset >= 0),
         "logEndOffset": view.map(|view| view.log_end_offset),
         "appliedOffset": node.map(|node| node.applied.0),
-        "findings": sample.findings.iter().map(finding).collect::<Value>(),
+        "findings": sample.findings.iter().chain(&sample.cluster_findings).map(finding).collect::<Value>(),
         "voters": node.map(|node| voters(sample, node)).unwrap_or_default(),
         "counts": overview.filter(|it| !it.statistics.has_failed).map(counts),
         "brokers": brokers.collect::<Value>(),

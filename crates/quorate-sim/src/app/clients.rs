@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Epoch, Instant};
-use quorate_driver::app::{App, Machine, Output, Proposal, SessionId, Update, WriteError, Writer};
+use quorate_driver::StateMachine as _;
+use quorate_driver::app::{
+    App, Level, Machine, Output, Proposal, SessionId, Update, WriteError, Writer,
+};
 use quorate_driver::service::{HostConfig, ReplyId, ServiceHost};
 use quorate_rpc::ApiKey;
 use quorate_rpc::client::decode_answer;
@@ -35,6 +38,8 @@ pub(super) struct AppClients<A: App> {
     network: Network,
     max_batch_bytes: usize,
     max_sessions: u32,
+    /// Whether the cluster begins in the latest stored format, instead of staying in the first.
+    is_new_cluster: bool,
     write_timeout: Micros,
     quiet_at: Micros,
     now: Micros,
@@ -84,6 +89,7 @@ impl<A: App> AppClients<A> {
             network: plan.network,
             max_batch_bytes: plan.disk.max_batch_bytes,
             max_sessions: random.pick(&[3, 100]),
+            is_new_cluster: seed % 2 == 1,
             write_timeout: random.pick(&[100 * MS, SECOND, 5 * SECOND]),
             quiet_at: plan.quiet_at,
             random,
@@ -303,7 +309,11 @@ impl<A: App> Clients<ServiceHost<Machine<Checked<A>>>> for AppClients<A> {
         self.nodes.insert(node, Node { writer, updates, leader: None, call: None });
         let app = Checked::new((self.apps.app)(), Some(self.applications.0.clone()));
         let report = move |update| drop(sender.send(update));
-        let machine = Machine::open(app, CLUSTER, id, |_| true, report).expect("the state is new");
+        let mut machine =
+            Machine::open(app, CLUSTER, id, |_| true, report).expect("the state is new");
+        if self.is_new_cluster {
+            machine.bootstrap(&[Level::of_new_cluster()]);
+        }
         let mut config = HostConfig::new([0; 32]);
         config.max_batch_bytes = self.max_batch_bytes;
         ServiceHost::new(machine, config)

@@ -1,11 +1,13 @@
 //! Observers are served in bounded rounds, with pauses while records await their commit. No
 //! response to an observer is forgotten, and no response to a voter is throttled.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::Instant;
+use quorate_core::io::{Event, Input};
+use quorate_core::message::Request;
+use quorate_core::{Instant, NodeId, Offset, OffsetAndEpoch};
 
 use super::{Checker, ensure};
 use crate::facts::{Facts, Seen};
@@ -16,6 +18,30 @@ const MAX_SLEEP: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub(crate) struct Observers {
     last_round: BTreeMap<usize, Instant>,
+    high_watermarks: BTreeMap<usize, Offset>,
+    /// The replicas that have downloaded from a node, and have not reached its high watermark.
+    catching_up: BTreeSet<(usize, NodeId)>,
+    /// The number of their Fetch requests, each of which may get one larger response.
+    allowances: BTreeMap<(usize, NodeId), usize>,
+}
+
+impl Observers {
+    fn on_request(&mut self, node: usize, request: &Request) {
+        match request {
+            Request::FetchSnapshot(fetch) => {
+                self.catching_up.insert((node, fetch.replica.id));
+            }
+            Request::Fetch(fetch) => {
+                let key = (node, fetch.replica.id);
+                if self.high_watermarks.get(&node).is_some_and(|end| fetch.offset >= *end) {
+                    self.catching_up.remove(&key);
+                } else if self.catching_up.contains(&key) {
+                    *self.allowances.entry(key).or_default() += 1;
+                }
+            }
+            _ => {}
+        }
+    }
 }
 
 impl Checker for Observers {
@@ -24,11 +50,31 @@ impl Checker for Observers {
         match *seen {
             Seen::Started { node, .. } => {
                 self.last_round.remove(&node);
+                self.high_watermarks.remove(&node);
+                Ok(())
+            }
+            Seen::Event { node, event: Event::HighWatermark(offset) }
+            | Seen::Event {
+                node,
+                event: Event::Installed { id: OffsetAndEpoch { offset, .. }, .. },
+            } => {
+                self.high_watermarks.insert(node, *offset);
+                Ok(())
+            }
+            Seen::Stepped { node, step } => {
+                if let Some(Input::Request { request, .. }) = &step.input {
+                    self.on_request(node, request);
+                }
                 Ok(())
             }
             Seen::Responded { node, reply, records } if reply.is_observer && records.len() > 1 => {
                 let bytes: usize = records.iter().map(Bytes::len).sum();
-                ensure(bytes <= limits.observer_response_bytes as usize, || {
+                let mut limit = limits.observer_response_bytes as usize;
+                let key = (node, facts.nodes[reply.to.node].id);
+                if let Some(left @ 1..) = self.allowances.get_mut(&key).filter(|_| bytes > limit) {
+                    (*left, limit) = (*left - 1, limit * 16);
+                }
+                ensure(bytes <= limit, || {
                     format!("n{} sends an observer {bytes} bytes at once", node + 1)
                 })
             }

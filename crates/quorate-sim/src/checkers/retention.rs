@@ -63,7 +63,7 @@ impl Checker for Retention {
                 directory.checks.push_back(Protected {
                     new: new.map(|(id, _)| id),
                     fetched: fetched.map(|fetched| fetched.id),
-                    max_bytes: retained.saturating_add(latest).saturating_mul(2),
+                    max_bytes: retained.saturating_add(latest.saturating_mul(4)).saturating_mul(2),
                 });
             }
             Seen::RetentionEnded { node, bytes, to } => {

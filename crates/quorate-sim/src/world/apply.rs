@@ -1,6 +1,9 @@
 //! The apply thread on virtual time. It is scheduled apart from the driver, so either can stall.
 
+use quorate_core::Instant;
+use quorate_driver::StateMachine;
 use quorate_driver::apply::Report;
+use quorate_driver::driver::ApplyActivity;
 
 use super::{CallInput, Draw, Happening, World};
 use crate::clock::Micros;
@@ -11,6 +14,14 @@ use crate::workload::Workload;
 
 /// More tasks than this in one wake-up are a busy loop.
 const MAX_TASKS: usize = 1_000_000;
+
+/// Passes the applier's progress to the driver. Only a stalled task takes time.
+pub(super) fn observe_applier<M: StateMachine>(process: &mut Process<M>, now: Instant) {
+    let task_age = process.apply.stalled.as_ref().map(|(_, since)| now.since(*since));
+    let task_age = task_age.unwrap_or_default();
+    process.driver.on_apply_activity(ApplyActivity { task_age, ..ApplyActivity::default() });
+    process.driver.on_applied(process.applier.position());
+}
 
 impl<W: Workload> World<'_, W> {
     /// Wakes the applier soon, unless it is stalled.
@@ -55,7 +66,7 @@ impl<W: Workload> World<'_, W> {
         let mut random = self.draw(Draw::Apply, node, self.events);
         for _ in 0..MAX_TASKS {
             self.feed_service(process);
-            let stalled = process.apply.stalled.take();
+            let stalled = process.apply.stalled.take().map(|(task, _)| task);
             let task = stalled.or_else(|| process.applier.next_task(now, &mut process.apply_queue));
             let Some(task) = task else {
                 let next = process.applier.deadline().map(|at| self.when(node, process, at));
@@ -65,7 +76,7 @@ impl<W: Workload> World<'_, W> {
                 let wait = random.within(1, self.plan.disk.slow_by);
                 self.counters.hit_extra(Extra::ApplyStalled);
                 self.note(node, || format!("its state machine stalls for {wait} us"));
-                process.apply.stalled = Some(task);
+                process.apply.stalled = Some((task, now));
                 return Some(self.now + wait);
             }
             match process.applier.run(now, task) {

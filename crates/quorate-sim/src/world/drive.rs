@@ -13,6 +13,7 @@ use quorate_driver::driver::StopReason;
 use quorate_rpc::ApiKey;
 use quorate_rpc::server::{Decoded, decode_request};
 
+use super::apply::observe_applier;
 use super::network::joined;
 use super::{Draw, Happening, World, micros};
 use crate::clock::{Micros, instant};
@@ -86,11 +87,11 @@ impl<W: Workload> World<'_, W> {
         self.stepped = node;
         let now = self.local(node, &process);
         let inputs = process.inbox.len();
+        observe_applier(&mut process, now);
         while let Some(inbound) = process.inbox.pop_front() {
             self.pass_in(node, &mut process, inbound, now);
             self.check_steps(node, &mut process, None);
         }
-        process.driver.on_applied(process.applier.position());
         process.driver.flush(now);
         self.check_steps(node, &mut process, None);
         let inputs = inputs + usize::from(self.dispatch_calls(node, &mut process));

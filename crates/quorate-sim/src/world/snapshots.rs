@@ -127,7 +127,7 @@ impl<W: Workload> World<'_, W> {
         if let Some(bytes) = checked_bytes {
             let bytes = bytes + process.store.reader().size_from(Offset::ZERO);
             let to = match events[..] {
-                [SnapshotEvent::Input(Input::MoveLogStart { to })] => Some(to),
+                [SnapshotEvent::Input(Input::MoveLogStart { to }), ..] => Some(to),
                 _ => None,
             };
             self.observe(&Seen::RetentionEnded { node, bytes, to });

@@ -66,7 +66,7 @@ impl SnapshotSet {
                 let (a, b) = (checkpoint::file_name(a.id), checkpoint::file_name(b.id));
                 let reason = format!(
                     "{a} contradicts it: the two snapshots cannot come from the same log\
-                     {BEFORE_ADVICE}remove the one that was copied here manually"
+                     {BEFORE_ADVICE}move away the one that was copied here"
                 );
                 return Err(StorageError::unreadable(&dir.join(b), "name", reason));
             }

@@ -26,17 +26,22 @@ fn formatting_that_was_interrupted_shows() {
     let fs = MemFs::new([DIR, "/disk/meta/__cluster_metadata-0"]);
     fs.install(&log_file("00000000000000000000-0000000000.checkpoint"), b"");
     let error = refusal(&fs);
-    assert!(error.contains("__cluster_metadata-0") && error.contains("format` again"), "{error}");
+    assert!(
+        error.contains("__cluster_metadata-0") && error.contains("format the directory again"),
+        "{error}"
+    );
 
     let fs = MemFs::new([DIR]);
     fs.install(&Path::new(DIR).join("bootstrap.checkpoint"), b"");
     assert!(refusal(&fs).contains("bootstrap.checkpoint"));
 
-    // A replica ran here: nobody is told to remove its log.
-    let fs = MemFs::new([DIR, "/disk/meta/__cluster_metadata-0"]);
-    fs.install(&log_file(FIRST_SEGMENT), b"");
-    let error = refusal(&fs);
-    assert!(error.contains("restore meta.properties") && !error.contains("remove that"), "{error}");
+    // This may be the last copy of the metadata, even if only a snapshot is left.
+    for name in [FIRST_SEGMENT, "00000000000000000040-0000000001.checkpoint"] {
+        let fs = MemFs::new([DIR, "/disk/meta/__cluster_metadata-0"]);
+        fs.install(&log_file(name), b"");
+        let error = refusal(&fs);
+        assert!(error.contains("keep the directory") && !error.contains("again"), "{error}");
+    }
 }
 
 #[test]

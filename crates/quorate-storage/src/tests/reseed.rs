@@ -68,13 +68,23 @@ fn interrupted(
     disks
 }
 
-/// Checks that a node starts with the old state, with the new state, or not at all.
-fn is_new(fs: &MemFs) -> bool {
-    let Ok(opened) = open_mem(&fs.kill()) else {
-        assert_eq!(meta_properties::read(fs, dir()).unwrap(), None);
-        return false;
+/// Checks that the installation is complete, has left no trace, or is named by a failed start.
+fn is_new(fs: &MemFs, before: &MemFs) -> bool {
+    let entries = |fs: &MemFs| {
+        let names = fs.list(dir()).unwrap().into_iter().filter(|name| name != ".lock");
+        (names.collect::<std::collections::BTreeSet<_>>(), files(fs, &log_dir()))
+    };
+    let is_untouched = entries(fs) == entries(before);
+    let opened = match open_mem(&fs.kill()) {
+        Ok(opened) => opened,
+        Err(StorageError::Unformatted { .. }) if is_untouched => return false,
+        Err(error) => {
+            assert!(error.to_string().contains("install` did not finish here; repeat"), "{error}");
+            return false;
+        }
     };
     let is_new = opened.meta == identity(7);
+    assert!(is_new || is_untouched);
     assert_eq!(is_marked(fs), is_new);
     let expected = if is_new { start() } else { id(30, 2) };
     assert_eq!(OffsetAndEpoch::new(opened.log_end, opened.election.unwrap().epoch), expected);
@@ -92,10 +102,10 @@ fn an_interrupted_install_can_be_repeated_and_keeps_the_old_log() {
         assert!(once.len() > 100);
         let twice = once.iter().step_by(29).flat_map(|fs| interrupted(fs, work, 1));
         for fs in twice.collect::<Vec<_>>().into_iter().chain(once) {
-            is_new(&fs);
+            is_new(&fs, &before);
             work(&fs).unwrap();
             let fs = fs.crash(fs.operations() as u64);
-            assert!(is_new(&fs));
+            assert!(is_new(&fs, &before));
             assert!(is_blank || old_log(&fs) == original);
         }
     }

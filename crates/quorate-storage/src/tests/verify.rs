@@ -143,7 +143,7 @@ fn a_damaged_bootstrap_file_counts_where_nothing_has_what_it_is_for() {
     for damaged in [&damaged[..], b"", &header] {
         let (at_start, reason) = look_at(&formatted(), damaged);
         assert_eq!(at_start, Some(AtStart::Refuses));
-        assert!(reason.contains("empty the directory and run"), "{reason}");
+        assert!(reason.contains("Otherwise keep the directory"), "{reason}");
     }
 
     let election = ControlRecord::LeaderChange(Default::default());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use quorate_admin::{BlockingConnection, Endpoint};
+use quorate_admin::BlockingConnection;
 
 use super::ProcessCluster;
 use crate::kafka::Release;
@@ -39,7 +39,7 @@ impl ProcessCluster {
 
     /// Waits until a broker serves clients, which it does once the controller has unfenced it.
     pub fn wait_for_broker(&mut self, id: i32) -> Result<()> {
-        let endpoint = Endpoint::new("127.0.0.1", self.port(id)?);
+        let endpoint = self.node(id)?.address();
         wait_for(&format!("broker {id} to serve clients"), TIMEOUT, || {
             self.check()?;
             Ok(BlockingConnection::open(&endpoint, Duration::from_secs(2)).ok().map(drop))

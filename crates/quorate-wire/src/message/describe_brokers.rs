@@ -36,6 +36,10 @@ pub struct DescribeBrokersResponse {
     pub broker_count: i32,
     /// Up to 10,000 brokers, by ascending id.
     pub brokers: Vec<DescribedBroker>,
+    /// Absent if one broker was requested, and in older releases.
+    #[doc(hidden)]
+    #[wire(tag = 0)]
+    pub health: Option<ClusterHealth>,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
@@ -81,4 +85,79 @@ pub struct DescribedFencing {
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
+}
+
+/// A controller's report of broker and topic faults. Every list is bounded.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[non_exhaustive]
+pub struct ClusterHealth {
+    /// The number of partitions.
+    pub partitions: i32,
+    /// The number of partitions without a leader.
+    pub offline_count: i32,
+    /// A few of those, as `TOPIC-INDEX`.
+    pub offline: Vec<String>,
+    /// The brokers that could lead these few without a loss of data.
+    pub awaited_brokers: Vec<i32>,
+    /// The number of topics whose retention a recovery has suspended.
+    pub suspended_count: i32,
+    /// A few of those.
+    pub suspended: Vec<String>,
+    /// The fenced brokers that have replicas, and have failed or have long been stopped. Only the
+    /// active controller fills this list and the following ones.
+    pub down: Vec<i32>,
+    /// The fenced brokers that have replicas, and have recently shut down in an orderly way.
+    pub stopped: Vec<i32>,
+    /// The fenced brokers that send heartbeats.
+    pub starting: Vec<i32>,
+    /// The other fenced brokers, which have no replicas.
+    pub unused: Vec<i32>,
+    /// The rejections that still matter.
+    pub rejections: Vec<DescribedRejection>,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+/// The latest of a node's requests that a controller has refused for one reason.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[non_exhaustive]
+pub struct DescribedRejection {
+    /// The id that the sender claims, or -1 for a failed login.
+    pub node_id: i32,
+    /// One of this type's constants.
+    pub reason: String,
+    /// The sender's address, and its principal or the error. It is untrusted text.
+    pub detail: String,
+    /// The time since the rejection, in milliseconds.
+    pub age_ms: i64,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+impl DescribedRejection {
+    /// TLS or SASL failed.
+    pub const UNAUTHENTICATED: &str = "unauthenticated";
+    /// The authorizer denied the request.
+    pub const UNAUTHORIZED: &str = "unauthorized";
+    /// The sender has another cluster id.
+    pub const CLUSTER_ID: &str = "cluster-id";
+    /// The sender does not support the level of a feature.
+    pub const UNSUPPORTED: &str = "unsupported";
+    /// Another process has a session with this id.
+    pub const DUPLICATE: &str = "duplicate";
+    /// The sender's registration was replaced or removed.
+    pub const UNREGISTERED: &str = "unregistered";
+    /// The registration is invalid for another reason.
+    pub const INVALID: &str = "invalid";
+
+    /// Describes a rejection that has just happened, and shortens the detail.
+    pub fn new(node_id: i32, reason: &str, from: std::net::IpAddr, detail: &str) -> Self {
+        let detail: String = detail.chars().take(255).collect();
+        let detail = format!("from {}: {detail}", from.to_canonical());
+        DescribedRejection { node_id, reason: reason.to_owned(), detail, ..Default::default() }
+    }
 }

@@ -124,6 +124,10 @@ pub struct ReplicaDiagnostics {
     /// The peers that the node has contacted recently. Quorate 0.1.0 does not report them.
     #[wire(tag = 0)]
     pub links: Option<Vec<DescribedLink>>,
+    /// The settings that all voters should share. Older releases do not report them.
+    #[doc(hidden)]
+    #[wire(tag = 1)]
+    pub settings: Option<SharedSettings>,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
@@ -132,6 +136,36 @@ pub struct ReplicaDiagnostics {
 impl ReplicaDiagnostics {
     /// The tag of the field.
     pub const TAG: u32 = 6;
+}
+
+/// A node's settings that decide how it behaves as the leader, or in an election.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Wire)]
+#[non_exhaustive]
+pub struct SharedSettings {
+    /// Identifies the keys and their defaults. Only lists with one schema are comparable.
+    pub schema: i64,
+    /// The settings that do not have their default value.
+    pub changed: Vec<DescribedSetting>,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+/// A setting that does not have its default value.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Wire)]
+#[non_exhaustive]
+pub struct DescribedSetting {
+    /// The configuration key.
+    pub key: String,
+    /// A hash of the effective value.
+    pub fingerprint: i64,
+    /// The value, if it is a number or a flag, and no secret.
+    pub value: Option<String>,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
 }
 
 /// A condition that needs an operator's attention.

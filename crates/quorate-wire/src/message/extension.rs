@@ -18,6 +18,8 @@ pub enum ExtensionApi {
     ProbePeers = 31006,
     /// Requests the active controller's view of the brokers. A service handles it, not the node.
     DescribeBrokers = 31007,
+    /// Requests the progress of a node's state machine.
+    DescribeApply = 31008,
 }
 
 impl ExtensionApi {
@@ -28,6 +30,7 @@ impl ExtensionApi {
         ExtensionApi::ChecksumLog,
         ExtensionApi::ProbePeers,
         ExtensionApi::DescribeBrokers,
+        ExtensionApi::DescribeApply,
     ];
 
     /// Returns the API with this key.
@@ -48,6 +51,7 @@ impl ExtensionApi {
             ExtensionApi::ChecksumLog => "ChecksumLog",
             ExtensionApi::ProbePeers => "ProbePeers",
             ExtensionApi::DescribeBrokers => "DescribeBrokers",
+            ExtensionApi::DescribeApply => "DescribeApply",
         }
     }
 }
@@ -175,6 +179,40 @@ pub struct ProbePeersResponse {
     pub error_code: i16,
     /// One entry for each other voter.
     pub links: Vec<DescribedLink>,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+/// Asks a voter whether its state machine keeps up. A leader sends it when its own does not.
+#[derive(Clone, Debug, PartialEq, Wire)]
+#[wire(key = 31008, versions = 0..=0, flexible = 0..)]
+#[non_exhaustive]
+pub struct DescribeApplyRequest {
+    /// The expected cluster id; null skips the check.
+    pub cluster_id: Option<String>,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+/// The progress of a node's state machine.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[wire(key = 31008, versions = 0..=0, flexible = 0..)]
+#[non_exhaustive]
+pub struct DescribeApplyResponse {
+    /// The error code, or 0 on success.
+    pub error_code: i16,
+    /// The responding node.
+    pub node_id: i32,
+    /// The offset below which its state machine has applied the log.
+    pub applied_offset: i64,
+    /// The time that the state machine has spent on its current task, or 0 if it has none.
+    pub task_age_ms: i64,
+    /// The number of times that the node has recently given up the leadership because it lagged.
+    pub recent_handovers: i8,
+    /// False if the node never campaigns, is under repair, cannot replay the log or is stopping.
+    pub can_lead: bool,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_node::app;
 use quorate_offline::clock;
 use quorate_offline::replay::backup::{self, Backup, FORMAT_VERSION};
 use quorate_storage::RealFs;
@@ -28,6 +29,8 @@ Examples:
 The leader can be Quorate or Apache Kafka. The file has the cluster metadata, and no
 messages. It includes passwords and SCRAM credentials, so only its owner can read it. It
 gets its name once it is complete, synced and verified. `quorate restore` reads it.
+
+For a program that embeds the library, the file has its latest snapshot and the log after it.
 
 Exit codes: 0 success; 1 no backup was written, or the file is not a valid backup."
 )]
@@ -56,13 +59,71 @@ pub(crate) struct Args {
     timeout: u16,
 }
 
+/// A verified backup.
+enum Verified {
+    Metadata(Box<Backup>),
+    Application(app::Backup),
+}
+
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let (verb, path, backup) = match (&args.verify, &args.output) {
-        (Some(path), _) => ("Verified", path, backup::read(&RealFs, path, &printer())?),
+        (Some(path), _) => ("Verified", path, verify(path)?),
         (None, Some(path)) => ("Wrote and verified", path, take(args, path)?),
         (None, None) => return Err(Failure::new("--output or --verify is required")),
     };
-    let Backup { header, replay, bytes, sha256 } = &backup;
+    match backup {
+        Verified::Metadata(backup) => report(args, verb, path, &backup, out),
+        Verified::Application(backup) => report_application(args, verb, path, &backup, out),
+    }
+}
+
+fn verify(path: &Path) -> Result<Verified, Failure> {
+    Ok(match app::Backup::is_of_application(path) {
+        true => Verified::Application(app::Backup::verify(path)?),
+        false => Verified::Metadata(backup::read(&RealFs, path, &printer())?.into()),
+    })
+}
+
+fn report_application(
+    args: &Args,
+    verb: &str,
+    path: &Path,
+    backup: &app::Backup,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    if args.json {
+        let report = json!({
+            "file": path.to_string_lossy(),
+            "formatVersion": FORMAT_VERSION,
+            "application": true,
+            "bytes": backup.bytes,
+            "sha256": backup.sha256,
+            "clusterId": backup.cluster,
+            "endOffset": backup.end.0,
+            "epoch": backup.epoch.0,
+            "createdMs": backup.created_ms,
+            "voters": Vec::from_iter(backup.voters.iter().map(|(id, _)| id)),
+        });
+        return say(out, &report.to_string());
+    }
+    let voters: Vec<_> = backup.voters.iter().map(|(id, at)| format!("{id}@{at}")).collect();
+    let lines = [
+        format!("{verb} {} ({})", path.display(), units::bytes(backup.bytes)),
+        format!("  Cluster id:  {} (an application)", backup.cluster),
+        format!("  Taken:       {}", clock::utc(backup.created_ms)),
+        format!("  Position:    offset {}, epoch {}", backup.end, backup.epoch),
+        format!("  Voters:      {}", voters.join(", ")),
+    ];
+    lines.iter().try_for_each(|line| say(out, line))
+}
+
+fn report(
+    args: &Args,
+    verb: &str,
+    path: &Path,
+    Backup { header, replay, bytes, sha256 }: &Backup,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let metadata = replay.metadata();
     let version = metadata.metadata_version().map(|version| version.name());
     let (topics, partitions) = (metadata.topic_count(), metadata.partition_count());
@@ -101,7 +162,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     lines.iter().try_for_each(|line| say(out, line))
 }
 
-fn take(args: &Args, path: &Path) -> Result<Backup, Failure> {
+fn take(args: &Args, path: &Path) -> Result<Verified, Failure> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let unwritable = |error: io::Error| match error.kind() {
         io::ErrorKind::AlreadyExists => Failure::new(format!("{} already exists", path.display()))
@@ -123,15 +184,24 @@ fn take(args: &Args, path: &Path) -> Result<Backup, Failure> {
     let (controllers, security) = (&args.bootstrap_controller[..], &args.security);
     let admin = client::admin(client::Bootstrap { controllers, security }, args.timeout.into())?;
     let timeout = Duration::from_secs(args.timeout.into());
-    let (header, replay) = backup::download(&admin, timeout, &printer())?;
-    note(&format!("writing the metadata up to offset {}", header.end_offset));
     // A temporary file has mode 0600, and is deleted on any error.
-    let file = tempfile::Builder::new().prefix(".quorate-backup-").tempfile_in(dir);
-    let file = file.map_err(unwritable)?;
-    backup::write(&mut file.as_file(), &header, &replay).map_err(unwritable)?;
-    file.as_file().sync_all().map_err(unwritable)?;
-    drop(replay);
-    let backup = backup::read(&RealFs, file.path(), &printer())?;
+    let create = || tempfile::Builder::new().prefix(".quorate-backup-").tempfile_in(dir);
+    let (file, backup) = match backup::download(&admin, timeout, &printer())? {
+        Some((header, replay)) => {
+            note(&format!("writing the metadata up to offset {}", header.end_offset));
+            let file = create().map_err(unwritable)?;
+            backup::write(&mut file.as_file(), &header, &replay).map_err(unwritable)?;
+            file.as_file().sync_all().map_err(unwritable)?;
+            drop(replay);
+            let backup = verify(file.path())?;
+            (file, backup)
+        }
+        None => {
+            let file = create().map_err(unwritable)?;
+            let backup = app::Backup::download(&admin, timeout, file.path())?;
+            (file, Verified::Application(backup))
+        }
+    };
     let renamed = if args.force { file.persist(path) } else { file.persist_noclobber(path) };
     renamed.map_err(|error| unwritable(error.error))?;
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(unwritable)?;

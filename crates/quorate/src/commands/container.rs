@@ -53,6 +53,9 @@ pub(crate) struct Args {
     /// The --layout of `quorate format`.
     #[arg(long, value_name = "4.0|4.4", env = "QUORATE_LAYOUT")]
     layout: Option<String>,
+    /// Only write the configuration, and wait for a signal. This keeps a pod up for a recovery.
+    #[arg(long)]
+    idle: bool,
     /// More options for `quorate run`.
     #[arg(last = true, value_name = "RUN-OPTIONS")]
     run_options: Vec<String>,
@@ -66,6 +69,9 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let run_args = parse("quorate run", &args.final_config, &args.run_options)?;
     write_config(args)?;
     let config = Config::load(&args.final_config)?;
+    if args.idle {
+        return run::idle();
+    }
     crate::kerberos::restart_with(config.kerberos_environment());
     config.check_can_run()?;
     if config.metadata_dir == Path::new("/tmp/kafka-logs") {

@@ -65,10 +65,17 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let temporary = match &args.dir {
         Some(_) => None,
         None => {
-            Some(tempfile::Builder::new().prefix("quorate-dev-").tempdir().map_err(|error| {
-                Failure::new(format!("cannot create a temporary directory: {error}"))
-                    .next("specify a directory with --dir")
-            })?)
+            let mode = std::os::unix::fs::PermissionsExt::from_mode(0o770);
+            Some(
+                tempfile::Builder::new()
+                    .prefix("quorate-dev-")
+                    .permissions(mode)
+                    .tempdir()
+                    .map_err(|error| {
+                        Failure::new(format!("cannot create a temporary directory: {error}"))
+                            .next("specify a directory with --dir")
+                    })?,
+            )
         }
     };
     let dir = match (&args.dir, &temporary) {

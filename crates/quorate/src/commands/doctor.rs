@@ -20,7 +20,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// Finds out what is wrong with a running quorum, and what to do next.
 ///
 /// It asks every controller for its state, has each try to connect to the other voters, and prints
-/// the root causes. It needs no leader and changes nothing. Kafka controllers report fewer details.
+/// the root causes, including offline partitions, fenced or rejected brokers, and settings that
+/// differ between voters. It needs no leader and changes nothing. Kafka controllers report fewer details.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

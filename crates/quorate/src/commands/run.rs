@@ -80,10 +80,11 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
 }
 
 /// Like [`run`], for a directory that a start script has formatted if it was empty.
-pub(crate) fn run_for_launcher(args: &Args, warnings: Vec<String>) -> Result<(), Failure> {
+pub(crate) fn run_for_launcher(args: &Args, warning: Option<String>) -> Result<(), Failure> {
     let mut config = args.source.load()?;
     config.check_can_run()?;
-    config.warnings.extend(warnings);
+    config.check_jvm_options()?;
+    config.warnings.extend(warning);
     config.guard_empty_voter();
     empty_voter::join_existing_cluster(&mut config)?;
     run_logged(args, &config)
@@ -117,6 +118,18 @@ fn run_node(args: &Args, config: &Config, levels: Levels) -> Result<(), Failure>
             Err(internal("the node stopped unexpectedly; see the log above".to_owned()))
         }
     }
+}
+
+/// Runs no node, until a signal would stop one. Process 1 of a container has no default handlers.
+pub(super) fn idle() -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let wait = async {
+        let mut stop_signals = signals::StopSignals::install()?;
+        crate::terminal::note("The configuration is written. With --idle, the node stays stopped.");
+        Ok(stop_signals.next().await)
+    };
+    let stopped = runtime.and_then(|runtime| runtime.block_on(wait));
+    stopped.map(drop).map_err(|error| internal(format!("cannot wait for a signal: {error}")))
 }
 
 async fn serve(args: &Args, config: &Config, levels: Levels) -> Result<StopReason, Failure> {

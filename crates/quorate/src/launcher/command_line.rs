@@ -3,6 +3,8 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use quorate_security::JvmOptions;
+
 use crate::failure::Failure;
 
 /// The options whose value is the next word.
@@ -40,7 +42,7 @@ impl ServerCommand {
         arguments: &[OsString],
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Option<ServerCommand>, Failure> {
-        let from_variable = |name| split(&variable(name).unwrap_or_default());
+        let from_variable = |name| JvmOptions::split(&variable(name).unwrap_or_default());
         let mut jvm_options = from_variable("JAVA_TOOL_OPTIONS");
         // The next word is last, so that an argument file can be expanded in place.
         let mut words = from_variable("JDK_JAVA_OPTIONS");
@@ -56,7 +58,9 @@ impl ServerCommand {
                 let content = super::read(Path::new(path)).map_err(|reason| {
                     Failure::new(format!("cannot read the argument file {path}: {reason}"))
                 })?;
-                words.extend(split(&String::from_utf8_lossy(&content)).into_iter().rev());
+                words.extend(
+                    JvmOptions::split(&String::from_utf8_lossy(&content)).into_iter().rev(),
+                );
             } else if WITH_VALUE.contains(&&*word) {
                 words.pop();
             } else if WITHOUT_CLASS.contains(&&*word) {
@@ -88,27 +92,6 @@ impl ServerCommand {
         }
         Ok(Some(ServerCommand { jvm_options, file, overrides }))
     }
-}
-
-/// Splits at white space outside quotes, and drops comments, as Java does for an argument file.
-fn split(text: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        match (c, quote) {
-            ('"' | '\'', None) => {
-                quote = Some(c);
-                word.get_or_insert_default();
-            }
-            _ if quote == Some(c) => quote = None,
-            ('\\', Some(_)) => word.get_or_insert_default().extend(chars.next()),
-            ('#', None) if word.is_none() => _ = chars.find(|c| *c == '\n'),
-            (_, None) if c.is_whitespace() => words.extend(word.take()),
-            _ => word.get_or_insert_default().push(c),
-        }
-    }
-    words.extend(word);
-    words
 }
 
 #[cfg(test)]

@@ -159,7 +159,7 @@ fn every_directory_must_belong_to_this_node_and_cluster() {
     fs::remove_file(&other).unwrap();
     site.refuses(2, "run c", "b is not formatted");
     fs::write(&own, "").unwrap();
-    site.refuses(2, "run c", "node.id: is missing because the file is empty; restore");
+    site.refuses(2, "run c", "node.id: is missing because the file is empty; move only");
 }
 
 #[test]

@@ -49,6 +49,21 @@ fn assert_repaired(cluster: &mut ProcessCluster) {
 }
 
 #[test]
+fn an_idle_container_writes_its_configuration_and_leaves_the_volume_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = three_controllers(&dir).unformatted().unwrap();
+    let mut command = entry_point(&cluster, 1, "standalone");
+    let node = cluster.node_mut(1).unwrap();
+    let (config, data) = (node.config().with_extension("final"), node.data());
+    node.start_with(|name, _, log| Process::start(name, command.arg("--idle"), log)).unwrap();
+    cluster.wait_for_log(1, "the node stays stopped").unwrap();
+    let status = quorate(["recover", "status", "--config", config.to_str().unwrap()]);
+    assert_eq!(text(&status.stdout), "controller 1, not formatted, no plan\n");
+    cluster.end(1, End::Terminate).unwrap();
+    assert!(!data.exists());
+}
+
+#[test]
 fn a_replaced_volume_joins_a_dynamic_quorum_as_an_observer() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = three_controllers(&dir).unformatted().unwrap();

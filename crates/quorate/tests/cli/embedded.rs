@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use quorate_network::Settings;
 use quorate_network::sasl::NoCredentials;
-use quorate_node::app::{self, App, Builder, Context, Result, Snapshot, SnapshotReader};
+use quorate_node::app::{
+    self, App, Backup, Builder, Context, Replicated, Result, Snapshot, SnapshotReader,
+};
 use quorate_node::testing::Cluster;
 use quorate_node::{Connector, ListenerName, ListenerSecurity, SecurityProtocol, admin};
 use quorate_testkit::pki::Authority;
+use quorate_testkit::{contents, free_port};
 
 use crate::support::{TIMEOUT, quorate, text};
 
@@ -67,13 +70,56 @@ async fn describe_verify_and_dump_work() {
     for (tool, name, record) in
         [("log", "0.log", "22 bytes 510101"), ("snapshot", &snapshot, "6 bytes")]
     {
-        let dump =
-            run([tool, "dump", files.iter().find(|file| file.contains(name)).unwrap()]).await;
+        let file = files.iter().find(|file| file.contains(name)).unwrap();
+        assert!(!run([tool, "dump", file]).await.contains("616263"));
+        let dump = run([tool, "dump", "--show-secrets", file]).await;
         assert!(
             dump.lines().any(|line| line.contains(record) && line.ends_with("616263")),
             "{dump}"
         );
         assert!(!dump.contains("Error"), "{dump}");
+    }
+}
+
+#[tokio::test]
+async fn backup_restore_and_recover_work() {
+    let root = tempfile::tempdir().unwrap();
+    let [dir, file, copy] =
+        ["1", "backup", "copy"].map(|it| root.path().join(it).display().to_string());
+    let address = format!("127.0.0.1:{}", free_port().unwrap());
+    let voter = format!("--voters=1@{address}");
+    let start = || {
+        let builder = Replicated::builder(&dir).create_or_join("one", 1, [(1, &address)]);
+        patient(builder).start(Last(String::new()))
+    };
+    let refused = |args: &[&str], reason: &str| {
+        let output = quorate(args);
+        let error = text(&output.stderr);
+        assert!(!output.status.success() && error.contains(reason), "{error}");
+    };
+    let node = start().await.unwrap();
+    node.write("saved".to_owned()).await.unwrap();
+    run(["backup", "--bootstrap-controller", &address, "--output", &file]).await;
+    assert_eq!(Backup::verify(&file).unwrap().cluster, "one");
+    node.backup(&file).await.unwrap();
+    assert!(run(["backup", "--verify", &file]).await.contains("one (an application)"));
+    node.write("later".to_owned()).await.unwrap();
+    refused(&["restore", "--backup", &file, "--directory", &copy, &voter], "may be running");
+    node.shutdown().await.unwrap();
+
+    refused(&["restore", "--backup", &file, &voter], "with --directory");
+    refused(&["recover", "--source", &dir, &voter], "with --directory");
+    refused(&["recover", "--directory", &dir, &voter, "--voters=2@127.0.0.1:1"], "exactly one");
+    let before = contents(root.path()).unwrap();
+    assert!(run(["recover", "--directory", &dir, &voter]).await.contains("dry run"));
+    assert!(before == contents(root.path()).unwrap());
+    let backup = format!("--backup={file}");
+    for (command, source, state) in [("recover", "--json", "later"), ("restore", &backup, "saved")]
+    {
+        run([command, source, "--directory", &dir, &voter, "--execute"]).await;
+        let node = start().await.unwrap();
+        assert_eq!(node.read(|last| last.0.clone()).await.unwrap(), state);
+        node.shutdown().await.unwrap();
     }
 }
 

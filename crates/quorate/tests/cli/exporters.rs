@@ -13,7 +13,7 @@ use crate::support::{BINARY, Home, TIMEOUT, success, text, wait_until};
 const AGENT: &str = "-javaagent:/none/jmx_prometheus_javaagent.jar";
 const RULES: &str = "rules: [{pattern: 'name=ActiveControllerCount', name: active}]\nusername: a";
 
-fn scrape(port: u16) -> String {
+pub(crate) fn scrape(port: u16) -> String {
     let mut response = String::new();
     if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) {
         let _ = stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n");

@@ -148,7 +148,9 @@ fn compare(golden: &Golden, name: &str, more: &[&str]) {
             let theirs = golden.tree.join(node).join(path);
             let metadata = fs::metadata(&ours).unwrap_or_else(|e| panic!("{ours:?}: {e}"));
             let mode = format!("{:04o}", metadata.permissions().mode() & 0o7777);
-            assert_eq!(mode, file["mode"].as_str().expect("a mode"), "{name} {path}");
+            // Differs from Kafka: this file can hold SCRAM keys, and is closed to other users.
+            let closed = (path == "bootstrap.checkpoint").then_some("0640");
+            assert_eq!(Some(&*mode), closed.or(file["mode"].as_str()), "{name} {path}");
             if !name.ends_with("scram") {
                 // A salt that was drawn may be a byte longer.
                 assert_eq!(Some(metadata.len()), file["size"].as_u64(), "{name} {path}");

@@ -14,7 +14,7 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use crate::support::{BINARY, Home, LEADER, TIMEOUT, three_controllers, wait_until};
 
 /// Returns a pipe on which the next write blocks.
-fn full_pipe() -> (io::PipeReader, OwnedFd) {
+pub(crate) fn full_pipe() -> (io::PipeReader, OwnedFd) {
     let (reader, mut writer) = io::pipe().unwrap();
     fcntl_setfl(&writer, OFlags::NONBLOCK).unwrap();
     writer.write_all(&vec![0; 4 << 20]).unwrap_err();

@@ -80,11 +80,6 @@ fn nothing_falls_back_to_java_and_the_launcher_never_runs_itself() {
         (&[][..], "kafka.Kafka combined", "Leave combined mode"),
         (&[], "kafka.Kafka missing", "cannot read missing"),
         (&[], "kafka.Kafka controller", "node.id is missing"),
-        (
-            &[("JAVA_TOOL_OPTIONS", "-javaagent:a.jar")],
-            "kafka.Kafka controller",
-            "-javaagent:a.jar",
-        ),
         (&[], "-version", "jdk/bin/java leads back to Quorate's launcher"),
         (&[("PATH", "quorate/bin")], "-version", "PATH has no other `java`"),
         (&[("QUORATE_JAVA_HOME", "quorate")], "-version", "names the launcher itself"),

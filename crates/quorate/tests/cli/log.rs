@@ -5,9 +5,11 @@ use std::fs;
 use std::process::Output;
 
 use quorate_testkit::testdata;
+use quorate_wire::batch::encode_data;
+use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 use serde_json::{Map, Value};
 
-use crate::support::{quorate, refusal, success};
+use crate::support::{quorate, refusal, success, text};
 
 fn expected(tree: &str) -> Value {
     let text = fs::read_to_string(testdata("dirs").join(tree).join("expected.json"))
@@ -121,4 +123,34 @@ fn what_kafka_left_is_sound() {
         assert_eq!(objects(&output)[0]["sound"], true);
     }
     assert_ne!(refusal(&quorate(["log", "verify", "/no/such/directory"])), "");
+}
+
+#[test]
+fn no_flipped_bit_reveals_a_password() {
+    let record = MetadataRecord::Config(ConfigRecord {
+        resource_type: 4,
+        resource_name: "1".into(),
+        name: "plugin.token".into(),
+        value: Some("SECRET".into()),
+        ..Default::default()
+    });
+    let batch = encode_data(0, 1, 0, &[record.encode(0).unwrap()]);
+    // Each copy has one wrong bit. A damaged header can end a dump, so those copies come last.
+    let damaged = (21 * 8..batch.len() * 8).rev().flat_map(|bit| {
+        let mut copy = batch.to_vec();
+        copy[bit / 8] ^= 1 << (bit % 8);
+        copy
+    });
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("00000000000000000000.log").display().to_string();
+    fs::write(&file, damaged.collect::<Vec<_>>()).unwrap();
+    for json in [&[][..], &["--json"]] {
+        let dump =
+            |flags: &[&str]| text(&quorate([&["log", "dump", &file], json, flags].concat()).stdout);
+        let (hidden, shown) = (dump(&[]), dump(&["--show-secrets"]));
+        assert!(hidden.matches("--show-secrets").count() >= (batch.len() - 61) * 8, "{hidden}");
+        for secret in ["SECRET", "534543524554"] {
+            assert!(shown.contains(secret) && !hidden.contains(secret), "{hidden}");
+        }
+    }
 }

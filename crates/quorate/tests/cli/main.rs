@@ -3,6 +3,7 @@
 mod addresses;
 mod admin;
 mod alarms;
+mod audit;
 mod authorization;
 mod backup;
 mod broker;
@@ -12,6 +13,7 @@ mod container;
 mod disk_failure;
 mod embedded;
 mod exporters;
+mod file_modes;
 mod format;
 mod generate;
 mod host;

@@ -81,13 +81,16 @@ fn a_backup_and_an_inventory_of_db4b96c_are_restored() {
     let sources = ["restore", "--backup", &backup, "--broker-data", &stored("broker-4.json")];
     let risks = "lost-metadata,newer-metadata,rebuilt-topics";
     let output = ["--voters", VOTER, "--output", &plan, "--accept", risks];
-    assert_eq!(report(&[&sources[..], &output].concat())["accept"], risks);
+    let planned = report(&[&sources[..], &output].concat());
+    assert_eq!(planned["accept"], risks);
     install(&home, &plan);
     // Only the inventory has the topic `payments`.
     let (restored, expected) = (metadata(&home), expected("recovered.json"));
     for section in ["features", "topics", "users"] {
         assert_includes(&restored[section], &expected[section]);
     }
-    let retention = &expected["configs"][0];
-    assert_includes(&restored["configs"][0], retention);
+    // The broker has seen later metadata, so the backup's retention waits for a review.
+    let (retention, suspended) = (&expected["configs"][0], &planned["suspended"][0]);
+    assert_eq!(suspended["topic"], retention["resourceName"]);
+    assert_eq!(suspended["recorded"]["retention.ms"], retention["value"]);
 }

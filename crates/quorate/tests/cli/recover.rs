@@ -1,6 +1,7 @@
 //! `quorate recover` and `quorate restore` with real controllers. `cargo xtask drills` adds brokers.
 
 mod fixture;
+mod hosts;
 mod install;
 mod sources;
 
@@ -81,20 +82,32 @@ fn one_survivor_restores_the_quorum_and_a_retired_voter_is_rejected() {
         let (plan, old_third) = (dir.path().join("plan"), dir.path().join("old-3"));
         let recover =
             format!("recover --source {} --voters {}", survivor.display(), voters(&cluster));
-        refused(&recover, 2, "locked by a running process");
+        let write = format!("{recover} --output {} --accept", plan.display());
+        refused(&format!("{write} lost-metadata"), 2, "locked by a running process");
+        let rehearsal = json(&recover);
+        assert_eq!(rehearsal["rehearsal"], true);
+        assert_eq!(
+            rehearsal["origin"]["comparison"]["sources"][0]["damage"],
+            serde_json::json!([])
+        );
+        let (config, bundle) = (cluster.node(1).unwrap().config(), dir.path().join("bundle"));
+        json(&format!("recover inventory -c {} --output {}", config.display(), bundle.display()));
         cluster.end(1, End::Kill).unwrap();
         let old = cluster.wait_for_leader(0).unwrap();
         // An election can hide the leader for a moment.
         wait_until("a refusal", || {
-            text(&quorate(recover.split(' ')).stderr).contains("responds as the leader")
+            let output = quorate(format!("{write} damaged-log").split(' '));
+            text(&output.stderr).contains("responds as the leader\n  a quorum with a leader")
         });
         cluster.kill_all();
+        // The node has stopped since, but what was read from it while it ran makes no plan.
+        let all = fixture::ALL_RISKS;
+        refused(&format!("{write} {all} --source {}", bundle.display()), 2, "were running");
         fs::remove_dir_all(&second).unwrap();
         fs::rename(&third, &old_third).unwrap();
 
         let dry_run = json(&recover);
         assert_eq!(dry_run["accept"], "lost-metadata,unchecked-replicas");
-        let write = format!("{recover} --output {} --accept", plan.display());
         refused(&format!("{write} lost-metadata"), 1, "not accepted: unchecked-replicas");
         assert!(!plan.exists());
         let write = format!("{write} lost-metadata,unchecked-replicas");
@@ -202,4 +215,83 @@ fn a_backup_is_restored_unless_it_is_damaged_and_a_second_recovery_follows() {
     wait_for_registrations(&cluster);
     let new = cluster.wait_for_voters().unwrap();
     assert!(new.epoch > first.epoch + 900_000 && new.high_watermark > 2 << 48);
+}
+
+#[test]
+fn a_voter_with_another_plan_is_named_and_the_leader_is_not_blamed() {
+    for is_static in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = started(&dir, is_static);
+        cluster.kill_all();
+        let (source, voters) = (cluster.node(1).unwrap().data(), voters(&cluster));
+        let mut plans = ["a", "b"].map(|name| {
+            let plan = dir.path().join(name);
+            let report = json(&format!(
+                "recover --source {} --voters {voters} --output {} --accept {}",
+                source.display(),
+                plan.display(),
+                "lost-metadata,unchecked-replicas"
+            ));
+            (report["plan"]["start"]["offset"].as_i64().unwrap(), plan)
+        });
+        plans.sort();
+        for (id, (_, plan)) in [(1, &plans[0]), (2, &plans[0]), (3, &plans[1])] {
+            fs::remove_dir_all(cluster.node(id).unwrap().data()).unwrap();
+            json(&format!("{} --execute", install(&cluster, plan, id)));
+        }
+        [1, 2].into_iter().for_each(|id| cluster.start(id).unwrap());
+        cluster.wait_for_leader(0).unwrap();
+        cluster.start(3).unwrap();
+        wait_until("the diagnosis", || {
+            let at = cluster.bootstrap();
+            let output =
+                quorate(["doctor", "--timeout=0", "--json", "--bootstrap-controller", &at]);
+            let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+            assert!(!report.to_string().contains("wipe"), "{report}");
+            let findings = report["findings"].as_array().unwrap();
+            let is_named = |it: &Value| {
+                it["nodeId"] == 3 && it["cause"].as_str().unwrap().contains("has another plan")
+            };
+            !findings.is_empty() && findings.iter().all(is_named)
+        });
+    }
+}
+
+#[test]
+fn an_unfinished_installation_is_repeated_and_a_lost_identity_is_restored() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = started(&dir, false);
+    cluster.kill_all();
+    let node = cluster.node(1).unwrap();
+    let (data, config, plan) = (node.data(), node.config(), dir.path().join("plan"));
+    let (meta, run) = (data.join("meta.properties"), format!("run {}", config.display()));
+    let identity = || quorate_storage::meta_properties::read(&quorate_storage::RealFs, &data);
+    let before = identity().unwrap().unwrap();
+    let flags = "--no-initial-controllers --ignore-formatted";
+    let format = format!("format {} {flags} --cluster-id={}", config.display(), before.cluster);
+
+    fs::write(&meta, "").unwrap();
+    refused(&run, 2, "move only this file aside");
+    fs::remove_file(&meta).unwrap();
+    refused(&run, 2, &format!("`quorate format {flags}` with its cluster id restores"));
+    assert!(quorate(format.split(' ')).status.success());
+    assert_eq!(identity().unwrap(), Some(before));
+
+    let (source, voters) = (data.display(), voters(&cluster));
+    let accept = "--accept lost-metadata,unchecked-replicas";
+    let report = json(&format!(
+        "recover --source {source} --voters {voters} --output {} {accept}",
+        plan.display()
+    ));
+    // A directory in the place of its last file makes the installation fail.
+    let obstacle = data.join("quorate-recovery.tmp");
+    fs::create_dir(&obstacle).unwrap();
+    let install = format!("{} --execute", install(&cluster, &plan, 1));
+    refused(&install, 2, "repeat this command");
+    fs::remove_dir(obstacle).unwrap();
+    refused(&run, 2, "`quorate recover install` did not finish here");
+    refused(&format, 1, "`quorate recover install` did not finish here");
+    assert_eq!(json(&install)["action"], "install-snapshot");
+    assert_eq!(cluster.directory(1).unwrap(), report["plan"]["voters"][0]["directoryId"]);
+    cluster.start(1).unwrap();
 }

@@ -245,6 +245,15 @@ fn dev_has_a_leader_goes_on_in_its_directory_and_leaves_no_orphans() {
     assert_eq!(seen[0]["bootstrapControllers"].as_array().map(Vec::len), Some(3));
     let nodes = nodes_in(&dir);
     assert_eq!(nodes.len(), 3);
+    let files = || {
+        let names = ["quorum.json", "broker.properties", "node1/controller.properties"];
+        names.map(|name| fs::metadata(dir.join(name)).unwrap().modified().unwrap())
+    };
+    let before = files();
+    let refused = quorate(["dev", "--dir", dir.to_str().unwrap()]);
+    assert_eq!((refused.status.code(), text(&refused.stdout).len()), (Some(1), 0));
+    assert!(text(&refused.stderr).contains("is in use by a running quorum"));
+    assert_eq!(files(), before);
     first.end(End::Kill).unwrap();
     wait_until("no orphans", || nodes.iter().all(|pid| has_ended(*pid)));
 

@@ -1,6 +1,7 @@
 //! TLS and SASL in `quorate run` and in the commands that connect.
 
 mod commands;
+mod findings;
 mod outage;
 mod providers;
 mod raw;

@@ -1,10 +1,21 @@
-//! Demotions, missing probes, early fencings and false alarms.
+//! Brokers that are demoted, fenced or rejected, and the faults of their topics.
+
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use quorate_testkit::{TIMEOUT, stdout_of, wait_for};
+use quorate_admin::block_on;
+use quorate_metadata::{SUSPENDED_LIMIT, TOPIC_RESOURCE};
+use quorate_testkit::client::{Client, is_retriable};
+use quorate_testkit::{FakeBroker, ProcessCluster, TIMEOUT, Task, free_port, stdout_of, wait_for};
+use quorate_wire::Uuid;
+use quorate_wire::message::{
+    BrokerRegistrationRequest, FetchRequest, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResource, IncrementalAlterableConfig,
+};
 
 use super::quorum::start;
 use crate::case::Stage;
+use crate::monitoring::quorum::create_topic;
 use crate::mortal_broker::MortalBroker;
 
 pub(super) fn early_fencings(stage: &Stage) -> Result<()> {
@@ -39,5 +50,86 @@ pub(super) fn early_fencings(stage: &Stage) -> Result<()> {
     let list = stdout_of(&mut cluster.broker_command(&["list"]))?;
     ensure!(list.contains("  refused, ") && list.contains(" ago, false alarm\n"), "{list}");
     print!("{list}");
+    Ok(())
+}
+
+pub(super) fn faults(stage: &Stage) -> Result<()> {
+    let cluster = start(stage.voters(1).properties("broker.session.timeout.ms=600000"))?;
+    let mut doctor = stage.doctor(&cluster);
+    let broker = |id| MortalBroker::start(&cluster, id);
+    // A controller fences early only while most brokers are within reach.
+    let _steady = [broker(9)?, broker(10)?, broker(11)?];
+    let [mut failing, mut retired] = [broker(12)?, broker(13)?];
+    let mut restarting =
+        FakeBroker::register(Client::new(&cluster), 14, ("127.0.0.1", free_port()?), None, -1)?;
+    restarting.join()?;
+    // Only a refused probe fences a partition's last replica early.
+    failing.listen()?;
+    retired.listen()?;
+    create_topic(&cluster, "orders", 1, &[11, 12, 14])?;
+    create_topic(&cluster, "solo", 4, &[12])?;
+
+    doctor.names(&[], &["cannot probe these brokers: 9, 10, 11, 14."])?;
+
+    // None of this is a fault.
+    restarting.leave(true)?;
+    retired.vanish()?;
+    let foreign = FetchRequest { cluster_id: Some("other\n".to_owned()), ..Default::default() };
+    Client::new(&cluster).call(&foreign, |_| false)?;
+    let facts = ["14 is fenced after an orderly shutdown", "13 is fenced, without replicas"];
+    doctor.names(&[], &facts)?;
+
+    failing.vanish()?;
+    let texts = ["4 of 5 (solo-0, solo-1, solo-2, ...)", "their data, first 12", "12 is fenced"];
+    doctor.names(&[("offline-partitions", -1), ("fenced-broker", 12)], &texts)?;
+    doctor.describe_shows(0, &texts)?;
+    let report = doctor.describe()?;
+    let kinds = [&report["findings"][0]["kind"], &report["clusterWarnings"][0]["kind"]];
+    ensure!(kinds == ["offline-partitions", "fenced-broker"], "{report}");
+    failing.resume()?;
+
+    set_retention(&cluster, SUSPENDED_LIMIT)?;
+    doctor.names(&[("suspended-retention", -1)], &["1 (orders)", "quorate recover cleanup"])?;
+    set_retention(&cluster, "1000")?;
+    doctor.finds_nothing()?;
+
+    let mut stranger = Client::new(&cluster);
+    stranger.id = "raft-client-20".to_owned();
+    stranger.call(&foreign, |_| false)?;
+    let register = |broker_id| {
+        let mut client = Client::new(&cluster);
+        let request = BrokerRegistrationRequest {
+            broker_id,
+            cluster_id: cluster.cluster_id().to_owned(),
+            log_dirs: vec![Uuid([21; 16])],
+            features: super::registrations::features("metadata.version", 7),
+            ..Default::default()
+        };
+        Task::repeat(Duration::from_millis(300), move || {
+            client.call(&request, |it| is_retriable(it.error_code)).map(drop)
+        })
+    };
+    let _retries = [register(11), register(21)];
+    let texts = [
+        "11 is registered by another running process",
+        "20 has another cluster id",
+        "got other\\n)",
+        "21 does not support the cluster's feature levels",
+    ];
+    doctor.names(&[11, 20, 21].map(|id| ("rejected-broker", id)), &texts).map(drop)
+}
+
+fn set_retention(cluster: &ProcessCluster, value: &str) -> Result<()> {
+    let (name, value) = ("retention.ms".to_owned(), Some(value.to_owned()));
+    let resources = vec![IncrementalAlterConfigsResource {
+        resource_type: TOPIC_RESOURCE,
+        resource_name: "orders".to_owned(),
+        configs: vec![IncrementalAlterableConfig { name, value, ..Default::default() }],
+        ..Default::default()
+    }];
+    let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+    block_on(cluster.admin().send_to_controller_with(&request, |response| {
+        response.responses.iter().any(|result| result.error_code != 0)
+    }))?;
     Ok(())
 }

@@ -13,6 +13,8 @@ use quorate_wire::crc::crc32c;
 
 use super::quorum::{TRANSIENT, start};
 use crate::case::Stage;
+use crate::monitoring::quorum::create_topic;
+use crate::mortal_broker::MortalBroker;
 
 const CLEAN_RUNS: usize = 10;
 const PAYLOAD_BYTES: usize = 1000;
@@ -33,7 +35,11 @@ fn wait_for_offset(cluster: &mut ProcessCluster, offset: i64) -> Result<i64> {
 pub(super) fn healthy_under_load(stage: &Stage) -> Result<()> {
     // The long timeout keeps a busy machine from causing elections.
     let builder = stage.builder().properties("controller.quorum.fetch.timeout.ms=20000");
+    let builder = builder.properties("broker.session.timeout.ms=600000");
     let mut cluster = start(builder.controllers(vec![loaded(); 3]))?;
+    let mut brokers = [MortalBroker::start(&cluster, 11)?, MortalBroker::start(&cluster, 12)?];
+    brokers.iter_mut().try_for_each(MortalBroker::listen)?;
+    create_topic(&cluster, "orders", 8, &[11, 12])?;
     let doctor = stage.doctor(&cluster).with("--timeout=0");
     let (mut committed, mut clean_runs) = (0, 0);
     // A starved process is a true finding, so it starts the count again.

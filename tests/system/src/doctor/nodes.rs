@@ -82,6 +82,11 @@ pub(super) fn replaced_disk(stage: &Stage) -> Result<()> {
     cluster.run_quorum_command(&["remove", "3"])?;
     cluster.run_quorum_command(&["add", "3"])?;
     doctor.passing(&twins).finds_nothing()?;
+    // The others keep naming the former leader, at whose address a node still responds.
+    wait_for("the transfer", TIMEOUT, || {
+        let output = run(&mut cluster.quorum_command(&["transfer", "--to=3"]), TIMEOUT)?;
+        Ok(output.status.success().then_some(()))
+    })?;
     replace(&mut cluster, 2)?;
     replace(&mut cluster, 3)?;
     let expected = [("replaced-directory", 2), ("replaced-directory", 3), ("majority-down", -1)];
@@ -123,11 +128,12 @@ fn two_quorums(stage: &Stage, plan: impl Fn(ClusterBuilder) -> ClusterBuilder) -
     Ok(())
 }
 
-/// strace keeps the leader's apply thread from waking up.
+/// strace keeps the leader's apply thread from waking up, so the leader hands over.
 pub(super) fn stalled_apply(stage: &Stage) -> Result<()> {
     let mut cluster = start(stage.voters(3))?;
     let mut doctor = stage.doctor(&cluster);
-    let leader = cluster.wait_for_leader(0)?.leader;
+    let first = cluster.wait_for_leader(0)?;
+    let leader = first.leader;
     let threads = fs::read_dir(format!("/proc/{}/task", cluster.process(leader)?.id()))?;
     let is_apply = |thread: &fs::DirEntry| {
         fs::read_to_string(thread.path().join("comm")).is_ok_and(|it| it.trim() == "quorate-apply")
@@ -137,6 +143,7 @@ pub(super) fn stalled_apply(stage: &Stage) -> Result<()> {
     strace.args(["-e", "trace=futex", "-e", "inject=futex:delay_exit=1000s", "-p"]);
     strace.arg(thread.file_name());
     let stall = Process::start("strace", &mut strace, &stage.dir.join("strace.log"))?;
+    cluster.wait_for_leader(first.epoch)?;
     doctor.names(&[("stalled-apply", leader)], &["made no progress", "quorum transfer"])?;
     stall.end(End::Kill)?;
     doctor.finds_nothing().map(drop)
@@ -184,14 +191,17 @@ pub(super) fn with_java(stage: &Stage) -> Result<()> {
     let note = format!("the node at {} runs Apache Kafka", cluster.node(3)?.endpoint());
     doctor.with("--verify-logs").names(&[], &[&note, "Log of node 1", "Log of node 2"])?;
     cluster.run_quorum_command(&["transfer", "--to=3"])?;
-    wait_for("a report of a Java leader, with no check left out", TIMEOUT, || {
+    wait_for("a report of a Java leader, with only its own limits", TIMEOUT, || {
         let report = doctor.names(&[], &[&note])?;
         if report["leaderId"] != 3 {
             // An election on a busy machine has moved the leadership.
             run(&mut cluster.quorum_command(&["transfer", "--to=3"]), TIMEOUT)?;
             return Ok(None);
         }
-        Ok((report["notes"].as_array().map(Vec::len) == Some(1)).then_some(()))
+        let notes = report["notes"].to_string();
+        let limits = ["settings of voter 3 were not compared", "the leader is a Java controller"];
+        let is_complete = report["notes"].as_array().map(Vec::len) == Some(3);
+        Ok((is_complete && limits.iter().all(|text| notes.contains(text))).then_some(()))
     })?;
     cluster.end(1, End::Kill)?;
     doctor.names(&[("voter-down", 1)], &[&note])?;

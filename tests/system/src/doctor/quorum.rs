@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::{
-    ClusterBuilder, End, NodeSpec, Process, ProcessCluster, TIMEOUT, run, wait_for,
+    ClusterBuilder, End, NodeSpec, Process, ProcessCluster, TIMEOUT, run, stdout_of, wait_for,
 };
 use serde_json::Value;
 
@@ -166,6 +166,13 @@ impl Doctor<'_> {
             Ok((output.status.code() == Some(code) && has_texts).then_some(()))
         });
         found.with_context(|| format!("describe printed {last}"))
+    }
+
+    /// Runs `quorate quorum describe --json` once.
+    pub(super) fn describe(&self) -> Result<Value> {
+        let mut command = Command::new(&self.stage.binary);
+        command.arg("quorum").args(&self.args).args(["describe", "--timeout=60", "--json"]);
+        Ok(serde_json::from_str(&stdout_of(&mut command)?)?)
     }
 
     pub(super) fn finds_nothing(&mut self) -> Result<Value> {

@@ -14,7 +14,7 @@ use super::quorum::start;
 use crate::case::Stage;
 
 /// Returns the current features, with a lower limit for one.
-fn features(limited: &str, limit: i16) -> Vec<RegisteredFeature> {
+pub(super) fn features(limited: &str, limit: i16) -> Vec<RegisteredFeature> {
     let features = supported_ranges().map(|(name, range)| RegisteredFeature {
         name: name.to_owned(),
         min_supported_version: *range.start(),

@@ -1,16 +1,20 @@
-//! Failures of TLS and of authorization, of the command and between nodes.
+//! Failures of TLS and of authorization, of the command, between nodes and of brokers.
 
 use std::fs;
 
-use anyhow::Result;
-use quorate_admin::{Connector, block_on};
+use anyhow::{Result, ensure};
+use quorate_admin::{Connector, Endpoint, block_on};
+use quorate_network::Client;
 use quorate_security::Settings;
+use quorate_testkit::kafka::Release;
 use quorate_testkit::pki::Authority;
-use quorate_testkit::{NodeSpec, ProcessCluster};
-use quorate_wire::message::{AclCreation, CreateAclsRequest};
+use quorate_testkit::{FakeBroker, NodeSpec, ProcessCluster, TIMEOUT, run, wait_for};
+use quorate_wire::message::{AclCreation, CreateAclsRequest, FetchRequest};
 
-use super::quorum::restart;
+use super::KAFKA;
+use super::quorum::{Doctor, restart};
 use crate::case::Stage;
+use crate::monitoring::quorum::create_topic;
 
 const SECURED: &str = "listener.security.protocol.map=CONTROLLER:SSL\nssl.client.auth=required\n\
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
@@ -33,13 +37,22 @@ fn login(stage: &Stage, ca: &Authority, name: &str) -> Result<String> {
     Ok(format!("--command-config={}", path.display()))
 }
 
+fn connector(stage: &Stage, ca: &Authority, name: &str) -> Result<Connector> {
+    let mut settings = ca.settings(&stage.dir, name)?;
+    settings.push(("security.protocol".to_owned(), "SSL".to_owned()));
+    Ok(Connector::new(&Settings::new(settings))?)
+}
+
 fn start(stage: &Stage, ca: &Authority) -> Result<ProcessCluster> {
-    let specs = (1..=3).map(|id| node(stage, ca, &format!("node-{id}")));
+    start_with(stage, ca, |_| String::new())
+}
+
+/// `own` returns more properties for a node.
+fn start_with(stage: &Stage, ca: &Authority, own: fn(i32) -> String) -> Result<ProcessCluster> {
+    let specs = (1..=3).map(|id| Ok(node(stage, ca, &format!("node-{id}"))?.properties(&own(id))));
     let builder = stage.builder().controllers(specs.collect::<Result<Vec<_>>>()?);
     let mut cluster = builder.properties(SECURED).format()?;
-    let mut settings = ca.settings(&stage.dir, "admin")?;
-    settings.push(("security.protocol".to_owned(), "SSL".to_owned()));
-    cluster.set_connector(Connector::new(&Settings::new(settings))?);
+    cluster.set_connector(connector(stage, ca, "admin")?);
     cluster.start_controllers()?;
     cluster.wait_for_clean_start()?;
     Ok(cluster)
@@ -86,4 +99,72 @@ pub(super) fn peers(stage: &Stage) -> Result<()> {
     doctor.names(&[("authentication-failed", 3)], &["with node 3", "TLS failed"])?;
     restart(&mut cluster, 3, node(stage, &ca, "node-3")?)?;
     doctor.finds_nothing().map(drop)
+}
+
+/// Starts a quorum in which only voter 3 lacks the brokers' principal, and finds that out.
+fn start_with_gap<'a>(stage: &'a Stage, ca: &Authority) -> Result<(ProcessCluster, Doctor<'a>)> {
+    let cluster = start_with(stage, ca, |id| {
+        let broker = if id == 3 { "" } else { ";User:CN=broker" };
+        // The long timeout keeps a busy machine from causing elections.
+        format!("{SECURED}{broker}\ncontroller.quorum.fetch.timeout.ms=20000")
+    })?;
+    let mut doctor = stage.doctor(&cluster).with(&login(stage, ca, "admin")?);
+    doctor.names(&[("settings-differ", 3)], &["differ in super.users (", "another on voter 3"])?;
+    Ok((cluster, doctor))
+}
+
+fn transfer(stage: &Stage, ca: &Authority, cluster: &ProcessCluster, to: i32) -> Result<()> {
+    let args = ["transfer", &format!("--to={to}"), &login(stage, ca, "admin")?];
+    wait_for("the transfer", TIMEOUT, || {
+        Ok(run(&mut cluster.quorum_command(&args), TIMEOUT)?.status.success().then_some(()))
+    })
+}
+
+fn names_denial(doctor: &mut Doctor<'_>) -> Result<()> {
+    let all = [("rejected-broker", 101), ("offline-partitions", -1), ("settings-differ", 3)];
+    let texts = ["broker 101 is not authorized", "by User:CN=broker)", "2 of 2 (orders-0"];
+    doctor.passing(&["fenced-broker"]).names(&all, &texts)?;
+    doctor.describe_shows(0, &texts)
+}
+
+pub(super) fn denied_fake_broker(stage: &Stage) -> Result<()> {
+    let ca = Authority::new("ca")?;
+    let (cluster, mut doctor) = start_with_gap(stage, &ca)?;
+    transfer(stage, &ca, &cluster, 3)?;
+    let leader = Endpoint::new("127.0.0.1", cluster.port(3)?);
+    let fetch = |connector: Connector, client_id: &str| {
+        block_on(async {
+            let mut client = Client::connect_with(&connector, &leader, client_id, TIMEOUT).await?;
+            Ok(client.call(&FetchRequest::default()).await?.0.error_code)
+        })
+    };
+    // Neither a denied tool nor a failed login is a finding.
+    ensure!(fetch(connector(stage, &ca, "viewer")?, "tool")? != 0, "the tool is not denied");
+    ensure!(fetch(Connector::plaintext(), "raft-client-101").is_err(), "plaintext is accepted");
+    doctor.names(&[("settings-differ", 3)], &["Info: no broker is active", "does not use TLS"])?;
+
+    let mut broker = FakeBroker::start(&cluster, 101)?;
+    create_topic(&cluster, "orders", 2, &[101])?;
+    broker.leave(true)?;
+    fetch(connector(stage, &ca, "broker")?, "raft-client-101")?;
+    names_denial(&mut doctor)
+}
+
+pub(super) fn denied_broker(stage: &Stage) -> Result<()> {
+    let ca = Authority::new("ca")?;
+    let (mut cluster, mut doctor) = start_with_gap(stage, &ca)?;
+    transfer(stage, &ca, &cluster, 1)?;
+    // Voter 3 would deny the broker's search for the leader too.
+    let lines = format!(
+        "listener.security.protocol.map=CONTROLLER:SSL,PLAINTEXT:PLAINTEXT\n\
+         controller.quorum.bootstrap.servers={}\n{}",
+        cluster.node(1)?.endpoint(),
+        identity(stage, &ca, "broker")?
+    );
+    let spec = NodeSpec::broker(&Release::installed(KAFKA)?, 1).properties(&lines);
+    cluster.launch_brokers(&[101], &spec)?;
+    create_topic(&cluster, "orders", 2, &[101])?;
+    doctor.names(&[("settings-differ", 3)], &[])?;
+    transfer(stage, &ca, &cluster, 3)?;
+    names_denial(&mut doctor)
 }

@@ -10,8 +10,8 @@ use quorate_testkit::{
 use serde_json::Value;
 
 use super::Setting;
-use super::runbook::Runbook;
-use super::site::{Site, data_dir};
+use super::runbook::{ONE_COMMAND, Runbook};
+use super::site::{Site, take_bundle};
 use super::topics::describe;
 use crate::monitoring::quorum::create_topic;
 
@@ -71,11 +71,10 @@ fn outrun_survivor(setting: &Setting<'_>, site: &mut Site<'_>) -> Result<String>
 
 fn recover(setting: &Setting<'_>, site: &mut Site<'_>) -> Result<String> {
     let mut runbook = Runbook::open(PAGE, setting.stage)?;
-    let survivors = site.cluster.nodes().filter(|node| !LOST.contains(&node.id));
-    let sources = [("SOURCES", survivors.map(data_dir).collect::<Vec<_>>().join(" "))];
+    let sources = [("SOURCES", take_bundle(site.cluster.node(SURVIVOR)?, &mut runbook)?)];
     let summary =
         site.rebuild_quorum(&mut runbook, "Compare the survivors", &sources, &["lost-metadata"])?;
-    Ok(format!("{}; {summary}", runbook.finish(&[])?))
+    Ok(format!("{}; {summary}", runbook.finish(ONE_COMMAND)?))
 }
 
 /// The lost voters are replaced by Quorate nodes at new addresses, and then start again with their

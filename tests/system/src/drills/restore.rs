@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use quorate_testkit::{End, NodeSpec, TIMEOUT, wait_for};
 
 use super::Setting;
-use super::runbook::Runbook;
+use super::runbook::{ONE_COMMAND, Runbook};
 use super::site::{PLAN, Site, plan_variables, take_inventories};
 use super::topics::{delete_topic, describe, reassign};
 use crate::case::Stage;
@@ -72,7 +72,7 @@ pub(super) fn after_changes(
     }
     site.step("run the runbook", |site| {
         let summary = site.rebuild_quorum(&mut runbook, REVIEW, &backup, &risks)?;
-        Ok(format!("{}; {summary}", runbook.finish(&[])?))
+        Ok(format!("{}; {summary}", runbook.finish(ONE_COMMAND)?))
     })?;
     site.step("start the stale broker first", |site| {
         site.start_brokers(&[11])?;

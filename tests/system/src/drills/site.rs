@@ -147,16 +147,21 @@ impl<'a> Site<'a> {
 /// The name of the plan file, in the drill's directory.
 pub(super) const PLAN: &str = "new-quorum.plan";
 
-/// Returns the inventory files, separated by spaces.
+/// Returns the brokers' bundles, separated by spaces.
 pub(super) fn take_inventories(cluster: &ProcessCluster, runbook: &mut Runbook) -> Result<String> {
     let mut files = Vec::new();
     for broker in cluster.brokers() {
-        let file = format!("broker-{}.json", broker.id);
-        let variables = [("DATA_DIRS", data_dir(broker)), ("INVENTORY", file.clone())];
-        runbook.run("Take an inventory of each broker", &variables)?;
-        files.push(file);
+        files.push(take_bundle(broker, runbook)?);
     }
     Ok(files.join(" "))
+}
+
+/// Returns the name of the file.
+pub(super) fn take_bundle(node: &Node, runbook: &mut Runbook) -> Result<String> {
+    let file = format!("node-{}.bundle", node.id);
+    let variables = [("CONFIG", node.config().display().to_string()), ("BUNDLE", file.clone())];
+    runbook.run("Take a bundle of each node", &variables)?;
+    Ok(file)
 }
 
 pub(super) fn plan_variables(
@@ -166,9 +171,4 @@ pub(super) fn plan_variables(
     let voters = cluster.controllers().map(|node| format!("{}@{}", node.id, node.endpoint()));
     let voters = voters.collect::<Vec<_>>().join(",");
     [("BROKER_DATA", inventories), ("VOTERS", voters), ("PLAN", PLAN.to_owned())]
-}
-
-/// Returns a node's data directory relative to the drill's, so that it contains no space.
-pub(super) fn data_dir(node: &Node) -> String {
-    format!("node-{}/data", node.id)
 }

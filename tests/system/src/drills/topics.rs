@@ -52,6 +52,15 @@ impl Topics {
         self.0.insert(name.to_owned(), Vec::new());
     }
 
+    pub(super) fn forget(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+
+    /// Expects a topic to have the messages of one in `other`.
+    pub(super) fn expect_copy(&mut self, name: &str, other: &Topics, original: &str) {
+        self.0.insert(name.to_owned(), other.0[original].clone());
+    }
+
     /// Sends more messages to every topic, each from a new idempotent producer with `acks=all`. A
     /// producer id that is handed out twice therefore shows as a failure or as missing messages.
     pub(crate) fn produce(&mut self, cluster: &mut ProcessCluster) -> Result<()> {

@@ -48,6 +48,11 @@ exec "$@" kafka.Kafka /opt/kafka/config/server.properties
 
 /// Builds our image. Every instruction runs, but the binary under test replaces the compilation.
 pub(super) fn own(stage: &Stage) -> Result<Image> {
+    own_with(stage, &[])
+}
+
+/// Like [`own`], with more arguments for the build.
+pub(super) fn own_with(stage: &Stage, arguments: &[&str]) -> Result<Image> {
     stage.step_for("build the image", || {
         stdout_of(buildah().arg("--version")).context("install buildah")?;
         stand_in("rust", RUST)?;
@@ -62,7 +67,7 @@ pub(super) fn own(stage: &Stage) -> Result<Image> {
             build.arg(format!("--volume={}:{}:ro", from.display(), to.display()));
         }
         build.args(["--build-arg=RUST=localhost/rust", "--build-arg=BINARY=/binary"]);
-        stdout_of(build.arg(root()))?;
+        stdout_of(build.args(arguments).arg(root()))?;
         Ok((unpack("quorate", Vec::new())?, String::new()))
     })
 }

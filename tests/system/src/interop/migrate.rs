@@ -20,11 +20,13 @@ use crate::case::{Case, name_of};
 const AUTHORIZER: &str = "super.users=User:ANONYMOUS\n\
     authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
 
-const ALL_RUNS: [(&str, Quorum); 4] = [
+const ALL_RUNS: [(&str, Quorum); 6] = [
     (VERSIONS[0], Quorum::Dynamic),
     (VERSIONS[1], Quorum::Static),
     (VERSIONS[2], Quorum::Dynamic),
     (VERSIONS[0], Quorum::Combined),
+    (VERSIONS[1], Quorum::Combined),
+    (VERSIONS[2], Quorum::Secured),
 ];
 
 /// Flags of `cargo xtask interop migrate`.
@@ -47,6 +49,8 @@ enum Quorum {
     Static,
     /// One static voter that is also the broker. Needs Kafka 4.1 or newer.
     Combined,
+    /// Static, with SASL_SSL, JKS stores and JAAS files.
+    Secured,
 }
 
 pub(super) fn cases(options: &Options) -> Vec<Case> {
@@ -62,6 +66,10 @@ pub(super) fn cases(options: &Options) -> Vec<Case> {
         Case::with_kafka(&name, version, move |stage, release| {
             let messages = match quorum {
                 Quorum::Combined => combined::run(stage, release)?,
+                Quorum::Secured => {
+                    let messages = super::security::migrate::run(stage, release)?;
+                    return Ok(format!("to Quorate and back, with {messages} messages"));
+                }
                 _ => in_place::run(stage, release, quorum, brokers)?,
             };
             Ok(format!(

@@ -4,6 +4,7 @@
 //! Quorate leads first, and then Java. [`settings`] has what differs between the cases.
 
 mod kdc;
+pub(super) mod migrate;
 mod settings;
 mod stores;
 
@@ -73,6 +74,9 @@ enum Case {
     Oauthbearer,
     /// SASL_PLAINTEXT with a KDC.
     Gssapi,
+    /// SASL_SSL with JAAS files and JKS stores, for [`migrate`].
+    #[value(skip)]
+    PlainJks,
 }
 
 pub(super) fn cases(options: &Options) -> Vec<case::Case> {

@@ -33,6 +33,10 @@ public final class Producer {
                     System.err.println("% Message delivered to partition " + stored.partition()
                         + " (offset " + stored.offset() + ")");
                 });
+                // The first batch of each partition goes alone, as in Clients.java.
+                if (sent == partitions) {
+                    producer.flush();
+                }
             }
         }
     }

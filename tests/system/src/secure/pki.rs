@@ -19,18 +19,23 @@ pub fn format(
     let ca = Authority::new("ca")?;
     let mut specs = Vec::new();
     for (id, spec) in (1..).zip(controllers) {
-        let stores = Stores::create(dir, id, &ca)?;
-        specs.push(spec.properties(&format!(
-            "listener.security.protocol.map=CONTROLLER:SSL\nssl.client.auth=required\n\
-             ssl.keystore.type=PEM\nssl.keystore.location={}\n\
-             ssl.truststore.type=PEM\nssl.truststore.location={}",
-            stores.keys.display(),
-            stores.trust.display()
-        )));
+        let listener = "listener.security.protocol.map=CONTROLLER:SSL\nssl.client.auth=required";
+        specs.push(spec.properties(listener).properties(&store_properties(dir, id, &ca)?));
     }
     let mut cluster = builder.controllers(specs).format()?;
     cluster.set_connector(connector(&ca.issue("admin")?, ca.pem())?);
     Ok((cluster, ca))
+}
+
+/// Creates the stores of a node, and returns the lines that name them.
+pub(crate) fn store_properties(dir: &Path, id: i32, ca: &Authority) -> Result<String> {
+    let stores = Stores::create(dir, id, ca)?;
+    Ok(format!(
+        "ssl.keystore.type=PEM\nssl.keystore.location={}\n\
+         ssl.truststore.type=PEM\nssl.truststore.location={}",
+        stores.keys.display(),
+        stores.trust.display()
+    ))
 }
 
 /// The PEM files of one node.

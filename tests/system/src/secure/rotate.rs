@@ -76,12 +76,12 @@ pub(super) fn run(stage: &Stage) -> Result<String> {
     ))
 }
 
-fn request(connector: &Connector, endpoint: &Endpoint) -> quorate_admin::Result<()> {
+pub(super) fn request(connector: &Connector, endpoint: &Endpoint) -> quorate_admin::Result<()> {
     BlockingConnection::open_with(connector, endpoint, REQUEST_TIMEOUT)?.describe_quorum().map(drop)
 }
 
 /// Sends requests, each on a new connection, until the channel closes. Returns their number.
-fn keep_connecting(
+pub(super) fn keep_connecting(
     mut connector: Connector,
     endpoints: &[Endpoint],
     switched: &Receiver<Connector>,

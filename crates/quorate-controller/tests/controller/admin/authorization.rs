@@ -1,4 +1,4 @@
-//! The authorizer's decisions, and the rule of each API.
+//! The authorizer's decisions.
 
 use std::time::{Duration, Instant};
 
@@ -17,37 +17,17 @@ use crate::logs;
 
 const EVERYONE: (&str, &str) = ("allow.everyone.if.no.acl.found", "true");
 
-/// Returns the error code of the check that precedes a request's handler.
-fn admit(h: &Harness, name: &str, api: ApiKey) -> i16 {
+pub(super) fn context(name: &str) -> RequestContext {
     let listener = ListenerName::new("CONTROLLER");
     let mut context =
         RequestContext::anonymous(listener, [127, 0, 0, 1].into(), Default::default());
     context.principal = Principal::new("User", name);
-    h.controller().authorizer().unwrap().authorize(api, &context).map_or_else(|e| e.0, |()| 0)
+    context
 }
 
-#[test]
-fn every_served_api_has_kafkas_rule_and_all_others_are_denied() {
-    let mut h = secured(&[]);
-    let users = [("alter", 7), ("describe", 8), ("action", 9), ("configs", 11), ("nobody", 12)];
-    add(&mut h, users.map(|(name, op)| format!("4 kafka-cluster 3 User:{name} * {op} 3")));
-    let own = h.controller().apis().into_iter().map(|spec| spec.api);
-    let served: Vec<_> = own.chain(quorate_rpc::api_versions::SERVED).collect();
-    for &api in ApiKey::ALL {
-        let names = users.into_iter().map(|(name, _)| name).chain(["root"]);
-        let allowed: Vec<_> = names.filter(|name| admit(&h, name, api) == 0).collect();
-        let expected = match api.code() {
-            _ if !served.contains(&api) => "",
-            1 | 52..=54 | 56 | 58 | 59 | 62 | 63 | 67 | 70 | 73 | 82 => "action root",
-            29 | 46 | 55 | 31000 => "alter describe root",
-            30 | 31 | 43 | 45 | 51 | 57 | 60 | 64 | 80 | 81 | 94 | 31001 | 31002 => "alter root",
-            49 => "configs root",
-            17..=20 | 32 | 33 | 36..=41 | 44 | 50 => "alter describe action configs nobody root",
-            _ => panic!("{api:?} needs a rule"),
-        };
-        assert_eq!(allowed.join(" "), expected, "{api:?}");
-    }
-    assert!(cluster().controller().authorizer().is_none());
+/// Returns the error code of the check that precedes a request's handler.
+pub(super) fn admit(h: &Harness, name: &str, api: ApiKey) -> i16 {
+    h.controller().authorizer().unwrap().authorize(api, &context(name)).map_or_else(|e| e.0, |()| 0)
 }
 
 #[test]
@@ -110,23 +90,6 @@ fn forwarded_requests_are_decided_for_the_clients_principal_and_address() {
             response.responses[0].error_code == 0
         });
         assert_eq!(allowed, expected, "{acls:?}");
-    }
-    let mut h = secured(&[]);
-    assert_eq!(
-        user("app").call(&mut h, &RemoveRaftVoterRequest::default()).error_code,
-        CLUSTER_AUTHORIZATION_FAILED
-    );
-}
-
-#[test]
-fn a_demotion_or_promotion_needs_the_permissions_for_configs_and_for_elections() {
-    for (operations, is_allowed) in [(&[7][..], false), (&[11], false), (&[7, 11], true)] {
-        let mut h = secured(&[]);
-        add(&mut h, operations.iter().map(|op| format!("4 kafka-cluster 3 User:app * {op} 3")));
-        for edit in ["quorate.demoted=true", "quorate.demoted!"] {
-            let error = user("app").call(&mut h, &edits(4, "1", &[edit])).responses[0].error_code;
-            assert_eq!(error != CLUSTER_AUTHORIZATION_FAILED, is_allowed, "{operations:?} {edit}");
-        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The tables of `docs/protocol` name tests, scripts and steps: they are there.
+//! `README.md` names a test, script or step for each row of two pages in `docs/protocol`.
 
 use std::path::{Path, PathBuf};
 
@@ -45,19 +45,23 @@ fn is_found(name: &str) -> bool {
     false
 }
 
+/// The numbered rows of a page's tables, with their numbers or letters.
+fn rows(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    let cells = text.lines().filter_map(|line| line.strip_prefix("| ")?.split_once(" | "));
+    cells.filter(|(key, _)| key.len() <= 3)
+}
+
 #[test]
 fn every_test_that_is_named_exists() {
-    for (file, rows, least) in [("hazards.md", 17, 70), ("versions.md", 12, 20)] {
-        let text = read(&root().join("docs/protocol").join(file));
-        let found = names(&text).filter(|name| is_found(name)).count();
-        assert!(found >= least, "{file} names {found} tests");
-        let table = text.lines().filter(|line| line.starts_with("| ")).count();
-        assert!(table >= rows, "{file} has {table} rows");
-        // Each row names what shows it.
-        let header = |line: &str| line.starts_with("| |") || line.contains("| Test |");
-        for line in text.lines().filter(|line| line.starts_with("| ") && !header(line)) {
-            let is_header = line.starts_with("| Kafka |");
-            assert!(is_header || names(line).any(is_found), "{file}: {line}");
-        }
+    let index = read(&root().join("crates/quorate-node/tests/node/hazards/README.md"));
+    let found = names(&index).filter(|name| is_found(name)).count();
+    assert!(found >= 90, "the index names {found} tests");
+    let pages =
+        ["hazards.md", "versions.md"].map(|it| read(&root().join("docs/protocol").join(it)));
+    let keys: Vec<_> = pages.iter().flat_map(|page| rows(page)).map(|(key, _)| key).collect();
+    assert!(keys.len() >= 50, "the pages have {} rows", keys.len());
+    assert_eq!(rows(&index).map(|(key, _)| key).collect::<Vec<_>>(), keys);
+    for (key, tests) in rows(&index) {
+        assert!(names(tests).filter(|name| is_found(name)).count() > 0, "row {key} names no test");
     }
 }

@@ -1,13 +1,18 @@
 //! One surviving metadata log, which may be damaged anywhere. It is only read.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use quorate_core::NodeId;
 use quorate_storage::meta_properties::MetaProperties;
 use quorate_storage::{FileSystem, LOG_DIR, LogBatch, SnapshotFile, quorum_state, repair};
+use quorate_wire::Uuid;
+use quorate_wire::batch::Batch;
+use quorate_wire::metadata::MetadataRecord;
 
 use crate::ErrorKind::Directory;
 use crate::log_dir::{self, LogDir};
+use crate::recovery::evidence::View;
 use crate::recovery::{Position, stopped_node};
 use crate::replay::{Replay, files};
 use crate::{Error, OnProgress, Progress, Result};
@@ -25,6 +30,8 @@ pub(crate) struct Source {
     pub(crate) highest: Position,
     pub(super) static_voters: Vec<NodeId>,
     pub(super) damage: Vec<String>,
+    /// The topics whose removal is in a readable batch, even one that the snapshot covers.
+    pub(super) removed: BTreeSet<Uuid>,
     snapshot_file: Option<PathBuf>,
     segments: Vec<PathBuf>,
     /// The epoch in quorum-state, which no batch can exceed.
@@ -59,6 +66,7 @@ impl Source {
             highest: Position::default(),
             static_voters: Vec::new(),
             damage: Vec::new(),
+            removed: BTreeSet::new(),
             snapshot_file: None,
             segments: log.segments.iter().map(|(_, path)| path.clone()).collect(),
             epoch_limit: i32::MAX,
@@ -108,8 +116,9 @@ impl Source {
 
     fn index(&mut self, fs: &impl FileSystem, progress: OnProgress<'_>) {
         let (mut batches, mut end) = (Vec::<Entry>::new(), self.snapshot);
-        let mut damage = Vec::new();
+        let (mut damage, mut removed) = (Vec::new(), BTreeSet::new());
         let _ = self.scan(fs, progress, &mut damage, &mut |batch| {
+            removed.extend(removed_topics(batch.batch()));
             let entry = entry(batch);
             // A snapshot of Kafka 3.6 to 3.9 can end inside a batch.
             let has_snapshot_end = end == self.snapshot
@@ -129,7 +138,7 @@ impl Source {
         }
         self.damage.append(&mut damage);
         self.newest = self.newest.max(end).max(last);
-        (self.batches, self.end) = (batches, end);
+        (self.batches, self.end, self.removed) = (batches, end, removed);
     }
 
     /// Visits each readable batch. `damage` receives the first problem of each segment.
@@ -172,6 +181,13 @@ impl Source {
         }
         self.append_to(fs, &mut replay, progress)?;
         Ok(replay)
+    }
+
+    /// The topics in this log.
+    pub(in crate::recovery) fn view(&self, fs: &impl FileSystem, progress: OnProgress<'_>) -> View {
+        let replay = self.replay(fs, progress).and_then(Replay::finish).ok();
+        let is_intact = self.damage.is_empty() && self.newest <= self.end;
+        View::new(self.end, is_intact, replay.as_ref().map(Replay::metadata), &self.removed)
     }
 
     /// Continues another source's replay, if this log has its last batch and the next one. By
@@ -231,4 +247,14 @@ impl Source {
 fn entry(batch: &LogBatch) -> Entry {
     let end = Position { epoch: batch.epoch().0, offset: batch.end().0 };
     Entry { base: batch.base().0, end, crc: batch.batch().header().crc }
+}
+
+fn removed_topics(batch: &Batch) -> impl Iterator<Item = Uuid> {
+    let records = batch.records().into_iter().flatten().filter(|_| !batch.is_control());
+    // The record holds only an id, so most others need not be decoded.
+    let values = records.map_while(Result::ok).filter_map(|it| it.value).filter(|it| it.len() < 24);
+    values.filter_map(|value| match MetadataRecord::decode(batch.bytes().slice_ref(value)) {
+        Ok((MetadataRecord::RemoveTopic(record), _)) => Some(record.topic_id),
+        _ => None,
+    })
 }

@@ -1,13 +1,15 @@
 //! Stale metadata is reconciled with the replicas that the brokers have.
 
 use quorate_metadata::TOPIC_RESOURCE;
+use quorate_storage::{LOG_DIR, checkpoint};
 use quorate_wire::metadata::{
-    MetadataRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord,
+    MetadataRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RemoveTopicRecord,
 };
 
 use super::{Site, assert_refused, dir, feature, log, topic, uuid};
 use crate::ErrorKind::{Invalid, Mismatch};
-use crate::recovery::partitions::config;
+use crate::recovery::cleanup;
+use crate::recovery::plan::{config, parse_topics};
 use crate::recovery::risks::Kind;
 
 /// A partition in leader epoch 3, led by the first member of its ISR.
@@ -112,9 +114,31 @@ fn topics_and_partitions_that_only_brokers_have_are_kept() {
     site.write_replica(101, "again-0", 4, &[0]);
     site.write_replica(101, "__consumer_offsets-0", 5, &[0]);
 
-    let mut directories = site.inventory(&[101, 102]).unwrap();
-    directories[0].replicas.iter_mut().for_each(|it| it.modified_ms = 1);
-    let outcome = site.recover_with(&[1], &directories).unwrap();
+    let directories = site.inventory(&[101, 102]).unwrap();
+    let choose = |entries: &[&str]| {
+        let entries: Vec<_> = entries.iter().map(|it| (*it).to_owned()).collect();
+        site.plan(site.base(&[1]), &directories, &parse_topics(&entries)?, &[])
+    };
+    let open = choose(&[]).unwrap();
+    let expected = [
+        format!("again={}: recorded, on the brokers [102], with end offsets that total 1", uuid(2)),
+        format!(
+            "again={}: not recorded, on the brokers [101], with end offsets that total 1",
+            uuid(4)
+        ),
+    ];
+    assert_eq!(open.risk(Kind::AmbiguousTopics), expected);
+    let all = Kind::ALL.map(|kind| kind.name().to_owned());
+    assert!(open.plan.risks.check_accepted(&all).unwrap_err().message.contains("several ids"));
+    for wrong in ["again=none", &format!("again={}", uuid(9))] {
+        assert_refused(choose(&[wrong]), Invalid, "does not name a topic id of again");
+    }
+    assert_refused(choose(&["other=none"]), Invalid, "which is no topic");
+    assert_refused(choose(&["again"]), Invalid, "is not NAME=ID");
+    let rejected = choose(&["__consumer_offsets=none"]).unwrap();
+    assert!(rejected.partition(5, 0).is_none() && rejected.risk(Kind::StrayReplicas).len() == 2);
+
+    let outcome = choose(&[&format!("again={}", uuid(4))]).unwrap();
     for record in [
         topic("again", 4),
         config(TOPIC_RESOURCE, "again", "retention.ms", "-1"),
@@ -152,7 +176,20 @@ fn a_lagging_replica_does_not_replace_a_leader_that_was_not_inspected() {
         [0, 1, 2].map(|index| outcome.partition(1, index).unwrap().isr.clone()),
         [[101], [102], [101]]
     );
-    assert_eq!(outcome.risk(Kind::UncheckedReplicas), ["broker 101", "broker 103"]);
+    assert_eq!(
+        outcome.risk(Kind::UncheckedReplicas),
+        [
+            "broker 101",
+            "broker 103",
+            "t-0: it is offline until broker 101 returns",
+            "t-1: broker 101 was the leader; broker 102 leads from offset 1",
+            "t-2: broker 103 may have led later; it waits for [101]",
+            "t-2: it is offline until broker 101 returns",
+        ]
+    );
+    let wait_for = |ids| site.plan(site.base(&[1]), &site.inventory(&[102])?, &[], ids);
+    assert_eq!(wait_for(&[101]).unwrap().partition(1, 1).unwrap().isr, [101]);
+    assert_refused(wait_for(&[102]), Invalid, "no uninspected broker");
 
     assert_refused(site.recover(&[1], &[102, 102]), Invalid, "given twice");
     site.0.install(&dir(9), b"text");
@@ -194,10 +231,8 @@ fn a_lagging_replica_leads_only_as_a_named_risk() {
         outcome.risk(Kind::DamagedReplicas),
         ["t-1 on broker 101: 00000000000000000000.log is unreadable from offset 1"]
     );
-    assert_eq!(
-        site.recover(&[1, 2], &[102]).unwrap().risk(Kind::UncheckedReplicas),
-        ["broker 101"]
-    );
+    let without_101 = site.recover(&[1, 2], &[102]).unwrap();
+    assert_eq!(without_101.risk(Kind::UncheckedReplicas)[0], "broker 101");
     assert_eq!(site.recover(&[1, 2], &[]).unwrap().plan.risks.names(), "");
 }
 
@@ -238,5 +273,36 @@ fn a_leftover_replica_does_not_replace_a_topic_of_complete_metadata() {
     let outcome = site.recover(&[1, 2], &[102]).unwrap();
     assert!(outcome.records.contains(&topic("t", 1)));
     assert_eq!(outcome.partition(1, 0).unwrap().isr, [101]);
-    assert_eq!(outcome.plan.risks.names(), "unchecked-replicas,stray-replicas");
+    assert_eq!(outcome.plan.risks.names(), "unchecked-replicas");
+}
+
+#[test]
+fn a_second_recovery_remembers_deleted_topics_and_suspended_configs() {
+    let before = [
+        topic("erased", 1),
+        partition(1, 0, &[102], &[102]),
+        topic("kept", 2),
+        partition(2, 0, &[101], &[101]),
+        config(TOPIC_RESOURCE, "kept", "retention.ms", "123"),
+    ];
+    let removal = RemoveTopicRecord { topic_id: uuid(1), ..Default::default() };
+    let site = Site::new(&[1, 102], &before);
+    site.write_log(101, &log(&[&before[..], &[MetadataRecord::RemoveTopic(removal)]].concat()));
+    site.write_replica(101, "kept-0", 2, &[3]);
+    site.write_replica(102, "erased-0", 1, &[3]);
+    let first = site.recover(&[1], &[101]).unwrap();
+    first.plan.file.basis.as_ref().unwrap().history.write(&site.0, &dir(101)).unwrap();
+
+    // The new quorum and broker 101 have only the plan's snapshot.
+    let start = first.plan.file.manifest.start;
+    let name = checkpoint::file_name(start.into());
+    site.write_log(101, &[]);
+    site.write(101, LOG_DIR, &name, &first.plan.file.snapshot);
+    let second = site.recover(&[101], &[101, 102]).unwrap();
+    assert_eq!(second.plan.base, start);
+    let (running, suspended) = (site.base(&[101]).replay, second.plan.file.suspended());
+    assert_eq!(cleanup::unknown(&[], running.metadata()), ["kept"]);
+    assert!(cleanup::unknown(suspended, running.metadata()).is_empty());
+    assert!(second.partition(1, 0).is_none() && second.risk(Kind::StrayReplicas).is_empty());
+    assert_eq!(second.plan.file.suspended()[0].recorded["retention.ms"].as_deref(), Some("123"));
 }

@@ -23,7 +23,7 @@ fn another_source_bridges_the_damage_in_the_longest_log() {
 
     site.write_log(101, &batches[..4]);
     let both = site.recover(&[1, 101], &[]).unwrap();
-    let states = both.comparison.sources.iter().map(|it| (it.node_id, it.state));
+    let states = both.comparison.as_ref().unwrap().sources.iter().map(|it| (it.node_id, it.state));
     assert!(states.eq([(101, State::Chosen), (1, State::Continues)]));
     assert_eq!((both.plan.topics, both.risk(Kind::DamagedLog).len()), (4, 0));
     assert_eq!(site.0.content(&segment), Some(bytes));
@@ -42,7 +42,7 @@ fn a_voter_change_that_may_be_uncommitted_does_not_hide_a_loss() {
 fn damage_is_reported_without_the_advice_for_a_running_quorum() {
     let site = Site::new(&[1], &[]);
     site.write(1, LOG_DIR, "quorum-state", b"");
-    let damage = &site.recover(&[1], &[]).unwrap().comparison.sources[0].damage;
+    let damage = &site.recover(&[1], &[]).unwrap().comparison.unwrap().sources[0].damage;
     assert_eq!(damage, &["/data/1/__cluster_metadata-0/quorum-state, line 1: the file is empty"]);
 }
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ring::rand::SystemRandom;
-use ring::signature::{self, EcdsaKeyPair, RsaKeyPair};
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{self, EcdsaKeyPair, RsaKeyPair};
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
 
@@ -103,11 +103,11 @@ fn sign(algorithm: &str, key: &PrivateKeyDer<'_>, message: &[u8]) -> Option<Vec<
     let random = SystemRandom::new();
     if algorithm == "ES256" {
         let scheme = &signature::ECDSA_P256_SHA256_FIXED_SIGNING;
-        let key = EcdsaKeyPair::from_pkcs8(scheme, key.secret_der(), &random).ok()?;
+        let key = EcdsaKeyPair::from_pkcs8(scheme, key.secret_der()).ok()?;
         return Some(key.sign(&random, message).ok()?.as_ref().to_vec());
     }
     let key = RsaKeyPair::from_pkcs8(key.secret_der()).ok()?;
-    let mut signature = vec![0; key.public().modulus_len()];
+    let mut signature = vec![0; key.public_modulus_len()];
     key.sign(&signature::RSA_PKCS1_SHA256, &random, message, &mut signature).ok()?;
     Some(signature)
 }

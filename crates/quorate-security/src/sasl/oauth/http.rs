@@ -9,7 +9,7 @@ use crate::sasl::config::Config;
 use crate::sasl::jaas::Module;
 use crate::sasl::{LoginError, bounded};
 use crate::tls::ClientTls;
-use crate::{Secret, SecurityError, Settings};
+use crate::{Finding, Secret, SecurityError, Settings};
 
 const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
@@ -24,7 +24,11 @@ impl Http {
         let uri = url.parse::<Uri>().ok().filter(|uri| uri.host().is_some());
         let uri = uri.ok_or_else(|| config.settings.error(key, "malformed URL", "correct it"))?;
         let tls = match uri.scheme_str() {
-            Some("https") => Some(ClientTls::new(&tls_settings(config))?),
+            Some("https") => {
+                let tls = ClientTls::new(&tls_settings(config))?;
+                Finding::of_notices(&tls.reload()).for_each(|finding| config.report(finding));
+                Some(tls)
+            }
             _ => {
                 config.warn(key, "the identity provider is reached without TLS; use https");
                 None
@@ -81,7 +85,7 @@ fn tls_settings(config: &Config) -> Settings {
     let options = entry.into_iter().flat_map(|entry| entry.with_prefix("ssl."));
     let mut pairs: Vec<_> = options.map(|(key, value)| (format!("ssl.{key}"), value)).collect();
     if !pairs.iter().any(|(key, _)| key.starts_with("ssl.truststore.")) {
-        pairs.extend(config.jvm.trust_store());
+        pairs.extend(config.jvm.required_trust_store());
     }
     Settings::new(pairs)
 }

@@ -1,6 +1,6 @@
 //! A JSON Web Key Set (RFC 7517), and the signatures that its keys can verify (RFC 7518).
 
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use aws_lc_rs::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 
 use super::jwt::{Jwt, decode};
@@ -23,6 +23,7 @@ enum Material {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
     P256(Vec<u8>),
     P384(Vec<u8>),
+    P521(Vec<u8>),
     Ed25519(Vec<u8>),
 }
 
@@ -63,8 +64,8 @@ impl KeySet {
 
 /// The token's algorithm, if it is one with a public key.
 pub(super) fn algorithm(token: &Jwt<'_>) -> Result<&'static str, String> {
-    const KNOWN: [&str; 9] =
-        ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"];
+    const KNOWN: [&str; 10] =
+        ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"];
     if token.header.contains_key("crit") {
         return Err("the token has critical header extensions".to_owned());
     }
@@ -87,6 +88,7 @@ impl Key {
             }
             ("EC", Some("P-256")) => Material::P256(point()?),
             ("EC", Some("P-384")) => Material::P384(point()?),
+            ("EC", Some("P-521")) => Material::P521(point()?),
             ("OKP", Some("Ed25519")) => Material::Ed25519(bytes("x")?),
             _ => return None,
         };
@@ -107,6 +109,7 @@ impl Key {
                 }
                 (Material::P256(key), "ES256") => (&signature::ECDSA_P256_SHA256_FIXED, key),
                 (Material::P384(key), "ES384") => (&signature::ECDSA_P384_SHA384_FIXED, key),
+                (Material::P521(key), "ES512") => (&signature::ECDSA_P521_SHA512_FIXED, key),
                 (Material::Ed25519(key), "EdDSA") => (&signature::ED25519, key),
                 _ => return None,
             };

@@ -98,6 +98,26 @@ fn a_token_needs_the_providers_signature_and_the_expected_claims() {
 }
 
 #[test]
+fn a_p521_key_verifies_es512() {
+    use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
+
+    let key = EcdsaKeyPair::generate(&ECDSA_P521_SHA512_FIXED_SIGNING).expect("generated");
+    let (x, y) = key.public_key().as_ref()[1..].split_at(66);
+    let set =
+        json!({"keys": [{"kty": "EC", "crv": "P-521", "x": jwt::encode(x), "y": jwt::encode(y)}]});
+    let dir = tempfile::tempdir().expect("a directory");
+    let url = file_url(&dir, "jwks", &set.to_string());
+    let server = server("OAUTHBEARER", &[VALIDATOR, (validator::JWKS_URL, &url)], "").expect("ok");
+    let claims = json!({"sub": "a", "iat": 1, "exp": 1e12});
+    let input = jwt::signing_input(&json!({"alg": "ES512"}), &claims);
+    for (signed, is_valid) in [(input.as_bytes(), true), (b"other", false)] {
+        let signature = key.sign(&aws_lc_rs::rand::SystemRandom::new(), signed).expect("signed");
+        let result = present(&server, &format!("{input}.{}", jwt::encode(signature)));
+        assert_eq!(result.is_ok(), is_valid, "{result:?}");
+    }
+}
+
+#[test]
 fn rsa_keys_verify_rsa_signatures_only() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testdata/sasl/rsa-tokens.json");
     let data: Value = serde_json::from_slice(&std::fs::read(path).expect("read")).expect("JSON");
@@ -140,12 +160,12 @@ fn a_list_of_allowed_urls_is_enforced() {
 
 #[cfg(feature = "http")]
 mod over_http {
+    use aws_lc_rs::rand::SystemRandom;
+    use aws_lc_rs::signature::{self, EcdsaKeyPair, KeyPair};
     use base64::Engine;
     use base64::engine::general_purpose::STANDARD;
     use quorate_testkit::pki::Authority;
     use quorate_testkit::{TIMEOUT, wait_for};
-    use ring::rand::SystemRandom;
-    use ring::signature::{self, EcdsaKeyPair, KeyPair};
 
     use super::*;
 
@@ -245,7 +265,7 @@ mod over_http {
         let dir = tempfile::tempdir().expect("a directory");
         let (scheme, random) = (&signature::ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
         let der = EcdsaKeyPair::generate_pkcs8(scheme, &random).expect("generated");
-        let pair = EcdsaKeyPair::from_pkcs8(scheme, der.as_ref(), &random).expect("valid");
+        let pair = EcdsaKeyPair::from_pkcs8(scheme, der.as_ref()).expect("valid");
         let (key, text) = (dir.path().join("key.pem"), STANDARD.encode(der));
         let pem = format!("-----BEGIN PRIVATE KEY-----\n{text}\n-----END PRIVATE KEY-----\n");
         std::fs::write(&key, pem).expect("written");

@@ -10,7 +10,7 @@ use super::refresh::Refreshed;
 use super::{Validate, invalid_token};
 use crate::sasl::config::Config;
 use crate::sasl::{Login, LoginError, bounded};
-use crate::{Secret, SecurityError};
+use crate::{Finding, Impact, Secret, SecurityError};
 
 pub(super) const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 pub(super) const VALIDATOR_CLASS: &str = "sasl.oauthbearer.jwt.validator.class";
@@ -64,9 +64,19 @@ fn unverified(config: &Config, key: &str, claim: &str, set: bool) -> Result<bool
     match config.flag(&switch)? {
         _ if set => Ok(false),
         Some(false) => Err(config.settings.error(key, "not set", format!("set it, or {switch}"))),
-        allowed => {
+        Some(true) => {
             config.warn(key, "not set, so tokens meant for another service may be accepted");
-            Ok(allowed.is_some())
+            Ok(true)
+        }
+        None => {
+            let accepted = if key == ISSUER { "of any issuer" } else { "without an audience" };
+            let (line, value) = (config.settings.full_key(key), claim.to_uppercase());
+            let text = format!(
+                "{line}: not set, so tokens {accepted} are accepted; add the line {line}={value}, \
+                 or {switch}=true to accept any {claim}"
+            );
+            config.report(Finding::new(Impact::Weakness, text));
+            Ok(false)
         }
     }
 }

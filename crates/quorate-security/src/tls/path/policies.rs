@@ -2,38 +2,37 @@
 //!
 //! Any policy is acceptable, so it only matters whether the policy tree is empty. One set therefore
 //! replaces the tree, which can grow exponentially: the policies that its deepest nodes expect.
-//!
-//! inhibitAnyPolicy has no effect here: Java ignores it unless it is critical, and webpki rejects it
-//! if it is.
 
 use std::collections::BTreeSet;
 
 use x509_parser::extensions::{ParsedExtension, PolicyMapping};
 
-use crate::tls::certificate::Certificate;
+use crate::tls::certificate::{Certificate, id};
 use crate::tls::explain::Problem;
 
 type Policies<'a> = BTreeSet<&'a [u8]>;
 
 const ANY_POLICY: &[u8] = &[85, 29, 32, 0];
-/// The policy mappings and policy constraints.
-const RESTRICTIONS: [&[u8]; 2] = [&[85, 29, 33], &[85, 29, 36]];
+const RESTRICTIONS: [&[u8]; 2] = [id::POLICY_MAPPINGS, id::POLICY_CONSTRAINTS];
 
 /// For each restriction, the number of certificates that may follow before it applies.
 #[derive(Clone, Copy)]
 struct Countdowns {
     require_policy: u32,
     inhibit_mapping: u32,
+    inhibit_any: u32,
 }
 
 impl Countdowns {
-    const NEVER: Self = Self { require_policy: u32::MAX, inhibit_mapping: u32::MAX };
+    const NEVER: Self =
+        Self { require_policy: u32::MAX, inhibit_mapping: u32::MAX, inhibit_any: u32::MAX };
 
     fn after(self, certificate: &Certificate<'_>, own: Self) -> Self {
         let step = u32::from(!certificate.is_self_issued());
         Self {
             require_policy: self.require_policy.saturating_sub(step).min(own.require_policy),
             inhibit_mapping: self.inhibit_mapping.saturating_sub(step).min(own.inhibit_mapping),
+            inhibit_any: self.inhibit_any.saturating_sub(step).min(own.inhibit_any),
         }
     }
 }
@@ -41,6 +40,8 @@ impl Countdowns {
 /// The policy extensions of one certificate.
 struct Extensions<'a> {
     policies: Policies<'a>,
+    /// Whether a policy other than anyPolicy has qualifiers, in a critical extension.
+    has_critical_qualifiers: bool,
     mappings: &'a [PolicyMapping<'a>],
     countdowns: Countdowns,
 }
@@ -50,7 +51,7 @@ pub(super) fn check(issuers: &[Certificate<'_>], leaf: &Certificate<'_>) -> Resu
     let mut countdowns = Countdowns::NEVER;
     for issuer in issuers {
         let own = Extensions::read(issuer)?;
-        expected = own.valid(&expected);
+        expected = own.valid(&expected, countdowns.inhibit_any > 0 || issuer.is_self_issued())?;
         if !expected.is_empty() {
             expected = own.map(&expected, countdowns.inhibit_mapping > 0).ok_or_else(|| {
                 let cause = format!("is under {:?}, which maps anyPolicy", issuer.subject());
@@ -61,8 +62,8 @@ pub(super) fn check(issuers: &[Certificate<'_>], leaf: &Certificate<'_>) -> Resu
     }
     // An empty set stays empty, and a countdown stays at zero, so one check at the end is enough.
     let own = Extensions::read(leaf)?;
-    if countdowns.after(leaf, own.countdowns).require_policy == 0 && own.valid(&expected).is_empty()
-    {
+    let valid = own.valid(&expected, countdowns.inhibit_any > 0)?;
+    if countdowns.after(leaf, own.countdowns).require_policy == 0 && valid.is_empty() {
         return Err(Problem::new(
             "has no policy that is valid for its whole chain, which requireExplicitPolicy demands",
             "issue it again with one of its CA's policies in certificatePolicies",
@@ -73,12 +74,24 @@ pub(super) fn check(issuers: &[Certificate<'_>], leaf: &Certificate<'_>) -> Resu
 
 impl<'a> Extensions<'a> {
     fn read(certificate: &'a Certificate<'_>) -> Result<Self, Problem> {
-        let mut own =
-            Self { policies: Policies::new(), mappings: &[], countdowns: Countdowns::NEVER };
+        let mut own = Self {
+            policies: Policies::new(),
+            has_critical_qualifiers: false,
+            mappings: &[],
+            countdowns: Countdowns::NEVER,
+        };
         for extension in certificate.0.extensions() {
             match extension.parsed_extension() {
                 ParsedExtension::CertificatePolicies(policies) => {
                     own.policies.extend(policies.iter().map(|policy| policy.policy_id.as_bytes()));
+                    let mut named =
+                        policies.iter().filter(|it| it.policy_id.as_bytes() != ANY_POLICY);
+                    own.has_critical_qualifiers =
+                        extension.critical && named.any(|it| it.policy_qualifiers.is_some());
+                }
+                // Java ignores it unless it is critical.
+                ParsedExtension::InhibitAnyPolicy(it) if extension.critical => {
+                    own.countdowns.inhibit_any = it.skip_certs;
                 }
                 ParsedExtension::PolicyMappings(all) => own.mappings = &all.mappings,
                 ParsedExtension::PolicyConstraints(it) => {
@@ -98,13 +111,19 @@ impl<'a> Extensions<'a> {
     }
 
     /// Returns the policies that are valid for the path up to this certificate.
-    fn valid(&self, expected: &Policies<'a>) -> Policies<'a> {
+    fn valid(&self, expected: &Policies<'a>, allows_any: bool) -> Result<Policies<'a>, Problem> {
+        if self.has_critical_qualifiers && !expected.is_empty() {
+            return Err(Problem::new(
+                "or an intermediate CA has critical policies with qualifiers, which Java refuses too",
+                "issue that certificate again without `critical` in certificatePolicies",
+            ));
+        }
         let named = self.policies.iter().copied().filter(|policy| *policy != ANY_POLICY);
         let mut valid: Policies<'a> = named.filter(|policy| covers(expected, policy)).collect();
-        if self.policies.contains(ANY_POLICY) {
+        if allows_any && self.policies.contains(ANY_POLICY) {
             valid.extend(expected);
         }
-        valid
+        Ok(valid)
     }
 
     /// Returns the policies expected of the next certificate, or `None` if a mapping is invalid.

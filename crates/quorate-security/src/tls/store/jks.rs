@@ -6,7 +6,7 @@ use pkcs5::der::asn1::AnyRef;
 use pkcs5::der::{Decode, Tag, Tagged};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::{Content, KeyEntry, Password};
+use super::{Content, KeyEntry, MAX_ENTRIES, MAX_KEY_BYTES, Password, too_many_entries};
 use crate::tls::explain::{CONVERT_STORE, Problem};
 
 /// The DER of the OID 1.3.6.1.4.1.42.2.17.1.1, the only key protection in JKS.
@@ -33,7 +33,7 @@ pub(super) fn keys(
     let mut keys = Vec::new();
     for entry in open(content, password)? {
         let Entry::PrivateKey(entry) = entry else { continue };
-        if !is_protected_key(&entry.private_key) {
+        if entry.private_key.len() > MAX_KEY_BYTES || !is_protected_key(&entry.private_key) {
             return Err(damaged());
         }
         let key = jks::keyprotector::decrypt(&entry.private_key, &secret, <[u8]>::to_vec)
@@ -61,7 +61,10 @@ fn damaged() -> Problem {
 
 /// As in Java, the checksum is verified only if there is a password.
 fn open(mut content: &[u8], password: &Password) -> Result<Vec<Entry>, Problem> {
-    let (version, count) = check_lengths(content).ok_or_else(damaged)?;
+    let (version, count, total) = check_lengths(content).ok_or_else(damaged)?;
+    if total > MAX_ENTRIES {
+        return Err(too_many_entries());
+    }
     let mut decoder = Decoder::new(&mut content);
     decoder.update_digest(&utf16(password));
     decoder.update_digest(jks::common::WHITENER_MESSAGE);
@@ -76,8 +79,9 @@ fn open(mut content: &[u8], password: &Password) -> Result<Vec<Entry>, Problem> 
     Ok(entries)
 }
 
-/// The version and the number of entries, if every length and count stays within the file.
-fn check_lengths(content: &[u8]) -> Option<(u32, u32)> {
+/// The version, the number of entries, and that of keys and certificates, if every length and count
+/// stays within the file.
+fn check_lengths(content: &[u8]) -> Option<(u32, u32, usize)> {
     fn number(rest: &mut &[u8], width: usize) -> Option<u32> {
         Some(rest.split_off(..width)?.iter().fold(0, |sum, &byte| sum << 8 | u32::from(byte)))
     }
@@ -87,12 +91,15 @@ fn check_lengths(content: &[u8]) -> Option<(u32, u32)> {
     }
     let rest = &mut content.get(4..)?;
     let (version, count) = (number(rest, 4)?, number(rest, 4)?);
+    let mut total = 0;
     for _ in 0..count {
         let is_key = number(rest, 4)? == jks::common::PRIVATE_KEY_TAG;
         skip_field(rest, 2)?;
         let _timestamp = rest.split_off(..8)?;
         let certificates = if is_key { skip_field(rest, 4).and(number(rest, 4))? } else { 1 };
+        total += usize::from(is_key);
         for _ in 0..certificates {
+            total += 1;
             if version == jks::common::VERSION_02 {
                 skip_field(rest, 2)?;
             }
@@ -100,9 +107,10 @@ fn check_lengths(content: &[u8]) -> Option<(u32, u32)> {
         }
     }
     let checksum_bytes = 20;
-    (rest.len() >= checksum_bytes).then_some((version, count))
+    (rest.len() >= checksum_bytes).then_some((version, count, total))
 }
 
+/// The library indexes this encoding without bounds checks.
 fn is_protected_key(der: &[u8]) -> bool {
     let fields = Vec::<AnyRef<'_>>::from_der(der).unwrap_or_default();
     matches!(fields[..], [algorithm, data]

@@ -3,7 +3,7 @@
 use pem::Pem;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::{KeyEntry, Password, pkcs12};
+use super::{KeyEntry, MAX_ENTRIES, Password, pkcs12, too_many_entries};
 use crate::tls::certificate::Certificate;
 use crate::tls::explain::{CONVERT_KEY, Problem};
 
@@ -14,8 +14,11 @@ pub(super) fn count_blocks(content: &[u8]) -> usize {
 
 /// The library skips an unfinished block, and its errors can quote a key.
 fn blocks(content: &[u8]) -> Result<Vec<Pem>, Problem> {
-    let blocks =
-        pem::parse_many(content).ok().filter(|blocks| blocks.len() == count_blocks(content));
+    let count = count_blocks(content);
+    if count > MAX_ENTRIES {
+        return Err(too_many_entries());
+    }
+    let blocks = pem::parse_many(content).ok().filter(|blocks| blocks.len() == count);
     blocks.ok_or_else(|| {
         let next_step = "check that every BEGIN line is followed by Base64 and an END line";
         Problem::new("a PEM block is incomplete or malformed", next_step)

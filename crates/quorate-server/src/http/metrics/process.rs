@@ -1,9 +1,21 @@
-//! The resource usage of this process, from `/proc`.
+//! The resource usage of this process, from `/proc`, and the losses of its log.
 
 use std::fs;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The unit of the times in `/proc`, on every architecture that Rust supports.
 const TICKS_PER_SECOND: f64 = 100.0;
+
+static DROPPED_LOG_LINES: AtomicUsize = AtomicUsize::new(0);
+
+/// Adds to the metric of the lines that the process's log has dropped.
+pub fn count_dropped_log_lines(lines: usize) {
+    DROPPED_LOG_LINES.fetch_add(lines, Ordering::Relaxed);
+}
+
+pub(super) fn dropped_log_lines() -> f64 {
+    DROPPED_LOG_LINES.load(Ordering::Relaxed) as f64
+}
 
 pub(super) fn cpu_seconds() -> Option<f64> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;

@@ -276,6 +276,9 @@ pub(super) const PROCESS: &[Metric] = metrics! {
     quorate_info []
     "Always 1. The cluster id is empty while the Raft thread does not respond."
     => Family(&["version", "node_id", "cluster_id"], info);
+    quorate_log_dropped_lines_total []
+    "The log lines, including audit lines, that were lost because stderr was blocked or failing."
+    => Counter(|_| Some(process::dropped_log_lines()));
     process_start_time_seconds []
     "The start time of the process."
     => Gauge(|s| Some(s.started_ms as f64 / 1e3));

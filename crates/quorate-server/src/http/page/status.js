@@ -339,8 +339,14 @@ function render(status) {
   const reason = status.reason?.message;
   setText("node", `node ${status.nodeId}`);
   setText("identity", `cluster ${status.clusterId ?? UNKNOWN} · version ${status.version}`);
-  if (reason === undefined) setBanner("good", "Ready", "In a committing quorum and caught up.");
-  else setBanner("bad", "Not ready", reason.charAt(0).toUpperCase() + reason.slice(1));
+  if (reason !== undefined) {
+    setBanner("bad", "Not ready", reason.charAt(0).toUpperCase() + reason.slice(1));
+  } else if (status.findings.length === 0) {
+    setBanner("good", "Ready", "In a committing quorum and caught up.");
+  } else {
+    const tone = status.findings.some((it) => it.severity === "alarm") ? "bad" : "warning";
+    setBanner(tone, "Ready", "This node works, but the cluster needs attention.");
+  }
   const findings = status.findings.filter(({ message }) => !reason?.includes(message));
   setChildren(
     "findings",

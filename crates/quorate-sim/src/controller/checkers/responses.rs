@@ -107,7 +107,7 @@ impl Window<'_> {
                 let enables = request.feature_updates[0].max_version_level > 0;
                 match response.error_code {
                     code::NONE => self.any(|model| model.has_elr == enables),
-                    // A static voter has not registered.
+                    // A voter has not registered.
                     code::INVALID_UPDATE_VERSION => {
                         self.any(|model| model.controllers.len() < self.nodes)
                     }

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use quorate_core::Endpoint;
 use quorate_offline::format;
 use quorate_server::{Config, uuid};
-use quorate_storage::RealFs;
+use quorate_storage::fs::FileSystem as _;
+use quorate_storage::{RealFs, RealLock, StorageError, reseed};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::broker::Broker;
@@ -32,12 +33,16 @@ const STOP: Duration = Duration::from_secs(1);
 /// Holds the voters of a directory, so that it can be used again.
 const FILE: &str = "quorum.json";
 
+/// Keeps a second `quorate dev` out of the directory, even while all nodes are down.
+const LOCK_FILE: &str = "dev.lock";
+
 /// Three nodes in one directory.
 pub(super) struct Cluster {
     dir: PathBuf,
     /// The nodes, by id from 1.
     pub(super) nodes: Vec<Node>,
     pub(super) broker: Broker,
+    _lock: RealLock,
 }
 
 /// One node.
@@ -83,7 +88,9 @@ impl Cluster {
             Failure::new(format!("{}: cannot {what}: {error}", dir.display()))
                 .next("specify a writable directory with --dir")
         };
-        fs::create_dir_all(dir).map_err(|error| cannot("create the directory", error))?;
+        (dir.parent().map_or(Ok(()), fs::create_dir_all))
+            .and_then(|()| RealFs.create_dir(dir))
+            .map_err(|error| cannot("create the directory", error))?;
         let dir = dir.canonicalize().map_err(|error| cannot("resolve the path", error))?;
         // log.dirs is a list, and the properties parser rejects surrogate pairs.
         let is_unusable = |c: char| c == ',' || c.is_control() || c.len_utf16() > 1;
@@ -91,6 +98,17 @@ impl Cluster {
             return Err(Failure::new(format!("{dir:?} cannot be used in log.dirs"))
                 .next("give --dir a UTF-8 path without commas, emoji or control characters"));
         }
+        let lock = RealFs.lock(&dir.join(LOCK_FILE));
+        let lock = lock.map_err(|error| cannot("lock the directory", error))?;
+        // An older release takes no such lock, but its nodes take theirs.
+        let is_running = |id| {
+            let data = dir.join(format!("node{id}/data"));
+            matches!(reseed::check_unlocked(&RealFs, &data), Err(StorageError::Locked { .. }))
+        };
+        let Some(lock) = lock.filter(|_| !(1..=NODES).any(is_running)) else {
+            return Err(Failure::new(format!("{} is in use by a running quorum", dir.display()))
+                .next("stop that `quorate dev`, or specify another directory with --dir"));
+        };
         let mut quorum = Quorum::load_or_make(&dir)?;
         quorum.choose_http_ports(&dir)?;
         // Older quorums have an unescaped `log.dirs`, which can name another directory. Their data
@@ -150,7 +168,7 @@ impl Cluster {
         };
         let written = broker.write_config(&servers.join(","), &dir.join("broker"));
         written.map_err(|error| cannot("write to the directory", error))?;
-        Ok(Cluster { dir, nodes, broker })
+        Ok(Cluster { dir, nodes, broker, _lock: lock })
     }
 
     pub(super) fn first_line(&self) -> FirstLine {
@@ -224,15 +242,18 @@ impl Node {
         };
         let program = std::env::current_exe().map_err(cannot)?;
         let log = OpenOptions::new().create(true).append(true).open(&self.log).map_err(cannot)?;
-        let child = Command::new(program)
+        let mut command = Command::new(program);
+        // The nodes would compete for the port of a JMX exporter.
+        for variable in quorate_security::JvmOptions::VARIABLES {
+            command.env_remove(variable);
+        }
+        let child = command
             .arg("run")
             .arg("--config")
             .arg(&self.config)
             .args(["--workload", WORKLOAD, "--die-with-parent", &std::process::id().to_string()])
             .arg("--counts-file")
             .arg(&self.counts_file)
-            // The nodes would compete for the port of a JMX exporter.
-            .env_remove("KAFKA_OPTS")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)

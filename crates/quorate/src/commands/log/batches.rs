@@ -3,12 +3,13 @@
 use std::fmt::Write as _;
 
 use bytes::Bytes;
+use quorate_server::text::HIDDEN;
 use quorate_wire::DecodeErrorKind;
 use quorate_wire::batch::{Batch, RecordView};
 use quorate_wire::control::{self, ControlRecord};
 use quorate_wire::json::Value;
 use quorate_wire::metadata::{self, MetadataRecord};
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 /// A batch.
 #[derive(Debug, Serialize)]
@@ -71,18 +72,18 @@ enum Content {
     },
     OtherControl {
         control: String,
-        bytes: String,
+        bytes: Raw,
     },
     /// A type that this version does not know.
     #[serde(rename_all = "camelCase")]
     Unknown {
         unknown_type: i16,
         version: i16,
-        bytes: String,
+        bytes: Raw,
     },
     /// A record of a program that embeds the library.
     Foreign {
-        bytes: String,
+        bytes: Raw,
     },
     Undecoded {
         error: String,
@@ -186,16 +187,16 @@ impl Content {
             // The only one with a colon.
             Content::Control { control: LEADER_CHANGE, value } => format!("LeaderChange: {value}"),
             Content::Control { control, value } => format!("{control} {value}"),
-            Content::OtherControl { control, bytes } if bytes.is_empty() => {
+            Content::OtherControl { control, bytes } if bytes.bytes.is_empty() => {
                 format!("controlType: {control}")
             }
             Content::OtherControl { control, bytes } => {
-                format!("controlType: {control}, {}", cut(bytes))
+                format!("controlType: {control}, {}", bytes.text())
             }
             Content::Unknown { unknown_type, version, bytes } => {
-                format!("payload: unknown type {unknown_type}, version {version}, {}", cut(bytes))
+                format!("payload: unknown type {unknown_type}, version {version}, {}", bytes.text())
             }
-            Content::Foreign { bytes } => format!("payload: {}", cut(bytes)),
+            Content::Foreign { bytes } => format!("payload: {}", bytes.text()),
             Content::Undecoded { error } => {
                 format!("payload: Error at {offset}, skipping. {error}")
             }
@@ -203,11 +204,33 @@ impl Content {
     }
 }
 
-/// Bytes in hexadecimal, of many the first ones.
-fn cut(hex: &str) -> String {
-    const SHOWN: usize = 64;
-    let (len, more) = (hex.len() / 2, if hex.len() > 2 * SHOWN { "..." } else { "" });
-    format!("{len} bytes {}{more}", hex.get(..2 * SHOWN).unwrap_or(hex))
+/// Bytes that are not decoded, and so can contain a secret anywhere.
+#[derive(Debug)]
+struct Raw {
+    bytes: Bytes,
+    is_shown: bool,
+}
+
+impl Raw {
+    /// The size, and the first bytes in hexadecimal.
+    fn text(&self) -> String {
+        const SHOWN: usize = 64;
+        let len = self.bytes.len();
+        match self.bytes.get(..SHOWN).filter(|_| len > SHOWN) {
+            _ if !self.is_shown => format!("{len} bytes {HIDDEN}"),
+            Some(first) => format!("{len} bytes {}...", hex(first)),
+            None => format!("{len} bytes {}", hex(&self.bytes)),
+        }
+    }
+}
+
+impl Serialize for Raw {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.is_shown || self.bytes.is_empty() {
+            true => serializer.serialize_str(&hex(&self.bytes)),
+            false => serializer.serialize_str(HIDDEN),
+        }
+    }
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -226,6 +249,12 @@ const METADATA_FRAME: u8 = 1;
 
 /// The records as far as they can be read, and why not further.
 fn records(batch: &Batch, isvalid: bool, secrets: bool) -> (Vec<ShownRecord>, Option<String>) {
+    // One wrong bit can move a password into any field, of any type of record.
+    if !isvalid && !secrets {
+        let reason =
+            "the CRC is wrong, so secrets cannot be masked; --show-secrets prints the records";
+        return (Vec::new(), Some(reason.to_owned()));
+    }
     let records = match batch.records() {
         Ok(records) => records,
         Err(error) => return (Vec::new(), Some(error.to_string())),
@@ -233,23 +262,22 @@ fn records(batch: &Batch, isvalid: bool, secrets: bool) -> (Vec<ShownRecord>, Op
     let mut shown = Vec::new();
     for record in records {
         match record {
-            Ok(record) => shown.push(show(batch, &record, isvalid, secrets)),
+            Ok(record) => shown.push(show(batch, &record, secrets)),
             Err(error) => return (shown, Some(error.to_string())),
         }
     }
     (shown, None)
 }
 
-fn show(batch: &Batch, record: &RecordView<'_>, isvalid: bool, secrets: bool) -> ShownRecord {
+fn show(batch: &Batch, record: &RecordView<'_>, secrets: bool) -> ShownRecord {
     let size = |bytes: Option<&[u8]>| {
         bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).unwrap_or(i64::MAX))
     };
     let value = batch.bytes().slice_ref(record.value.unwrap_or_default());
     let content = match batch.is_control() {
-        true => control_content(record.key.unwrap_or_default(), value),
-        // A damaged batch can hold a metadata record with a password and a wrong first byte.
-        false if isvalid && value.first().is_some_and(|byte| *byte != METADATA_FRAME) => {
-            Content::Foreign { bytes: hex(&value) }
+        true => control_content(record.key.unwrap_or_default(), value, secrets),
+        false if value.first().is_some_and(|byte| *byte != METADATA_FRAME) => {
+            Content::Foreign { bytes: Raw { bytes: value, is_shown: secrets } }
         }
         false => metadata_content(value, secrets),
     };
@@ -276,9 +304,9 @@ fn sequence(base: i32, delta: i32) -> i32 {
     }
 }
 
-fn control_content(key: &[u8], value: Bytes) -> Content {
-    let bytes = value.clone();
-    let other = |control| Content::OtherControl { control, bytes: hex(&bytes) };
+fn control_content(key: &[u8], value: Bytes, secrets: bool) -> Content {
+    let bytes = Raw { bytes: value.clone(), is_shown: secrets };
+    let other = |control| Content::OtherControl { control, bytes };
     let record = match ControlRecord::decode(key, value) {
         Ok(record) => record,
         Err(error) => {
@@ -312,7 +340,8 @@ fn metadata_content(value: Bytes, secrets: bool) -> Content {
         Err(error) => match (&error.kind, metadata::split(value)) {
             // A later version of Kafka may have more.
             (DecodeErrorKind::UnknownKey { .. }, Ok((unknown_type, version, rest))) => {
-                Content::Unknown { unknown_type, version, bytes: hex(&rest) }
+                let bytes = Raw { bytes: rest, is_shown: secrets };
+                Content::Unknown { unknown_type, version, bytes }
             }
             _ => Content::Undecoded { error: error.to_string() },
         },
@@ -337,7 +366,7 @@ mod tests {
     use quorate_wire::batch::{encode_control, encode_data};
 
     fn shown(bytes: Bytes) -> ShownBatch {
-        ShownBatch::new(&Batch::parse(&bytes).expect("a batch").0, 0, true, false)
+        ShownBatch::new(&Batch::parse(&bytes).expect("a batch").0, 0, true, true)
     }
 
     #[test]
@@ -366,10 +395,13 @@ mod tests {
     #[test]
     fn control_types_that_nobody_knows_have_their_number() {
         assert!(matches!(
-            control_content(&[0, 0, 0, 9], Bytes::new()),
+            control_content(&[0, 0, 0, 9], Bytes::new(), true),
             Content::OtherControl { control, .. } if control == "UNKNOWN(9)"
         ));
-        assert!(matches!(control_content(&[0, 0, 0, 3], Bytes::new()), Content::Undecoded { .. }));
+        assert!(matches!(
+            control_content(&[0, 0, 0, 3], Bytes::new(), true),
+            Content::Undecoded { .. }
+        ));
         let change = ControlRecord::LeaderChange(Default::default());
         let batch = shown(encode_control(0, 1, 5, &[change]).expect("it encodes"));
         let text = r#"LeaderChange: {"version":0,"leaderId":0,"voters":[],"grantingVoters":[]}"#;

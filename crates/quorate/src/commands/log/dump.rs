@@ -18,9 +18,9 @@ use crate::say;
 #[command(after_help = "\
 Decodes control and metadata records in the format of kafka-dump-log --cluster-metadata-decoder.
 A batch with a bad CRC is printed with `isvalid: false`, and a record of an unknown type as
-`unknown type N` with its bytes. Neither changes the exit code: use `quorate log verify` or
-`quorate snapshot verify` to check for damage. The records of a program that embeds the library
-are printed as bytes.
+`unknown type N`. Neither changes the exit code: use `quorate log verify` or `quorate snapshot
+verify` to check for damage. Their contents need --show-secrets, as do the records of a program
+that embeds the library, which are printed as bytes.
 
 The directory is not locked, so the last batch of a running node may appear truncated.
 
@@ -42,7 +42,7 @@ pub(crate) struct Args {
     /// Print one JSON object per batch.
     #[arg(long)]
     json: bool,
-    /// Print passwords and SCRAM keys, which are hidden by default.
+    /// Print passwords, SCRAM keys, undecoded bytes and the records of damaged batches.
     #[arg(long)]
     show_secrets: bool,
 }

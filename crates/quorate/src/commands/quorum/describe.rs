@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use quorate_admin::block_on;
+use quorate_admin::{Severity, block_on};
 use quorate_offline::clock;
 
 use super::report::Report;
@@ -15,7 +15,8 @@ use crate::{client, say};
 ///
 /// The output also has the number of failures that the quorum tolerates, pending voter changes and
 /// snapshots. Voters that are down, stuck or under repair do not count as healthy. Without a
-/// leader, it shows the cause and each node's state. Kafka nodes report fewer details.
+/// leader, it shows the cause and each node's state. It also reports offline partitions, fenced or
+/// rejected brokers, and settings that differ between voters. Kafka nodes report fewer details.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -24,7 +25,7 @@ Examples:
   quorate quorum describe --json --bootstrap-controller c1:9093 | jq .leaderId
   quorate quorum describe --json --bootstrap-controller c1:9093 | jq .membership.toleratedFailures
   quorate quorum describe --json --bootstrap-controller c1:9093 | jq '.replicas[] | {nodeId, download, latestSnapshot}'
-  quorate quorum describe --json --bootstrap-controller c1:9093 | jq .findings
+  quorate quorum describe --json --bootstrap-controller c1:9093 | jq '.findings + .clusterWarnings'
 
 Exit codes: 0 the quorum has a leader; 1 no controller responds, there is no leader, two quorums
 use one cluster id, or stuck voters leave no majority.")]
@@ -39,7 +40,7 @@ pub(crate) struct Args {
     #[arg(long, requires = "replication")]
     human_readable: bool,
     /// Print one JSON object: the fields of Kafka's DescribeQuorum, each node's state in `replicas`,
-    /// and alarms in `findings`.
+    /// and problems in `findings` and `clusterWarnings`.
     #[arg(long)]
     json: bool,
     /// How long to wait for a leader, in seconds.
@@ -54,8 +55,17 @@ pub(crate) fn run(
 ) -> Result<(), Failure> {
     let admin = client::admin(bootstrap, args.timeout)?;
     let (survey, account) = block_on(admin.describe())?;
-    let findings = survey.findings(account.as_ref());
-    let report = Report::new(&survey, account.as_ref(), &findings);
+    let mut findings = survey.findings(account.as_ref());
+    let cluster = block_on(async { Ok(admin.examine_cluster(&survey, account.as_ref()).await) })?;
+    // Scripts wait for empty `findings` between restarts, when these warnings are normal.
+    let (warnings, alarms): (Vec<_>, Vec<_>) =
+        cluster.findings.into_iter().partition(|it| it.severity() == Severity::Warning);
+    findings.extend(alarms);
+    findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity()));
+    let mut report = Report::new(&survey, account.as_ref(), &findings);
+    report.cluster_warnings = warnings.iter().map(findings::as_json).collect();
+    report.notes = cluster.notes;
+    findings.extend(warnings);
     if args.json {
         say(out, &serde_json::to_string(&report).unwrap_or_default())?;
     } else if account.is_none() {
@@ -69,6 +79,9 @@ pub(crate) fn run(
         text::status(&report, out)?;
         snapshots::print(&survey, out)?;
         findings::print(&findings, out)?;
+    }
+    if !args.json {
+        report.notes.iter().try_for_each(|text| say(out, &format!("{:<24}{text}", "Note:")))?;
     }
     match account {
         Some(leader) => findings::check(&findings, &leader),

@@ -105,6 +105,9 @@ impl Membership {
         line(
             "FailuresTolerated:",
             match live == size {
+                _ if tolerated < live.saturating_sub(majority) => {
+                    format!("{tolerated}: controller.quorum.voters differs between the voters")
+                }
                 true => tolerated.to_string(),
                 false => format!(
                     "{tolerated}: {live} of {size} voters are healthy, {majority} are needed"
@@ -121,7 +124,7 @@ impl Membership {
             let since = if missing.never_seen { " from this leader" } else { " recently" };
             let cure = match &missing.observes_as {
                 Some(other) => format!(
-                    "; node {id} runs with directory {other}, which is not a voter: run `quorate quorum remove {id}`, then `add {id}`"
+                    "; node {id} runs with directory {other}, which is not a voter: if the old disk is gone, run `quorate quorum remove {id}`, then `add {id}`"
                 ),
                 None => String::new(),
             };
@@ -185,7 +188,7 @@ mod tests {
             "\
 FailuresTolerated:      0: 2 of 3 voters are healthy, 2 are needed
 MissingVoter:           3 with directory AwMDAwMDAwMDAwMDAwMDAw has not fetched from this leader; node 3 runs with \
-directory CQkJCQkJCQkJCQkJCQkJCQ, which is not a voter: run `quorate quorum remove 3`, then `add 3`
+directory CQkJCQkJCQkJCQkJCQkJCQ, which is not a voter: if the old disk is gone, run `quorate quorum remove 3`, then `add 3`
 "
         );
 

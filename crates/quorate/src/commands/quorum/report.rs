@@ -28,6 +28,8 @@ pub(super) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) unreachable: Option<Vec<Unreachable>>,
     pub(super) findings: Vec<serde_json::Value>,
+    pub(super) cluster_warnings: Vec<serde_json::Value>,
+    pub(super) notes: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -178,6 +180,8 @@ impl Report {
                 replicas: Some(replicas),
                 unreachable: Some(unreachable),
                 findings,
+                cluster_warnings: Vec::new(),
+                notes: Vec::new(),
             };
         };
         let partition = &account.partition;
@@ -197,6 +201,8 @@ impl Report {
             replicas: (!replicas.is_empty()).then_some(replicas),
             unreachable: (!unreachable.is_empty()).then_some(unreachable),
             findings,
+            cluster_warnings: Vec::new(),
+            notes: Vec::new(),
         }
     }
 }

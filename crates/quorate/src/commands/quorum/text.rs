@@ -157,6 +157,8 @@ mod tests {
             replicas: None,
             unreachable: None,
             findings: Vec::new(),
+            cluster_warnings: Vec::new(),
+            notes: Vec::new(),
         }
     }
 
@@ -213,7 +215,9 @@ NodeId\tDirectoryId           \tLogEndOffset\tLag\tLastFetchTimestamp\tLastCaugh
                 "currentVoters",
                 "observers",
                 "nodes",
-                "findings"
+                "findings",
+                "clusterWarnings",
+                "notes"
             ]
         );
         assert_eq!(json["currentVoters"][0]["replicaDirectoryId"], "AQEBAQEBAQEBAQEBAQEBAQ");

@@ -5,17 +5,19 @@ use std::path::Path;
 
 use quorate_offline::clock;
 use quorate_offline::recovery::file::Manifest;
-use quorate_offline::recovery::install::Action;
+use quorate_offline::recovery::install::{Action, Installation};
 use quorate_offline::recovery::inventory::{Directory, Inventory};
+use quorate_offline::recovery::node::Node;
 use quorate_offline::recovery::plan::{Margins, Plan};
+use quorate_offline::recovery::risks::{Kind, Risks};
 use quorate_offline::recovery::sources::{Comparison, State};
 use quorate_server::Config;
 use quorate_storage::{RealFs, reseed};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::failure::Failure;
-use crate::terminal::{say, say_lines};
+use crate::terminal::{note, say, say_lines};
 use crate::units::count;
 
 /// The text shows this many items of a list.
@@ -29,29 +31,24 @@ pub(super) enum Origin {
     BackupCreatedMs(i64),
 }
 
-pub(super) struct Report<'a> {
-    pub(super) plan: &'a Plan,
+/// A plan that is not written yet. `output` is its file in the methods, once it has one.
+pub(super) struct Report {
+    pub(super) plan: Plan,
     pub(super) origin: Origin,
-    pub(super) directories: &'a [Directory],
+    pub(super) directories: Vec<Directory>,
     pub(super) margins: Margins,
-    /// The file, if it was written.
-    pub(super) output: Option<&'a Path>,
+    /// A node was running, so the plan must not be written.
+    pub(super) is_rehearsal: bool,
 }
 
-impl Report<'_> {
-    pub(super) fn print(&self, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
-        let Plan { file, base, risks, changes, topics, partitions } = self.plan;
-        if !is_json {
-            return self.lines().iter().try_for_each(|line| say(out, line));
-        }
-        let listed = risks.0.iter().map(|(kind, items)| {
-            json!({"kind": kind.name(), "consequence": kind.consequence(), "items": items})
-        });
+impl Report {
+    pub(super) fn json(&self, output: Option<&Path>) -> Value {
+        let Plan { file, base, risks, changes, topics, partitions } = &self.plan;
         let inventories = self.directories.iter().map(|dir| {
             let replicas = dir.replicas.len();
             json!({"nodeId": dir.node_id, "path": dir.path, "takenMs": dir.taken_ms, "replicas": replicas})
         });
-        let report = json!({
+        json!({
             "origin": self.origin,
             "inventories": inventories.collect::<Vec<_>>(),
             "base": base,
@@ -60,15 +57,41 @@ impl Report<'_> {
             "partitions": partitions,
             "margins": self.margins,
             "changes": changes,
-            "risks": listed.collect::<Vec<_>>(),
+            "suspended": file.suspended(),
+            "risks": risks_json(risks),
             "accept": risks.names(),
-            "output": self.output.map(Path::to_string_lossy),
-        });
-        say_lines(out, &to_json(&report)?)
+            "output": output.map(Path::to_string_lossy),
+            "rehearsal": self.is_rehearsal,
+        })
     }
 
-    fn lines(&self) -> Vec<String> {
-        let Plan { file, base, risks, changes, topics, partitions } = self.plan;
+    pub(super) fn print(&self, output: Option<&Path>, out: &mut dyn Write) -> Result<(), Failure> {
+        let last = match output.map(Path::display) {
+            Some(path) => format!(
+                "Wrote {path}. On every controller and broker, run `quorate recover install --plan \
+                 {path} --config FILE --execute`."
+            ),
+            None => self.advice("Nothing was written. To write the plan, use --output FILE"),
+        };
+        self.lines(output).iter().chain([&last]).try_for_each(|line| say(out, line))
+    }
+
+    /// The last line of a dry run. It adds the options that the risks need to `start`.
+    pub(super) fn advice(&self, start: &str) -> String {
+        if self.is_rehearsal {
+            return "This was a rehearsal, and nothing was changed. Running nodes are read at \
+                    different times, so their replicas can seem to differ."
+                .to_owned();
+        }
+        let (risks, names) = (&self.plan.risks, self.plan.risks.names());
+        let accept = if names.is_empty() { "" } else { " --accept " };
+        let choose =
+            if risks.0.contains_key(&Kind::AmbiguousTopics) { " --topic NAME=ID" } else { "" };
+        format!("{start}{choose}{accept}{names}")
+    }
+
+    pub(super) fn lines(&self, output: Option<&Path>) -> Vec<String> {
+        let Plan { file, base, risks, changes, topics, partitions } = &self.plan;
         let (manifest, margins) = (&file.manifest, self.margins);
         let mut lines = match &self.origin {
             Origin::Comparison(comparison) => compared(comparison, base.offset),
@@ -78,7 +101,7 @@ impl Report<'_> {
                     .into(),
                 "  Moved leaders and replicas lose messages, unless --broker-data has them.".into(),
                 "  Deleted topics return, empty.".into(),
-                "  Old configs return. A shorter retention then deletes messages.".into(),
+                "  Old configs return.".into(),
             ],
         };
         if !self.directories.is_empty() {
@@ -101,7 +124,7 @@ impl Report<'_> {
         ]);
         for voter in &manifest.voters {
             // A dry run's directory ids are never used.
-            let directory = self.output.map(|_| format!(", directory id {}", voter.directory_id));
+            let directory = output.map(|_| format!(", directory id {}", voter.directory_id));
             let directory = directory.unwrap_or_default();
             lines.push(format!("  voter {} at {}{directory}", voter.id, voter.address));
         }
@@ -110,28 +133,22 @@ impl Report<'_> {
             margins.offset, margins.epoch, margins.partition_epochs, margins.producer_ids
         ));
         if !changes.is_empty() {
-            lines.extend([String::new(), "Changes that protect messages:".to_owned()]);
-            lines.extend(items(changes));
+            lines.extend([String::new(), "Changes that lose no acknowledged message:".to_owned()]);
+            lines.extend(items(changes, MAX_ITEMS));
         }
-        for (kind, affected) in &risks.0 {
-            lines.extend([String::new(), format!("Risk {}: {}", kind.name(), kind.consequence())]);
-            lines.extend(items(affected));
+        if !file.suspended().is_empty() {
+            let topics = count(file.suspended().len() as u64, "topic");
+            lines.push(String::new());
+            lines.push(format!(
+                "Retention and compaction of {topics} are suspended, because the recorded configs \
+                 may be outdated. Keep the plan, and resume them with `quorate recover cleanup`."
+            ));
         }
+        lines.extend(risk_lines(risks, MAX_ITEMS));
         lines.push(String::new());
         if risks.0.is_empty() {
             lines.push("No committed metadata is lost, if the sources are current.".to_owned());
         }
-        let accept = if risks.0.is_empty() { "" } else { " --accept " };
-        lines.push(match self.output.map(Path::display) {
-            Some(path) => format!(
-                "Wrote {path}. On every controller and broker, run `quorate recover install --plan \
-                 {path} --config FILE --execute`."
-            ),
-            None => format!(
-                "Nothing was written. To write the plan, use --output FILE{accept}{}",
-                risks.names()
-            ),
-        });
         lines
     }
 }
@@ -160,30 +177,57 @@ fn compared(comparison: &Comparison, end: i64) -> Vec<String> {
     lines
 }
 
-fn items(all: &[String]) -> impl Iterator<Item = String> {
-    let rest = all.len().checked_sub(MAX_ITEMS).filter(|rest| *rest > 0);
-    let shown = all.iter().take(MAX_ITEMS).map(|item| format!("  {item}"));
+fn risks_json(risks: &Risks) -> Value {
+    let all = risks.0.iter().map(|(kind, items)| {
+        json!({"kind": kind.name(), "consequence": kind.consequence(), "items": items})
+    });
+    all.collect()
+}
+
+fn risk_lines(risks: &Risks, limit: usize) -> impl Iterator<Item = String> {
+    risks.0.iter().flat_map(move |(kind, affected)| {
+        let heading = format!("Risk {}: {}", kind.name(), kind.consequence());
+        [String::new(), heading].into_iter().chain(items(affected, limit))
+    })
+}
+
+fn items(all: &[String], limit: usize) -> impl Iterator<Item = String> {
+    let rest = all.len().checked_sub(limit).filter(|rest| *rest > 0);
+    let shown = all.iter().take(limit).map(|item| format!("  {item}"));
     shown.chain(rest.map(|rest| format!("  and {rest} more, which --json lists")))
 }
 
+/// `node` is that of a bundle.
 pub(super) fn inventory(
     inventory: &Inventory,
+    node: Option<&Node>,
     output: &Path,
     is_json: bool,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let replicas: usize = inventory.directories.iter().map(|dir| dir.replicas.len()).sum();
     let output = output.to_string_lossy();
-    match is_json {
-        true => say_lines(out, &to_json(&json!({"output": output, "replicas": replicas}))?),
-        false => say(out, &format!("Wrote {output}: {}.", count(replicas as u64, "replica"))),
+    if is_json {
+        let report = json!({"output": output, "replicas": replicas, "node": node});
+        return say_lines(out, &to_json(&report)?);
     }
+    let node = node.map(|node| format!("{node}, ")).unwrap_or_default();
+    say(out, &format!("Wrote {output}: {node}{}.", count(replicas as u64, "replica")))
+}
+
+pub(super) fn status(node: &Node, is_json: bool, out: &mut dyn Write) -> Result<(), Failure> {
+    if is_json {
+        return say_lines(out, &to_json(node)?);
+    }
+    node.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+    let plan = node.plan_id.as_ref().map_or("no plan".to_owned(), |id| format!("plan {id}"));
+    say(out, &format!("{node}, {plan}"))
 }
 
 pub(super) fn install(
     manifest: &Manifest,
     config: &Config,
-    action: Action,
+    &Installation { action, ref risks }: &Installation,
     is_executed: bool,
     is_json: bool,
     out: &mut dyn Write,
@@ -200,6 +244,8 @@ pub(super) fn install(
             "action": action,
             "executed": is_executed,
             "oldLog": old_log,
+            "risks": risks_json(risks),
+            "accept": risks.names(),
         });
         return say_lines(out, &to_json(&report)?);
     }
@@ -215,8 +261,19 @@ pub(super) fn install(
     if let Some(path) = old_log {
         say(out, &format!("The old log is kept in {path}."))?;
     }
+    // The operator may have to copy each of these replicas.
+    risk_lines(risks, usize::MAX).try_for_each(|line| say(out, &line))?;
     match is_executed || action == Action::Nothing {
         true => Ok(()),
+        false if !risks.0.is_empty() => say_lines(
+            out,
+            &format!(
+                "\nNothing was changed. The plan has no current inventory of this broker.\n  Do not \
+                 start it yet: docs/operating/recover.md#late-hosts has ways to keep these messages.\n\
+                 To take the risks instead, add --execute --accept {}",
+                risks.names()
+            ),
+        ),
         false => say(out, "This was a dry run. Add --execute to change the directory."),
     }
 }

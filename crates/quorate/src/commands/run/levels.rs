@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_rpc::audit::{CHANGES, DECISIONS};
 use quorate_server::Loggers;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
@@ -9,8 +10,10 @@ use tracing_subscriber::EnvFilter;
 const ROOT: &str = "root";
 
 /// The loggers that exist even if `--log` does not name them.
-const LOGGERS: [&str; 8] = [
+const LOGGERS: [&str; 10] = [
     ROOT,
+    DECISIONS,
+    CHANGES,
     "quorate_controller",
     "quorate_controller::authorizer",
     "quorate_driver",
@@ -29,7 +32,8 @@ pub(super) struct Levels {
 }
 
 impl Levels {
-    /// Starts from the valid filter `directives`. `install` replaces the filter of the log.
+    /// Starts from the valid filter `directives`. `install` replaces the filter of the log, and is
+    /// called at once.
     pub(super) fn new(directives: &str, install: impl Fn(EnvFilter) + Send + 'static) -> Levels {
         let mut loggers = BTreeMap::from(LOGGERS.map(|name| (name.to_owned(), None)));
         let mut fixed = Vec::new();
@@ -44,13 +48,29 @@ impl Levels {
                 level => _ = loggers.insert(name.to_owned(), level),
             }
         }
-        Levels { loggers, fixed, install: Box::new(install) }
+        let levels = Levels { loggers, fixed, install: Box::new(install) };
+        levels.apply();
+        levels
+    }
+
+    fn apply(&self) {
+        let directives = self.loggers.iter().filter_map(|(name, level)| match name.as_str() {
+            ROOT => level.map(|level| level.to_string()),
+            DECISIONS => Some(format!("{name}={}", self.effective(name))),
+            _ => level.map(|level| format!("{name}={level}")),
+        });
+        let directives: Vec<_> = directives.chain(self.fixed.iter().cloned()).collect();
+        (self.install)(EnvFilter::new(directives.join(",")));
     }
 
     fn effective(&self, logger: &str) -> LevelFilter {
         let mut ancestors = self.loggers.iter().rev().filter(|(name, _)| logger.starts_with(*name));
         let level = ancestors.find_map(|(_, level)| *level);
-        level.or(self.loggers[ROOT]).unwrap_or(LevelFilter::OFF)
+        level.unwrap_or(match self.loggers[ROOT] {
+            // Differs from Kafka, which has a file for them: denials cannot fill the default log.
+            Some(LevelFilter::INFO) if logger == DECISIONS => LevelFilter::WARN,
+            root => root.unwrap_or(LevelFilter::OFF),
+        })
     }
 }
 
@@ -64,12 +84,6 @@ impl Loggers for Levels {
     fn set_level(&mut self, logger: &str, level: Option<&str>) {
         let level = level.map(|level| level.parse().unwrap_or(LevelFilter::OFF));
         self.loggers.insert(logger.to_owned(), level);
-        let directives = self.loggers.iter().filter_map(|(name, level)| {
-            level.map(
-                |level| if name == ROOT { level.to_string() } else { format!("{name}={level}") },
-            )
-        });
-        let directives: Vec<_> = directives.chain(self.fixed.iter().cloned()).collect();
-        (self.install)(EnvFilter::new(directives.join(",")));
+        self.apply();
     }
 }

@@ -7,14 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, panic, process};
 
+use quorate_rpc::audit::{CHANGES, DECISIONS};
 use tracing::level_filters::LevelFilter;
+use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::RecordFields;
-use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 
 use super::levels::Levels;
-use super::queue::Queue;
+use super::queue::{Kind, Queue};
 use crate::failure::{Exit, Failure};
 
 /// How long the process waits at exit for stderr to accept the last lines.
@@ -45,14 +47,21 @@ impl Log {
             )
         })?;
         let report = |total| {
-            tracing::warn!(total, "log lines were dropped because stderr was blocked or failing");
+            const MESSAGE: &str = "log lines were dropped because stderr was blocked or failing";
+            // A filter that passes only audit lines must not hide their loss.
+            if tracing::enabled!(Level::WARN) {
+                tracing::warn!(total, "{MESSAGE}");
+            } else if tracing::enabled!(target: CHANGES, Level::WARN) {
+                tracing::warn!(target: CHANGES, total, "{MESSAGE}");
+            } else {
+                tracing::warn!(target: DECISIONS, total, "{MESSAGE}");
+            }
         };
         let queue = Queue::start(io::stderr(), report)
             .map_err(|error| super::internal(format!("cannot start the log thread: {error}")))?;
         let log = Log { queue, format };
-        let writer = log.clone();
         let builder = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter);
-        let builder = builder.with_writer(move || writer.clone());
+        let builder = builder.with_writer(log.clone());
         let levels = match format {
             Format::Text => {
                 let builder = builder.with_ansi(io::stderr().is_terminal());
@@ -76,7 +85,7 @@ impl Log {
     /// because printing it directly could block.
     pub(super) fn finish(self, result: Result<(), Failure>) -> Result<(), Failure> {
         let result = result.map_err(|failure| {
-            self.queue.push(format!("{failure}\n"));
+            self.queue.push(Kind::General, format!("{failure}\n"));
             Failure::new("").exit(failure.exit)
         });
         self.queue.flush(FLUSH_TIMEOUT);
@@ -87,10 +96,13 @@ impl Log {
         let queue = self.queue.clone();
         panic::set_hook(Box::new(move |panic| {
             let message = escape(&panic.to_string());
-            queue.push(format!("error: internal error, please report it: {message}\n"));
+            queue.push(
+                Kind::General,
+                format!("error: internal error, please report it: {message}\n"),
+            );
             let backtrace = Backtrace::capture();
             if backtrace.status() == BacktraceStatus::Captured {
-                queue.push(format!("{backtrace}\n"));
+                queue.push(Kind::General, format!("{backtrace}\n"));
             }
             queue.flush(FLUSH_TIMEOUT);
             process::exit(Exit::Internal as i32);
@@ -98,16 +110,43 @@ impl Log {
     }
 }
 
-/// The subscriber writes each event in one call.
-impl io::Write for Log {
+impl<'a> MakeWriter<'a> for Log {
+    type Writer = Line<'a>;
+
+    fn make_writer(&'a self) -> Line<'a> {
+        Line { log: self, kind: Kind::General }
+    }
+
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> Line<'a> {
+        let kind = match event.target() {
+            // The report of dropped lines must not wait for the capacity that has run out.
+            _ if *event.level() == Level::WARN => Kind::General,
+            CHANGES => Kind::Change,
+            DECISIONS => Kind::Decision,
+            _ => Kind::General,
+        };
+        Line { log: self, kind }
+    }
+}
+
+/// The destination of one event, which the subscriber writes in one call.
+pub(super) struct Line<'a> {
+    log: &'a Log,
+    kind: Kind,
+}
+
+impl io::Write for Line<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let line = String::from_utf8_lossy(bytes);
-        self.queue.push(match self.format {
-            // Its fields are already escaped, and its own colours must stay.
-            Format::Text => line.into_owned(),
-            // JSON itself escapes only the characters below U+0020.
-            Format::Json => escape(line.trim_end()) + "\n",
-        });
+        self.log.queue.push(
+            self.kind,
+            match self.log.format {
+                // Its fields are already escaped, and its own colours must stay.
+                Format::Text => line.into_owned(),
+                // JSON itself escapes only the characters below U+0020.
+                Format::Json => escape(line.trim_end()) + "\n",
+            },
+        );
         Ok(bytes.len())
     }
 
@@ -120,7 +159,9 @@ impl io::Write for Log {
 fn parse_filter(filter: &str) -> Result<EnvFilter, String> {
     let mut directives = filter.split(',').filter(|directive| !directive.is_empty()).peekable();
     directives.peek().ok_or("it is empty")?;
-    let names_module = |word: &str| word.starts_with("quorate") || word.contains(['=', '[', ']']);
+    let names_module = |word: &str| {
+        word.starts_with("quorate") || word == DECISIONS || word.contains(['=', '[', ']'])
+    };
     match directives.find(|word| !names_module(word) && word.parse::<LevelFilter>().is_err()) {
         Some(word) => Err(format!("{word:?} is not a log level")),
         None => EnvFilter::try_new(filter).map_err(|error| error.to_string()),

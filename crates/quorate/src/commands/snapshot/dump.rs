@@ -13,8 +13,9 @@ use crate::progress::Meter;
 Prints one line per batch and per record, including control records, in the format of `quorate
 log dump` and kafka-dump-log --cluster-metadata-decoder. The file is streamed, so it can have
 any size. If it is damaged, everything readable is printed, and a batch with a bad CRC has
-`isvalid: false`. A record of an unknown type is not an error: it is printed as `unknown type N`
-with its bytes. The records of a program that embeds the library are printed as bytes.
+`isvalid: false`. A record of an unknown type is not an error: it is printed as `unknown type N`.
+The contents of both need --show-secrets, as do the records of a program that embeds the library,
+which are printed as bytes.
 
 With --json, each batch is an object with `records`. A record has `type`, `version` and `data`;
 or `control` and `value`; or `unknownType` and `bytes`; or only `bytes`. For a damaged file, the
@@ -34,7 +35,7 @@ pub(crate) struct Args {
     /// Print one JSON object per batch.
     #[arg(long)]
     json: bool,
-    /// Print passwords and SCRAM keys, which are hidden by default.
+    /// Print passwords, SCRAM keys, undecoded bytes and the records of damaged batches.
     #[arg(long)]
     show_secrets: bool,
 }

@@ -136,3 +136,38 @@ fn a_controller_that_would_elect_any_replica_is_refused() {
     refused(&install, 1, "sets unclean.leader.election.enable=true");
     assert!(!site.path("7").exists());
 }
+
+#[test]
+fn a_late_broker_refuses_to_lose_messages_until_that_is_accepted() {
+    let site = Site::new();
+    site.write_log(1, &log(&[]));
+    site.write_replica(102, "t-0", 1, &[0]);
+    site.execute(&site.recover(&[1], &["102"]));
+    site.write_log(101, &log(&[]));
+    site.write_replica(101, "t-0", 1, &[0, 0, 0]);
+    let install = site.install(101, "broker");
+    let dry_run = json(&install.replace(" --execute", ""));
+    assert!(dry_run["risks"][0]["items"][0].as_str().unwrap().starts_with("t-0 on broker 101"));
+    refused(&install, 1, "not accepted: stray-replicas");
+    assert!(site.path("101").join(LOG_DIR).exists());
+    assert_eq!(json(&format!("{install} --accept stray-replicas"))["executed"], true);
+    assert_eq!(json(&install)["action"], "nothing");
+    // The plan's history reaches the inventory for a later recovery.
+    let inventory = fs::read(site.path(site.inventory(101, "again"))).unwrap();
+    let inventory: Value = serde_json::from_slice(&inventory).unwrap();
+    assert_ne!(inventory["directories"][0]["history"]["views"].as_array().unwrap().len(), 0);
+}
+
+#[test]
+fn a_retired_controller_that_has_partitions_is_not_to_be_wiped() {
+    let site = Site::new();
+    site.write_log(1, &log(&[]));
+    site.execute(&site.recover(&[1], &[]));
+    refused(
+        &site.install(1, "controller"),
+        1,
+        "once the new quorum runs, move its directory aside",
+    );
+    site.write_replica(1, "t-0", 1, &[0]);
+    refused(&site.install(1, "controller"), 1, "keep its directories");
+}

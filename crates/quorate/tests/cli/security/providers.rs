@@ -172,17 +172,34 @@ fn changed_secrets_are_reloaded_and_a_failure_keeps_the_certificates() {
 }
 
 #[test]
-fn a_store_from_a_directory_is_reloaded() {
+fn stores_from_a_directory_and_from_a_file_are_reloaded() {
     let (api, new) = (Api::start(), Authority::new("new").unwrap());
-    let file = api.account.path().join("trusted");
-    replace_file(&file, api.ca.pem()).unwrap();
+    let (dir, old) = (api.account.path(), &api.ca);
+    let trust = |ca: &Authority| {
+        replace_file(&dir.join("trust"), &format!("ca={}", ca.pem().replace('\n', " "))).unwrap();
+    };
+    trust(old);
+    replace_file(&dir.join("tls.key"), api.identity.key_pem()).unwrap();
+    replace_file(&dir.join("tls.crt"), api.identity.chain_pem()).unwrap();
     let home = api.start_node(&format!(
-        "listener.name.controller.ssl.truststore.certificates=${{dir:{}:trusted}}",
-        api.account.path().display()
+        "config.providers=dir,file\n\
+         config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
+         listener.name.controller.ssl.keystore.key=${{dir:{0}:tls.key}}\n\
+         listener.name.controller.ssl.keystore.certificate.chain=${{dir:{0}:tls.crt}}\n\
+         listener.name.controller.ssl.truststore.certificates=${{file:{0}/trust:ca}}",
+        dir.display()
     ));
-    assert!(open(&home, &new, &api.ca).is_none());
-    replace_file(&file, new.pem()).unwrap();
-    wait_until("the new CA", || open(&home, &new, &api.ca).is_some());
+    assert!(open(&home, &new, old).is_none());
+    trust(&new);
+    wait_until("the new CA", || open(&home, &new, old).is_some());
+
+    // As with cert-manager, the two files change one after the other.
+    let renewed = new.issue("node").unwrap();
+    replace_file(&dir.join("tls.key"), renewed.key_pem()).unwrap();
+    home.wait_for("keystore.key: not reloaded");
+    assert!(open(&home, &new, old).is_some());
+    replace_file(&dir.join("tls.crt"), renewed.chain_pem()).unwrap();
+    wait_until("the new certificate", || open(&home, &new, &new).is_some());
 }
 
 #[test]

@@ -287,7 +287,7 @@ fn of_a_damaged_snapshot_all_is_printed_that_can_be_read() {
 }
 
 #[test]
-fn records_of_unknown_types_are_shown_as_bytes() {
+fn records_of_unknown_types_are_shown_as_bytes_on_request() {
     let id = OffsetAndEpoch::new(Offset(7), Epoch(2));
     let content = SnapshotContent { id, last_contained_log_timestamp: 5, control: Vec::new() };
     let records = [&b"\x01\x14\x00\x00"[..], b"\x01\xc8\x01\x03\xab\xcd"].map(Bytes::from_static);
@@ -297,11 +297,15 @@ fn records_of_unknown_types_are_shown_as_bytes() {
     let file = place.path().join(checkpoint::file_name(id));
     fs::write(&file, batches.concat()).expect("written");
     let file = file.display().to_string();
-    let output = quorate(["snapshot", "dump", &file]);
+    let hidden = text(&quorate(["snapshot", "dump", &file]).stdout);
+    assert!(hidden.contains("unknown type 200, version 3, 2 bytes [hidden]"), "{hidden}");
+    let hidden = text(&quorate(["snapshot", "dump", "--json", &file]).stdout);
+    assert!(hidden.contains(r#""bytes":"[hidden]""#), "{hidden}");
+    let output = quorate(["snapshot", "dump", "--show-secrets", &file]);
     assert_eq!((output.status.code(), text(&output.stderr)), (Some(0), String::new()));
     let printed = text(&output.stdout);
     assert!(printed.contains("payload: unknown type 200, version 3, 2 bytes abcd"), "{printed}");
-    let output = quorate(["snapshot", "dump", "--json", &file]);
+    let output = quorate(["snapshot", "dump", "--json", "--show-secrets", &file]);
     let data = text(&output.stdout).lines().nth(1).map(str::to_owned).expect("the second batch");
     let data: Value = serde_json::from_str(&data).expect("JSON");
     assert_eq!(data["records"][1]["unknownType"], 200);
@@ -319,7 +323,7 @@ fn records_of_unknown_types_are_shown_as_bytes() {
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stderr).contains("position "), "{}", text(&output.stderr));
     let printed = text(&output.stdout);
-    assert!(printed.contains("controlType: UNKNOWN(9), 5 bytes 0000000000"), "{printed}");
+    assert!(printed.contains("controlType: UNKNOWN(9), 5 bytes [hidden]"), "{printed}");
     assert_eq!(quorate(["snapshot", "verify", &file]).status.code(), Some(1));
 }
 

@@ -1,7 +1,7 @@
-//! A broker never becomes a voter.
+//! A broker never becomes a voter, and is never taken for a controller.
 
 use std::io::{Read as _, Write as _};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 
 use quorate_admin::{Endpoint, block_on};
 use quorate_testkit::{FakeBroker, NodeSpec, ProcessCluster, closed_port, free_port};
@@ -14,15 +14,23 @@ use quorate_wire::message::{
 };
 
 use super::{done, quorum, refused, voters};
-use crate::support::{BINARY, wait_until};
+use crate::support::{BINARY, quorate, text, wait_until};
 
 /// Starts a listener that responds to ApiVersions as a broker does: with kraft.version, without Vote.
-fn broker_listener() -> u16 {
+/// With the port of a `leader`, it forwards DescribeQuorum there.
+fn broker_listener(leader: Option<u16>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let api = ApiKey::ApiVersions;
+    let (produce, describe) = ((0, 12), leader.map(|_| (ApiKey::DescribeQuorum.code(), 2)));
+    let apis = [(api.code(), 5), produce].into_iter().chain(describe);
+    let apis = apis.map(|(api_key, max_version)| ApiVersion {
+        api_key,
+        max_version,
+        ..Default::default()
+    });
     let response = ApiVersionsResponse {
-        api_keys: vec![ApiVersion { api_key: api.code(), max_version: 5, ..Default::default() }],
+        api_keys: apis.collect(),
         supported_features: vec![SupportedFeatureKey {
             name: "kraft.version".to_owned(),
             max_version: 1,
@@ -37,7 +45,16 @@ fn broker_listener() -> u16 {
                 while stream.read_exact(&mut size).is_ok() {
                     let mut request = vec![0; u32::from_be_bytes(size) as usize];
                     stream.read_exact(&mut request).unwrap();
-                    let header = RequestHeader::read(&mut request.into()).unwrap();
+                    let header = RequestHeader::read(&mut request.clone().into()).unwrap();
+                    if let Some(port) = leader.filter(|_| header.request_api_key != api.code()) {
+                        let mut leader = TcpStream::connect(("127.0.0.1", port)).unwrap();
+                        leader.write_all(&[&size, &request[..]].concat()).unwrap();
+                        leader.read_exact(&mut size).unwrap();
+                        stream.write_all(&size).unwrap();
+                        let len = u32::from_be_bytes(size).into();
+                        std::io::copy(&mut leader.take(len), &mut stream).unwrap();
+                        continue;
+                    }
                     let (version, id) = (header.request_api_version, header.correlation_id);
                     let frame = encode_response(api, version, id, &response).unwrap().concat();
                     stream.write_all(&frame).unwrap();
@@ -79,7 +96,7 @@ fn a_broker_is_refused_and_a_combined_node_is_added() {
     let mut cluster = builder.start().unwrap();
     cluster.wait_for_leader(0).unwrap();
     let leader = cluster.node(1).unwrap().endpoint();
-    let port = broker_listener();
+    let port = broker_listener(None);
     let _brokers = [2, 101, 102, 103]
         .map(|id| FakeBroker::start_at(&cluster, id, ("127.0.0.1", port), None).unwrap());
     // Node 102 was a combined node, and node 103 is one that does not fetch yet.
@@ -124,4 +141,31 @@ fn a_broker_is_refused_and_a_combined_node_is_added() {
     assert!(error.contains("is the listener of node 1"), "{error}");
     assert_eq!(voters(&leader), [1]);
     done("add 2", &leader);
+}
+
+#[test]
+fn a_command_finds_the_controllers_through_a_broker_or_names_the_broker() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path());
+    let mut cluster = builder.controllers(vec![NodeSpec::quorate(); 2]).start().unwrap();
+    let leader = cluster.wait_for_voters().unwrap().leader;
+    let (forwarding, alone) = (broker_listener(cluster.port(leader).ok()), broker_listener(None));
+    let backup = format!("backup --output {}", dir.path().join("backup").display());
+    let transfer = format!("quorum transfer --to {}", 3 - leader);
+    let run = |command: &str, port: u16| {
+        let output =
+            quorate(format!("{command} --bootstrap-controller 127.0.0.1:{port}").split(' '));
+        (output.status.code(), format!("{}{}", text(&output.stdout), text(&output.stderr)))
+    };
+    let working = [&backup, "metadata", "quorum describe", "broker list", &transfer];
+    let others = ["doctor", "snapshot create", "quorum add 3", "quorum remove 2", "quorum upgrade"];
+    for command in working.into_iter().chain(others) {
+        let (code, said) = run(command, alone);
+        assert!(code == Some(1) && said.contains("is a broker's listener"), "{command}: {said}");
+        assert!(!said.contains("restart") && !said.contains("waiting"), "{command}: {said}");
+    }
+    for command in working {
+        let (code, said) = run(command, forwarding);
+        assert_eq!(code, Some(0), "{command}: {said}");
+    }
 }

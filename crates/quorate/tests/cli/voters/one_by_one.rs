@@ -106,7 +106,7 @@ fn what_would_stop_the_quorum_is_refused_unless_it_is_forced() {
         "{shown}"
     );
     assert!(
-        shown.contains("which is not a voter: run `quorate quorum remove 3`, then `add 3`"),
+        shown.contains("if the old disk is gone, run `quorate quorum remove 3`, then `add 3`"),
         "{shown}"
     );
     done("remove 3", &first);

@@ -121,6 +121,11 @@ public final class Clients {
                         }
                         report("acknowledged", metadata.partition(), metadata.offset(), value);
                     });
+                    // A broker takes any sequence number as a producer's first. If it refuses the
+                    // first batch of a new partition and takes the second, the first stays refused.
+                    if (sent == PARTITIONS) {
+                        producer.flush();
+                    }
                 }
                 Thread.sleep(100);
             }

@@ -69,14 +69,14 @@ impl Setup {
         match self.case {
             Case::Pem | Case::Pkcs12 | Case::Jks => "SSL",
             Case::Plain | Case::ScramSha256 | Case::Gssapi => "SASL_PLAINTEXT",
-            Case::ScramSha512 | Case::Oauthbearer => "SASL_SSL",
+            Case::ScramSha512 | Case::Oauthbearer | Case::PlainJks => "SASL_SSL",
         }
     }
 
     fn store_type(&self) -> &'static str {
         match self.case {
             Case::Pkcs12 => "PKCS12",
-            Case::Jks => "JKS",
+            Case::Jks | Case::PlainJks => "JKS",
             _ => "PEM",
         }
     }
@@ -85,7 +85,7 @@ impl Setup {
     fn mechanism(&self) -> Option<&'static str> {
         match self.case {
             Case::Pem | Case::Pkcs12 | Case::Jks => None,
-            Case::Plain => Some("PLAIN"),
+            Case::Plain | Case::PlainJks => Some("PLAIN"),
             Case::ScramSha256 => Some("SCRAM-SHA-256"),
             Case::ScramSha512 => Some("SCRAM-SHA-512"),
             Case::Oauthbearer => Some("OAUTHBEARER"),
@@ -150,7 +150,9 @@ impl Setup {
         }
         let mut kafka_opts = self.kafka_opts();
         match self.case {
-            Case::Plain => kafka_opts = self.jaas_file(user, "controller.KafkaServer", &plain)?,
+            Case::Plain | Case::PlainJks => {
+                kafka_opts = self.jaas_file(user, "controller.KafkaServer", &plain)?
+            }
             _ => lines.extend(self.login(user).iter().map(|line| format!("{prefix}{line}"))),
         }
         if self.has_scram() {
@@ -175,7 +177,7 @@ impl Setup {
     }
 
     pub(super) fn tool(&self, user: &str) -> Result<Tool> {
-        if self.case == Case::Plain {
+        if self.mechanism() == Some("PLAIN") {
             let entry = format!("{PLAIN} {};", password(user));
             let kafka_opts = self.jaas_file(user, "KafkaClient", &entry)?;
             return Ok(Tool { file: self.client(user, self.mechanism(), &[])?, kafka_opts });
@@ -195,7 +197,7 @@ impl Setup {
 
     /// The client file of this process, which has neither `KAFKA_OPTS` nor Kerberos.
     pub(super) fn observer(&self) -> Result<PathBuf> {
-        if !matches!(self.case, Case::Plain | Case::Gssapi) {
+        if !matches!(self.case, Case::Plain | Case::PlainJks | Case::Gssapi) {
             return Ok(self.tool("admin")?.file);
         }
         let login = [format!("sasl.jaas.config={PLAIN} {};", password("admin"))];

@@ -1,0 +1,157 @@
+//! Offline partitions, fenced and rejected brokers, and suspended retention.
+
+use quorate_wire::message::{
+    ClusterHealth, DescribeReplicaResponse, DescribedRejection as Rejection,
+};
+
+use super::{Finding, FindingKind, format_age, sorted};
+use crate::join_ids;
+
+/// The most brokers that one message names, and the most findings about rejected brokers.
+const MAX_LISTED: usize = 10;
+
+/// Returns the findings of a node's own controller, for pages that need no login. They leave out
+/// principals, addresses and the text of errors.
+#[doc(hidden)]
+pub fn public_cluster_findings(
+    health: &ClusterHealth,
+    view: &DescribeReplicaResponse,
+) -> Vec<Finding> {
+    let mut health = health.clone();
+    health.rejections.retain(|it| view.voters.iter().all(|voter| voter.voter_id != it.node_id));
+    health.rejections.iter_mut().for_each(|rejection| rejection.detail.clear());
+    findings(&health)
+}
+
+/// The caller has removed the rejections of controllers, which other findings report.
+pub(crate) fn findings(health: &ClusterHealth) -> Vec<Finding> {
+    let rejections = || health.rejections.iter().filter(|it| it.node_id >= 0);
+    let mut findings: Vec<_> = rejections().take(MAX_LISTED).map(rejected).collect();
+    let mut down = health.down.clone();
+    down.retain(|id| findings.iter().all(|finding| finding.node != *id));
+    findings.extend((!down.is_empty()).then(|| fenced(&down, failed_login(health))));
+    findings.extend((health.offline_count > 0).then(|| offline(health)));
+    findings.extend((health.suspended_count > 0).then(|| suspended(health)));
+    sorted(findings)
+}
+
+/// Returns the facts that are normal during a start, a restart or a decommissioning.
+pub(crate) fn facts(health: &ClusterHealth, has_active_broker: bool) -> Vec<String> {
+    let states = [
+        (&health.starting, "fenced, and starting"),
+        (&health.stopped, "fenced after an orderly shutdown"),
+        (
+            &health.unused,
+            "fenced, without replicas. `kafka-cluster.sh unregister` removes a retired broker",
+        ),
+    ];
+    let states = states.into_iter().filter(|(ids, _)| !ids.is_empty());
+    let mut facts: Vec<_> = states.map(|(ids, state)| format!("{} {state}", are(ids))).collect();
+    if let Some(login) =
+        failed_login(health).filter(|_| !has_active_broker && health.down.is_empty())
+    {
+        facts.push(format!("no broker is active, and {login}"));
+    }
+    facts
+}
+
+fn rejected(rejection: &Rejection) -> Finding {
+    let id = rejection.node_id;
+    let (what, step) = match rejection.reason.as_str() {
+        Rejection::UNAUTHORIZED => (
+            "is not authorized",
+            "Add its principal to super.users on every controller, or allow it CLUSTER_ACTION on \
+             the cluster. Then start the broker if it has exited",
+        ),
+        Rejection::CLUSTER_ID => (
+            "has another cluster id",
+            "Check that it lists the right controllers, and compare the ids with `quorate info`. \
+             Keep its directories: they may hold another cluster's data",
+        ),
+        Rejection::UNSUPPORTED => (
+            "does not support the cluster's feature levels",
+            "Run it with a Kafka release that supports them",
+        ),
+        Rejection::DUPLICATE => (
+            "is registered by another running process",
+            "Stop the second process, and give it a node.id and directories of its own",
+        ),
+        Rejection::UNREGISTERED => (
+            "runs with a registration that was removed or replaced",
+            "Stop that process. If the broker is still needed, start exactly one with this node.id",
+        ),
+        _ => ("cannot register", "Correct its configuration. The leader's log has the reason"),
+    };
+    let cause = format!("broker {id} {what}: the leader rejected a request {}", when(rejection));
+    Finding::new(FindingKind::RejectedBroker, id, &cause, step)
+}
+
+/// A client that fails to log in has no id, so this is only a hint.
+fn failed_login(health: &ClusterHealth) -> Option<String> {
+    let login = health.rejections.iter().find(|it| it.reason == Rejection::UNAUTHENTICATED)?;
+    Some(format!("a client, which may be a broker, failed to authenticate {}", when(login)))
+}
+
+fn when(rejection: &Rejection) -> String {
+    match (format_age(rejection.age_ms), rejection.detail.as_str()) {
+        (age, "") => format!("{age} ago"),
+        (age, detail) => format!("{age} ago ({detail})"),
+    }
+}
+
+fn fenced(ids: &[i32], login: Option<String>) -> Finding {
+    let mut cause = format!("{} fenced and silent, with replicas out of service", are(ids));
+    let mut step = "Start each broker that is stopped, or read its log. To retire one, first move \
+                    its replicas with kafka-reassign-partitions.sh"
+        .to_owned();
+    if let Some(login) = login {
+        cause = format!("{cause}; {login}");
+        step = format!("If that was a broker, correct its TLS or SASL settings. {step}");
+    }
+    let node = if let [id] = ids { *id } else { -1 };
+    Finding::new(FindingKind::FencedBroker, node, &cause, &step)
+}
+
+fn offline(health: &ClusterHealth) -> Finding {
+    let (count, all) = (health.offline_count, health.partitions);
+    let cause =
+        format!("partitions without a leader: {count} of {all} ({})", some(&health.offline, count));
+    let start = match health.awaited_brokers.as_slice() {
+        [] => "Bring back all brokers that have their replicas".to_owned(),
+        ids => format!("Bring back the brokers that have their data, first {}", list(ids)),
+    };
+    let step = format!("{start}. An unclean election can lose acknowledged messages");
+    Finding::new(FindingKind::OfflinePartitions, -1, &cause, &step)
+}
+
+fn suspended(health: &ClusterHealth) -> Finding {
+    let count = health.suspended_count;
+    let cause = format!(
+        "topics whose retention a recovery has suspended: {count} ({}); they grow until the \
+         brokers' disks are full",
+        some(&health.suspended, count)
+    );
+    let step = "Review their configs, then run `quorate recover cleanup --plan FILE \
+                --bootstrap-controller ADDRESS`";
+    Finding::new(FindingKind::SuspendedRetention, -1, &cause, step)
+}
+
+fn some(names: &[String], count: i32) -> String {
+    let more = if usize::try_from(count).is_ok_and(|all| all > names.len()) { ", ..." } else { "" };
+    names.join(", ") + more
+}
+
+fn list(ids: &[i32]) -> String {
+    let first = join_ids(ids.iter().copied().take(MAX_LISTED));
+    match ids.len().saturating_sub(MAX_LISTED) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
+fn are(ids: &[i32]) -> String {
+    match ids {
+        [id] => format!("broker {id} is"),
+        _ => format!("brokers {} are", list(ids)),
+    }
+}

@@ -1,0 +1,167 @@
+//! One start for every case: a new cluster, a new node, a lost disk and a restart.
+//!
+//! An empty node that finds the cluster joins it with a new directory id, so that the old disk is
+//! no voter if it returns. Otherwise it is formatted as an initial voter, and then guarded: it votes
+//! only once all other voters have confirmed that they are empty too, or a leader has restored its log.
+//! `docs/protocol/recovery.md` has the safety argument.
+
+use std::fs::{self, File};
+use std::io;
+use std::net::ToSocketAddrs as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate_admin::{Admin, VoterChange};
+use quorate_core::{Endpoint, ReplicaKey};
+use quorate_network::Connector;
+use quorate_storage::RealFs;
+use quorate_storage::format::create_dirs;
+use quorate_wire::message::Listener;
+use tokio::time::{Instant, sleep};
+
+use super::error::parse_address;
+use super::probe::{Found, probe};
+use super::{FormatError, StartError};
+use crate::Handle;
+
+/// Exists from the format until the directory has been a voter's. A node that is removed later does
+/// not add itself again.
+const MARKER_FILE: &str = "quorate-joining";
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The arguments of [`Builder::create_or_join`](super::Builder::create_or_join).
+pub(super) struct Membership {
+    pub(super) cluster: String,
+    pub(super) node: i32,
+    pub(super) voters: Vec<(i32, String)>,
+}
+
+impl Membership {
+    /// This node's address, if it is one of the voters.
+    pub(super) fn address(&self) -> Option<&String> {
+        self.voters.iter().find(|(id, _)| *id == self.node).map(|(_, address)| address)
+    }
+
+    /// Formats the directory, unless it is this node's already. It blocks.
+    pub(super) fn prepare(
+        &self,
+        dir: &Path,
+        peers: &[String],
+        connector: &Connector,
+        timeout: Duration,
+    ) -> Result<(), StartError> {
+        let format = super::format(dir, &self.cluster, self.node);
+        match format.check() {
+            Err(FormatError::AlreadyFormatted { cluster, node, .. })
+                if (&cluster, node) == (&self.cluster, self.node) =>
+            {
+                return Ok(());
+            }
+            checked => checked?,
+        }
+        if self.address().is_none() {
+            return Ok(format.joining()?);
+        }
+        let found = async { Ok(self.find_cluster(peers, connector, timeout).await) };
+        let found = quorate_admin::block_on(found)
+            .map_err(|error| crate::StartError::Thread(io::Error::other(error)))??;
+        create_dirs(&RealFs, dir).map_err(FormatError::Storage)?;
+        // The format syncs the directory.
+        File::create(dir.join(MARKER_FILE))
+            .map_err(|source| FormatError::Io { dir: dir.to_owned(), source })?;
+        Ok(match found {
+            Found::Records => format.joining(),
+            Found::Refusal => format.under_repair(true).voters(self.voters.iter().cloned()),
+            _ => format.voters(self.voters.iter().cloned()),
+        }?)
+    }
+
+    /// The guard covers only the listed voters, but the cluster may have moved to the other peers.
+    /// So only those must respond, and only their refusal counts.
+    async fn find_cluster(
+        &self,
+        peers: &[String],
+        connector: &Connector,
+        timeout: Duration,
+    ) -> Result<Found, StartError> {
+        let voters = self.voters.iter().map(|(_, address)| parse_address(address));
+        let voters = voters.collect::<Result<Vec<_>, _>>()?;
+        let mut silent = peers.iter().map(|it| parse_address(it)).collect::<Result<Vec<_>, _>>()?;
+        let deadline = Instant::now() + timeout;
+        loop {
+            silent.retain(|peer| !voters.iter().any(|voter| is_same_address(peer, voter)));
+            let (mut reason, mut is_refused) = (None, false);
+            let all = Vec::from_iter(voters.iter().chain(&silent).cloned());
+            for (address, found) in probe(connector, &self.cluster, all).await {
+                match found {
+                    Found::Records => return Ok(Found::Records),
+                    _ if !silent.contains(&address) => {}
+                    Found::Refusal => is_refused = true,
+                    Found::NoRecords => silent.retain(|peer| *peer != address),
+                    Found::Silence(error) => reason = Some(error.message().to_owned()),
+                }
+            }
+            match reason {
+                _ if is_refused => return Ok(Found::Refusal),
+                None => return Ok(Found::NoRecords),
+                Some(reason) if Instant::now() >= deadline => {
+                    return Err(StartError::Undecided { reason });
+                }
+                Some(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+}
+
+/// Whether two names can lead to one listener. It blocks on the resolver.
+fn is_same_address(a: &Endpoint, b: &Endpoint) -> bool {
+    let resolve = |it: &Endpoint| (&*it.host, it.port).to_socket_addrs().into_iter().flatten();
+    a == b || a.port == b.port && resolve(a).any(|a| resolve(b).any(|b| a == b))
+}
+
+/// Makes a listed node a voter, if the cluster that it has found lacks its directory.
+pub(super) async fn become_voter(dir: PathBuf, handle: Handle, admin: Admin, address: Endpoint) {
+    let (marker, mut last_error) = (dir.join(MARKER_FILE), String::new());
+    if !marker.exists() {
+        return;
+    }
+    while let (Some(health), Some(view)) = (handle.storage_health().await, handle.describe().await)
+    {
+        let has_caught_up = health.repair.is_none() && view.high_watermark.is_some();
+        if has_caught_up && view.is_voter && view.committed_voters.is_none() {
+            let remove = move || fs::remove_file(marker).and_then(|()| File::open(dir)?.sync_all());
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(remove).await {
+                tracing::warn!(%error, file = MARKER_FILE, "cannot remove the file");
+            }
+            return;
+        }
+        if has_caught_up
+            && !view.is_voter
+            && let Err(error) = change_voters(&admin, view.key, &address).await
+            && last_error != error.message()
+        {
+            tracing::warn!(error = error.message(), "this node cannot become a voter yet");
+            error.message().clone_into(&mut last_error);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Takes the next step. A voter with this id and another directory goes first, unless it runs.
+async fn change_voters(
+    admin: &Admin,
+    me: ReplicaKey,
+    address: &Endpoint,
+) -> quorate_admin::Result<()> {
+    let (leader, id) = (admin.leader().await?, me.id.0);
+    let is_mine = |bytes| me.directory.is_some_and(|mine| *mine.as_bytes() == bytes);
+    match leader.partition.current_voters.iter().find(|voter| voter.replica_id == id) {
+        Some(voter) if is_mine(voter.replica_directory_id.0) || leader.is_live(voter) => Ok(()),
+        Some(_) => admin.change_voter(VoterChange::remove(id)).await,
+        None => {
+            let (host, port) = (address.host.to_string(), address.port);
+            let listener = Listener { host, port, ..Default::default() };
+            admin.change_voter(VoterChange::add(id).listener(Some(listener))).await
+        }
+    }
+}

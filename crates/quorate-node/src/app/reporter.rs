@@ -1,0 +1,113 @@
+//! The task that reports a node's version and digest to the leader. On the leader, it also appends
+//! the records that change the level and ask for digests.
+
+use std::time::Duration;
+
+use quorate_core::message::{ErrorCode, QuorumDescription};
+use quorate_core::{Epoch, Instant, NodeId};
+use quorate_driver::LeaderToken;
+use quorate_network::Client;
+use tokio::time::sleep;
+
+use super::sender::Sender;
+
+/// The first interval after a leader change. It doubles with each report.
+const FIRST_INTERVAL: Duration = Duration::from_millis(25);
+const INTERVAL: Duration = Duration::from_secs(1);
+/// An observer counts until it has not fetched for this long, so that it can restart.
+const OBSERVER_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl<R: Send + 'static> Sender<R> {
+    /// Runs while the leader stays the same.
+    pub(super) async fn report(
+        &self,
+        epoch: Epoch,
+        leader: Option<NodeId>,
+        token: Option<LeaderToken>,
+    ) {
+        let (clock, mut interval, mut client) = (self.link.clock, FIRST_INTERVAL, None);
+        let (elected_at, mut checked_at) = (clock.now(), clock.now());
+        loop {
+            let (request, on_response) = self.reports.report(self.id);
+            let response = match leader {
+                Some(leader) if leader != self.id => {
+                    self.send_report(leader, &request, &mut client).await
+                }
+                _ => self.reports.on_report(clock.now(), &request).ok(),
+            };
+            response.as_deref().map(on_response);
+            let quorum = self.publish().await.filter(|quorum| quorum.epoch == epoch);
+            if let (Some(token), Some(quorum)) = (&token, quorum) {
+                let now = clock.now();
+                let mut records = Vec::from_iter(self.next_level(now, elected_at, &quorum));
+                if now.since(checked_at) >= self.digest_interval {
+                    checked_at = now;
+                    records.extend(self.reports.next_check());
+                }
+                if !records.is_empty() {
+                    // If this fails, a later round finds the same change again.
+                    drop(self.handle.append(token, records));
+                }
+                self.hand_over_if_diverged(&quorum).await;
+            }
+            sleep(interval).await;
+            interval = INTERVAL.min(interval * 2).min(self.digest_interval.max(FIRST_INTERVAL));
+        }
+    }
+
+    /// New nodes and backups copy the leader's snapshot, so a node with a wrong state must not lead.
+    async fn hand_over_if_diverged(&self, quorum: &QuorumDescription) {
+        let Some(divergence) = self.reports.divergence() else { return };
+        let voters = quorum.voters.iter().filter(|it| divergence.majority.contains(&it.key.id.0));
+        let fetching =
+            voters.filter(|it| it.last_fetch.is_some_and(|age| age < self.fetch_timeout));
+        if let Some(to) = fetching.max_by_key(|it| it.log_end).map(|it| it.key.id) {
+            tracing::warn!(%to, "the state of this leader has diverged: handing over");
+            drop(self.handle.transfer(to).await);
+        }
+    }
+
+    /// A failure needs no log line: the replica reports a leader that it cannot reach.
+    async fn send_report(
+        &self,
+        leader: NodeId,
+        request: &quorate_wire::message::EnvelopeRequest,
+        slot: &mut Option<Client>,
+    ) -> Option<Vec<u8>> {
+        let mut client = match slot.take() {
+            Some(client) => client,
+            None => self.connect(leader, self.request_timeout).await.ok()?,
+        };
+        let (response, _) = client.call(request).await.ok()?;
+        *slot = Some(client);
+        let data = response.response_data.filter(|_| response.error_code == ErrorCode::NONE.0);
+        data.map(Vec::from)
+    }
+
+    /// Updates the alarms and the status, and returns the leader's view of the replicas.
+    async fn publish(&self) -> Option<QuorumDescription> {
+        let (at, message) = self.reports.divergence().map(|it| (it.at, it.message)).unzip();
+        let (quorum, error) = self.handle.on_app_report(message).await?;
+        self.link.status.send_if_modified(|status| {
+            let is_changed = (status.diverged_at, &status.snapshot_error) != (at, &error);
+            (status.diverged_at, status.snapshot_error) = (at, error);
+            is_changed
+        });
+        quorum
+    }
+
+    fn next_level(
+        &self,
+        now: Instant,
+        elected_at: Instant,
+        quorum: &QuorumDescription,
+    ) -> Option<bytes::Bytes> {
+        let observers = quorum.observers.iter();
+        let observers =
+            observers.filter(|it| it.last_fetch.is_some_and(|age| age < OBSERVER_TIMEOUT));
+        let members: Vec<_> = quorum.voters.iter().chain(observers).map(|it| it.key.id).collect();
+        // An observer may need a fetch timeout to notice that the leader has changed.
+        let has_met_all = now.since(elected_at) >= self.fetch_timeout.saturating_mul(2);
+        self.reports.next_level(now, &members, has_met_all)
+    }
+}

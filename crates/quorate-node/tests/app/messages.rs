@@ -1,0 +1,49 @@
+//! Errors name what a program has, not the controller's flags and properties.
+
+use std::error::Error;
+use std::net::TcpListener;
+
+use quorate_node::app::{self, Replicated};
+
+use crate::{List, cluster, eventually, write};
+
+#[track_caller]
+fn assert_for_programs(error: impl Error, advice: &str) {
+    let text = error.to_string();
+    let words = [" --", "controller.", "node.id", "log.dir", "`listeners`"];
+    assert!(text.contains(advice) && !words.iter().any(|it| text.contains(it)), "{text}");
+}
+
+#[tokio::test]
+async fn errors_of_a_start_name_no_property() {
+    let (dir, taken) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let address = taken.local_addr().unwrap().to_string();
+    app::format(dir.path(), "cluster", 1).standalone(&address).unwrap();
+    let builder = || Replicated::builder(dir.path());
+    let error = builder().start(List::default()).await.unwrap_err();
+    assert_for_programs(error, "free the port, or correct the address");
+
+    let alone = builder().configure(|config| {
+        config.core.bootstrap_servers.clear();
+        config.listeners[0].port = 0;
+    });
+    let error = alone.start(List::default()).await.unwrap_err();
+    assert_for_programs(error, "`Config::bootstrap_servers`");
+}
+
+#[tokio::test]
+async fn errors_of_voter_changes_name_no_flag() {
+    let mut cluster = cluster(3).await;
+    write(&cluster.node(1), "a").await;
+    let admin = cluster.node(1).admin().with_timeout(std::time::Duration::from_secs(3));
+    for id in [2, 3] {
+        cluster.node(1).remove_voter(id).await.unwrap();
+    }
+    eventually(|| cluster.node(1).status().voters == [1]).await;
+    assert_for_programs(cluster.node(1).remove_voter(1).await.unwrap_err(), "add another voter");
+
+    for id in 1..=3 {
+        cluster.kill(id).await;
+    }
+    assert_for_programs(admin.leader().await.unwrap_err(), "check the addresses");
+}

@@ -1,0 +1,172 @@
+//! Backups, restores, and recoveries from a lost majority.
+
+use std::fs;
+use std::sync::{Arc, Mutex};
+
+use quorate_node::app::{
+    self, Backup, BackupError, FormatError, Recovery, StartError, Stopped, WriteError,
+};
+
+use crate::disk::{Stored, formatted, start};
+use crate::fleet::{Fleet, wait_for};
+use crate::{List, list, write};
+
+const LOG: &str = "__cluster_metadata-0";
+
+#[tokio::test]
+async fn a_restore_keeps_state_and_sessions_and_never_repeats_a_session_id() {
+    let mut fleet = Fleet::started().await;
+    let file = fleet.root.path().join("backup");
+    let mut in_snapshot = fleet.node(1).session().await.unwrap();
+    in_snapshot.write("a".to_owned()).await.unwrap();
+    for id in 1..=3 {
+        list(fleet.node(id)).await;
+        fleet.node(id).snapshot().await.unwrap();
+    }
+    let mut in_log = fleet.node(2).session().await.unwrap();
+    // Its batch takes several records of the backup.
+    let last = in_log.write("b".repeat(1 << 20)).await.unwrap().offset;
+    let backup = fleet.node(3).backup(&file).await.unwrap();
+    assert!(backup.end > last && backup.voters[2] == (3, fleet.address(3)), "{backup:?}");
+    assert_eq!(Backup::verify(&file).unwrap(), backup);
+    let mut lost = fleet.node(1).session().await.unwrap().id();
+    write(fleet.node(1), "lost").await;
+
+    fleet.stop(&[1]).await;
+    let error = fleet.recovery(1).restore(&file).await.unwrap_err();
+    assert!(matches!(error, BackupError::Running { .. }), "{error}");
+    let copy = Recovery::new(fleet.dir(4), 4, fleet.address(4)).cluster("copy");
+    assert_eq!(copy.restore(&file).await.unwrap().cluster, "copy");
+
+    // The second restore knows nothing of the first.
+    for voters in [&[1][..], &[1, 2, 3]] {
+        fleet.stop(&[1, 2, 3]).await;
+        (1..=3).for_each(|id| drop(fs::remove_dir_all(fleet.dir(id))));
+        assert_eq!(fleet.recovery(1).restore(&file).await.unwrap().end, backup.end);
+        fleet.start(voters).await;
+        fleet.wait_for_voters(voters).await;
+        let node = fleet.node(voters[voters.len() - 1]);
+        for (session, reply) in [(in_snapshot.id(), 1), (in_log.id(), 2)] {
+            assert_eq!(node.write_once(session, 1, "again".to_owned()).await.unwrap().reply, reply);
+        }
+        let new = node.session().await.unwrap().id();
+        assert!(new > lost);
+        let expired = node.write_once(lost, 1, "c".to_owned()).await;
+        assert_eq!(expired, Err(WriteError::SessionExpired(lost)));
+        assert_eq!(list(node).await, ["a".to_owned(), "b".repeat(20)]);
+        lost = new;
+    }
+
+    // This backup contains the earlier one.
+    write(fleet.node(2), "c").await;
+    let second = fleet.root.path().join("second");
+    fleet.node(2).backup(&second).await.unwrap();
+    fleet.stop(&[1, 2, 3]).await;
+    let error = fleet.recovery(1).restore(&file).await.unwrap_err();
+    assert!(matches!(error, BackupError::AlreadyRestored(_)), "{error}");
+    let restored = fleet.recovery(2).restore(&second).await.unwrap();
+    assert!(restored.old_log.unwrap().is_dir());
+    fleet.start(&[2]).await;
+    assert_eq!(fleet.node(2).write_once(lost, 1, "d".to_owned()).await.unwrap().reply, 4);
+    fleet.stop(&[2]).await;
+}
+
+#[tokio::test]
+async fn a_recovery_takes_the_best_log_and_rejects_a_stale_node() {
+    let mut fleet = Fleet::started().await;
+    write(fleet.node(1), "a").await;
+    fleet.stop(&[1]).await;
+    let mut session = fleet.node(2).session().await.unwrap();
+    session.write("b".to_owned()).await.unwrap();
+    let error = fleet.recovery(2).recover().await.unwrap_err();
+    assert!(matches!(error, BackupError::Storage(_)), "{error}");
+    fleet.stop(&[2, 3]).await;
+
+    let recovery = || fleet.recovery(1).source(fleet.dir(2));
+    let before = quorate_testkit::contents(fleet.root.path()).unwrap();
+    assert_eq!(recovery().dry_run(true).recover().await.unwrap().source, fleet.dir(2));
+    assert!(before == quorate_testkit::contents(fleet.root.path()).unwrap());
+    let other = formatted("other");
+    let error = recovery().source(other.path()).recover().await.unwrap_err();
+    assert!(matches!(error, BackupError::Invalid(_)), "{error}");
+    recovery().recover().await.unwrap();
+    fleet.start(&[1, 3]).await;
+    assert_eq!(fleet.node(1).write_once(session.id(), 1, "b".to_owned()).await.unwrap().reply, 2);
+    let is_retired =
+        |it: &app::Metrics| it.not_ready.as_ref().is_some_and(|it| it.code == "retired-voter");
+    wait_for(fleet.node(3), is_retired).await;
+    assert_eq!(write(fleet.node(1), "c").await, 3);
+
+    fleet.wipe(&[3]).await;
+    fleet.start(&[3]).await;
+    fleet.wait_for_voters(&[1, 3]).await;
+    assert_eq!(list(fleet.node(3)).await, ["a", "b", "c"]);
+    fleet.stop(&[1, 3]).await;
+}
+
+#[tokio::test]
+async fn a_state_on_disk_continues_if_it_is_within_the_restored_history() {
+    let fleet = Fleet::new();
+    let (dir, file) = (fleet.dir(1), fleet.root.path().join("backup"));
+    app::format(&dir, "disk", 1).standalone(fleet.address(1)).unwrap();
+    let stored = Arc::<Mutex<Stored>>::default();
+    let node = app::Replicated::builder(&dir).timeout(crate::LONG);
+    let node = node.start(crate::disk::Sum::on(&stored)).await.unwrap();
+    let mut states = vec![Stored::default()];
+    for amount in [1, 10, 100, 1000, 10_000] {
+        node.write(amount).await.unwrap();
+        states.push(stored.lock().unwrap().clone());
+        match amount {
+            10 => _ = node.snapshot().await.unwrap(),
+            1000 => _ = node.backup(&file).await.unwrap(),
+            _ => {}
+        }
+    }
+    node.shutdown().await.unwrap();
+    assert_eq!(fleet.recovery(1).restore(&file).await.unwrap().warnings.len(), 1);
+
+    let ahead = Arc::new(Mutex::new(states.pop().unwrap()));
+    let stopped = start(&dir, &ahead).await.unwrap().stopped().await;
+    assert!(matches!(&stopped, Stopped::App(why) if why.contains("move the state")), "{stopped}");
+    assert_eq!(ahead.lock().unwrap().sum, 11_111);
+    for (state, work) in states.into_iter().zip([(1, 2), (1, 2), (0, 2), (0, 1), (0, 0)]) {
+        let node = start(&dir, &Arc::new(Mutex::new(state))).await.unwrap();
+        assert_eq!(node.read(|it| (it.sum, (it.loads, it.applies))).await, Ok((1111, work)));
+        node.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_backup_changes_nothing_and_an_interrupted_recovery_is_repeated() {
+    let mut fleet = Fleet::new();
+    fleet.start_with(1, fleet.builder(1, &[1])).await;
+    write(fleet.node(1), "a").await;
+    let (dir, file) = (fleet.dir(1), fleet.root.path().join("backup"));
+    fleet.node(1).backup(&file).await.unwrap();
+    fleet.stop(&[1]).await;
+    let (bytes, before) = (fs::read(&file).unwrap(), quorate_testkit::contents(&dir).unwrap());
+    for at in (0..bytes.len()).step_by(7) {
+        let mut changed = bytes.clone();
+        changed[at] ^= 1;
+        for content in [&changed, &bytes[..at]] {
+            fs::write(&file, content).unwrap();
+            fleet.recovery(1).restore(&file).await.unwrap_err();
+        }
+    }
+    assert!(before == quorate_testkit::contents(&dir).unwrap());
+
+    // A directory in the way of the marker fails the last step, after the old log has gone.
+    let obstacle = dir.join("quorate-recovery.tmp");
+    fs::create_dir(&obstacle).unwrap();
+    fleet.recovery(1).recover().await.unwrap_err();
+    assert!(dir.join(LOG).is_dir() && !dir.join("meta.properties").exists());
+    for builder in [fleet.builder(1, &[1]), app::Replicated::builder(&dir)] {
+        let error = builder.start(List::default()).await.unwrap_err();
+        assert!(matches!(error, StartError::Format(FormatError::UnfinishedRecovery(_))), "{error}");
+    }
+    fs::remove_dir(obstacle).unwrap();
+    fleet.recovery(1).recover().await.unwrap();
+    fleet.start_with(1, fleet.builder(1, &[1])).await;
+    assert_eq!(list(fleet.node(1)).await, ["a"]);
+    fleet.stop(&[1]).await;
+}

@@ -1,0 +1,238 @@
+//! One certificate revocation list (RFC 5280, 5 and 6.3).
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use x509_parser::asn1_rs::{Any, FromDer, Tag};
+use x509_parser::extensions::{DistributionPointName, GeneralName, ParsedExtension};
+use x509_parser::revocation_list::CertificateRevocationList;
+
+use crate::tls::certificate::{Certificate, id, time};
+use crate::tls::explain::Problem;
+use crate::tls::name::{self, Canonical};
+use crate::tls::notice::{Notice, Severity};
+use crate::tls::reload::lock;
+use crate::tls::signature;
+
+/// Java's allowance for clocks that differ.
+const CLOCK_SKEW: Duration = Duration::from_secs(15 * 60);
+const MAX_WARNING_PERIOD: Duration = Duration::from_secs(30 * 86_400);
+/// The most keys of one CA whose verdicts a list remembers.
+const MAX_SIGNERS: usize = 16;
+
+/// What is known of a certificate.
+#[derive(PartialEq, Eq)]
+pub(super) enum Status {
+    /// The reason continues "because".
+    Unknown(String),
+    Valid,
+    Revoked,
+}
+
+impl Status {
+    /// Combines the results of two lists. Of two reasons, the later one is kept.
+    pub(super) fn and(self, later: Self) -> Self {
+        match (&self, &later) {
+            (Self::Revoked, _) | (Self::Valid, Self::Unknown(_)) => self,
+            _ => later,
+        }
+    }
+}
+
+pub(super) struct List {
+    pub(super) issuer: Canonical,
+    issuer_text: String,
+    key_id: Option<Vec<u8>>,
+    this_update: SystemTime,
+    /// The time and its text.
+    next_update: Option<(SystemTime, String)>,
+    scope: Scope,
+    /// The time from which each serial number is revoked.
+    revoked: HashMap<Vec<u8>, SystemTime>,
+    der: Vec<u8>,
+    /// Whether each key has signed the list, because a large list takes long to hash.
+    signers: Mutex<HashMap<Vec<u8>, bool>>,
+}
+
+/// The certificates and reasons that a list covers.
+#[derive(Default, PartialEq, Eq)]
+struct Scope {
+    /// The names of its distribution point.
+    names: Option<Vec<String>>,
+    omits_cas: bool,
+    omits_peers: bool,
+    omits_reasons: bool,
+    /// A delta list, an indirect list, or one with another critical extension.
+    is_unsupported: bool,
+}
+
+impl List {
+    /// Parses one list in DER, or any number in PEM.
+    pub(super) fn parse_all(content: &[u8]) -> Result<Vec<Self>, Problem> {
+        let lists: Option<Vec<Self>> = match content {
+            [0x30, ..] => Self::parse(content.to_vec()).map(|list| vec![list]),
+            // The PEM parser skips a block without an end, as in a file that is being written.
+            _ => pem::parse_many(content).ok().and_then(|blocks| {
+                let starts = content.windows(10).filter(|it| it == b"-----BEGIN").count();
+                (starts == blocks.len()).then_some(())?;
+                let lists = blocks.into_iter().filter(|block| block.tag() == "X509 CRL");
+                lists.map(|block| Self::parse(block.into_contents())).collect()
+            }),
+        };
+        lists.filter(|lists| !lists.is_empty()).ok_or_else(|| {
+            let cause = format!("its {} bytes are not complete revocation lists", content.len());
+            Problem::new(cause, "use DER or PEM, as `openssl ca -gencrl` writes it")
+        })
+    }
+
+    fn parse(der: Vec<u8>) -> Option<Self> {
+        let Ok(([], parsed)) = CertificateRevocationList::from_der(&der) else { return None };
+        let signed = &parsed.tbs_cert_list;
+        let is_whole = parsed_everything(&parsed) && name::is_complete(parsed.issuer());
+        if !is_whole || signed.signature != parsed.signature_algorithm {
+            return None;
+        }
+        let mut revoked = HashMap::new();
+        for entry in parsed.iter_revoked_certificates() {
+            let is_critical = entry.extensions().iter().any(|extension| extension.critical);
+            let from = if is_critical { UNIX_EPOCH } else { time(entry.revocation_date) };
+            let earliest = revoked.entry(entry.serial().to_bytes_be()).or_insert(from);
+            *earliest = from.min(*earliest);
+        }
+        let (mut scope, mut key_id) = (Scope::default(), None);
+        for extension in parsed.extensions() {
+            match extension.parsed_extension() {
+                ParsedExtension::IssuingDistributionPoint(point) => {
+                    scope.names = point.distribution_point.as_ref().map(|name| match name {
+                        DistributionPointName::FullName(names) => names.iter().map(text).collect(),
+                        DistributionPointName::NameRelativeToCRLIssuer(_) => Vec::new(),
+                    });
+                    scope.omits_cas = point.only_contains_user_certs;
+                    scope.omits_peers = point.only_contains_ca_certs;
+                    scope.omits_reasons = point.only_some_reasons.is_some();
+                    scope.is_unsupported |=
+                        point.indirect_crl || point.only_contains_attribute_certs;
+                }
+                ParsedExtension::AuthorityKeyIdentifier(it) if !extension.critical => {
+                    key_id = it.key_identifier.as_ref().map(|key| key.0.to_vec());
+                }
+                _ => {
+                    let limits = [id::DELTA_LIST, id::ISSUING_POINT];
+                    scope.is_unsupported |=
+                        extension.critical || limits.contains(&extension.oid.as_bytes());
+                }
+            }
+        }
+        let (issuer, issuer_text) = (Canonical::of(parsed.issuer()), name::format(parsed.issuer()));
+        let this_update = time(parsed.last_update());
+        let next_update = parsed.next_update().map(|next| (time(next), next.to_string()));
+        let signers = Mutex::default();
+        Some(Self {
+            issuer,
+            issuer_text,
+            key_id,
+            this_update,
+            next_update,
+            scope,
+            revoked,
+            der,
+            signers,
+        })
+    }
+
+    /// `point` has the names under which the certificate expects this list.
+    pub(super) fn status(
+        &self,
+        issuer: &Certificate<'_>,
+        certificate: &Certificate<'_>,
+        point: &[GeneralName<'_>],
+        now: SystemTime,
+    ) -> Status {
+        let unknown = |fault: &str| Status::Unknown(format!("its revocation list {fault}"));
+        let key_ids = self.key_id.as_deref().zip(certificate.authority_key_id());
+        if self.issuer != certificate.issuer_name()
+            || key_ids.is_some_and(|(own, expected)| own != expected)
+            || !self.is_signed_by(issuer)
+        {
+            return unknown("is not signed by its CA with a supported algorithm");
+        }
+        let scope = &self.scope;
+        if scope.is_unsupported {
+            return unknown("is a delta or indirect list, or has an unsupported extension");
+        }
+        let is_revoked = |&from: &SystemTime| from <= now;
+        if self.revoked.get(&certificate.0.serial.to_bytes_be()).is_some_and(is_revoked) {
+            return Status::Revoked;
+        }
+        let is_named = |names: &Vec<String>| point.iter().any(|it| names.contains(&text(it)));
+        let is_omitted = if certificate.0.is_ca() { scope.omits_cas } else { scope.omits_peers };
+        match &self.next_update {
+            _ if is_omitted || !scope.names.as_ref().is_none_or(is_named) => {
+                unknown("is for other certificates")
+            }
+            _ if scope.omits_reasons => unknown("covers only some reasons"),
+            _ if now + CLOCK_SKEW < self.this_update => unknown("is not valid yet"),
+            None => unknown("has no time of the next update"),
+            Some((next, date)) if *next + CLOCK_SKEW < now => {
+                unknown(&format!("expired on {date}"))
+            }
+            Some(_) => Status::Valid,
+        }
+    }
+
+    fn is_signed_by(&self, issuer: &Certificate<'_>) -> bool {
+        let mut signers = lock(&self.signers);
+        if signers.len() > MAX_SIGNERS {
+            signers.clear();
+        }
+        let verify = || signature::verify(issuer.0.public_key(), &self.der).is_ok();
+        *signers.entry(issuer.public_key().to_vec()).or_insert_with(verify)
+    }
+
+    /// Whether this is a later edition of `other`.
+    pub(super) fn replaces(&self, other: &Self) -> bool {
+        (&self.issuer, &self.key_id, &self.scope) == (&other.issuer, &other.key_id, &other.scope)
+            && self.next_update > other.next_update
+    }
+
+    /// Warns in the last of `parts` equal parts of the list's validity.
+    pub(super) fn expiry(&self, source: &str, parts: u32, now: SystemTime) -> Option<Notice> {
+        let (next, date) = self.next_update.as_ref()?;
+        let life = next.duration_since(self.this_update).unwrap_or_default();
+        let (severity, verb) =
+            if *next < now { (Severity::Error, "expired") } else { (Severity::Warning, "expires") };
+        (now + (life / parts).min(MAX_WARNING_PERIOD) >= *next).then(|| {
+            let text = format!(
+                "{}: the revocation list of {:?} {verb} on {date}, and 15 minutes later the \
+                 certificates of that CA are refused; publish a new list",
+                source.escape_debug(),
+                self.issuer_text
+            );
+            Notice::new(severity, text)
+        })
+    }
+}
+
+/// The parser takes malformed entries for an empty list.
+fn parsed_everything(list: &CertificateRevocationList<'_>) -> bool {
+    let signed = Any::from_der(list.as_raw()).and_then(|(_, whole)| Any::from_der(whole.data));
+    let fields = signed.ok().and_then(|(_, signed)| name::items(signed.data)).unwrap_or_default();
+    // The algorithm and the issuer are the other two sequences.
+    let entries = fields.iter().filter(|field| field.tag() == Tag::Sequence).nth(2);
+    let count = entries.map_or(Some(0), |entries| Some(name::items(entries.data)?.len()));
+    count == Some(list.tbs_cert_list.revoked_certificates.len())
+}
+
+fn text(name: &GeneralName<'_>) -> String {
+    match name {
+        GeneralName::DirectoryName(name) => format!("{:?}", Canonical::of(name)),
+        other => other.to_string(),
+    }
+}
+
+impl std::fmt::Debug for List {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("List").field("issuer", &self.issuer_text).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,141 @@
+//! The one list of security findings, in both checks, the startup log, `doctor` and the launcher.
+
+use std::fs;
+use std::process::{Command, Output};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use quorate_testkit::pki::{Authority, Leaf};
+use quorate_testkit::{HttpStub, IdentityProvider, Process, run};
+use serde_json::Value;
+
+use super::{Pairs, lines};
+use crate::support::{BINARY, Home, LEADER, TIMEOUT, quorate, refusal, success, text};
+
+const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
+
+type Variables<'a> = &'a [(&'a str, &'a str)];
+
+/// A node whose first listener is open. The second has TLS and verifies tokens.
+fn secured(stores: &Pairs, key_set: &str, more: &str) -> Home {
+    let [open, secure] = [(); 2].map(|()| quorate_testkit::free_port().unwrap());
+    Home::formatted(&format!(
+        "{}controller.listener.names=CONTROLLER,SECURE\n\
+         listeners=CONTROLLER://127.0.0.1:{open},SECURE://127.0.0.1:{secure}\n\
+         controller.quorum.bootstrap.servers=127.0.0.1:{open}\n\
+         listener.security.protocol.map=CONTROLLER:PLAINTEXT,SECURE:SASL_SSL\n\
+         sasl.enabled.mechanisms=OAUTHBEARER\nsasl.oauthbearer.jwks.endpoint.url={key_set}\n\
+         listener.name.secure.oauthbearer.sasl.server.callback.handler.class=\
+         {PACKAGE}.OAuthBearerValidatorCallbackHandler\n{more}",
+        lines(stores)
+    ))
+}
+
+fn check(home: &Home, command: &str, variables: Variables<'_>) -> (Output, Value) {
+    let mut check = Command::new(BINARY);
+    check.args([command, "check", "--json", &home.config()]).envs(variables.iter().copied());
+    let output = run(&mut check, TIMEOUT).unwrap();
+    let report = serde_json::from_slice(&output.stdout).unwrap();
+    (output, report)
+}
+
+fn messages(list: &Value) -> Vec<&str> {
+    let items = list.as_array().unwrap().iter();
+    items.map(|item| item.as_str().or(item["message"].as_str()).unwrap()).collect()
+}
+
+fn start(home: &mut Home, variables: Variables<'_>) {
+    let start = |name: &str, run: &mut Command, log: &std::path::Path| {
+        Process::start(name, run.envs(variables.iter().copied()), log)
+    };
+    home.node.start_with(start).unwrap();
+    home.wait_for(LEADER);
+}
+
+#[test]
+fn the_checks_the_log_and_doctor_report_the_same_findings() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let stores = authority.settings(dir.path(), "node").unwrap();
+    let (_, key_store) = stores.iter().find(|(key, _)| key == "ssl.keystore.location").unwrap();
+    fs::write(key_store, authority.sign(&Leaf::new("node").expired()).unwrap().pem()).unwrap();
+    let provider = IdentityProvider::start(None, Duration::from_secs(60)).unwrap();
+    let mut home = secured(&stores, &provider.url("/jwks"), "ssl.secure.random.implementation=x");
+    let file = dir.path().join("java.security");
+    fs::write(&file, "jdk.tls.disabledAlgorithms=TLSv1.2").unwrap();
+    let options = format!("-Djava.security.properties={}", file.display());
+    let variables = [
+        ("KAFKA_OPTS", options.as_str()),
+        ("KAFKA_JMX_OPTS", "-Djavax.net.ssl.keyStorePassword=hunter2"),
+        ("JAVA_TOOL_OPTIONS", "-Djavax.net.ssl.trustStore=/absent"),
+    ];
+
+    let (output, config) = check(&home, "config", &variables);
+    success(&output);
+    let (output, migration) = check(&home, "migrate", &variables);
+    assert_eq!(output.status.code(), Some(1));
+    start(&mut home, &variables);
+    let (all, log) = (messages(&config["warnings"]), home.log());
+    let expected = [
+        ("jdk.tls.disabledAlgorithms in the file of -Djava.security.properties", "problems"),
+        ("add the line sasl.oauthbearer.expected.issuer=", "problems"),
+        ("add the line sasl.oauthbearer.expected.audience=", "problems"),
+        ("\"CN=node\" expired", "problems"),
+        ("-Djavax.net.ssl.keyStorePassword is not applied", "warnings"),
+        ("-Djavax.net.ssl.trustStore is not applied", "warnings"),
+        ("ssl.secure.random.implementation: ignored", "warnings"),
+        ("the identity provider is reached without TLS", "warnings"),
+    ];
+    assert_eq!(all.len(), expected.len(), "{all:#?}");
+    for (part, list) in expected {
+        let finding = all.iter().find(|finding| finding.contains(part)).expect(part);
+        assert!(messages(&migration[list]).contains(finding), "{part}: {migration:#}");
+        let logged: Vec<_> = log.lines().filter(|line| line.ends_with(finding)).collect();
+        let level = if list == "problems" { "ERROR" } else { "WARN" };
+        assert!(matches!(logged[..], [line] if line.contains(level)), "{part}: {log}");
+    }
+    assert!(!format!("{config}{migration}{log}").contains("hunter2"));
+
+    let settings = config["settings"].as_array().unwrap();
+    let servers = settings.iter().find(|it| it["key"] == "controller.quorum.bootstrap.servers");
+    let servers = servers.unwrap()["value"].as_str().unwrap();
+    let doctor = quorate(["doctor", "--timeout", "0", "--bootstrap-controller", servers]);
+    let printed = text(&doctor.stdout);
+    assert!(doctor.status.code() == Some(1) && printed.contains("Warning: weak-security: node 1"));
+    assert!(expected[..3].iter().all(|(part, _)| printed.contains(part)), "{printed}");
+    success(&quorate(["quorum", "describe", "--bootstrap-controller", servers]));
+}
+
+#[test]
+fn accepted_differences_are_warnings_and_the_key_set_comes_through_the_proxy() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let (sender, requests) = mpsc::channel();
+    let proxy = HttpStub::start(None, move |url, _, _| {
+        let _ = sender.send(url.to_owned());
+        (503, String::new())
+    });
+    let (proxy, provider) = (proxy.unwrap(), IdentityProvider::start(None, TIMEOUT).unwrap());
+    let allowed = "sasl.oauthbearer.allow.unverified.issuer=true\n\
+        sasl.oauthbearer.allow.unverified.audience=true";
+    let url = provider.url("/jwks");
+    let mut home = secured(&authority.settings(dir.path(), "node").unwrap(), &url, allowed);
+    let options = format!(
+        "-Dhttp.proxyHost=127.0.0.1 -Dhttp.proxyPort={} -Dhttp.nonProxyHosts= \
+         -Djdk.tls.namedGroups=x25519",
+        proxy.address().port()
+    );
+
+    let java = dir.path().join("java");
+    std::os::unix::fs::symlink(BINARY, &java).unwrap();
+    let mut launcher = Command::new(java);
+    launcher.args(options.split(' ')).args(["kafka.Kafka", &home.config()]);
+    let error = refusal(&run(launcher.env("_JAVA_OPTIONS", "-javaagent:a.jar"), TIMEOUT).unwrap());
+    assert!(error.contains("-Djdk.tls.namedGroups is not applied"), "{error}");
+    assert!(error.contains("-javaagent:a.jar") && !error.contains("proxy"), "{error}");
+
+    let variables = [("KAFKA_OPTS", &*options), ("QUORATE_IGNORE_JVM_OPTIONS", "namedGroups")];
+    let (output, report) = check(&home, "migrate", &variables);
+    assert!(success(&output).contains("-Djdk.tls.namedGroups") && report["ready"] == true);
+    start(&mut home, &variables);
+    assert_eq!(requests.recv_timeout(TIMEOUT).unwrap(), url);
+    assert_eq!(provider.requests("/jwks"), [""; 0]);
+}
