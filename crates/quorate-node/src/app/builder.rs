@@ -260,6 +260,7 @@ impl<A: App> Builder<A> {
             admin,
             readiness,
             open_session,
+            keeps_format_1: self.max_format == 1,
         })))
     }
 

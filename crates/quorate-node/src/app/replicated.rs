@@ -32,6 +32,8 @@ pub(super) struct Inner<A: App> {
     pub(super) admin: Admin,
     pub(super) readiness: std::sync::Mutex<crate::readiness::Readiness>,
     pub(super) open_session: Proposal,
+    /// Whether this node prevents the switch to format 2.
+    pub(super) keeps_format_1: bool,
 }
 
 /// The result of a command that is committed, and applied on this node.
@@ -67,10 +69,10 @@ impl<A: App> Replicated<A> {
     }
 
     pub(super) async fn submit(&self, command: Proposal) -> Result<Written<A::Reply>, WriteError> {
-        if self.0.link.status.borrow().format == 1 {
-            command.check_format_1::<A::Command>()?;
+        if self.check(&command).is_err() {
+            self.wait_for_level().await?;
+            self.check(&command)?;
         }
-        self.check_version(command.required()).await?;
         match self.0.link.write(command).await? {
             (offset, Output::Reply(reply)) => Ok(Written { reply, offset }),
             _ => Err(WriteError::Unknown),
@@ -79,25 +81,34 @@ impl<A: App> Replicated<A> {
 
     /// Keeps a command out of the log while a node may be unable to read it. The replicas check the
     /// version again when they apply the command.
-    async fn check_version(&self, required: u32) -> Result<(), WriteError> {
-        let lowest = || self.0.link.status.borrow().lowest_version;
-        if required == 0 || lowest() >= Some(required) {
-            return Ok(());
+    fn check(&self, command: &Proposal) -> Result<(), WriteError> {
+        let status = self.0.link.status.borrow();
+        let (format, lowest) = (status.format, status.lowest_version);
+        drop(status);
+        if format == 1 {
+            command.check_format_1::<A::Command>()?;
         }
-        // This node may be behind, and the nodes of a new cluster need a moment to report.
+        match command.required() {
+            required if required <= lowest.unwrap_or(0) => Ok(()),
+            required => Err(WriteError::VersionTooLow { required, lowest }),
+        }
+    }
+
+    /// Catches up, and gives the nodes until the timeout to agree on a format and a version.
+    ///
+    /// Format 1 is no reason to stop waiting: a new cluster shows it too, until its first record.
+    async fn wait_for_level(&self) -> Result<(), WriteError> {
         let mut has_caught_up = false;
         let current = async {
             self.0.barriers.wait(self.0.node.handle()).await.ok()?;
             has_caught_up = true;
-            let is_known = |it: &Status| it.lowest_version.is_some() || it.format == 1;
-            self.watch().wait_for(|it| is_known(it) || it.stopped.is_some()).await.ok().map(drop)
+            let is_settled = |it: &Status| it.lowest_version.is_some() || self.0.keeps_format_1;
+            self.watch().wait_for(|it| is_settled(it) || it.stopped.is_some()).await.ok().map(drop)
         };
-        let waited = tokio::time::timeout(self.0.link.timeout, current).await;
-        match lowest() {
-            lowest if lowest >= Some(required) => Ok(()),
-            _ if waited == Ok(None) => Err(WriteError::Stopped),
-            lowest if has_caught_up => Err(WriteError::VersionTooLow { required, lowest }),
-            _ => Err(WriteError::Unavailable),
+        match tokio::time::timeout(self.0.link.timeout, current).await {
+            Ok(None) => Err(WriteError::Stopped),
+            Err(_) if !has_caught_up => Err(WriteError::Unavailable),
+            _ => Ok(()),
         }
     }
 

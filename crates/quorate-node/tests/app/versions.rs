@@ -113,12 +113,16 @@ async fn an_old_cluster_changes_its_format_only_when_voters_and_observers_agree(
     is_held.store(false, Relaxed);
     cluster.restart(1).await.unwrap();
     cluster.node(observer).read(|_| ()).await.unwrap();
+    // As on a new cluster, the write finds format 1 on a node that is ready for format 2.
+    let leader = cluster.node(1);
+    let waiting = tokio::spawn(async move { write(&leader, 1).await });
     // Without the observer, the leader would switch after two fetch timeouts.
     tokio::time::sleep(Duration::from_millis(3500)).await;
     assert_eq!(cluster.node(1).status().format, 1);
     cluster.restart(observer).await.unwrap();
     eventually(|| cluster.node(observer).status().format == 2).await;
     assert_eq!(write(&cluster.node(observer), 1).await, Ok(1));
+    assert_eq!(waiting.await.unwrap(), Ok(1));
 }
 
 #[tokio::test]
