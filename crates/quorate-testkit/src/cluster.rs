@@ -225,4 +225,23 @@ impl ProcessCluster {
         }
         Ok(found)
     }
+
+    /// Like [`Self::java_errors`], without those that a healthy cluster of Java nodes logs too.
+    #[doc(hidden)]
+    pub fn unexpected_java_errors(&self) -> Result<Vec<String>> {
+        let mut errors = self.java_errors()?;
+        errors.retain(|line| {
+            !EXPECTED_ERRORS.iter().any(|parts| parts.iter().all(|part| line.contains(part)))
+        });
+        Ok(errors)
+    }
 }
+
+/// The errors that Java may log: a newly elected Java leader rejects requests until it is active,
+/// the last controllers to stop find no successor, and a busy machine is slow.
+const EXPECTED_ERRORS: [&[&str]; 4] = [
+    &["handling request RequestHeader(apiKey=CONTROLLER_REGISTRATION", "NotControllerException"],
+    &["handling request RequestHeader(apiKey=BROKER_HEARTBEAT", "NotControllerException"],
+    &["Graceful shutdown of RaftClient failed"],
+    &["Exceptionally slow controller event"],
+];

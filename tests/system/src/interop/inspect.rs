@@ -51,7 +51,7 @@ fn run(Stage { binary, dir, .. }: &Stage, release: &Release) -> Result<String> {
         let stored = read("--directory", &node.data().to_string_lossy())?;
         ensure!(live == stored, "the leader's {source} gives {live}, its directory {stored}");
         stdout_of(Command::new(binary).args(["migrate", "check"]).arg(node.config()))?;
-        let errors = cluster.java_errors()?;
+        let errors = cluster.unexpected_java_errors()?;
         ensure!(errors.is_empty(), "Kafka logged errors: {errors:?}");
         cluster.end_all()?;
     }

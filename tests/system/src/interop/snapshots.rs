@@ -58,15 +58,6 @@ const BYTES_BETWEEN: u32 = 512 << 10;
 /// Hundreds of requests for a snapshot.
 const SLICE_BYTES: u32 = 4 << 10;
 
-/// The errors that Java may log: a newly elected Java leader rejects requests until it is active,
-/// the last controllers to stop find no successor, and a busy machine is slow.
-const EXPECTED_ERRORS: [&[&str]; 4] = [
-    &["handling request RequestHeader(apiKey=CONTROLLER_REGISTRATION", "NotControllerException"],
-    &["handling request RequestHeader(apiKey=BROKER_HEARTBEAT", "NotControllerException"],
-    &["Graceful shutdown of RaftClient failed"],
-    &["Exceptionally slow controller event"],
-];
-
 pub(super) fn cases(options: &Options) -> Vec<Case> {
     let is_static = options.is_static;
     let name = format!("interop::snapshots::{}", super::quorum_kind(is_static));
@@ -169,10 +160,7 @@ impl Scenario {
             Ok(dumped.clone())
         })?;
         say_errors(&stage.name, &self.quorum)?;
-        let unexpected = |line: &String| {
-            !EXPECTED_ERRORS.iter().any(|parts| parts.iter().all(|part| line.contains(part)))
-        };
-        if let Some(line) = self.quorum.java_errors()?.into_iter().find(unexpected) {
+        if let Some(line) = self.quorum.unexpected_java_errors()?.first() {
             bail!("an error of Java's: {line}");
         }
         let made = |make| self.seen.values().filter(|seen| **seen == make).count();

@@ -32,7 +32,7 @@ impl Loop {
         }
         self.cluster.start_controllers()?;
         let with_kafka = self.cluster.wait_for_voters()?.high_watermark;
-        let errors = self.cluster.java_errors()?;
+        let errors = self.cluster.unexpected_java_errors()?;
         if with_kafka <= end || !errors.is_empty() {
             return found("kafka", format!("committed to {with_kafka} after {end}: {errors:?}"));
         }
