@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use quorate_security::Settings;
@@ -16,7 +17,7 @@ use quorate_security::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use quorate_security::rustls::{ClientConnection, Connection, ServerConnection};
 use quorate_security::tls::{ClientTls, ServerTls, explain};
 use quorate_testkit::pki::{Authority, Identity, Leaf};
-use quorate_testkit::{NodeSpec, Release, stdout_of};
+use quorate_testkit::{NodeSpec, Release, run as output_of};
 use serde_json::Value;
 
 use super::pki::{self, Stores};
@@ -26,6 +27,8 @@ use crate::interop::brokers::clients::java_program;
 const HOST: &str = "a.example.com";
 /// The chains with several variations. Each variation also has a chain of its own.
 const RANDOM_CHAINS: usize = 600;
+/// The limit for generating the keys and running Java's handshakes, which takes minutes.
+const GENERATION: Duration = Duration::from_secs(1200);
 const MANUAL: &str = include_str!("../../../../docs/operating/certificates.md");
 const SOURCES: [(&str, &str); 3] = [
     ("Chains.java", include_str!("Chains.java")),
@@ -77,7 +80,9 @@ pub(super) fn run(stage: &Stage, release: &Release) -> Result<String> {
     for (options, count) in [("", RANDOM_CHAINS), (REVOCATION, RANDOM_CHAINS / 4)] {
         let mut java = java_program(release, &stage.dir, &SOURCES)?;
         java.args(options.split_whitespace()).arg("Chains").arg(&stage.dir);
-        for line in stdout_of(java.args(["1", &count.to_string()]))?.lines() {
+        let output = output_of(java.args(["1", &count.to_string()]), GENERATION)?;
+        ensure!(output.status.success(), "Chains: {}", String::from_utf8_lossy(&output.stderr));
+        for line in String::from_utf8(output.stdout)?.lines() {
             let case: Value = serde_json::from_str(line)?;
             counts[0] += 1;
             for role in ["client", "server"] {
