@@ -45,17 +45,28 @@ pub(super) fn keep_writing(cluster: &mut Cluster, victim: u8, lasts: Duration) -
         );
         // Large values bring the next snapshot closer.
         let command = format!("SET probe {}", "x".repeat(if hit.is_some() { 1 } else { 2000 }));
-        for node in NODES.into_iter().filter(|node| *node != victim) {
-            let written = wait_for("a write", HANG, || {
-                cluster.check()?;
-                Ok(cluster::connect(node, HANG).and_then(|mut client| client.ok(&command)).ok())
-            });
-            written.with_context(|| format!("node {node} cannot write"))?;
-        }
+        let written = write_on_the_others(victim, &command);
+        cluster.check()?;
+        written?;
         longest = longest.max(round.elapsed());
         if hit.is_some_and(|hit| hit.elapsed() >= lasts) {
             return Ok(longest);
         }
         thread::sleep(Duration::from_millis(100));
     }
+}
+
+/// Writes on all nodes but `victim` at once, so that their pauses do not add up.
+fn write_on_the_others(victim: u8, command: &str) -> Result<()> {
+    let write = |node| {
+        let written = wait_for("a write", HANG, || {
+            Ok(cluster::connect(node, HANG).and_then(|mut client| client.ok(command)).ok())
+        });
+        written.map(drop).with_context(|| format!("node {node} cannot write"))
+    };
+    thread::scope(|scope| {
+        let others = NODES.into_iter().filter(|node| *node != victim);
+        let writers: Vec<_> = others.map(|node| scope.spawn(move || write(node))).collect();
+        writers.into_iter().try_for_each(|writer| writer.join().expect("a writer panicked"))
+    })
 }
