@@ -83,6 +83,8 @@ fn a_log_cut_at_any_byte_keeps_every_whole_batch_before_it() {
 }
 
 /// What a broken file system could make of a log: any piece of one segment put anywhere in another.
+///
+/// No CRC covers a batch's offset and epoch, so one whole batch behind another's offset can be valid.
 #[test]
 fn pieces_in_the_wrong_place_are_found() {
     use proptest::prelude::*;
@@ -102,7 +104,12 @@ fn pieces_in_the_wrong_place_are_found() {
         fs.install(&log_file(&names[to]), &damaged);
         open_mem(&fs).unwrap();
         let left = batches(&fs, Path::new(DIR));
-        prop_assert!(good.starts_with(&left));
+        let mut changed = left.iter().enumerate().filter(|(n, batch)| good.get(*n) != Some(batch));
+        if let Some((_, batch)) = changed.next() {
+            // The CRC and all that it covers begin at byte 17.
+            prop_assert!(good.iter().any(|other| other[17..] == batch[17..]));
+            prop_assert_eq!(changed.next(), None);
+        }
     });
 }
 
