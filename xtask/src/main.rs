@@ -8,6 +8,7 @@ mod bench;
 mod ci;
 mod compat;
 mod dist;
+mod duration;
 mod fix;
 mod fuzz;
 mod go;
@@ -45,7 +46,7 @@ enum Check {
     Ci(ci::Options),
     /// Checks the dependencies for known vulnerabilities.
     Advisories(advisories::Options),
-    /// Runs the full form of every check that CI shortens.
+    /// Runs the full form of every check that CI shortens, and resumes a stopped run.
     Nightly(nightly::Options),
     /// Builds a tarball and a Debian package.
     Dist(dist::Options),

@@ -20,6 +20,9 @@ const POWER_CUT_OVERRIDE: &str = "QUORATE_POWER_CUT_BIN";
 /// apply.
 const SELF_CONTAINED_OVERRIDE: &str = "QUORATE_SELF_CONTAINED_BIN";
 
+/// Every environment variable that replaces a build.
+pub const OVERRIDES: [&str; 3] = [OVERRIDE, POWER_CUT_OVERRIDE, SELF_CONTAINED_OVERRIDE];
+
 const POWER_CUT: &[&str] = &["--features", "power-cut"];
 const GSSAPI: &[&str] = &["--features", "gssapi"];
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use clap::Args;
 use quorate_testkit::{End, NodeSpec, ProcessCluster};
 
@@ -21,7 +21,7 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with_all = ["duration", "partitions"])]
     quick: bool,
     /// How long to run, such as 90s, 30m or 2h. From 15m, growing resource use fails the run.
-    #[arg(long, default_value = "30m", value_parser = duration)]
+    #[arg(long, default_value = "30m", value_parser = crate::duration::parse)]
     duration: Duration,
     /// The number of partitions. Each cycle replaces a fifth of them.
     #[arg(long, default_value_t = 100_000, value_parser = count(500))]
@@ -146,15 +146,6 @@ fn judge(report: &mut Report, readings: &[Reading], is_full_run: bool) {
         let growth = most(last, index) / most(second, index);
         report.targets.push(Target::new(name, Bound::AtMost(1.1), [growth]).required(is_full_run));
     }
-}
-
-fn duration(text: &str) -> Result<Duration> {
-    for (unit, seconds) in [('s', 1), ('m', 60), ('h', 3600)] {
-        if let Some(Ok(number)) = text.strip_suffix(unit).map(str::parse::<u32>) {
-            return Ok(Duration::from_secs(u64::from(number) * seconds));
-        }
-    }
-    bail!("give a whole number and s, m or h, such as 30m")
 }
 
 #[cfg(test)]
