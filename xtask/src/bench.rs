@@ -1,4 +1,4 @@
-//! Benchmarks: each reports through [`harness`], which also generates `bench/RESULTS.md`.
+//! Benchmarks: each reports through [`harness`], and [`results`] keeps `bench/RESULTS.md`.
 //!
 //! What they run beside Quorate, and is no part of it, lies in the folder `bench`.
 
@@ -6,10 +6,10 @@ mod commit;
 mod controller;
 mod core;
 mod failover;
-mod growth;
 mod harness;
 mod kv;
 mod outage;
+mod results;
 mod sizing;
 mod snapshot;
 mod soak;
@@ -26,16 +26,16 @@ pub(crate) struct Options {
 
 #[derive(Subcommand)]
 enum What {
+    /// Measures every section of bench/RESULTS.md from this commit, and resumes a stopped run.
+    All(results::Options),
     /// Measures durable commits on three processes, against a minimal model and Apache Kafka.
     Commit(commit::Options),
     /// Measures a controller with a million partitions, against Apache Kafka.
     Controller(controller::Options),
-    /// Measures the Raft core alone: three replicas in one thread, without I/O.
+    /// Checks the allocations and instructions of the Raft core against their limits.
     Core(core::Options),
     /// Measures the time without a leader after SIGKILL and SIGTERM, against Apache Kafka.
     Failover(failover::Options),
-    /// Measures scaling with log length, observers, voters and record size.
-    Growth(growth::Options),
     /// Measures writes and linearizable reads of examples/kv, against etcd.
     Kv(kv::Options),
     /// Measures how long producers wait after the loss of a broker, against Apache Kafka.
@@ -51,11 +51,11 @@ enum What {
 /// Runs the one that was asked for.
 pub(crate) fn run(options: &Options) -> Result<String> {
     match &options.what {
+        What::All(options) => results::run(options),
         What::Commit(options) => commit::run(options),
         What::Controller(options) => controller::run(options),
         What::Core(options) => core::run(options),
         What::Failover(options) => failover::run(options),
-        What::Growth(options) => growth::run(options),
         What::Kv(options) => kv::run(options),
         What::Outage(options) => outage::run(options),
         What::Sizing(options) => sizing::run(options),

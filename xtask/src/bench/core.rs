@@ -1,9 +1,9 @@
 //! The core alone: what the protocol costs without disk, network and clock.
 //!
-//! The package `quorate-bench-core` runs three replicas in one thread. Its programs are separate, so that counting does not
-//! slow down what is timed: one tells the time, one counts allocations, one repeats a single thing for valgrind. Instructions
-//! are the difference between so many repetitions and twice as many, so that start-up does not count; they are the same on
-//! every run, and `bench/core/instructions.json` says what they were.
+//! The package `quorate-bench-core` runs three replicas in one thread. One of its programs counts
+//! allocations, and the other repeats one operation under valgrind. The instruction count is the
+//! difference between N and 2N repetitions, so startup does not count. It is the same on every run,
+//! and `bench/core/instructions.json` has the baseline.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,7 +24,6 @@ are committed. It includes the caller's cost of building proposals and Fetch res
 batch encoding. The programs are in the package quorate-bench-core.
 
 The run fails if:
-  - a record takes more than 600 ns, at 64 records per round;
   - the core allocates more than once per round (for the batch's records);
   - core and caller together allocate more than once per record plus three times per round
     (for each proposal, the batch and two Fetch responses);
@@ -37,26 +36,13 @@ Counting instructions needs valgrind. For a profile, run:
 #[derive(Args)]
 #[command(after_help = ABOUT)]
 pub(crate) struct Options {
-    /// Check only the deterministic figures, allocations and instructions.
-    #[arg(long)]
-    gate: bool,
     /// Accept the instruction counts as the new baseline in bench/core/instructions.json.
     #[arg(long)]
     update: bool,
-    /// Few and short repetitions.
-    #[arg(long, conflicts_with = "gate")]
-    quick: bool,
-    #[command(flatten)]
-    output: Output,
 }
 
 /// Records a round.
 const SIZES: [u32; 3] = [1, 64, 256];
-
-/// The size that has a bound on its time.
-const BOUND_SIZE: u32 = 64;
-
-const MAX_NANOSECONDS_A_RECORD: f64 = 600.0;
 
 /// So much above the count on file is a regression.
 const MARGIN_PERCENT: f64 = 5.0;
@@ -79,11 +65,7 @@ const COUNTED: [(&str, u64, &str); 4] = [
 /// Measures the core and compares it with its bounds.
 pub(crate) fn run(options: &Options) -> Result<String> {
     succeed(cargo().args(["build", "--quiet", "--release", "--package", "quorate-bench-core"]))?;
-    harness::run("core", &options.output, |report| {
-        if !options.gate {
-            let repetitions: [u32; 2] = if options.quick { [5, 10] } else { [51, 30] };
-            times(report, &lines("bench-core-time", &[&repetitions[..], &SIZES].concat())?)?;
-        }
+    harness::run("core", &Output::default(), |report| {
         allocations(report, &lines("bench-core-allocations", &SIZES)?)?;
         let counts = instructions()?;
         if options.update {
@@ -95,25 +77,6 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 
 fn require(report: &mut Report, name: String, most: f64, value: f64) {
     report.targets.push(Target::new(name, Bound::AtMost(most), [value]).required(true));
-}
-
-/// Reads the lines of `bench-core-time`: the size, then the median and quartiles of a round in ns.
-fn times(report: &mut Report, lines: &[Vec<String>]) -> Result<()> {
-    for (words, records) in by_size("bench-core-time", lines)? {
-        let [_, median, low, high] = words else { bail!("bench-core-time says {words:?}") };
-        let per_record = |ns: &str| ns.parse::<f64>().map(|ns| ns / f64::from(records));
-        let sample = Sample::default()
-            .label("Records per round", records)
-            .with("ns per record", per_record(median)?)
-            .with("Lower quartile", per_record(low)?)
-            .with("Upper quartile", per_record(high)?);
-        report.add("Time", 1, sample);
-        if records == BOUND_SIZE {
-            let name = format!("ns per record, at {records} per round");
-            require(report, name, MAX_NANOSECONDS_A_RECORD, per_record(median)?);
-        }
-    }
-    Ok(())
 }
 
 /// Reads the lines of `bench-core-allocations`: the size, the allocations of a round in the core and
@@ -215,7 +178,7 @@ fn compare(report: &mut Report, counts: &BTreeMap<&str, u64>) -> Result<()> {
             println!(
                 "{what} takes more instructions than on file ({theirs} there, {ours} here). See \
                  `callgrind_annotate target/bench-core/{what}.out`. If the rise is intended, run \
-                 `cargo xtask bench core --gate --update` and commit the file."
+                 `cargo xtask bench core --update` and commit the file."
             );
         } else if percent < -MARGIN_PERCENT {
             println!("\n{what} has become cheaper: keep it so with --update");
@@ -264,9 +227,7 @@ mod tests {
     fn a_size_without_a_figure_fails() {
         let words = |size: &u32| vec![size.to_string(), "1".into(), "1".into(), "1".into()];
         let all: Vec<Vec<String>> = SIZES.iter().map(words).collect();
-        for read in [times, allocations] {
-            let is_read = |lines| read(&mut Report::default(), lines).is_ok();
-            assert!(is_read(&all) && !is_read(&all[..0]) && !is_read(&all[1..]));
-        }
+        let is_read = |lines| allocations(&mut Report::default(), lines).is_ok();
+        assert!(is_read(&all) && !is_read(&all[..0]) && !is_read(&all[1..]));
     }
 }

@@ -18,13 +18,14 @@ use serde_json::{Map, Value};
 pub(super) use self::plot::Plot;
 pub(super) use self::render::number;
 pub(super) use self::target::{Bound, Target, best, median, ratios};
+use super::results::Section;
 use crate::step::{cargo, root, step, succeed, target};
 
 /// The Kafka release that the benchmarks compare with.
 pub(super) const KAFKA: &str = "4.4.0";
 
 /// The flags that every benchmark has.
-#[derive(clap::Args, Clone)]
+#[derive(clap::Args, Clone, Default)]
 pub(super) struct Output {
     /// Write every sample and target to this file.
     #[arg(long, value_name = "FILE")]
@@ -133,18 +134,17 @@ pub(super) fn run(
     measure: impl FnOnce(&mut Report) -> Result<()>,
 ) -> Result<String> {
     let base = if output.record { root() } else { target() }.join("bench");
-    let args: Vec<String> = std::env::args().skip(1).collect();
+    let section = output.record.then(|| Section::of(name)).transpose()?;
     let mut report = Report {
         benchmark: name.to_owned(),
-        command: format!("cargo xtask {}", args.join(" ")),
+        command: command(std::env::args().skip(1)),
         conditions: machine::of_quorate(&target()),
         plot_dir: base.join("plots"),
         dir: target().join("bench").join(format!("{name}-{}", std::process::id())),
         ..Report::default()
     };
     let outcome = measure(&mut report);
-    let mut markdown = render::markdown(&report);
-    println!("\n{markdown}");
+    println!("\n{}", render::markdown(&report));
     if let Some(file) = &output.json {
         write(file, &(serde_json::to_string_pretty(&report)? + "\n"))?;
     }
@@ -154,15 +154,26 @@ pub(super) fn run(
         let file = report.plot_dir.join(format!("{}.svg", plot.name()));
         write(&file, &plot.svg(&report)?)?;
         println!("plot: {}", file.display());
-        markdown += &format!("![{0}](plots/{0}.svg)\n\n", plot.name());
     }
     let verdict = render::verdict(&report);
     ensure!(!report.targets.iter().any(Target::fails_run), verdict);
-    if output.record {
-        let file = base.join("RESULTS.md");
-        write(&file, &render::replace_section(&fs::read_to_string(&file)?, name, &markdown)?)?;
+    if let Some(section) = section {
+        section.write(&render::section(&report, section))?;
     }
     Ok(verdict)
+}
+
+/// Returns the command that repeats a measurement, without the flags of [`Output`].
+fn command(mut args: impl Iterator<Item = String>) -> String {
+    let mut command = "cargo xtask".to_owned();
+    while let Some(arg) = args.next() {
+        if arg == "--json" {
+            args.next();
+        } else if arg != "--record" && !arg.starts_with("--json=") {
+            command += &format!(" {arg}");
+        }
+    }
+    command
 }
 
 /// Returns the file of a `--binary` flag, or builds the default.

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use quorate_testkit::{NodeSpec, ProcessCluster};
 
 use super::controller::{PROPERTIES, count};
-use super::harness::{self, Bound, Output, Plot, Report, Sample, Target, mib, number, ratios};
+use super::harness::{self, Bound, Output, Report, Sample, Target, mib, number, ratios};
 use crate::load::{FIRST_BROKER, Load};
 
 /// Flags of `cargo xtask bench sizing`.
@@ -118,8 +118,6 @@ pub(crate) fn run(options: &Options) -> Result<String> {
                 let with_fixed_costs = times.iter().filter(|it| **it == DELIVER).chain([&MEMORY]);
                 with_fixed_costs.for_each(|figure| judge_marginal(report, name, sizes, figure));
             }
-            let file = format!("sizing-{}", name.to_lowercase().replace(' ', "-"));
-            report.plots.push(Plot::lines(&file, name, &[&times, &[MEMORY]]));
         }
         Ok(())
     })

@@ -45,7 +45,8 @@ const QUICK: &str = "metadata.log.max.record.bytes.between.snapshots=50000";
 const SURVIVOR: i32 = 1;
 
 const TABLE: &str = "Highest use in each period";
-const FIGURES: [&str; 4] =
+const GROWTH: &str = "Last third / second third";
+pub(super) const FIGURES: [&str; 4] =
     ["Controller 1, MiB", "Any controller, MiB", "File descriptors", "Disk, MiB"];
 
 /// The minutes since the start, and the value of each of [`FIGURES`].
@@ -144,6 +145,9 @@ fn judge(report: &mut Report, readings: &[Reading], is_full_run: bool) {
     for (index, figure) in FIGURES.into_iter().enumerate() {
         let name = format!("{figure}: last third / second third");
         let growth = most(last, index) / most(second, index);
+        let sample = Sample::default().label("Resource", figure);
+        let sample = sample.with("Peak", most(readings, index)).with(GROWTH, growth);
+        report.add("Whole run", 1, sample);
         report.targets.push(Target::new(name, Bound::AtMost(1.1), [growth]).required(is_full_run));
     }
 }

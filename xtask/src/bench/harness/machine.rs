@@ -15,10 +15,11 @@ pub(in crate::bench) fn of_quorate(dir: &Path) -> Vec<String> {
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let memory = field("/proc/meminfo", "MemTotal");
     let kib = memory.and_then(|it| it.strip_suffix(" kB")?.parse::<u64>().ok()).unwrap_or(0);
+    let rustc = said("rustc", &["--version"]);
     vec![
         format!("{processor}, {cores} cores, {} GiB of memory", kib.div_ceil(1 << 20)),
         format!("Linux {}, {}", said("uname", &["-r"]), file_system(dir)),
-        format!("Quorate {}, {}", commit(), said("rustc", &["--version"])),
+        format!("Quorate {}, {}", commit(), rustc.split(" (").next().unwrap_or(UNKNOWN)),
     ]
 }
 
@@ -46,12 +47,23 @@ fn file_system(dir: &Path) -> String {
     below.max().map_or(UNKNOWN, |(_, kind)| kind).to_owned()
 }
 
-fn commit() -> String {
+/// Names the source of the binaries. A commit with changes gets the suffix `-dirty`.
+pub(in crate::bench) fn commit() -> String {
     if let Some(path) = std::env::var_os(crate::binary::OVERRIDE) {
         return format!("from {}", path.display());
     }
-    let head = said("git", &["describe", "--always", "--dirty", "--abbrev=10"]);
-    if head == UNKNOWN { env!("CARGO_PKG_VERSION").to_owned() } else { head }
+    match said("git", &["rev-parse", "--short=10", "HEAD"]) {
+        head if head == UNKNOWN => env!("CARGO_PKG_VERSION").to_owned(),
+        head if has_changes() => head + "-dirty",
+        head => head,
+    }
+}
+
+/// Returns whether a tracked file differs from the commit, other than those that `--record` writes.
+pub(in crate::bench) fn has_changes() -> bool {
+    let mut git = Command::new("git");
+    git.args(["diff", "--name-only", "HEAD", "--", ":!bench/RESULTS.md", ":!bench/plots"]);
+    !stdout_of(git.current_dir(root())).is_ok_and(|names| names.trim().is_empty())
 }
 
 /// The first line that a program prints.

@@ -1,8 +1,7 @@
-//! A report as Markdown. Every cell has the median of its rounds, and their range.
-
-use anyhow::{Context, Result};
+//! A report as Markdown. A cell has the median of its rounds, and their range.
 
 use super::{Report, Target, distinct, median};
+use crate::bench::results::{Section, WHOLE};
 
 /// Formats a number with three significant digits or as a whole number: `0.0123`, `12,345`.
 pub(in crate::bench) fn number(value: f64) -> String {
@@ -43,13 +42,21 @@ fn grid(title: &str, labels: usize, rows: &[Vec<String>]) -> String {
     format!("### {title}\n\n{}\n\n", lines.join("\n"))
 }
 
-fn table(report: &Report, title: &str) -> String {
+/// Renders a table, unless the section omits all its figures.
+fn table(report: &Report, title: &str, section: &Section) -> Option<String> {
     let samples = || report.samples.iter().filter(|sample| sample.table == title);
     let labels = distinct(samples().flat_map(|sample| sample.labels.keys().cloned()));
-    let figures = distinct(samples().flat_map(|sample| sample.figures.keys().cloned()));
+    let mut figures = distinct(samples().flat_map(|sample| sample.figures.keys().cloned()));
+    figures.retain(|figure| !section.omitted.contains(&figure.as_str()));
     let mut rows = vec![[labels.clone(), figures.clone()].concat()];
     for row in report.rows(title) {
-        let cells = figures.iter().map(|it| cell(report.series(title, &row, it).into_values()));
+        let cells = figures.iter().map(|figure| {
+            let series = report.series(title, &row, figure);
+            match section.medians.contains(&figure.as_str()) {
+                true => cell([median(series.values())]),
+                false => cell(series.into_values()),
+            }
+        });
         rows.push(row.iter().map(|&label| label.to_owned()).chain(cells).collect());
     }
     // A few rows of many figures read better as columns.
@@ -57,14 +64,20 @@ fn table(report: &Report, title: &str) -> String {
         let column = |index: usize| rows.iter().map(|row| row[index].clone()).collect();
         rows = (0..=figures.len()).map(column).collect();
     }
-    grid(title, labels.len(), &rows)
+    (!figures.is_empty()).then(|| grid(title, labels.len(), &rows))
 }
 
+/// Renders the command, the conditions and the tables.
+fn tables(report: &Report, section: &Section) -> String {
+    let mut text = format!("`{}`\n\n{}.\n\n", report.command, report.conditions.join(". "));
+    let titles = distinct(report.samples.iter().map(|sample| &sample.table));
+    text.extend(titles.into_iter().filter_map(|title| table(report, title, section)));
+    text
+}
+
+/// Renders every figure and target.
 pub(super) fn markdown(report: &Report) -> String {
-    let mut text = format!("`{}`\n\n- {}\n\n", report.command, report.conditions.join("\n- "));
-    for title in distinct(report.samples.iter().map(|sample| &sample.table)) {
-        text += &table(report, title);
-    }
+    let mut text = tables(report, &WHOLE);
     let mut rows = vec![["Figure", "Target", "Measured", "Met"].map(str::to_owned).to_vec()];
     for target in &report.targets {
         let met = if target.met { "yes" } else { "**no**" }.to_owned();
@@ -73,6 +86,18 @@ pub(super) fn markdown(report: &Report) -> String {
     if rows.len() > 1 {
         text += &grid("Targets", 2, &rows);
     }
+    text
+}
+
+/// Renders a section of `bench/RESULTS.md`. Targets are development goals, so it has none.
+pub(super) fn section(report: &Report, section: &Section) -> String {
+    let mut text = tables(report, section);
+    if section.has_ratios && !report.targets.is_empty() {
+        let mut rows = vec![["Figure", "Ratio"].map(str::to_owned).to_vec()];
+        rows.extend(report.targets.iter().map(|it| vec![it.name.clone(), measured(it)]));
+        text += &grid("Ratios", 1, &rows);
+    }
+    text.extend(report.plots.iter().map(|it| format!("![{0}](plots/{0}.svg)\n\n", it.name())));
     text
 }
 
@@ -88,16 +113,6 @@ pub(super) fn verdict(report: &Report) -> String {
         targets - missed.len(),
         missed.concat()
     )
-}
-
-/// Replaces the text between `<!-- bench NAME -->` and the next `<!-- end -->`.
-pub(super) fn replace_section(page: &str, name: &str, markdown: &str) -> Result<String> {
-    let (start, end) = (format!("<!-- bench {name} -->\n"), "<!-- end -->\n");
-    let parts =
-        page.split_once(&start).and_then(|(head, rest)| Some((head, rest.split_once(end)?)));
-    let (head, (_, tail)) =
-        parts.with_context(|| format!("RESULTS.md lacks {start:?} or {end:?}"))?;
-    Ok(format!("{head}{start}\n{markdown}{end}{tail}"))
 }
 
 #[cfg(test)]
@@ -129,9 +144,23 @@ mod tests {
     }
 
     #[test]
-    fn recording_replaces_one_section() {
-        let page = "<!-- bench a -->\nold\n<!-- end -->\n<!-- bench b -->\nkept\n<!-- end -->\n";
-        assert_eq!(replace_section(page, "a", "new\n").expect("a"), page.replace("old", "\nnew"));
-        assert!(replace_section(page, "c", "new\n").is_err());
+    fn a_section_has_only_its_figures_and_no_targets() {
+        let args = ["bench", "a", "--record", "--json", "file", "--rounds", "2"].map(str::to_owned);
+        let command = crate::bench::harness::command(args.into_iter());
+        let conditions = vec!["Linux".to_owned(), "Quorate".to_owned()];
+        let mut report = Report { command, conditions, ..Report::default() };
+        for (round, value) in (1..).zip([1.0, 3.0]) {
+            let sample = Sample::default().label("System", "a").with("Failed", 0.0);
+            report.add("Failures", round, sample.clone());
+            report.add("T", round, sample.with("ms", value).with("MiB", value));
+        }
+        report.targets.push(Target::new("a / b", Bound::AtMost(2.0), [3.0]));
+        let mut shown = WHOLE;
+        (shown.omitted, shown.medians) = (&["Failed"], &["MiB"]);
+        let expected = "`cargo xtask bench a --rounds 2`\n\nLinux. Quorate.\n\n### T\n\n\
+            | System | ms | MiB |\n|---|--:|--:|\n| a | 2 (1 to 3) | 2 |\n\n";
+        assert_eq!(section(&report, &shown), expected);
+        shown.has_ratios = true;
+        assert!(section(&report, &shown).ends_with("|---|--:|\n| a / b | 3 |\n\n"));
     }
 }
