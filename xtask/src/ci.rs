@@ -25,6 +25,8 @@ pub(crate) struct Options {
 pub(crate) const FUZZ: &str = "fuzz/Cargo.toml";
 /// The manifest of what benchmarks measure beside.
 const FLOOR: &str = "bench/floor/Cargo.toml";
+/// The manifest of the store on openraft. Only `bench kv` compiles it, and runs its clippy.
+pub(crate) const OPENRAFT: &str = "bench/openraft/Cargo.toml";
 
 type Step = (&'static str, fn() -> Result<String>);
 
@@ -54,7 +56,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
 fn format() -> Result<String> {
     succeed(cargo().args(["fmt", "--all", "--check"]))?;
     // Workspaces of their own.
-    for manifest in [FUZZ, FLOOR] {
+    for manifest in [FUZZ, FLOOR, OPENRAFT] {
         succeed(cargo().args(["fmt", "--manifest-path", manifest, "--check"]))?;
     }
     Ok(String::new())

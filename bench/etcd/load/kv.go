@@ -36,13 +36,39 @@ func (s *kvStore) get(key []byte) ([]byte, error) {
 }
 
 func (s *kvStore) isLeader() (bool, error) {
+	fields, err := s.info()
+	return err == nil && fields["leader"] == fields["id"], err
+}
+
+// countSyncs returns the total number of syncs of the nodes' logs, or nil if they do not report it.
+func countSyncs(nodes []store) (*int64, error) {
+	var total int64
+	for _, node := range nodes {
+		kv, isKv := node.(*kvStore)
+		if !isKv {
+			return nil, nil
+		}
+		fields, err := kv.info()
+		if err != nil || fields["syncs"] == "" {
+			return nil, err
+		}
+		syncs, err := strconv.ParseInt(fields["syncs"], 10, 64)
+		if err != nil {
+			return nil, err
+		}
+		total += syncs
+	}
+	return &total, nil
+}
+
+func (s *kvStore) info() (map[string]string, error) {
 	info, err := s.call([]byte("INFO"))
 	fields := map[string]string{}
 	for _, line := range strings.Fields(string(info)) {
 		name, value, _ := strings.Cut(line, ":")
 		fields[name] = value
 	}
-	return err == nil && fields["leader"] == fields["id"], err
+	return fields, err
 }
 
 // call returns a bulk string's content, or nil for OK. Any other response is an error.

@@ -1,4 +1,4 @@
-// A closed-loop load for etcd and for examples/kv. Only the protocol differs between the two.
+// A closed-loop load for etcd, examples/kv and bench/openraft. Only the protocol differs.
 //
 // It writes every key, warms up, and prints `begins` and `ends` around the measurement. It then
 // reads every key back from every node, and prints a line of JSON. Any failed request or wrong
@@ -21,7 +21,7 @@ import (
 )
 
 var (
-	system     = flag.String("system", "", "etcd or kv")
+	system     = flag.String("system", "", "etcd, or kv for the Redis protocol")
 	endpoints  = flag.String("endpoints", "", "HOST:PORT of every node, separated by commas")
 	reads      = flag.Bool("reads", false, "measure linearizable reads instead of writes")
 	spread     = flag.Bool("spread", false, "spread the clients over all nodes instead of using the leader")
@@ -99,9 +99,11 @@ func run() error {
 	go func() { done <- each(all, func(c *client) error { return c.measure(begin, end) }) }()
 	time.Sleep(time.Until(begin))
 	fmt.Println("begins")
+	syncsBefore, errBefore := countSyncs(probes)
 	time.Sleep(time.Until(end))
 	fmt.Println("ends")
-	if err := <-done; err != nil {
+	syncsAfter, errAfter := countSyncs(probes)
+	if err := errors.Join(<-done, errBefore, errAfter); err != nil {
 		return err
 	}
 
@@ -121,11 +123,15 @@ func run() error {
 		return errors.New("no request completed within the window")
 	}
 	slices.Sort(latencies)
-	return json.NewEncoder(os.Stdout).Encode(map[string]int64{
+	report := map[string]int64{
 		"operations": int64(len(latencies)),
 		"p50_us":     latencies[len(latencies)/2].Microseconds(),
 		"p99_us":     latencies[len(latencies)*99/100].Microseconds(),
-	})
+	}
+	if syncsBefore != nil && syncsAfter != nil {
+		report["syncs"] = *syncsAfter - *syncsBefore
+	}
+	return json.NewEncoder(os.Stdout).Encode(report)
 }
 
 // waitForLeader returns a connection to each node, and the index of the leader.

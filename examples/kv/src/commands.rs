@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use quorate_node::app::{Bytes, Replicated};
+use quorate_node::app::{Bytes, Metrics, Replicated};
 use redis_protocol::resp2::types::OwnedFrame as Frame;
 
 use crate::store::{Command, Store};
@@ -29,7 +29,7 @@ pub(crate) async fn execute(kv: &Replicated<Store>, request: &[&[u8]]) -> Result
         }
         (b"PING", []) => Ok(Frame::SimpleString("PONG".into())),
         (b"PING", [message]) => Ok(Frame::BulkString(message.to_vec())),
-        (b"INFO", [] | [_]) => Ok(Frame::BulkString(info(kv).into())),
+        (b"INFO", [] | [_]) => Ok(Frame::BulkString(info(kv).await.into())),
         (b"ADDVOTER", [id, address]) => {
             let address = String::from_utf8_lossy(address);
             Box::pin(kv.add_voter(node_id(id)?, &address)).await.map(ok).map_err(coded("FAILED"))
@@ -65,16 +65,17 @@ async fn write(kv: &Replicated<Store>, command: Command) -> Result<Frame, String
 }
 
 /// This node's own view, which it can give without a quorum.
-fn info(kv: &Replicated<Store>) -> String {
-    let status = kv.status();
+async fn info(kv: &Replicated<Store>) -> String {
+    let Metrics { status, sync_latency, .. } = Box::pin(kv.metrics()).await;
     let leader = status.leader.map_or("none".to_owned(), |id| id.to_string());
     let voters: Vec<String> = status.voters.iter().map(i32::to_string).collect();
     format!(
-        "id:{}\r\nleader:{leader}\r\nepoch:{}\r\nvoters:{}\r\napplied:{}\r\n",
+        "id:{}\r\nleader:{leader}\r\nepoch:{}\r\nvoters:{}\r\napplied:{}\r\nsyncs:{}\r\n",
         status.id,
         status.epoch.0,
         voters.join(","),
-        status.applied.0
+        status.applied.0,
+        sync_latency.count()
     )
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser};
 use quorate_node::app::{self, Replicated, Result};
+use redis_protocol::resp2::types::OwnedFrame as Frame;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -108,4 +109,10 @@ async fn run(options: Run) -> Result<()> {
         _ = int.recv() => {}
     }
     Ok(kv.shutdown().await?)
+}
+
+impl server::Execute for Replicated<Store> {
+    fn execute(&self, request: &[&[u8]]) -> impl Future<Output = Result<Frame, String>> + Send {
+        commands::execute(self, request)
+    }
 }

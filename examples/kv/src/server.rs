@@ -1,10 +1,10 @@
-//! Connections that speak RESP2, the Redis protocol.
+//! Connections that speak RESP2, the Redis protocol. This file does not depend on Quorate, because
+//! `bench/openraft` shares it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_node::app::{Replicated, Result};
 use redis_protocol::resp2::types::{OwnedFrame as Frame, RangeFrame, Resp2Frame as _};
 use redis_protocol::resp2::{decode::decode_range, encode::encode};
 use tokio::io::{self, AsyncReadExt as _, AsyncWriteExt as _};
@@ -12,15 +12,20 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use crate::commands::execute;
-use crate::store::Store;
+type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
 const MAX_CONNECTIONS: usize = 512;
 const MAX_REQUEST_BYTES: usize = 1 << 20;
 const MAX_ARGUMENTS: usize = 1024;
 const BUFFER_BYTES: usize = 16 << 10;
 
-pub(crate) async fn serve(listener: TcpListener, kv: &Replicated<Store>) -> Infallible {
+/// A store that executes requests.
+pub(crate) trait Execute: Clone + Send + Sync + 'static {
+    /// Returns the response to a request's words, or the text of an error.
+    fn execute(&self, request: &[&[u8]]) -> impl Future<Output = Result<Frame, String>> + Send;
+}
+
+pub(crate) async fn serve(listener: TcpListener, kv: &impl Execute) -> Infallible {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
@@ -39,14 +44,14 @@ pub(crate) async fn serve(listener: TcpListener, kv: &Replicated<Store>) -> Infa
 }
 
 /// Executes a connection's requests one at a time, so that pipelined requests keep their order.
-async fn converse(mut stream: TcpStream, kv: &Replicated<Store>) -> Result<()> {
+async fn converse(mut stream: TcpStream, kv: &impl Execute) -> Result<()> {
     stream.set_nodelay(true)?;
     let (mut input, mut output, mut consumed) = (Vec::new(), Vec::new(), 0);
     loop {
         let pending = &input[consumed..input.len().min(consumed + MAX_REQUEST_BYTES)];
         match parse(pending) {
             Ok(Some((request, length))) => {
-                respond(execute(kv, &request).await, &mut output)?;
+                respond(kv.execute(&request).await, &mut output)?;
                 consumed += length;
                 if output.len() >= BUFFER_BYTES {
                     stream.write_all(&output).await?;

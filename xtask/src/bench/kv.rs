@@ -1,14 +1,17 @@
-//! Writes and linearizable reads of `examples/kv` and etcd, from the same client program.
+//! Writes and linearizable reads of `examples/kv`, the same store on openraft, and etcd, from one
+//! client program.
 
+mod crash;
 mod etcd;
+mod openraft;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use clap::Args;
+use anyhow::{Context, Result, ensure};
+use clap::{Args, ValueEnum};
 use quorate_testkit::{Process, free_ports};
 
 use super::commit::generator::{Generators, Report, Window, number};
@@ -19,33 +22,66 @@ use crate::step::step;
 
 const CHECK: &str = "bench kv";
 
+const TABLE: &str = "Key-value store";
 const RATE: &str = "Operations/s";
 
-/// Each system's name, and for etcd the number of connections to a node, or 0 for one per client.
-/// gRPC batches the requests that share a connection, so etcd also runs that way.
-const SYSTEMS: [(&str, Option<u8>); 3] =
-    [("Quorate", None), ("etcd", Some(0)), ("etcd, shared connections", Some(1))];
+const QUORATE: &str = "Quorate";
+const BASELINE: &str = "Quorate, baseline";
+const OPENRAFT: &str = "openraft";
+const ETCD: &str = "etcd";
+const ETCD_SHARED: &str = "etcd, shared connections";
 
-struct Load {
-    name: &'static str,
-    reads: bool,
-    /// Whether the clients use all nodes, rather than the leader.
-    spread: bool,
+/// A value of `--systems`.
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum Choice {
+    Quorate,
+    Openraft,
+    Etcd,
 }
 
-const LOADS: [Load; 4] = [
-    Load { name: "writes on the leader", reads: false, spread: false },
-    Load { name: "reads on the leader", reads: true, spread: false },
-    Load { name: "writes on all nodes", reads: false, spread: true },
-    Load { name: "reads on all nodes", reads: true, spread: true },
-];
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum Load {
+    /// Writes on the leader.
+    Writes,
+    /// Reads on the leader.
+    Reads,
+    /// Writes on all nodes, without openraft.
+    SpreadWrites,
+    /// Reads on all nodes, without openraft.
+    SpreadReads,
+}
+
+impl Load {
+    fn name(self) -> &'static str {
+        match self {
+            Load::Writes => "writes on the leader",
+            Load::Reads => "reads on the leader",
+            Load::SpreadWrites => "writes on all nodes",
+            Load::SpreadReads => "reads on all nodes",
+        }
+    }
+
+    fn reads(self) -> bool {
+        matches!(self, Load::Reads | Load::SpreadReads)
+    }
+
+    fn is_spread(self) -> bool {
+        matches!(self, Load::SpreadWrites | Load::SpreadReads)
+    }
+}
 
 /// Flags of `cargo xtask bench kv`.
 #[derive(Args)]
 pub(crate) struct Options {
     /// Smoke test: one 1-second round, with the clients on the leader.
-    #[arg(long, conflicts_with_all = ["rounds", "seconds"])]
+    #[arg(long, conflicts_with_all = ["rounds", "seconds", "loads"])]
     quick: bool,
+    /// The systems to measure.
+    #[arg(long, value_delimiter = ',', default_value = "quorate,openraft,etcd")]
+    systems: Vec<Choice>,
+    /// The loads to measure.
+    #[arg(long, value_delimiter = ',', default_value = "writes,reads,spread-writes,spread-reads")]
+    loads: Vec<Load>,
     /// The number of rounds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -61,18 +97,55 @@ pub(crate) struct Options {
     /// Measure this `kv` instead of building it.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// Also measure this earlier build of `kv`.
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
+    /// Measure this `openraft-kv` instead of building it.
+    #[arg(long, value_name = "FILE")]
+    openraft_binary: Option<PathBuf>,
+    /// Use `load` and `server` from this directory instead of building bench/etcd.
+    #[arg(long, value_name = "DIR")]
+    go_binaries: Option<PathBuf>,
     #[command(flatten)]
     output: Output,
 }
 
+/// A row of the table.
+struct System {
+    name: &'static str,
+    kind: Kind,
+    binary: PathBuf,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Quorate,
+    Openraft,
+    /// `shared` is the number of connections to a node, or 0 for one per client. gRPC batches the
+    /// requests that share a connection, so etcd runs both ways.
+    Etcd {
+        shared: u8,
+    },
+}
+
+impl System {
+    /// openraft leaves the forwarding of writes to the application, so it has only the leader's loads.
+    fn runs(&self, load: Load) -> bool {
+        !(self.kind == Kind::Openraft && load.is_spread())
+    }
+}
+
 /// Measures, and prints the tables.
 pub(crate) fn run(options: &Options) -> Result<String> {
-    let kv = harness::binary(options.binary.as_ref(), || kv::build(CHECK, "release", None))?;
-    let mut go_programs = PathBuf::new();
-    step(CHECK, "build etcd", || {
-        go_programs = go::build("bench/etcd")?;
-        etcd::version()
-    })?;
+    let go_programs = harness::binary(options.go_binaries.as_ref(), build_go_programs)?;
+    let systems = build_systems(options, &go_programs)?;
+    let is_selected =
+        |load: &Load| options.loads.contains(load) && !(options.quick && load.is_spread());
+    let loads: Vec<Load> = Load::value_variants().iter().copied().filter(is_selected).collect();
+    for system in &systems {
+        let (name, has_load) = (system.name, loads.iter().any(|&load| system.runs(load)));
+        ensure!(has_load, "{name} runs none of --loads; add `writes`, or remove it from --systems");
+    }
     let (rounds, warm_up, seconds) =
         if options.quick { (1, 300, 1) } else { (options.rounds, 1000, options.seconds) };
     let window = Window {
@@ -81,43 +154,103 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         warm_up: Duration::from_millis(warm_up),
         length: Duration::from_secs(seconds),
     };
-    let bench = Bench { kv, go_programs, clients: options.clients, window };
-    let loads = &LOADS[..if options.quick { 2 } else { 4 }];
+    let bench = Bench { client: go_programs.join("load"), clients: options.clients, window };
     harness::run("kv", &options.output, |report| {
-        let (Options { clients, value_bytes, .. }, table) = (options, "Key-value store");
-        report.conditions.push(format!("etcd {}", etcd::version()?));
+        let Options { clients, value_bytes, .. } = options;
+        if options.systems.contains(&Choice::Openraft) {
+            report.conditions.push(openraft::versions()?);
+        }
+        if options.systems.contains(&Choice::Etcd) {
+            report.conditions.push(format!("etcd {}", etcd::version()?));
+        }
         report.conditions.push(format!("{clients} clients, {value_bytes}-byte values"));
+        for system in systems.iter().filter(|system| [QUORATE, OPENRAFT].contains(&system.name)) {
+            step(CHECK, &format!("kill and restart {}", system.name), || {
+                report.in_dir(|dir| crash::check(&Cluster::create(system, dir)?))
+            })?;
+        }
         for round in 1..=rounds {
-            for load in loads {
+            for &load in &loads {
+                let systems: Vec<_> = systems.iter().filter(|system| system.runs(load)).collect();
                 // Each system takes its turn at going first.
-                for (name, etcd) in SYSTEMS.into_iter().cycle().skip(round as usize - 1).take(3) {
-                    let sample = report.in_dir(|dir| bench.measure(etcd, load, dir));
-                    let sample = sample.with_context(|| format!("{}, {name}", load.name))?;
-                    report.add(table, round, sample.label("Load", load.name).label("System", name));
+                for system in systems.iter().cycle().skip(round as usize - 1).take(systems.len()) {
+                    let sample = report.in_dir(|dir| bench.measure(system, load, dir));
+                    let sample =
+                        sample.with_context(|| format!("{}, {}", load.name(), system.name))?;
+                    let sample = sample.label("Load", load.name()).label("System", system.name);
+                    report.add(TABLE, round, sample);
                 }
             }
         }
-        for load in loads {
-            let [ours, etcd @ ..] =
-                SYSTEMS.map(|it| report.series(table, &[load.name, it.0], RATE));
-            let name = format!("{}: Quorate / the faster etcd", load.name);
-            let bound = Bound::AtLeast(if load.reads { 3.0 } else { 5.0 });
-            report.targets.push(Target::new(name, bound, ratios(&ours, &best(etcd, f64::max))));
-        }
+        loads.iter().for_each(|&load| add_targets(report, load));
         Ok(())
     })
 }
 
-struct Bench {
-    kv: PathBuf,
-    go_programs: PathBuf,
-    clients: u32,
-    window: Window,
+fn build_go_programs() -> Result<PathBuf> {
+    let mut dir = PathBuf::new();
+    step(CHECK, "build etcd and the client", || {
+        dir = go::build("bench/etcd")?;
+        etcd::version()
+    })?;
+    Ok(dir)
 }
 
-impl Bench {
-    /// Measures a new cluster of three nodes.
-    fn measure(&self, etcd: Option<u8>, load: &Load, dir: &Path) -> Result<Sample> {
+/// Returns the selected systems, and builds those for which no binary was passed.
+fn build_systems(options: &Options, go_programs: &Path) -> Result<Vec<System>> {
+    let mut systems = Vec::new();
+    if options.systems.contains(&Choice::Quorate) {
+        let build = || kv::build(CHECK, "release", None);
+        let binary = harness::binary(options.binary.as_ref(), build)?;
+        systems.push(System { name: QUORATE, kind: Kind::Quorate, binary });
+    }
+    if let Some(file) = &options.baseline {
+        let binary = file.canonicalize().with_context(|| file.display().to_string())?;
+        systems.push(System { name: BASELINE, kind: Kind::Quorate, binary });
+    }
+    if options.systems.contains(&Choice::Openraft) {
+        let binary = harness::binary(options.openraft_binary.as_ref(), openraft::build)?;
+        systems.push(System { name: OPENRAFT, kind: Kind::Openraft, binary });
+    }
+    if options.systems.contains(&Choice::Etcd) {
+        for (name, shared) in [(ETCD, 0), (ETCD_SHARED, 1)] {
+            let binary = go_programs.join("server");
+            systems.push(System { name, kind: Kind::Etcd { shared }, binary });
+        }
+    }
+    Ok(systems)
+}
+
+/// Compares Quorate with each system that has run this load beside it.
+fn add_targets(report: &mut harness::Report, load: Load) {
+    let rate = |system| report.series(TABLE, &[load.name(), system], RATE);
+    let ours = rate(QUORATE);
+    let etcd = best([rate(ETCD), rate(ETCD_SHARED)], f64::max);
+    let rivals = [
+        ("the faster etcd", etcd, if load.reads() { 3.0 } else { 5.0 }),
+        ("openraft", rate(OPENRAFT), 1.5),
+        ("the baseline", rate(BASELINE), 0.95),
+    ];
+    for (rival, theirs, least) in rivals {
+        let ratios = ratios(&ours, &theirs);
+        if !ratios.is_empty() {
+            let name = format!("{}: Quorate / {rival}", load.name());
+            report.targets.push(Target::new(name, Bound::AtLeast(least), ratios));
+        }
+    }
+}
+
+/// The addresses and directories of three nodes.
+struct Cluster<'a> {
+    system: &'a System,
+    dir: &'a Path,
+    members: Vec<Member>,
+    /// Only Quorate's directories are formatted before the first start.
+    layout: Option<Layout>,
+}
+
+impl<'a> Cluster<'a> {
+    fn create(system: &'a System, dir: &'a Path) -> Result<Cluster<'a>> {
         let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let member = |(id, ports): (u8, &[u16])| Member {
             id,
@@ -125,23 +258,44 @@ impl Bench {
             client: address(ports[1]),
         };
         let members: Vec<Member> = (1..).zip(free_ports(6)?.chunks(2)).map(member).collect();
-        let endpoints: Vec<_> = members.iter().map(|member| member.client.to_string()).collect();
-        let mut client = Command::new(self.go_programs.join("load"));
-        let mut nodes: Vec<Process> = match etcd {
-            None => {
-                client.arg("--system=kv");
-                let layout = Layout::format(&self.kv, dir, members, 3)?;
-                (1..=3).map(|id| layout.start(id, None, &[])).collect::<Result<_>>()?
-            }
-            Some(shared) => {
-                client.args(["--system=etcd", &format!("--shared={shared}")]);
-                etcd::start(&self.go_programs.join("server"), dir, &members)?
-            }
+        let format = || Layout::format(&system.binary, dir, members.clone(), 3);
+        let layout = (system.kind == Kind::Quorate).then(format).transpose()?;
+        Ok(Cluster { system, dir, members, layout })
+    }
+
+    /// Starts or restarts a node.
+    fn start(&self, member: &Member, flags: &[&str]) -> Result<Process> {
+        let start = match (&self.layout, self.system.kind) {
+            (Some(layout), _) => return layout.start(member.id, None, flags),
+            (None, Kind::Openraft) => openraft::start,
+            (None, _) => etcd::start,
+        };
+        start(&self.system.binary, self.dir, &self.members, member, flags)
+    }
+}
+
+struct Bench {
+    client: PathBuf,
+    clients: u32,
+    window: Window,
+}
+
+impl Bench {
+    /// Measures a new cluster.
+    fn measure(&self, system: &System, load: Load, dir: &Path) -> Result<Sample> {
+        let cluster = Cluster::create(system, dir)?;
+        let nodes = cluster.members.iter().map(|member| cluster.start(member, &[]));
+        let mut nodes = nodes.collect::<Result<Vec<_>>>()?;
+        let endpoints: Vec<_> = cluster.members.iter().map(|it| it.client.to_string()).collect();
+        let mut client = Command::new(&self.client);
+        match system.kind {
+            Kind::Quorate | Kind::Openraft => client.arg("--system=kv"),
+            Kind::Etcd { shared } => client.args(["--system=etcd", &format!("--shared={shared}")]),
         };
         client.args([
             format!("--endpoints={}", endpoints.join(",")),
-            format!("--reads={}", load.reads),
-            format!("--spread={}", load.spread),
+            format!("--reads={}", load.reads()),
+            format!("--spread={}", load.is_spread()),
             format!("--clients={}", self.clients),
             format!("--value-bytes={}", self.window.record_bytes),
             format!("--warmup={}ms", self.window.warm_up.as_millis()),
@@ -153,11 +307,14 @@ impl Bench {
         let check = || nodes.iter_mut().chain([&mut client]).try_for_each(Process::check);
         let Report { report, before, after } = generators.measure(&self.window, check)?;
         let operations = number(&report, "/operations")?;
+        // etcd and older builds of `kv` report no syncs.
+        let syncs = report["syncs"].as_f64().filter(|_| !load.reads());
         Ok(Sample::default()
             .with(RATE, operations / self.window.length.as_secs_f64())
             .with("p50 ms", number(&report, "/p50_us")? / 1e3)
             .with("p99 ms", number(&report, "/p99_us")? / 1e3)
             .with("CPU µs/operation", after.cpu_us_since(before, operations))
+            .with("Syncs/write", syncs.map(|syncs| syncs / operations))
             .with("MiB", after.peak_mib))
     }
 }

@@ -9,22 +9,24 @@ use quorate_testkit::Process;
 use crate::kv::Member;
 use crate::step::root;
 
-/// Starts a new cluster with etcd's default settings.
-pub(super) fn start(server: &Path, dir: &Path, members: &[Member]) -> Result<Vec<Process>> {
+/// Starts a member with etcd's default settings.
+pub(super) fn start(
+    binary: &Path,
+    dir: &Path,
+    members: &[Member],
+    member: &Member,
+    flags: &[&str],
+) -> Result<Process> {
     let cluster: Vec<_> =
         members.iter().map(|m| format!("node{}=http://{}", m.id, m.raft)).collect();
-    let start = |member: &Member| {
-        let name = format!("node{}", member.id);
-        let (client, peer) =
-            (format!("http://{}", member.client), format!("http://{}", member.raft));
-        let mut server = Command::new(server);
-        server.args(["--log-level", "error", "--name", &name, "--data-dir"]).arg(dir.join(&name));
-        server.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        server.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        server.args(["--initial-cluster", &cluster.join(",")]);
-        Process::start(&name, &mut server, &dir.join(format!("{name}.log")))
-    };
-    members.iter().map(start).collect()
+    let name = format!("node{}", member.id);
+    let (client, peer) = (format!("http://{}", member.client), format!("http://{}", member.raft));
+    let mut server = Command::new(binary);
+    server.args(["--log-level", "error", "--name", &name, "--data-dir"]).arg(dir.join(&name));
+    server.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+    server.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+    server.args(["--initial-cluster", &cluster.join(",")]).args(flags);
+    Process::start(&name, &mut server, &dir.join(format!("{name}.log")))
 }
 
 /// Returns the version of etcd that `go.mod` requires.
