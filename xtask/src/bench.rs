@@ -36,7 +36,7 @@ enum What {
     Core(core::Options),
     /// Measures the time without a leader after SIGKILL and SIGTERM, against Apache Kafka.
     Failover(failover::Options),
-    /// Measures writes and linearizable reads of examples/kv, against etcd.
+    /// Measures writes and linearizable reads of examples/kv, against openraft and etcd.
     Kv(kv::Options),
     /// Measures how long producers wait after the loss of a broker, against Apache Kafka.
     Outage(outage::Options),

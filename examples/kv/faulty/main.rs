@@ -10,10 +10,8 @@
 mod journal;
 #[path = "../src/main.rs"]
 mod kv;
+// The program imports `crate::store`, and so gets this one.
 mod store;
-
-// The program finds its modules here, and so gets this crate's store.
-use kv::commands;
 
 fn main() -> std::process::ExitCode {
     kv::main()

@@ -1,6 +1,6 @@
 //! A linearizable key-value store that speaks the Redis protocol. See the README.
 
-pub(crate) mod commands;
+mod commands;
 mod server;
 pub(crate) mod store;
 
