@@ -6,13 +6,12 @@
 //! memory, so that SIGKILL loses them.
 //!
 //! - [`rounds`]: what is killed when;
-//! - [`damage`] and [`java`]: the disk faults of `--corrupt`, and its run with Apache Kafka;
+//! - [`crate::damage`] and [`java`]: the disk faults of `--corrupt`, and its run with Apache Kafka;
 //! - [`output`]: the lines that the processes print;
 //! - [`history`] and [`elections`]: what was promised, checked as it comes in and after each kill;
 //! - [`disk`] and [`verdict`]: the logs and snapshots, and what must be in them;
 //! - [`plant`]: copies of the tree with a fault in it, which the loop has to find.
 
-mod damage;
 mod disk;
 mod elections;
 mod failure;

@@ -21,14 +21,13 @@ use std::{process, thread};
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum as _};
 use quorate_testkit::Process;
-use rand_xoshiro::Xoshiro256PlusPlus;
-use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 use self::cluster::Cluster;
 use self::faults::{Injector, Kind};
 use self::history::Keys;
 use crate::network;
+use crate::random::Random;
 use crate::scratch::{self, Scratch};
 use crate::step::{output, step, target};
 use crate::{confine, go, kv};
@@ -227,37 +226,6 @@ fn judge(summary: &Summary, verdict: &Verdict, plan: &Plan, planted: bool) -> Re
         count(faults::SHUTDOWN_MS),
         verdict.slowest_ms,
     ))
-}
-
-/// A seeded source of choices.
-struct Random(Xoshiro256PlusPlus);
-
-impl Random {
-    fn new(seed: u64) -> Random {
-        Random(Xoshiro256PlusPlus::seed_from_u64(seed))
-    }
-
-    fn fork(&mut self) -> Random {
-        Random::new(self.0.next_u64())
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        self.0.next_u32() as usize % bound
-    }
-
-    fn one_in(&mut self, cases: usize) -> bool {
-        self.below(cases) == 0
-    }
-
-    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
-        items[self.below(items.len())].clone()
-    }
-
-    fn shuffled<T>(&mut self, items: impl IntoIterator<Item = T>) -> Vec<T> {
-        let mut items: Vec<T> = items.into_iter().collect();
-        (1..items.len()).for_each(|last| items.swap(last, self.below(last + 1)));
-        items
-    }
 }
 
 #[cfg(test)]

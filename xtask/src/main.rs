@@ -30,7 +30,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_system_tests::{
-    Group, binary, case, confine, demo, licenses, load, markdown, network, secure, step,
+    Group, binary, case, confine, damage, demo, licenses, load, markdown, network, random, secure,
+    step,
 };
 
 /// The load generator decodes millions of records.

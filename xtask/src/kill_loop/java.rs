@@ -15,7 +15,7 @@ use quorate_testkit::{
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::SeedableRng;
 
-use super::damage::Damage;
+use crate::damage::Damage;
 
 const SHARED: i32 = 1;
 const VICTIM: i32 = 3;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_storage::repair::MARKER_FILE;
 
 use super::{IDS, Loop, NODES, PROGRESS_BOUND};
-use crate::kill_loop::damage::Damage;
+use crate::damage::Damage;
 use crate::kill_loop::failure::{Checked, found};
 
 /// Short timeouts, small segments, and a snapshot every few rounds.

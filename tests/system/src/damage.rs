@@ -13,7 +13,7 @@ const PAGE: usize = 4096;
 const UNCHECKED_HEADER: usize = 17;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Damage {
+pub enum Damage {
     /// A flipped bit in the batch that holds this offset.
     RecordAt(i64),
     FlippedBit,
@@ -31,7 +31,7 @@ pub(super) enum Damage {
 }
 
 impl Damage {
-    pub(super) const ALL: [Damage; 12] = [
+    pub const ALL: [Damage; 12] = [
         Damage::FlippedBit,
         Damage::FlippedHeaderBit,
         Damage::ZeroedPage,
@@ -48,7 +48,7 @@ impl Damage {
 
     /// Damages a log directory and returns the damage done, which is another kind if the directory
     /// has no suitable file.
-    pub(super) fn apply(self, log_dir: &Path, random: &mut impl Rng) -> Result<Damage> {
+    pub fn apply(self, log_dir: &Path, random: &mut impl Rng) -> Result<Damage> {
         let log = Log::open(log_dir)?;
         let all = locate_batches(&log);
         // Half of the damage hits the newest batches, of which the quorum has the fewest copies.
