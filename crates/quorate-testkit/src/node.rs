@@ -49,6 +49,7 @@ pub struct NodeSpec {
     pub(crate) implementation: Implementation,
     properties: String,
     host: &'static str,
+    port: Option<u16>,
     kafka_opts: String,
     uses_launcher: bool,
     /// The program and the arguments that run the node in another network namespace.
@@ -62,6 +63,7 @@ impl NodeSpec {
             implementation: Implementation::Quorate(Vec::new()),
             properties: String::new(),
             host: "127.0.0.1",
+            port: None,
             kafka_opts: String::new(),
             uses_launcher: false,
             outer: Vec::new(),
@@ -88,6 +90,12 @@ impl NodeSpec {
     /// Sets the listener's host name, which must resolve to 127.0.0.1.
     pub fn host(self, host: &'static str) -> NodeSpec {
         NodeSpec { host, ..self }
+    }
+
+    /// Sets the port of a new node, which must have a network namespace of its own.
+    #[doc(hidden)]
+    pub fn port(self, port: u16) -> NodeSpec {
+        NodeSpec { port: Some(port), ..self }
     }
 
     /// Runs the node through `outer`, which enters a network namespace that the test has made. The
@@ -134,7 +142,8 @@ impl Node {
     pub fn new(binary: &Path, dir: &Path, id: i32, spec: NodeSpec) -> Result<Node> {
         fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
         let (binary, dir) = (binary.to_owned(), dir.to_owned());
-        Ok(Node { id, spec, is_broker: false, process: None, binary, port: free_port()?, dir })
+        let port = spec.port.map_or_else(free_port, Ok)?;
+        Ok(Node { id, spec, is_broker: false, process: None, binary, port, dir })
     }
 
     /// Writes the configuration: the required keys, then `shared`, then the node's own properties.

@@ -10,7 +10,7 @@ use quorate_testkit::{Process, stdout_of};
 
 use crate::case::Stage;
 use crate::step::root;
-use crate::{doctor, drills, fencing, images, kubernetes, network};
+use crate::{chaos, doctor, drills, fencing, images, kubernetes, network};
 
 /// The environment variables that give a confined copy of this process its case and directory.
 const CASE: &str = "QUORATE_CONFINED_CASE";
@@ -85,6 +85,11 @@ pub fn check(tmp: &Path) -> Result<()> {
 
 /// Runs a case in a confined copy of this process, which has the nodes of [`network`].
 pub(crate) fn run(name: &str, stage: &Stage, users: Users) -> Result<()> {
+    run_within(Duration::from_secs(1800), name, stage, users)
+}
+
+/// Like [`run`], with another time limit.
+pub(crate) fn run_within(limit: Duration, name: &str, stage: &Stage, users: Users) -> Result<()> {
     let tmp = stage.dir.join("tmp");
     fs::create_dir(&tmp)?;
     check(&tmp)?;
@@ -93,7 +98,7 @@ pub(crate) fn run(name: &str, stage: &Stage, users: Users) -> Result<()> {
     let program = env::current_exe()?;
     let mut command = command_with(users, program.to_str().context("a path is not UTF-8")?, &tmp);
     command.env(CASE, name).env(DIR, &stage.dir).stdin(Stdio::null());
-    let status = Process::spawn(name, &mut command)?.wait(Duration::from_secs(1800))?;
+    let status = Process::spawn(name, &mut command)?.wait(limit)?;
     let error = fs::read_to_string(stage.dir.join("error.txt")).unwrap_or_default();
     ensure!(status.success(), "the confined process ended with {status}: {error}");
     Ok(())
@@ -105,8 +110,14 @@ pub fn run_if_confined() {
     let dir = PathBuf::from(dir);
     let stage = Stage { name, binary: dir.join("quorate"), dir: dir.join("tmp/case") };
     let run = || {
-        let groups =
-            [doctor::CASES, drills::CASES, fencing::CASES, images::CASES, kubernetes::CASES];
+        let groups = [
+            chaos::CASES,
+            doctor::CASES,
+            drills::CASES,
+            fencing::CASES,
+            images::CASES,
+            kubernetes::CASES,
+        ];
         let mut cases = groups.into_iter().flatten();
         let (_, case) = cases.find(|(name, _)| *name == stage.name).context("no such case")?;
         network::create()?;

@@ -7,6 +7,7 @@
 
 pub mod binary;
 pub mod case;
+mod chaos;
 pub mod checks;
 pub mod confine;
 pub mod damage;
@@ -82,6 +83,8 @@ pub enum Group {
     Drills(drills::Options),
     /// Rotates certificates, moves a cluster to TLS and stalls handshakes, under load.
     Secure(secure::Options),
+    /// Runs real brokers and clients under a random mix of all faults, and checks every message.
+    Chaos(chaos::Options),
 }
 
 impl Group {
@@ -106,6 +109,7 @@ impl Group {
             Group::Voters(options) => voters::cases(&options),
             Group::Drills(options) => drills::cases(&options),
             Group::Secure(options) => secure::cases(&options),
+            Group::Chaos(options) => vec![chaos::case(options)],
         }
     }
 }

@@ -15,7 +15,7 @@ pub const NODES: [u8; 5] = [1, 2, 3, 4, 5];
 /// The last byte of the bridge's own address.
 pub(crate) const HUB: u8 = 254;
 
-const RAFT_PORT: u16 = 9093;
+pub(crate) const RAFT_PORT: u16 = 9093;
 
 /// Creates the chain for a namespace's rules.
 const FAULTS: &str =
@@ -98,7 +98,7 @@ pub fn cut(links: &[(u8, u8)], how: Cut) -> Result<()> {
         Cut::Connections => format!("tcp dport {RAFT_PORT} counter drop"),
         Cut::Refused => format!("tcp dport {RAFT_PORT} counter reject with tcp reset"),
     };
-    for node in NODES {
+    for node in all_nodes()? {
         let mut rules = FAULTS.to_owned();
         for (sender, _) in links.iter().filter(|(_, receiver)| *receiver == node) {
             write!(rules, "add rule faults input ip saddr {} {action};", ip(*sender))?;
@@ -110,7 +110,13 @@ pub fn cut(links: &[(u8, u8)], how: Cut) -> Result<()> {
 
 /// Restores all links. Returns the number of packets that the cut stopped.
 pub fn heal() -> Result<u64> {
-    NODES.into_iter().map(|node| remove_faults(|| command(node))).sum()
+    all_nodes()?.into_iter().map(|node| remove_faults(|| command(node))).sum()
+}
+
+/// Returns [`NODES`] and the nodes that were added later.
+fn all_nodes() -> Result<Vec<u8>> {
+    let names = shell("ls /run/netns")?;
+    Ok(names.lines().filter_map(|name| name.strip_prefix("node")?.parse().ok()).collect())
 }
 
 /// Rejects packets for these ports of 127.0.0.1, beside the bridge.

@@ -4,7 +4,7 @@ use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng as _, SeedableRng as _};
 
 /// A seeded source of choices.
-pub struct Random(Xoshiro256PlusPlus);
+pub struct Random(pub(crate) Xoshiro256PlusPlus);
 
 impl Random {
     pub fn new(seed: u64) -> Random {

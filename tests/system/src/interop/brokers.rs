@@ -6,6 +6,7 @@
 pub(crate) mod clients;
 pub(super) mod demotion;
 pub(crate) mod ledger;
+pub(crate) mod transactions;
 pub(super) mod upgrade;
 
 use std::collections::BTreeSet;

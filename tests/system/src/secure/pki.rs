@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use quorate_admin::Connector;
 use quorate_security::Settings;
-use quorate_testkit::pki::{Authority, Identity, replace_file};
+use quorate_testkit::pki::{Authority, Identity, Leaf, replace_file};
 use quorate_testkit::{ClusterBuilder, NodeSpec, ProcessCluster};
 
 /// Formats `controllers` with a certificate each from a new CA, and an SSL listener that requires
@@ -29,13 +29,14 @@ pub fn format(
 
 /// Creates the stores of a node, and returns the lines that name them.
 pub(crate) fn store_properties(dir: &Path, id: i32, ca: &Authority) -> Result<String> {
+    Ok(Stores::create(dir, id, ca)?.properties())
+}
+
+/// Like [`store_properties`], for a node that does not listen on loopback.
+pub(crate) fn host_properties(dir: &Path, id: i32, ca: &Authority, host: &str) -> Result<String> {
     let stores = Stores::create(dir, id, ca)?;
-    Ok(format!(
-        "ssl.keystore.type=PEM\nssl.keystore.location={}\n\
-         ssl.truststore.type=PEM\nssl.truststore.location={}",
-        stores.keys.display(),
-        stores.trust.display()
-    ))
+    replace_file(&stores.keys, &ca.sign(&stores.leaf().hosts(&[host]))?.pem())?;
+    Ok(stores.properties())
 }
 
 /// The PEM files of one node.
@@ -61,7 +62,20 @@ impl Stores {
 
     /// Replaces the key and the certificate, and keeps the subject.
     pub(super) fn issue(&self, ca: &Authority) -> Result<()> {
-        replace_file(&self.keys, &ca.issue(&format!("node-{}", self.id))?.pem())
+        replace_file(&self.keys, &ca.sign(&self.leaf())?.pem())
+    }
+
+    fn leaf(&self) -> Leaf {
+        Leaf::new(&format!("node-{}", self.id))
+    }
+
+    fn properties(&self) -> String {
+        format!(
+            "ssl.keystore.type=PEM\nssl.keystore.location={}\n\
+             ssl.truststore.type=PEM\nssl.truststore.location={}",
+            self.keys.display(),
+            self.trust.display()
+        )
     }
 }
 
@@ -74,6 +88,6 @@ pub(super) fn client_settings(identity: &Identity, trusted: &str) -> Settings {
     ])
 }
 
-pub(super) fn connector(identity: &Identity, trusted: &str) -> Result<Connector> {
+pub(crate) fn connector(identity: &Identity, trusted: &str) -> Result<Connector> {
     Ok(Connector::new(&client_settings(identity, trusted))?)
 }

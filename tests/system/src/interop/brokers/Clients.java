@@ -1,11 +1,15 @@
 import java.io.BufferedReader;
+import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Properties;
 import java.util.Set;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Semaphore;
@@ -33,24 +37,30 @@ import org.apache.kafka.common.serialization.StringSerializer;
  */
 public final class Clients {
     private static final String MESSAGES = "messages";
-    private static final String TRANSACTIONS = "transactions";
-    private static final List<Integer> BROKERS = List.of(11, 12, 13);
-    private static final int PARTITIONS = 6;
+    static final String TRANSACTIONS = "transactions";
+    static final List<Integer> BROKERS = List.of(11, 12, 13);
+    static final int PARTITIONS = 6;
     static final int TIMEOUT_MS = 170_000;
     private static final Duration POLL = Duration.ofMillis(200);
 
     private final String bootstrap;
+    /** Settings that override those of every client. */
+    private final Properties overrides = new Properties();
     private final Admin admin;
     private final Entities entities;
+    private final Persistent persistent = new Persistent(this);
     /** The replication factor: one replica on each bootstrap server. */
     private final short replicas;
     /** Each permit lets the CreateTopics loop skip one pause. */
     private final Semaphore burst = new Semaphore(0);
-    private volatile boolean writing = true;
+    volatile boolean writing = true;
     private final List<Thread> writers = new ArrayList<>();
 
-    private Clients(String bootstrap) {
+    private Clients(String bootstrap, Path properties) throws IOException {
         this.bootstrap = bootstrap;
+        try (var reader = Files.newBufferedReader(properties)) {
+            overrides.load(reader);
+        }
         admin = Admin.create(config(Map.of("default.api.timeout.ms", TIMEOUT_MS)));
         entities = new Entities(admin);
         replicas = (short) bootstrap.split(",").length;
@@ -58,7 +68,7 @@ public final class Clients {
 
     public static void main(String[] args) {
         spawn(() -> {
-            Clients clients = new Clients(args[0]);
+            Clients clients = new Clients(args[0], Path.of(args[1]));
             var in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
             for (String line = in.readLine(); line != null; line = in.readLine()) {
                 clients.execute(line);
@@ -73,6 +83,9 @@ public final class Clients {
         switch (words[0]) {
             case "start" -> start();
             case "start-messages" -> startMessages();
+            case "start-persistent" -> startPersistent();
+            case "try-describe" -> persistent.tryDescribe();
+            case "write-to-topics" -> persistent.writeToTopics();
             case "burst" -> burst.release(4);
             case "stop" -> stop();
             case "read" -> read(MESSAGES, "stored");
@@ -100,6 +113,12 @@ public final class Clients {
         writers.add(spawn(this::produce));
         spawn(this::consume);
         spawn(this::consume);
+    }
+
+    private void startPersistent() throws Exception {
+        create(new NewTopic(TRANSACTIONS, PARTITIONS, replicas));
+        startMessages();
+        writers.addAll(persistent.start());
     }
 
     private void stop() throws InterruptedException {
@@ -155,7 +174,7 @@ public final class Clients {
         }
     }
 
-    private void create(NewTopic topic) throws Exception {
+    void create(NewTopic topic) throws Exception {
         topic.configs(Map.of("min.insync.replicas", replicas > 1 ? "2" : "1"));
         try {
             var id = admin.createTopics(List.of(topic)).topicId(topic.name()).get();
@@ -196,26 +215,27 @@ public final class Clients {
         }
     }
 
-    /** Prints each topic with its id and the size of its smallest ISR. */
-    private void describe() throws Exception {
+    /** Prints each topic with its id and the size of its smallest ISR, or 0 without a leader. */
+    void describe() throws Exception {
         var options = new ListTopicsOptions().listInternal(true);
         Set<String> names = admin.listTopics(options).names().get();
         for (TopicDescription topic : admin.describeTopics(names).allTopicNames().get().values()) {
-            int isr = topic.partitions().stream().mapToInt(p -> p.isr().size()).min().orElse(0);
+            int isr = topic.partitions().stream()
+                .mapToInt(p -> p.leader() == null ? 0 : p.isr().size()).min().orElse(0);
             System.out.println("described " + topic.name() + " " + topic.topicId() + " " + isr);
         }
     }
 
-    private KafkaProducer<String, String> producer(Map<String, Object> extra) {
-        Map<String, Object> config = config(extra);
+    KafkaProducer<String, String> producer(Map<String, Object> extra) {
+        Map<String, Object> config = new HashMap<>(extra);
         config.put("acks", "all");
         config.put("enable.idempotence", true);
         config.put("delivery.timeout.ms", TIMEOUT_MS);
         config.put("max.block.ms", TIMEOUT_MS);
-        return new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
+        return new KafkaProducer<>(config(config), new StringSerializer(), new StringSerializer());
     }
 
-    private KafkaConsumer<String, String> consumer(Map<String, Object> extra) {
+    KafkaConsumer<String, String> consumer(Map<String, Object> extra) {
         Map<String, Object> config = config(extra);
         config.put("auto.offset.reset", "earliest");
         return new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer());
@@ -224,6 +244,7 @@ public final class Clients {
     private Map<String, Object> config(Map<String, Object> extra) {
         Map<String, Object> config = new HashMap<>(extra);
         config.put("bootstrap.servers", bootstrap);
+        overrides.forEach((key, value) -> config.put((String) key, value));
         return config;
     }
 
@@ -231,7 +252,7 @@ public final class Clients {
         return new ProducerRecord<>(topic, value % PARTITIONS, null, Integer.toString(value));
     }
 
-    private static void poll(KafkaConsumer<String, String> consumer, String event) {
+    static void poll(KafkaConsumer<String, String> consumer, String event) {
         for (ConsumerRecord<String, String> record : consumer.poll(POLL)) {
             report(event, record.partition(), record.offset(), Integer.parseInt(record.value()));
         }
@@ -241,11 +262,11 @@ public final class Clients {
         System.out.println(event + " " + partition + " " + offset + " " + value);
     }
 
-    private interface Task {
+    interface Task {
         void run() throws Exception;
     }
 
-    private static Thread spawn(Task task) {
+    static Thread spawn(Task task) {
         Thread thread = new Thread(() -> {
             try {
                 task.run();

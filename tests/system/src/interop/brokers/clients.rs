@@ -11,26 +11,42 @@ use quorate_testkit::{Process, Release, TIMEOUT, stdout_of};
 
 use super::ledger::Ledger;
 
-const SOURCES: [(&str, &str); 2] = [
+const SOURCES: [(&str, &str); 3] = [
     ("Clients.java", include_str!("Clients.java")),
     ("Entities.java", include_str!("Entities.java")),
+    ("Persistent.java", include_str!("Persistent.java")),
 ];
 
 /// The running JVM and its output so far.
 pub(crate) struct Clients {
     process: Process,
     lines: Receiver<String>,
+    /// The limit of each wait.
+    timeout: Duration,
     pub(crate) ledger: Ledger,
 }
 
 impl Clients {
     /// Compiles and starts the program, which then waits for commands.
     pub(crate) fn start(release: &Release, dir: &Path, brokers: &str) -> Result<Clients> {
+        Clients::start_with(release, dir, brokers, "", TIMEOUT)
+    }
+
+    /// Like [`Clients::start`], with properties that override those of every client.
+    pub(crate) fn start_with(
+        release: &Release,
+        dir: &Path,
+        brokers: &str,
+        properties: &str,
+        timeout: Duration,
+    ) -> Result<Clients> {
+        let file = dir.join("clients.properties");
+        fs::write(&file, properties).with_context(|| file.display().to_string())?;
         let mut java = java_program(release, dir, &SOURCES)?;
-        java.args(["Clients", brokers]);
+        java.args(["Clients", brokers]).arg(file);
         let mut process = Process::start_piped("the clients", &mut java, &dir.join("clients.log"))?;
         let lines = process.stdout_lines()?;
-        Ok(Clients { process, lines, ledger: Ledger::default() })
+        Ok(Clients { process, lines, timeout, ledger: Ledger::default() })
     }
 
     /// Sends a command and waits until it has finished.
@@ -50,14 +66,61 @@ impl Clients {
 
     /// Waits until the group consumes a message that has not been acknowledged yet.
     pub(crate) fn wait_for_traffic(&mut self) -> Result<()> {
-        self.lines.try_iter().try_for_each(|line| self.ledger.record(&line).context(line))?;
+        self.read_output()?;
         let acknowledged = self.ledger.acknowledged.len();
         self.wait("new messages", |ledger| ledger.consumed.len() > acknowledged)
+    }
+
+    /// Waits until the groups consume from every partition a message that has not been acknowledged
+    /// yet, and a new transaction of each producer.
+    pub(crate) fn wait_for_all_partitions(&mut self) -> Result<()> {
+        self.read_output()?;
+        let value = self.ledger.last_acknowledged();
+        let next = self.ledger.transactions.last_committed.map(|number| number + 1);
+        self.wait("new messages in every partition", |ledger| ledger.has_consumed_beyond(value))?;
+        self.wait("new transactions in every partition", |it| it.transactions.has_delivered(next))
+    }
+
+    /// Checks the transactions of `Persistent.java`, which must have stopped.
+    pub(crate) fn verify_transactions(&mut self) -> Result<String> {
+        let last = self.ledger.transactions.last_committed;
+        let caught_up = self.wait("the group to consume the last transactions", |ledger| {
+            ledger.transactions.has_delivered(last)
+        });
+        self.ledger.committed.clear();
+        self.execute("read-transactions")?;
+        let summary = self.ledger.transactions.check(&self.ledger.committed)?;
+        caught_up.map(|()| summary)
+    }
+
+    /// Returns the topics in which a partition has no leader, or fewer than three replicas in sync.
+    /// Returns `None` if no broker has responded.
+    pub(crate) fn degraded_topics(&mut self) -> Result<Option<Vec<String>>> {
+        self.ledger.described.clear();
+        self.execute("try-describe")?;
+        let described = &self.ledger.described;
+        let degraded = described.iter().filter(|(_, (_, isr))| *isr < 3);
+        Ok((!described.is_empty()).then(|| degraded.map(|(name, _)| name.clone()).collect()))
+    }
+
+    /// Checks that each acknowledged topic has its id, and accepts a message.
+    pub(crate) fn verify_created_topics(&mut self) -> Result<String> {
+        self.execute("describe")?;
+        let described = self.ledger.described.iter();
+        self.ledger
+            .check_topics(&described.map(|(name, (id, _))| (name.clone(), *id)).collect())?;
+        self.execute("write-to-topics")?;
+        Ok(format!("{} topics", self.ledger.created.len()))
+    }
+
+    fn read_output(&mut self) -> Result<()> {
+        self.lines.try_iter().try_for_each(|line| self.ledger.record(&line).context(line))
     }
 
     /// Stops the producer, and checks that every message was stored once and consumed.
     pub(crate) fn verify_messages(&mut self) -> Result<String> {
         self.execute("stop")?;
+        self.ledger.stored.clear();
         self.execute("read")?;
         let caught_up = self.wait("the group to consume every message", |ledger| {
             ledger.consumed.len() >= ledger.acknowledged.len()
@@ -70,9 +133,9 @@ impl Clients {
 
     /// Reads output until a condition holds.
     pub(super) fn wait(&mut self, what: &str, condition: impl Fn(&Ledger) -> bool) -> Result<()> {
-        let start = Instant::now();
+        let (start, timeout) = (Instant::now(), self.timeout);
         while !condition(&self.ledger) {
-            ensure!(start.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting for {what}");
+            ensure!(start.elapsed() < timeout, "timed out after {timeout:?} waiting for {what}");
             match self.lines.recv_timeout(Duration::from_millis(100)) {
                 Ok(line) => self.ledger.record(&line).context(line)?,
                 Err(_) => self.process.check()?,

@@ -1,17 +1,40 @@
 //! The observations of the clients, and the rules that they must satisfy.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_wire::Uuid;
 
+use super::transactions::Transactions;
+
+/// The number of partitions of the topics `messages` and `transactions`.
+pub(crate) const PARTITIONS: i32 = 6;
+
 /// A message and its position. Values count from 0 in the order of sending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Message {
-    partition: i32,
-    offset: i64,
+    pub(super) partition: i32,
+    pub(super) offset: i64,
     pub(super) value: usize,
 }
+
+/// The error for acknowledged messages that are missing.
+#[derive(Debug)]
+pub(crate) struct Loss {
+    place: &'static str,
+    first: Message,
+    count: usize,
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Loss { place, first, count } = self;
+        write!(f, "the {place} lost {count} acknowledged messages, from {first:?}")
+    }
+}
+
+impl std::error::Error for Loss {}
 
 /// The parsed output of `Clients.java`.
 #[derive(Default)]
@@ -25,9 +48,10 @@ pub(crate) struct Ledger {
     /// Repeated deliveries of one offset, which Kafka allows after a rebalance.
     pub(super) redelivered: usize,
     /// The content of the topic at the end of the run.
-    stored: BTreeSet<Message>,
+    pub(super) stored: BTreeSet<Message>,
     /// The transactional messages that a `read_committed` consumer received.
     pub(super) committed: BTreeSet<Message>,
+    pub(super) transactions: Transactions,
     /// Acknowledged topics. The id is unknown if a retry got TOPIC_ALREADY_EXISTS.
     pub(super) created: BTreeMap<String, Option<Uuid>>,
     /// Each topic's id and smallest ISR, according to a broker.
@@ -43,6 +67,7 @@ impl Ledger {
             ["done"] => self.done += 1,
             ["entity", ref fields @ ..] => _ = self.entities.insert(fields.join(" ")),
             ["sent", count] => self.sent = Some(count.parse()?),
+            ["transaction", number, outcome] => self.transactions.end(number.parse()?, outcome)?,
             ["created", name, id] => _ = self.created.insert(name.to_owned(), Some(id.parse()?)),
             ["exists", name] => _ = self.created.insert(name.to_owned(), None),
             ["described", name, id, isr] => {
@@ -59,12 +84,23 @@ impl Ledger {
                     "consumed" => self.redelivered += usize::from(!self.consumed.insert(message)),
                     "stored" => _ = self.stored.insert(message),
                     "committed" => _ = self.committed.insert(message),
+                    "delivered" => self.transactions.deliver(message),
                     _ => bail!("unknown event"),
                 }
             }
             _ => bail!("unknown event"),
         }
         Ok(())
+    }
+
+    /// Returns the highest acknowledged value.
+    pub(super) fn last_acknowledged(&self) -> Option<usize> {
+        (0..PARTITIONS).filter_map(|partition| last_value(&self.acknowledged, partition)).max()
+    }
+
+    /// Tells whether the group has received a higher value from every partition.
+    pub(super) fn has_consumed_beyond(&self, value: Option<usize>) -> bool {
+        (0..PARTITIONS).all(|partition| last_value(&self.consumed, partition) > value)
     }
 
     /// Checks that the topic holds, and the group received, every message at its acknowledged
@@ -86,9 +122,10 @@ impl Ledger {
         Ok(())
     }
 
-    fn check_complete(&self, place: &str, found: &BTreeSet<Message>) -> Result<()> {
-        if let Some(message) = self.acknowledged.difference(found).next() {
-            bail!("the {place} lost {message:?}");
+    fn check_complete(&self, place: &'static str, found: &BTreeSet<Message>) -> Result<()> {
+        let mut lost = self.acknowledged.difference(found);
+        if let Some(&first) = lost.next() {
+            bail!(Loss { place, first, count: 1 + lost.count() });
         }
         if let Some(message) = found.difference(&self.acknowledged).next() {
             bail!("the {place} has a duplicate: {message:?}");
@@ -108,6 +145,11 @@ impl Ledger {
         }
         Ok(())
     }
+}
+
+fn last_value(messages: &BTreeSet<Message>, partition: i32) -> Option<usize> {
+    let last = messages.range(..Message { partition, offset: i64::MAX, value: 0 }).next_back();
+    last.filter(|message| message.partition == partition).map(|message| message.value)
 }
 
 #[cfg(test)]
@@ -136,6 +178,15 @@ mod tests {
             let error = ledger(&good.replace(from, to)).check_messages().expect_err(expected);
             assert!(error.to_string().contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn one_stalled_partition_is_found() {
+        let lines = (0..PARTITIONS).map(|it| format!("consumed {it} 0 {}", 10 + it));
+        let lines = lines.collect::<Vec<_>>().join(",");
+        assert!(ledger(&lines).has_consumed_beyond(Some(9)));
+        assert!(!ledger(&lines).has_consumed_beyond(Some(10)));
+        assert!(!ledger(&lines.replace("consumed 3 0", "consumed 2 1")).has_consumed_beyond(None));
     }
 
     #[test]

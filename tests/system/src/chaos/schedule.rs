@@ -1,0 +1,222 @@
+//! The kinds of fault, their order, and the combinations that the cluster promises to survive.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use clap::ValueEnum;
+
+use crate::case::name_of;
+use crate::random::Random;
+
+/// A kind of fault. Those up to `Transfer` need a healthy quorum, so they begin a round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(super) enum Kind {
+    /// One or two voters switch to Java, on the same directories.
+    JavaJoins,
+    /// All Java controllers switch back.
+    JavaLeaves,
+    /// A Java voter becomes the active controller.
+    JavaLeads,
+    /// A Quorate leader hands over to another Quorate voter.
+    Transfer,
+    AddVoter,
+    RemoveVoter,
+    DamagedDisk,
+    DeletedQuorumState,
+    ControllerKill,
+    ControllerPause,
+    BrokerKill,
+    BrokerPause,
+    /// A controlled shutdown, which the other faults interrupt.
+    BrokerShutdown,
+    /// All controllers and brokers are killed.
+    Blackout,
+    /// The active controller exchanges no packets with the other nodes.
+    ControllerIsolation,
+    /// A broker exchanges no packets with the controllers, or with any node.
+    BrokerIsolation,
+    /// The nodes form two random sides.
+    Split,
+    /// A node can open no connection, or accepts none.
+    OneWayPartition,
+    /// A node and the others refuse each other's connections, as if they had died.
+    Refusal,
+}
+
+use Kind::*;
+
+/// The kinds that occur twice as often as the others.
+const FREQUENT: [Kind; 5] = [AddVoter, RemoveVoter, DamagedDisk, ControllerKill, BrokerKill];
+
+/// The faults of a quick run, which fill three rounds.
+const QUICK: [[Kind; 3]; 3] = [
+    [DamagedDisk, DeletedQuorumState, BrokerKill],
+    [JavaJoins, AddVoter, ControllerIsolation],
+    [JavaLeaves, ControllerKill, BrokerPause],
+];
+
+/// The controllers at the start of a round.
+#[derive(Clone, Copy)]
+pub(super) struct State {
+    pub(super) voters: usize,
+    pub(super) java_voters: usize,
+    /// Includes the observers.
+    pub(super) java_controllers: usize,
+}
+
+impl Kind {
+    /// Whether the fault needs a healthy quorum to begin.
+    pub(super) fn comes_first(self) -> bool {
+        self <= Transfer
+    }
+
+    fn is_possible(self, state: State) -> bool {
+        match self {
+            // Java has no protection against lost data.
+            JavaJoins | DamagedDisk | DeletedQuorumState => state.java_controllers == 0,
+            JavaLeaves => state.java_controllers > 0,
+            JavaLeads => state.java_voters > 0,
+            AddVoter => state.voters < 5,
+            RemoveVoter => state.voters > 3,
+            _ => true,
+        }
+    }
+
+    fn excludes(self, other: Kind) -> bool {
+        let either = |a: &[Kind], b: &[Kind]| {
+            (a.contains(&self) && b.contains(&other)) || (b.contains(&self) && a.contains(&other))
+        };
+        let partitions = [ControllerIsolation, BrokerIsolation, Split, OneWayPartition, Refusal];
+        let changes = [AddVoter, RemoveVoter];
+        self == other
+            || (self.comes_first() && other.comes_first())
+            || either(&partitions, &partitions)
+            || either(&changes, &changes)
+            || either(&[JavaJoins], &[DamagedDisk, DeletedQuorumState])
+            // A repair needs an undamaged majority in every voter set that can take effect.
+            || either(&[DamagedDisk], &changes)
+    }
+}
+
+/// Deals the kinds like cards, so that each occurs soon after it becomes possible.
+pub(super) struct Schedule {
+    deck: Vec<Kind>,
+    /// How long to refill the deck. A quick run has no duration, and ends with its deck.
+    duration: Option<Duration>,
+}
+
+impl Schedule {
+    pub(super) fn timed(duration: Duration) -> Schedule {
+        Schedule { deck: Vec::new(), duration: Some(duration) }
+    }
+
+    pub(super) fn quick() -> Schedule {
+        Schedule { deck: QUICK.concat(), duration: None }
+    }
+
+    pub(super) fn is_quick(&self) -> bool {
+        self.duration.is_none()
+    }
+
+    pub(super) fn is_finished(&self, elapsed: Duration) -> bool {
+        self.duration.map_or(self.deck.is_empty(), |duration| elapsed >= duration)
+    }
+
+    /// Returns the one to three faults of the next round, in the order in which they begin.
+    pub(super) fn next_round(&mut self, state: State, random: &mut Random) -> Vec<Kind> {
+        if !self.is_quick() && !self.deck.iter().any(|kind| kind.is_possible(state)) {
+            let kinds = Kind::value_variants().iter().chain(&FREQUENT).copied();
+            let new = random.shuffled(kinds.filter(|kind| !self.deck.contains(kind)));
+            self.deck.extend(new);
+        }
+        let size = if self.is_quick() { 3 } else { random.pick(&[1, 2, 2, 3, 3]) };
+        let mut round = Vec::new();
+        self.deck.retain(|&kind| {
+            let fits = round.len() < size
+                && kind.is_possible(state)
+                && !round.iter().any(|&other| kind.excludes(other));
+            round.extend(fits.then_some(kind));
+            !fits
+        });
+        round.sort_by_key(|kind| !kind.comes_first());
+        round
+    }
+
+    /// Repeats a fault that had no effect, after the others in the deck.
+    pub(super) fn put_back(&mut self, kind: Kind) {
+        self.deck.push(kind);
+    }
+}
+
+/// The faults that took effect.
+#[derive(Default)]
+pub(super) struct Counts(BTreeMap<Kind, u32>);
+
+impl Counts {
+    pub(super) fn add(&mut self, kind: Kind) {
+        *self.0.entry(kind).or_default() += 1;
+    }
+
+    pub(super) fn total(&self) -> u32 {
+        self.0.values().sum()
+    }
+
+    /// Returns the names of the kinds that never took effect.
+    pub(super) fn missing(&self) -> Vec<String> {
+        let kinds = Kind::value_variants().iter();
+        kinds.filter(|kind| !self.0.contains_key(kind)).map(name_of).collect()
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let entry = |kind| format!("{} {}", name_of(kind), self.0.get(kind).unwrap_or(&0));
+        f.write_str(&Kind::value_variants().iter().map(entry).collect::<Vec<_>>().join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quick_run_ends_when_all_its_faults_have_taken_effect() {
+        let (mut schedule, mut random) = (Schedule::quick(), Random::new(0));
+        let state = |java| State { voters: 3, java_voters: java, java_controllers: java };
+        for (java, expected) in [0, 0, 1].into_iter().zip(QUICK) {
+            assert_eq!(schedule.next_round(state(java), &mut random), expected);
+        }
+        schedule.put_back(DamagedDisk);
+        assert!(!schedule.is_finished(Duration::MAX));
+        assert_eq!(schedule.next_round(state(0), &mut random), [DamagedDisk]);
+        assert!(schedule.is_finished(Duration::ZERO));
+    }
+
+    #[test]
+    fn thirty_rounds_have_every_kind_and_lose_no_data_beside_java() {
+        for seed in 0..500 {
+            let (mut schedule, mut counts) = (Schedule::timed(Duration::MAX), Counts::default());
+            let mut random = Random::new(seed);
+            let mut state = State { voters: 3, java_voters: 0, java_controllers: 0 };
+            for _ in 0..30 {
+                let round = schedule.next_round(state, &mut random);
+                assert!(!round.is_empty());
+                let had_java = state.java_controllers > 0 || round.contains(&JavaJoins);
+                for kind in round {
+                    counts.add(kind);
+                    match kind {
+                        JavaJoins => (state.java_voters, state.java_controllers) = (1, 1),
+                        JavaLeaves => (state.java_voters, state.java_controllers) = (0, 0),
+                        AddVoter => state.voters += 1,
+                        RemoveVoter => state.voters -= 1,
+                        DamagedDisk | DeletedQuorumState => assert!(!had_java, "seed {seed}"),
+                        _ => {}
+                    }
+                    assert!((3..=5).contains(&state.voters), "seed {seed}");
+                }
+            }
+            assert_eq!(counts.missing(), [""; 0], "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Five controllers and three brokers with mutual TLS, each in a network namespace of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+use std::{fs, thread};
+
+use anyhow::{Context, Result, ensure};
+use quorate_admin::{BlockingConnection, Endpoint, block_on};
+use quorate_storage::{RealFs, repair};
+use quorate_testkit::logs::{self, Log};
+use quorate_testkit::pki::Authority;
+use quorate_testkit::{
+    End, NodeSpec, ProcessCluster, Release, SMALL_JVM, matching_lines, wait_for,
+};
+
+use super::KAFKA;
+use crate::case::Stage;
+use crate::damage::Damage;
+use crate::interop::audit::check_faults;
+use crate::interop::brokers::clients::Clients;
+use crate::interop::brokers::ledger::PARTITIONS;
+use crate::network::{self, RAFT_PORT};
+use crate::random::Random;
+use crate::secure::pki;
+
+/// The first three are the initial voters.
+pub(super) const CONTROLLERS: [i32; 5] = [1, 2, 3, 4, 5];
+pub(super) const BROKERS: [i32; 3] = [11, 12, 13];
+
+/// The limit for each step of a recovery.
+pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
+
+const DISKS: [&str; 2] = ["disk-a", "disk-b"];
+
+const TLS: &str = "listener.security.protocol.map=CONTROLLER:SSL,BROKER:SSL\n\
+    ssl.client.auth=required\n";
+
+/// Frequent snapshots, and leaders that return to the preferred replicas between the faults.
+const CONTROLLER: &str = "min.insync.replicas=2\n\
+    leader.imbalance.check.interval.seconds=30\n\
+    metadata.log.max.record.bytes.between.snapshots=16384\n";
+
+/// A short log, so that snapshots are downloaded. Kafka logs an error for such small segments.
+const QUORATE: &str = "internal.metadata.log.segment.bytes=8192\n\
+    metadata.max.retention.bytes=16384\n";
+
+/// A client must not hide a lost topic by creating it again.
+const BROKER: &str = "auto.create.topics.enable=false\n\
+    inter.broker.listener.name=BROKER\n\
+    replica.lag.time.max.ms=10000\n\
+    replica.socket.timeout.ms=10000\n";
+
+/// A producer never gives a message up, so each must be stored exactly once.
+const CLIENT: &str = "security.protocol=SSL\n\
+    request.timeout.ms=10000\n\
+    delivery.timeout.ms=1800000\n\
+    max.block.ms=1800000\n";
+
+pub(super) fn all_nodes() -> impl Iterator<Item = i32> {
+    CONTROLLERS.into_iter().chain(BROKERS)
+}
+
+pub(super) struct Site {
+    pub(super) cluster: ProcessCluster,
+    pub(super) clients: Clients,
+    /// The number of damaged disks that needed a repair.
+    pub(super) repairs: u32,
+    specs: Specs,
+    /// The controllers that may be under repair.
+    damaged: BTreeSet<i32>,
+    /// The number of each node's earlier processes.
+    runs: BTreeMap<i32, u32>,
+}
+
+struct Specs {
+    release: Release,
+    authority: Authority,
+    dir: PathBuf,
+}
+
+impl Specs {
+    fn controller(&self, id: i32, is_java: bool) -> Result<NodeSpec> {
+        let spec = match is_java {
+            true => NodeSpec::java(&self.release).properties(SMALL_JVM),
+            false => NodeSpec::quorate().properties(QUORATE),
+        };
+        self.place(id, spec.properties(CONTROLLER))
+    }
+
+    fn broker(&self, id: i32) -> Result<NodeSpec> {
+        let disks = self.disks(id).map(|disk| disk.display().to_string()).join(",");
+        let own = format!("listeners=BROKER://{}:{RAFT_PORT}\nlog.dirs={disks}", host(id)?);
+        self.place(id, NodeSpec::broker(&self.release, 3).properties(BROKER).properties(&own))
+    }
+
+    fn disks(&self, broker: i32) -> [PathBuf; 2] {
+        DISKS.map(|disk| self.dir.join(format!("node-{broker}")).join(disk))
+    }
+
+    /// Brokers use the controllers' port too, because the partitions select packets by it.
+    fn place(&self, id: i32, spec: NodeSpec) -> Result<NodeSpec> {
+        let host = host(id)?.leak();
+        let stores = pki::host_properties(&self.dir, id, &self.authority, host)?;
+        let spec = spec.host(host).port(RAFT_PORT).within(&network::command(id.try_into()?));
+        Ok(spec.properties(TLS).properties(&stores))
+    }
+}
+
+fn host(id: i32) -> Result<String> {
+    Ok(network::ip(id.try_into()?).to_string())
+}
+
+impl Site {
+    /// Starts the cluster and the clients.
+    pub(super) fn start(stage: &Stage) -> Result<Site> {
+        let (release, authority) = (Release::installed(KAFKA)?, Authority::new("ca")?);
+        let specs = Specs { release, authority, dir: stage.dir.clone() };
+        let Specs { release, authority, dir } = &specs;
+        let controllers = CONTROLLERS.into_iter().map(|id| specs.controller(id, false));
+        let builder = stage.builder().release(release).initial_voters(3);
+        let mut cluster = builder.controllers(controllers.collect::<Result<Vec<_>>>()?).start()?;
+        cluster.set_connector(pki::connector(&authority.issue("admin")?, authority.pem())?);
+        for id in BROKERS {
+            network::add(id.try_into()?)?;
+            cluster.add_broker(id, specs.broker(id)?)?;
+            cluster.start(id)?;
+        }
+        let properties = CLIENT.to_owned() + &pki::store_properties(dir, 0, authority)?;
+        let brokers = cluster.bootstrap_servers();
+        let clients = Clients::start_with(release, dir, &brokers, &properties, RECOVERY_TIMEOUT)?;
+        let (damaged, runs) = (BTreeSet::new(), BTreeMap::new());
+        let mut site = Site { cluster, clients, repairs: 0, specs, damaged, runs };
+        site.wait_for_brokers(&BROKERS)?;
+        site.clients.execute("start-persistent")?;
+        site.wait_until_recovered()?;
+        Ok(site)
+    }
+
+    pub(super) fn java_controllers(&self) -> Vec<i32> {
+        self.cluster.controllers().filter(|node| node.is_java()).map(|node| node.id).collect()
+    }
+
+    pub(super) fn kill(&mut self, ids: &[i32]) -> Result<()> {
+        ids.iter().try_for_each(|&id| self.cluster.end(id, End::Kill))
+    }
+
+    /// Damages the directory of a stopped controller, and returns the damage done.
+    pub(super) fn damage(&mut self, id: i32, how: Damage, random: &mut Random) -> Result<Damage> {
+        self.close_log(id)?;
+        self.damaged.insert(id);
+        how.apply(&self.cluster.node(id)?.log_dir(), &mut random.0)
+    }
+
+    /// Starts a stopped node.
+    pub(super) fn restart(&mut self, id: i32) -> Result<()> {
+        self.close_log(id)?;
+        self.cluster.start(id)
+    }
+
+    /// Switches controllers to the other implementation, as the migration runbook says. Does not
+    /// wait for the last one.
+    pub(super) fn switch(&mut self, ids: &[i32], to_java: bool) -> Result<()> {
+        for &id in ids {
+            self.wait_for_controllers()?;
+            self.cluster.end(id, End::Terminate)?;
+            self.close_log(id)?;
+            self.cluster.replace(id, self.specs.controller(id, to_java)?)?;
+            self.cluster.start(id)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the log of a stopped node, and moves it aside so that each process has its own.
+    fn close_log(&mut self, id: i32) -> Result<()> {
+        let log = self.cluster.node(id)?.log();
+        if !log.exists() {
+            return Ok(());
+        }
+        self.check_log(id)?;
+        self.damaged.remove(&id);
+        let run = self.runs.entry(id).or_default();
+        *run += 1;
+        Ok(fs::rename(&log, log.with_extension(format!("{run:03}.log")))?)
+    }
+
+    fn check_log(&mut self, id: i32) -> Result<()> {
+        let node = self.cluster.node(id)?;
+        check_faults(node)?;
+        let is_report = |line: &str| line.contains("under repair and not voting");
+        let reports = matching_lines(&node.log(), is_report)?;
+        if let Some(line) = reports.first() {
+            ensure!(self.damaged.contains(&id), "node {id} was not damaged, but logged: {line}");
+            self.repairs += 1;
+        }
+        Ok(())
+    }
+
+    /// Waits until every node and partition works, and checks that the controllers' logs agree.
+    pub(super) fn wait_until_recovered(&mut self) -> Result<()> {
+        let mut wait = || {
+            self.wait_for_controllers()?;
+            self.wait_for_brokers(&BROKERS)?;
+            self.clients.wait_for_all_partitions()?;
+            self.wait_for_full_isrs()?;
+            logs::compare_committed(&mut self.cluster).map(drop)
+        };
+        let result = wait();
+        // A node that has exited explains a timeout.
+        self.cluster.check().and(result)
+    }
+
+    /// Waits until all controllers have fetched a new record, and none is under repair.
+    fn wait_for_controllers(&mut self) -> Result<()> {
+        let admin = self.cluster.admin().with_timeout(Duration::ZERO);
+        let (mut old_end, mut waiting) = (None, CONTROLLERS.to_vec());
+        let result = wait_for("the controllers to catch up", RECOVERY_TIMEOUT, || {
+            self.cluster.check()?;
+            thread::sleep(Duration::from_millis(200));
+            let Ok(quorum) = block_on(admin.leader()) else { return Ok(None) };
+            let quorum = quorum.partition;
+            let replicas = || quorum.current_voters.iter().chain(&quorum.observers);
+            old_end = old_end.or(replicas().map(|replica| replica.log_end_offset).max());
+            waiting.clear();
+            for node in self.cluster.controllers() {
+                let has_fetched = replicas()
+                    .any(|it| it.replica_id == node.id && Some(it.log_end_offset) > old_end);
+                if !has_fetched || repair::status(&RealFs, &node.data())?.is_some() {
+                    waiting.push(node.id);
+                }
+            }
+            Ok((waiting.is_empty() && Some(quorum.high_watermark) > old_end).then_some(()))
+        });
+        result.with_context(|| format!("controllers {waiting:?}"))
+    }
+
+    /// Waits until brokers serve clients.
+    pub(super) fn wait_for_brokers(&mut self, ids: &[i32]) -> Result<()> {
+        let admin = self.cluster.admin();
+        ids.iter().try_for_each(|&id| {
+            let endpoint = Endpoint::new(&host(id)?, RAFT_PORT);
+            let timeout = Duration::from_secs(5);
+            wait_for(&format!("broker {id} to serve clients"), RECOVERY_TIMEOUT, || {
+                self.cluster.check()?;
+                Ok(BlockingConnection::open_with(admin.connector(), &endpoint, timeout).ok())
+            })
+            .map(drop)
+        })
+    }
+
+    pub(super) fn wait_for_full_isrs(&mut self) -> Result<()> {
+        let mut degraded = None;
+        let result =
+            wait_for("a leader and a full ISR in every partition", RECOVERY_TIMEOUT, || {
+                self.cluster.check()?;
+                thread::sleep(Duration::from_millis(500));
+                degraded = self.clients.degraded_topics()?;
+                Ok(degraded.as_ref().is_some_and(Vec::is_empty).then_some(()))
+            });
+        result.with_context(|| format!("the topics {degraded:?}"))
+    }
+
+    /// Stops the producers, and checks everything that the clients were promised.
+    pub(super) fn verify(&mut self, stage: &Stage) -> Result<String> {
+        let twice = |summary: String| (summary.clone(), summary);
+        let clients = &mut self.clients;
+        let messages = stage.step_for("messages", || clients.verify_messages().map(twice))?;
+        let transactions =
+            stage.step_for("transactions", || clients.verify_transactions().map(twice))?;
+        stage.step("topics", || clients.verify_created_topics())?;
+        stage.step("replicas", || self.compare_replicas())?;
+        stage.step("logs", || {
+            self.cluster.check()?;
+            all_nodes().try_for_each(|id| self.check_log(id))?;
+            Ok(format!("{} repairs", self.repairs))
+        })?;
+        Ok(format!("messages: {messages}; {transactions}"))
+    }
+
+    /// Checks that the replicas of each partition have the same batches, and that all log
+    /// directories are in use.
+    fn compare_replicas(&mut self) -> Result<String> {
+        let (mut used, mut bytes) = (BTreeSet::new(), 0);
+        for topic in ["messages", "transactions"] {
+            for name in (0..PARTITIONS).map(|partition| format!("{topic}-{partition}")) {
+                let disks = BROKERS.into_iter().flat_map(|id| self.specs.disks(id));
+                let disks: Vec<_> = disks.filter(|disk| disk.join(&name).exists()).collect();
+                ensure!(disks.len() == BROKERS.len(), "{name} is in {disks:?}");
+                let what = format!("the replicas of {name} to end at the same offset");
+                let (replicas, end) = wait_for(&what, RECOVERY_TIMEOUT, || {
+                    let replicas = disks.iter().map(|disk| Log::load(&disk.join(&name)));
+                    let replicas = replicas.collect::<Result<Vec<_>>>()?;
+                    let ends: Vec<i64> = replicas.iter().map(Log::end).collect();
+                    Ok(ends.iter().all(|end| *end == ends[0]).then_some((replicas, ends[0])))
+                })?;
+                ensure!(end > 0, "{name} has no readable batch");
+                bytes += logs::compare(&replicas.iter().collect::<Vec<_>>(), end)?.bytes;
+                used.extend(disks);
+            }
+        }
+        ensure!(used.len() == BROKERS.len() * DISKS.len(), "only {used:?} have replicas");
+        Ok(format!("{bytes} equal bytes on each broker"))
+    }
+}
