@@ -37,7 +37,7 @@ struct Entry {
     attempt: Attempt,
 }
 
-/// What a journal says.
+/// The attempts of each check, as recorded in a journal.
 pub(super) struct History {
     dir: PathBuf,
     attempts: BTreeMap<String, Vec<Attempt>>,
