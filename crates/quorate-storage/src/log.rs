@@ -20,8 +20,10 @@ use crate::segment::{self, BatchPlace, Segment};
 use crate::small_file;
 use crate::synced::Extent;
 
+mod preallocation;
 mod start;
 
+use preallocation::Pace;
 pub(crate) use start::replace_segments;
 
 /// The limits at which a segment is rolled, and its preallocation.
@@ -44,30 +46,6 @@ impl Default for RollLimits {
     }
 }
 
-/// Whether appends come often, by the time in their batches.
-#[derive(Clone, Copy, Debug, Default)]
-struct Pace {
-    /// Since when they are counted, in milliseconds.
-    since: i64,
-    appends: u32,
-    is_busy: bool,
-}
-
-impl Pace {
-    /// So many appends in a second are many.
-    const BUSY: u32 = 16;
-
-    fn count(&mut self, now: i64) {
-        if !(0..1000).contains(&now.saturating_sub(self.since)) {
-            let was_before = (0..2000).contains(&now.saturating_sub(self.since));
-            let is_busy = was_before && self.appends >= Pace::BUSY;
-            *self = Pace { since: now, appends: 0, is_busy };
-        }
-        self.appends = self.appends.saturating_add(1);
-        self.is_busy |= self.appends >= Pace::BUSY;
-    }
-}
-
 /// The log as the commit thread has it.
 #[derive(Debug)]
 pub(crate) struct Log<F: FileSystem> {
@@ -84,6 +62,8 @@ pub(crate) struct Log<F: FileSystem> {
     pace: Pace,
     /// The file system has given no room for this segment.
     has_no_room: bool,
+    /// The position up to which the active file was filled with zeros.
+    filled: u64,
     /// The active file was made shorter since its last sync.
     is_cut_unsynced: bool,
 }
@@ -154,6 +134,7 @@ impl<F: FileSystem> Log<F> {
             unindexed: Vec::new(),
             pace: Pace::default(),
             has_no_room: false,
+            filled: 0,
             is_cut_unsynced: false,
         }
     }
@@ -337,12 +318,10 @@ impl<F: FileSystem> Log<F> {
             }
             (active.open_file(), active.size)
         };
-        self.make_room(
-            &file,
-            start + batches.iter().map(|batch| batch.bytes.len() as u64).sum::<u64>(),
-        )?;
-        let slices: Vec<IoSlice<'_>> =
-            batches.iter().map(|batch| IoSlice::new(&batch.bytes)).collect();
+        let end = start + batches.iter().map(|batch| batch.bytes.len() as u64).sum::<u64>();
+        self.make_room(&file, end)?;
+        let slices = batches.iter().map(|batch| &batch.bytes[..]).chain(self.zeros(start..end));
+        let slices: Vec<_> = slices.map(IoSlice::new).collect();
         if let Err(error) = file.write_all_at(&slices, start) {
             return Err(StorageError::io("write", &self.active_path())(error));
         }
@@ -356,46 +335,6 @@ impl<F: FileSystem> Log<F> {
                 len: batch.bytes.len() as u64,
             });
             add_epoch(&mut segments.epochs, batch.epoch, batch.base);
-        }
-        Ok(())
-    }
-
-    /// Makes the active file longer than is needed now, or as long as its batches are. A write within the file is
-    /// durable sooner: the file system has no length to record.
-    fn make_room(&mut self, file: &F::File, needed: u64) -> Result<(), StorageError> {
-        if !self.pace.is_busy {
-            return self.give_room_back();
-        }
-        let from = self.shared.read().active().file_len;
-        let to =
-            needed.saturating_add(self.limits.preallocate_bytes).min(self.limits.segment_bytes);
-        if needed <= from || to <= needed || self.has_no_room {
-            return Ok(());
-        }
-        match file.allocate(from, to) {
-            Ok(()) => self.shared.write().active_mut().file_len = to,
-            // A disk that has no room ahead, or a file system that cannot, may still take what is to be written.
-            Err(error) if is_for_want_of_room(&error) => {
-                tracing::info!(%error, "cannot preallocate this log segment; commits will be slightly slower");
-                self.has_no_room = true;
-                file.set_len(from).map_err(StorageError::io("cut", &self.active_path()))?;
-            }
-            Err(error) => return Err(StorageError::io("extend", &self.active_path())(error)),
-        }
-        Ok(())
-    }
-
-    /// Makes the active file as long as its batches are: durable with the next sync.
-    fn give_room_back(&mut self) -> Result<(), StorageError> {
-        let (file, size, file_len) = {
-            let segments = self.shared.read();
-            let active = segments.active();
-            (active.open_file(), active.size, active.file_len)
-        };
-        if size < file_len {
-            file.set_len(size).map_err(StorageError::io("cut", &self.active_path()))?;
-            self.shared.write().active_mut().file_len = size;
-            self.is_cut_unsynced = true;
         }
         Ok(())
     }
@@ -514,11 +453,6 @@ fn is_leader_change(batch: &EncodedBatch) -> bool {
             .is_ok_and(|records| {
                 matches!(records.first(), Some((_, ControlRecord::LeaderChange(_))))
             })
-}
-
-fn is_for_want_of_room(error: &std::io::Error) -> bool {
-    use std::io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull, Unsupported};
-    matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge | Unsupported)
 }
 
 /// Notes the epoch of the batch at this offset, if it is new.

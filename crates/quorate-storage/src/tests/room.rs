@@ -163,6 +163,22 @@ fn a_disk_without_room_ahead_still_takes_what_fits() {
 }
 
 #[test]
+fn zeros_that_are_written_ahead_never_replace_a_batch() {
+    let (fs, mut store, start) = busy(1 << 20);
+    let mut log = batches(&fs, Path::new(DIR));
+    for base in start..start + 20 {
+        let batch = data(base, 1, 1, 1500);
+        log.push(batch.bytes.clone());
+        run(&mut store, 50, [append(batch)]).unwrap();
+        let crashed = fs.crash(base.cast_unsigned());
+        assert!(open_mem(&crashed).unwrap().store.repair().is_none());
+        assert_eq!(batches(&crashed, Path::new(DIR)), log);
+    }
+    store.close().unwrap();
+    assert_no_room(&fs);
+}
+
+#[test]
 fn zeros_end_a_segment_and_no_other_file() {
     let fs = formatted();
     let content = [&opening(0, 1).bytes[..], &[0; 100]].concat();
