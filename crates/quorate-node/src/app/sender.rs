@@ -16,6 +16,9 @@ use crate::Handle;
 
 const BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// After a smaller batch, the leader's next one waits for its commit. A batch costs about the same
+/// CPU time whatever its size, so the writes that arrive meanwhile are cheaper together.
+const PIPELINED_BYTES: usize = 64 << 10;
 /// The time for which a shutdown waits for unfinished writes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -142,14 +145,18 @@ impl<R: Send + 'static> Sender<R> {
                 // Only a forwarded request can be left, and a leader has none in its own epoch.
                 return std::future::pending().await;
             };
+            let is_small = records.iter().map(bytes::Bytes::len).sum::<usize>() < PIPELINED_BYTES;
             let (outcome, link) = (self.handle.append(&token, records), self.link.clone());
             // The writer learns of every other outcome from the log.
-            tokio::spawn(async move {
+            let ended = tokio::spawn(async move {
                 if let Outcome::NotAppended(_) = outcome.await {
                     sleep(BACKOFF).await;
                     link.update(|writer| writer.on_not_appended(&batch));
                 }
             });
+            if is_small {
+                drop(ended.await);
+            }
         }
     }
 
