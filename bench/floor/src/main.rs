@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! floor DIR                                  three rounds of 1, 16, 64, 256, 1024 in flight, each with and without sync
-//! floor DIR CLIENTS RECORD-BYTES SECONDS SYNC     one row; SYNC is fdatasync, preallocate or nosync
+//! floor DIR CLIENTS RECORD-BYTES SECONDS SYNC     one row; SYNC is fdatasync, preallocate, fill or nosync
 //! ```
 //!
 //! It prints `mode,clients,rec,ops,ops_s,p50us,p90us,p99us,p999us,recs_per_batch`; the last one is records for each
@@ -65,8 +65,19 @@ fn preallocate(file: &File, len: &mut u64, needed: u64) {
     }
 }
 
+/// Writes zeros after an append of `size` bytes that ends at `end`, as Quorate does.
+fn fill(file: &File, filled: &mut u64, size: usize, end: u64, len: u64) {
+    static ZEROS: [u8; 1 << 20] = [0; 1 << 20];
+    if (1 << 10..=128 << 10).contains(&size) && end > *filled {
+        let zeros = &ZEROS[..(size * 8).min((len - end) as usize)];
+        std::os::unix::fs::FileExt::write_all_at(file, zeros, end).unwrap();
+        *filled = end + zeros.len() as u64;
+    }
+}
+
 fn run(n: u64, rec: usize, secs: u64, mode: &str, dir: &str) {
-    let (sync, preallocates) = (mode != "nosync", mode == "preallocate");
+    let (sync, fills) = (mode != "nosync", mode == "fill");
+    let preallocates = fills || mode == "preallocate";
     let sh = Arc::new((
         Mutex::new(S {
             leo: 0,
@@ -94,7 +105,7 @@ fn run(n: u64, rec: usize, secs: u64, mode: &str, dir: &str) {
             s.set_nodelay(true).unwrap();
             let mut file =
                 OpenOptions::new().create(true).write(true).truncate(true).open(p).unwrap();
-            let (mut off, mut file_len) = (0u64, 0);
+            let (mut off, mut file_len, mut filled) = (0u64, 0, 0);
             loop {
                 if s.write_all(&off.to_le_bytes()).is_err() {
                     break;
@@ -113,6 +124,9 @@ fn run(n: u64, rec: usize, secs: u64, mode: &str, dir: &str) {
                     preallocate(&file, &mut file_len, off + len as u64);
                 }
                 file.write_all(&b).unwrap();
+                if fills {
+                    fill(&file, &mut filled, len, off + len as u64, file_len);
+                }
                 if sync {
                     file.sync_data().unwrap();
                 }
@@ -164,7 +178,7 @@ fn run(n: u64, rec: usize, secs: u64, mode: &str, dir: &str) {
         .open(format!("{dir}/l"))
         .unwrap();
     let t0 = Instant::now();
-    let (mut batches, mut file_len) = (0u64, 0);
+    let (mut batches, mut file_len, mut filled) = (0u64, 0, 0);
     loop {
         let chunk;
         let end;
@@ -201,6 +215,9 @@ fn run(n: u64, rec: usize, secs: u64, mode: &str, dir: &str) {
             preallocate(&file, &mut file_len, end);
         }
         file.write_all(&chunk).unwrap();
+        if fills {
+            fill(&file, &mut filled, chunk.len(), end, file_len);
+        }
         if sync {
             file.sync_data().unwrap();
         }
@@ -245,7 +262,7 @@ fn main() {
     match words[..] {
         [] => rounds("./floor-data"),
         [dir] => rounds(dir),
-        [dir, clients, rec, secs, mode @ ("fdatasync" | "preallocate" | "nosync")] => {
+        [dir, clients, rec, secs, mode @ ("fdatasync" | "preallocate" | "fill" | "nosync")] => {
             let number = |text: &str| match text.parse::<u64>() {
                 Ok(number) if number > 0 => number,
                 _ => wrong(&format!("{text} is not a number above 0")),
@@ -255,7 +272,9 @@ fn main() {
             println!("{HEADER}");
             run(number(clients), rec, number(secs), mode, dir);
         }
-        _ => wrong("give DIR, or DIR CLIENTS RECORD-BYTES SECONDS fdatasync|preallocate|nosync"),
+        _ => {
+            wrong("give DIR, or DIR CLIENTS RECORD-BYTES SECONDS fdatasync|preallocate|fill|nosync")
+        }
     }
 }
 

@@ -17,6 +17,8 @@ pub(super) enum Who {
     Floor,
     /// The floor, with its files preallocated as Quorate's are.
     FloorPreallocated,
+    /// The preallocated floor, which also writes zeros ahead as Quorate does.
+    FloorFilled,
     Quorate,
     /// Quorate with one call per record. It is skipped at 1 in flight.
     #[value(name = "quorate-unbatched")]
@@ -36,6 +38,7 @@ impl Who {
         match self {
             Who::Floor => "floor",
             Who::FloorPreallocated => "preallocated floor",
+            Who::FloorFilled => "zero-filled floor",
             Who::Quorate => "Quorate",
             Who::Unbatched => "Quorate, unbatched",
             Who::Tls => "Quorate, mutual TLS",
@@ -101,6 +104,7 @@ impl Plan {
         };
         for &count in in_flight {
             let load = Load::Closed(count);
+            add(Who::FloorFilled, load, rounds, has(Who::FloorFilled));
             add(Who::FloorPreallocated, load, rounds, has(Who::FloorPreallocated));
             add(Who::Floor, load, rounds, has(Who::Floor));
             add(Who::Unbatched, load, rounds, has(Who::Unbatched) && count > 1);
@@ -157,6 +161,9 @@ pub(super) fn judge(report: &mut Report) {
         (P50, &[1][..], Quorate, Floor, AtMost(1.5)),
         (RATE, &[64, 256], Quorate, Floor, AtLeast(0.5)),
         (P99, &[64], Quorate, Floor, AtMost(2.0)),
+        (P50, &[1], Quorate, FloorPreallocated, AtMost(1.35)),
+        (RATE, &[64], Quorate, FloorPreallocated, AtLeast(0.75)),
+        (RATE, &[256], Quorate, FloorPreallocated, AtLeast(0.8)),
         (RATE, &[64], Tls, Quorate, AtLeast(0.85)),
         (RATE, &[64, 256], Unbatched, Quorate, AtLeast(0.9)),
         (P99, &[64, 256], Unbatched, Floor, AtMost(2.0)),
