@@ -107,8 +107,8 @@ fn prepare() -> Result<()> {
     succeed(nextest().arg("--no-run"))
 }
 
-/// Records an attempt at each test, until the deadline. `run` gets the test, its log file and the
-/// journal's lock, and returns whether the test passed.
+/// Records an attempt at each test, until the deadline. `run` gets the test, its log file and
+/// its lock, and returns whether the test passed.
 fn run_tests(
     journal: &mut Journal,
     tests: &[&str],
@@ -121,10 +121,13 @@ fn run_tests(
             println!("nightly: the budget is used up, with {} tests left", tests.len() - index);
             break;
         }
-        journal.record(test, Attempt::Unfinished)?;
+        let Some(lock) = journal.start(test)? else {
+            println!("nightly: {} of {}: {test} is left to another run", index + 1, tests.len());
+            continue;
+        };
         let number = journal.history().attempts(test).len();
         println!("nightly: {} of {}: {test}, attempt {number} ...", index + 1, tests.len());
-        let has_passed = run(test, &journal.history().log(test, number), journal.lock()?)?;
+        let has_passed = run(test, &journal.history().log(test, number), lock.try_clone()?)?;
         let seconds = start.elapsed().as_secs();
         let attempt =
             if has_passed { Attempt::Passed { seconds } } else { Attempt::Failed { seconds } };

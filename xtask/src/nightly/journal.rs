@@ -95,68 +95,82 @@ impl History {
 
     /// Returns the file with the output of an attempt, counted from 1.
     pub(super) fn log(&self, test: &str, attempt: usize) -> PathBuf {
-        self.dir.join(format!("{}.{attempt}.log", test.replace("::", ".").replace('/', "-")))
+        self.file(test, &format!("{attempt}.log"))
+    }
+
+    fn file(&self, test: &str, extension: &str) -> PathBuf {
+        self.dir.join(format!("{}.{extension}", test.replace("::", ".").replace('/', "-")))
     }
 }
 
-/// A journal that is open for one run.
+/// A journal that is open for a run. Several runs can share it.
 pub(super) struct Journal {
+    code: Code,
+    /// The attempts as of this run's latest entry.
     history: History,
-    file: File,
-    lock: File,
+    /// The attempts before this run.
+    earlier: BTreeMap<String, Vec<Attempt>>,
 }
 
 impl Journal {
     /// Opens or creates the journal of `code` below `base`. Uncommitted code gets a new one, which
-    /// no later run reads.
+    /// no other run reads.
     pub(super) fn open(base: &Path, code: &Code) -> Result<Journal> {
         fs::create_dir_all(base).with_context(|| base.display().to_string())?;
-        let lock = File::create(base.join("lock")).with_context(|| base.display().to_string())?;
-        ensure!(
-            lock.try_lock().is_ok(),
-            "{} is in use by another run, or by the last test of a stopped one: wait for it to end",
-            base.display()
-        );
         let dir = match code.changes.is_empty() {
             true => base.join(code.key()),
             false => tempfile::TempDir::with_prefix_in("uncommitted-", base)?.keep(),
         };
-        let path = dir.join(FILE);
-        let context = || path.display().to_string();
-        fs::create_dir_all(&dir).with_context(context)?;
-        let lines = complete_lines(&dir)?;
-        let history = History::parse(dir, &lines, code)?;
-        let file = File::options().create(true).append(true).open(&path).with_context(context)?;
-        file.set_len(lines.len() as u64).with_context(context)?;
-        let mut journal = Journal { history, file, lock };
-        if lines.is_empty() {
-            journal.append(code)?;
-        }
-        Ok(journal)
+        fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+        let history = update(&dir, code, None)?;
+        Ok(Journal { code: code.clone(), earlier: history.attempts.clone(), history })
     }
 
     pub(super) fn history(&self) -> &History {
         &self.history
     }
 
-    /// Returns a handle that keeps other runs out for as long as any process has it open.
-    pub(super) fn lock(&self) -> Result<File> {
-        Ok(self.lock.try_clone()?)
+    /// Records the start of an attempt, unless another run is at this test or has tried it since
+    /// this one began. The returned file keeps other runs out while any process has it open.
+    pub(super) fn start(&mut self, test: &str) -> Result<Option<File>> {
+        let path = self.history.file(test, "lock");
+        let lock = File::create(&path).with_context(|| path.display().to_string())?;
+        let is_free = lock.try_lock().is_ok();
+        self.history = update(&self.history.dir, &self.code, None)?;
+        if !is_free || self.history.attempts.get(test) != self.earlier.get(test) {
+            return Ok(None);
+        }
+        self.record(test, Attempt::Unfinished)?;
+        Ok(Some(lock))
     }
 
-    /// Durably records the start of an attempt as [`Attempt::Unfinished`], or its outcome.
+    /// Durably records the outcome of an attempt.
     pub(super) fn record(&mut self, test: &str, attempt: Attempt) -> Result<()> {
         let entry = Entry { test: test.to_owned(), attempt };
-        self.append(&entry)?;
-        self.history.add(entry);
+        self.history = update(&self.history.dir, &self.code, Some(entry))?;
         Ok(())
     }
+}
 
-    fn append(&mut self, value: &impl Serialize) -> Result<()> {
-        let line = serde_json::to_string(value)? + "\n";
-        let written = self.file.write_all(line.as_bytes()).and_then(|()| self.file.sync_data());
-        written.with_context(|| self.history.dir.join(FILE).display().to_string())
+/// Locks the journal in `dir`, removes a torn line, appends `entry`, and returns all attempts.
+fn update(dir: &Path, code: &Code, entry: Option<Entry>) -> Result<History> {
+    let path = dir.join(FILE);
+    let context = || path.display().to_string();
+    let mut file = File::options().create(true).append(true).open(&path).with_context(context)?;
+    file.lock().with_context(context)?;
+    let lines = complete_lines(dir)?;
+    let mut history = History::parse(dir.to_owned(), &lines, code)?;
+    let mut text = String::new();
+    if lines.is_empty() {
+        text += &(serde_json::to_string(code)? + "\n");
     }
+    if let Some(entry) = entry {
+        text += &(serde_json::to_string(&entry)? + "\n");
+        history.add(entry);
+    }
+    file.set_len(lines.len() as u64).with_context(context)?;
+    file.write_all(text.as_bytes()).and_then(|()| file.sync_data()).with_context(context)?;
+    Ok(history)
 }
 
 /// Reads the journal in `dir`, without a last line that a crash or a full disk has torn.
@@ -188,8 +202,6 @@ pub(super) mod tests {
         code: &Code,
         attempts: &[(&str, Attempt)],
     ) -> Journal {
-        // A child that another test has just forked holds the previous lock until its exec.
-        fs::remove_file(base.join("lock")).ok();
         let mut journal = Journal::open(base, code).unwrap();
         for &(test, attempt) in attempts {
             journal.record(test, Unfinished).unwrap();
@@ -250,13 +262,19 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_run_or_the_test_that_it_left_behind_keeps_other_runs_out() -> Result<()> {
-        let base = tempfile::tempdir()?;
-        let running = Journal::open(base.path(), &code("a"))?;
-        assert!(Journal::open(base.path(), &code("b")).is_err());
-        let _inherited = running.lock()?;
-        drop(running);
-        assert!(Journal::open(base.path(), &code("a")).is_err());
+    fn concurrent_runs_try_each_test_once() -> Result<()> {
+        let (base, code) = (tempfile::tempdir()?, code("a"));
+        let open = || Journal::open(base.path(), &code);
+        let (mut first, mut second) = (open()?, open()?);
+        let _running = first.start("running")?.unwrap();
+        assert!(open()?.start("running")?.is_none());
+        first.start("failed")?.unwrap();
+        first.record("failed", FAILED)?;
+        assert!(second.start("failed")?.is_none());
+        second.start("passed")?.unwrap();
+        second.record("passed", PASSED)?;
+        let attempts = ["running", "failed", "passed"].map(|test| second.history().attempts(test));
+        assert_eq!(attempts, [[Unfinished], [FAILED], [PASSED]]);
         Ok(())
     }
 }
