@@ -19,6 +19,8 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// After a smaller batch, the leader's next one waits for its commit. A batch costs about the same
 /// CPU time whatever its size, so the writes that arrive meanwhile are cheaper together.
 const PIPELINED_BYTES: usize = 64 << 10;
+/// Limits that wait. On a slow network, it would cost the waiting writes another round trip.
+const MAX_LINGER: Duration = Duration::from_millis(3);
 /// The time for which a shutdown waits for unfinished writes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -155,7 +157,7 @@ impl<R: Send + 'static> Sender<R> {
                 }
             });
             if is_small {
-                drop(ended.await);
+                drop(timeout(MAX_LINGER, ended).await);
             }
         }
     }
