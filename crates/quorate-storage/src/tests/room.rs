@@ -163,19 +163,51 @@ fn a_disk_without_room_ahead_still_takes_what_fits() {
 }
 
 #[test]
+fn an_append_writes_zeros_ahead_unless_it_is_small() {
+    for (size, is_filled) in [(30, false), (1500, true)] {
+        let (fs, mut store, end) = busy(1 << 20);
+        let (file, marker) = (log_file(FIRST_SEGMENT), lengths(&fs).1 as usize + 2000);
+        assert!(fs.damage(&file, marker, 0));
+        run(&mut store, 50, [append(data(end, 1, 1, size))]).unwrap();
+        assert_eq!(fs.content(&file).unwrap()[marker] == 0, is_filled, "{size}");
+    }
+}
+
+#[test]
 fn zeros_that_are_written_ahead_never_replace_a_batch() {
-    let (fs, mut store, start) = busy(1 << 20);
+    // The segment rolls after every few appends.
+    let (fs, mut store, _) = busy(10_000);
     let mut log = batches(&fs, Path::new(DIR));
-    for base in start..start + 20 {
-        let batch = data(base, 1, 1, 1500);
+    for step in 0..30 {
+        if step % 7 == 6 {
+            log.truncate(log.len() - 2);
+            run(&mut store, 50, [StoreWrite::Truncate { to: Offset(log.len() as i64) }]).unwrap();
+        }
+        let batch = data(log.len() as i64, 1, 1, 1500);
         log.push(batch.bytes.clone());
         run(&mut store, 50, [append(batch)]).unwrap();
-        let crashed = fs.crash(base.cast_unsigned());
+        let crashed = fs.crash(step);
         assert!(open_mem(&crashed).unwrap().store.repair().is_none());
         assert_eq!(batches(&crashed, Path::new(DIR)), log);
     }
     store.close().unwrap();
-    assert_no_room(&fs);
+}
+
+#[test]
+fn a_power_cut_during_a_write_with_zeros_loses_at_most_its_batch() {
+    let (fs, mut store, end) = busy(1 << 20);
+    let (synced, batch) = (batches(&fs, Path::new(DIR)), data(end, 1, 1, 1500));
+    let written = [&synced[..], std::slice::from_ref(&batch.bytes)].concat();
+    fs.start_record();
+    fs.fail_at(1, Fault::Once(ErrorKind::Other));
+    run(&mut store, 50, [append(batch)]).unwrap_err();
+    assert_eq!(fs.record()[0].kind, OperationKind::Write);
+    for seed in 0..50 {
+        let crashed = fs.crash(seed);
+        assert!(open_mem(&crashed).unwrap().store.repair().is_none(), "{seed}");
+        let kept = batches(&crashed, Path::new(DIR));
+        assert!(kept == synced || kept == written, "{seed}");
+    }
 }
 
 #[test]
