@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
 use crate::step::{root, succeed, target};
 
@@ -45,7 +45,8 @@ impl Scratch {
         fs::create_dir_all(&folder).with_context(problem)?;
         let lock = File::create(folder.join("lock")).with_context(problem)?;
         if lock.try_lock().is_err() {
-            bail!("{} is in use by another run", folder.display());
+            println!("waiting for another run to finish with {}", folder.display());
+            lock.lock().with_context(problem)?;
         }
         Ok(Scratch { folder, _lock: lock })
     }
