@@ -166,7 +166,8 @@ fn a_disk_without_room_ahead_still_takes_what_fits() {
 fn an_append_writes_zeros_ahead_unless_it_is_small() {
     for (size, is_filled) in [(30, false), (1500, true)] {
         let (fs, mut store, end) = busy(1 << 20);
-        let (file, marker) = (log_file(FIRST_SEGMENT), lengths(&fs).1 as usize + 2000);
+        let file = log_file(FIRST_SEGMENT);
+        let marker = usize::try_from(lengths(&fs).1).unwrap() + 2000;
         assert!(fs.damage(&file, marker, 0));
         run(&mut store, 50, [append(data(end, 1, 1, size))]).unwrap();
         assert_eq!(fs.content(&file).unwrap()[marker] == 0, is_filled, "{size}");
