@@ -196,7 +196,7 @@ pub(super) mod tests {
         Code { commit: commit.to_owned(), binaries: Vec::new(), changes: Vec::new() }
     }
 
-    /// Opens a journal, and records an attempt for each test and outcome.
+    /// Opens a journal, and records an attempt of an earlier run for each test and outcome.
     pub(in crate::nightly) fn journal(
         base: &Path,
         code: &Code,
@@ -209,6 +209,7 @@ pub(super) mod tests {
                 journal.record(test, attempt).unwrap();
             }
         }
+        journal.earlier = journal.history.attempts.clone();
         journal
     }
 
