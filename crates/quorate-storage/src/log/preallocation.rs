@@ -56,7 +56,7 @@ impl<F: FileSystem> Log<F> {
         self.filled = self.filled.min(from);
         match file.allocate(from, to) {
             Ok(()) => self.shared.write().active_mut().file_len = to,
-            // A disk that has no room ahead, or a file system that cannot, may still take what is to be written.
+            // The append may still fit if the disk is nearly full, or cannot preallocate.
             Err(error) if is_for_want_of_room(&error) => {
                 tracing::info!(%error, "cannot preallocate this log segment; commits will be slightly slower");
                 self.has_no_room = true;
