@@ -52,7 +52,8 @@ pub struct Config {
     /// The time for which a leader delays a Fetch response that would carry only a new high
     /// watermark. Records appended meanwhile join that response, which saves a round trip.
     pub high_watermark_linger: Duration,
-    /// The longest time for which a leader may hold this replica's Fetch requests.
+    /// The longest time for which a leader may hold this replica's Fetch requests. The driver
+    /// limits it to half of the fetch timeout and of the request timeout.
     pub fetch_max_wait: Duration,
     /// The size limit of an encoded batch, in bytes.
     pub max_batch_bytes: usize,

@@ -169,7 +169,10 @@ impl<R: Replies> Driver<R> {
         reader: LogReader<F>,
         wall_ms: i64,
     ) -> Result<(Driver<R>, ApplyQueue), StartError> {
-        let DriverConfig { core, limits, records_steps, loss, formatted_ms } = config;
+        let DriverConfig { mut core, limits, records_steps, loss, formatted_ms } = config;
+        // An idle leader holds a Fetch for this long. Its response must arrive before either timeout.
+        let longest_wait = core.fetch_timeout.min(core.request_timeout) / 2;
+        core.fetch_max_wait = core.fetch_max_wait.min(longest_wait);
         let now = Instant::default();
         let election = recovered.election.as_ref();
         let leader = election.and_then(|state| Some((state.epoch, state.leader?)));

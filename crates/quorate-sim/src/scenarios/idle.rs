@@ -11,7 +11,11 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 fn plan(random: &mut Random) -> Plan {
-    Plan::calm(3, 3, true, random.within(200, 300) * SECOND)
+    let mut plan = Plan::calm(3, 3, true, random.within(200, 300) * SECOND);
+    // The short timeouts end no later than the default wait of a Fetch.
+    plan.timeouts.fetch = ms(random.pick(&[2000, 500, 400]));
+    plan.timeouts.request = ms(random.pick(&[2000, 2000, 500]));
+    plan
 }
 
 fn expect(_: &Plan, history: &History) -> Result<(), String> {
