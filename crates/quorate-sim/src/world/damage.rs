@@ -26,8 +26,13 @@ impl<W: Workload> World<'_, W> {
     /// Damages a disk, under a running process or between two. A repair can be hit again.
     pub(super) fn rot(&mut self, node: usize, live: bool, down: Micros) {
         let Some(process) = &self.machines[node].process else { return };
-        let is_repeated =
-            !live && self.machines[node].is_rotten && process.driver.replica().is_under_repair();
+        // Voters that wait for a new cluster count as damaged, and can be the majority.
+        let has_majority =
+            !self.guards_empty_voters() || self.lost_voters() <= (self.plan.voters - 1) / 2;
+        let is_repeated = !live
+            && has_majority
+            && self.machines[node].is_rotten
+            && process.driver.replica().is_under_repair();
         if process.store_failed || !(is_repeated || self.can_lose(node)) {
             return;
         }
