@@ -21,7 +21,9 @@ use self::site::Site;
 use crate::case::{Case, Stage};
 use crate::confine::{self, Confined, Users};
 
-const KAFKA: &str = VERSIONS[0];
+/// Brokers of 4.3 and 4.4 can commit a transaction in only some of its partitions, with any
+/// controller (KAFKA-20734).
+const KAFKA: &str = VERSIONS[1];
 
 pub(crate) const CASES: &[Confined] = &[("chaos", run)];
 
