@@ -43,10 +43,11 @@ pub(super) fn needs_kerberos(package: &Path) -> Result<String> {
     Ok(depends.trim().to_owned())
 }
 
-/// Packages every crate and builds it from its archive.
+/// Packages the crates and builds each from its archive.
 pub(super) fn cargo_package() -> Result<String> {
-    // xtask depends on a crate that has no version to publish.
-    succeed(cargo().args(["package", "--workspace", "--exclude", "xtask", "--locked"]))?;
+    // These two are never published. They read files outside their own directories.
+    let excluded = ["--exclude", "xtask", "--exclude", "quorate-system-tests"];
+    succeed(cargo().args(["package", "--workspace", "--locked"]).args(excluded))?;
     Ok(String::new())
 }
 
