@@ -51,6 +51,7 @@ pub struct Config {
     pub fetch_snapshot_max_bytes: u32,
     /// The time for which a leader delays a Fetch response that would carry only a new high
     /// watermark. Records appended meanwhile join that response, which saves a round trip.
+    /// Observers do not wait while the leader has no other records in flight.
     pub high_watermark_linger: Duration,
     /// The longest time for which a leader may hold this replica's Fetch requests. The driver
     /// limits it to half of the fetch timeout and of the request timeout.

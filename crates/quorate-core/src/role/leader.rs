@@ -230,6 +230,11 @@ impl Leader {
         before.filter(|before| is_voter && *before > offset)
     }
 
+    /// The offset of an observer's latest Fetch.
+    pub(crate) fn observer_end(&self, observer: &ReplicaKey) -> Option<Offset> {
+        self.observers.get(observer)?.end
+    }
+
     /// Notes a Fetch that acknowledges nothing. A static voter may come with a new disk, which has nothing of the old one.
     pub(crate) fn on_misfit(&mut self, replica: ReplicaKey, voters: &VoterSet) {
         if let Some(progress) = self.voters.get_mut(&replica.id)

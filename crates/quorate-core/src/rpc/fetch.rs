@@ -55,13 +55,17 @@ impl Replica {
         }
         self.drop_older_fetch(turn, &fetch);
         let outcome = self.position(&fetch.request);
+        let has_missed_commit = self.may_have_missed_commit(&fetch.request);
         if let FetchOutcome::Records(_) = outcome {
             self.acknowledge(turn, &fetch.request);
         } else if let Role::Leader(leader) = &mut self.role {
             leader.on_misfit(fetch.request.replica, self.voters.voters());
         }
-        if self.lacks_high_watermark(&fetch) {
-            fetch.until = fetch.until.min(turn.now + self.config.high_watermark_linger);
+        if has_missed_commit || self.lacks_high_watermark(&fetch) {
+            let is_urgent =
+                self.is_idle() && !self.voters.voters().contains(&fetch.request.replica);
+            let linger = if is_urgent { Duration::ZERO } else { self.config.high_watermark_linger };
+            fetch.until = fetch.until.min(turn.now + linger);
         }
         if has_records(&outcome) || fetch.until <= turn.now {
             self.answer_fetch(turn, &fetch, outcome);
@@ -162,6 +166,24 @@ impl Replica {
             (FetcherHighWatermark::Unknown, Some(_)) => true,
             (FetcherHighWatermark::Unsaid, _) | (_, None) => false,
         }
+    }
+
+    /// Whether an observer that does not report its high watermark, such as a Kafka 4.0 broker, has
+    /// just received records that are now committed.
+    ///
+    /// Differs from Kafka, which parks this Fetch, so that the broker applies the records late.
+    fn may_have_missed_commit(&self, request: &FetchRequest) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        request.high_watermark == FetcherHighWatermark::Unsaid
+            && leader
+                .observer_end(&request.replica)
+                .is_some_and(|before| before < request.offset && Some(before) < self.high_watermark)
+    }
+
+    /// Whether this replica leads, and has committed every record that it has accepted.
+    fn is_idle(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.open.is_empty())
+            && self.high_watermark == Some(self.log.end())
     }
 
     fn park(&mut self, turn: &mut Turn<'_>, fetch: Parked) {
@@ -280,16 +302,18 @@ impl Replica {
         }
         self.set_high_watermark(turn, held);
         self.settle_change(turn, held);
-        // Differs from Kafka, which answers at once. Records that come within the linger take the news along.
-        let until = turn.now + self.config.high_watermark_linger;
+        // Differs from Kafka, which responds at once. That uses up a voter's parked Fetch, and costs
+        // the next write a round trip. Observers serve clients that read their own changes.
+        let (until, is_idle) = (turn.now + self.config.high_watermark_linger, self.is_idle());
         if let Role::Leader(leader) = &mut self.role {
             leader.on_committed(held);
             leader.committed_at = turn.now;
-            leader.parked.iter_mut().for_each(|parked| parked.until = parked.until.min(until));
+            for parked in &mut leader.parked {
+                let is_urgent = is_idle && !self.voters.voters().contains(&parked.request.replica);
+                parked.until = parked.until.min(if is_urgent { turn.now } else { until });
+            }
         }
-        if self.config.high_watermark_linger.is_zero() {
-            self.expire_parked(turn);
-        }
+        self.expire_parked(turn);
     }
 
     pub(crate) fn set_high_watermark(&mut self, turn: &mut Turn<'_>, high_watermark: Offset) {
