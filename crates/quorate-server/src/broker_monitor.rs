@@ -27,6 +27,8 @@ pub(crate) struct Monitor {
     /// Brokers' names must not displace the voters' from the node's own cache.
     resolver: Resolver,
     probes: BTreeMap<i32, (ProbeTarget, Arc<Probe>, AbortHandle)>,
+    /// Never runs. All probes are its siblings.
+    template: Probe,
     max_probes: usize,
     has_warned: bool,
     /// Whether the controller was woken and has not looked yet. It bounds the queued wake-ups.
@@ -49,6 +51,7 @@ impl Monitor {
             runtime: runtime.handle().clone(),
             resolver: Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect())),
             probes: BTreeMap::new(),
+            template: Probe::default(),
             max_probes: MAX_PROBES.min(spare_files / 4),
             has_warned: false,
             is_woken: is_woken.clone(),
@@ -89,7 +92,7 @@ impl BrokerMonitor for Monitor {
             is_current
         });
         for (id, target) in targets.into_iter().take(self.max_probes - self.probes.len()) {
-            let (probe, changed) = (Arc::new(Probe::default()), self.limits.node_closed());
+            let (probe, changed) = (Arc::new(self.template.sibling()), self.limits.node_closed());
             let run = probe.clone().run(target.endpoints.clone(), self.resolver.clone(), changed);
             self.probes.insert(id, (target, probe, self.runtime.spawn(run).abort_handle()));
         }
