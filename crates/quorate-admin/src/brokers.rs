@@ -42,6 +42,9 @@ pub struct Demotion {
     pub leaderships_before: i32,
     /// The number that it still leads, because no other in-sync replica can.
     pub leaderships: i32,
+    /// A partition, as `TOPIC-INDEX`, that would be below its minimum ISR if the broker stopped.
+    /// Controllers up to 0.1.2 never report one.
+    pub needed_by: Option<String>,
     /// One line for each voter that may ignore the demotion as the leader.
     pub warnings: Vec<String>,
 }
@@ -191,6 +194,8 @@ impl Admin {
                     changed: !was_demoted,
                     leaderships_before,
                     leaderships: broker.leaderships,
+                    needed_by: Some(crate::error::printable(&broker.needed_by))
+                        .filter(|it| !it.is_empty()),
                     warnings: Vec::new(),
                 }),
                 (true, left) => Err(ErrorKind::TimedOut

@@ -59,7 +59,7 @@ impl Active {
     }
 
     pub(crate) fn is_demoted(&self, broker: i32) -> bool {
-        self.brokers.removals().demotions.contains(broker)
+        self.brokers.removals().demoted.contains(&broker)
     }
 
     /// Whether a broker can be in the ISR of a new partition.

@@ -13,6 +13,7 @@ mod registration;
 mod removal;
 mod sessions;
 mod state;
+mod waits;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -55,7 +56,7 @@ pub(crate) struct Brokers {
     alterations: VecDeque<PendingAlteration>,
     elections: VecDeque<PendingElection>,
     /// The kinds of work, starting with the one that has waited longest.
-    rotation: [Work; 4],
+    rotation: [Work; 5],
     paused_until: Instant,
     /// Limits the warnings about rejected registrations, by error code.
     rejections: RateLimit<i16>,
@@ -67,12 +68,13 @@ enum Work {
     Sweep,
     Alteration,
     Election,
+    Wait,
 }
 
 impl Brokers {
     /// Starts a session for each unfenced broker and resumes the previous leader's work.
     pub(crate) fn new(turn: &mut Turn<'_, '_>) -> Brokers {
-        Brokers {
+        let mut brokers = Brokers {
             sessions: Sessions::new(turn),
             detector: Detector::new(turn),
             since: turn.now(),
@@ -83,17 +85,17 @@ impl Brokers {
             replaced: Replaced::default(),
             alterations: VecDeque::new(),
             elections: VecDeque::new(),
-            rotation: [Work::Removal, Work::Sweep, Work::Alteration, Work::Election],
+            rotation: [Work::Removal, Work::Sweep, Work::Alteration, Work::Election, Work::Wait],
             paused_until: Instant::default(),
             rejections: RateLimit::default(),
-        }
+        };
+        brokers.inherit_waits(turn);
+        brokers
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let work = self.rotation.iter().filter_map(|&work| self.due(work));
-        let timers =
-            self.detector.deadline().into_iter().chain(self.removals.demotions.next_release);
-        work.chain([self.sessions.deadline()]).chain(timers).min()
+        work.chain([self.sessions.deadline()]).chain(self.detector.deadline()).min()
     }
 
     /// Whether the log holds only a part of a pass over partitions. A Java leader would not resume
@@ -143,7 +145,6 @@ impl Brokers {
             }
         }
         self.detector.check(turn, &self.sessions, &mut self.removals);
-        self.release_handovers(turn);
         let is_due = |&work: &Work| self.due(work).is_some_and(|due| due <= now);
         let Some(index) = self.rotation.iter().position(is_due) else { return };
         let work = self.rotation[index];
@@ -228,6 +229,7 @@ impl Brokers {
         match work {
             Work::Removal => (!self.removals.is_empty()).then_some(self.paused_until),
             Work::Sweep => self.sweeps.deadline().map(|due| due.max(self.paused_until)),
+            Work::Wait => self.next_wait_end(),
             Work::Alteration => (!self.alterations.is_empty()).then_some(Instant::default()),
             Work::Election => (!self.elections.is_empty()).then_some(Instant::default()),
         }
@@ -236,6 +238,7 @@ impl Brokers {
     fn step(&mut self, turn: &mut Turn<'_, '_>, work: Work) -> Result<(), ApiError> {
         match work {
             Work::Removal => self.step_removal(turn),
+            Work::Wait => self.end_waits(turn),
             Work::Sweep => {
                 let records = self.sweeps.step(turn, &self.removals);
                 self.append(turn, records)

@@ -53,7 +53,10 @@ pub struct ControllerConfig {
     /// The number of partitions in one step of a long operation, such as fencing a broker. Other
     /// requests are handled between steps, so larger steps delay them for longer.
     pub step_partitions: usize,
-    /// The time that a replica gets before it replaces a demoted leader, if it has joined an ISR
+    /// The most partitions that a broker's change of state updates in one batch instead of in steps.
+    #[doc(hidden)]
+    pub atomic_partitions: usize,
+    /// The time that a replica gets before it replaces a working leader, if it has joined an ISR
     /// that was below its minimum. Brokers drop it within 1.5 times `replica.lag.time.max.ms`.
     #[doc(hidden)]
     pub catch_up_time: Duration,
@@ -154,6 +157,7 @@ impl ControllerConfig {
             unstable_api_versions: false,
             static_voters: Vec::new(),
             step_partitions: 1000,
+            atomic_partitions: crate::turn::MAX_BATCH_RECORDS - 1,
             catch_up_time: Duration::from_secs(45),
             properties: BTreeMap::new(),
             security: SecurityConfig::default(),

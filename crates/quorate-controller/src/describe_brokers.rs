@@ -1,5 +1,6 @@
 //! DescribeBrokers, through which tools read the active controller's view of the brokers.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -60,7 +61,36 @@ fn describe(active: &Active, turn: &mut Turn<'_, '_>, only: i32) -> DescribeBrok
     response.false_fencings = count(turn.requests.counters.false_fencings);
     response.broker_count = count(latest.brokers().count());
     response.brokers = selected.take(MAX_BROKERS).map(|it| broker(active, turn, it)).collect();
+    if let Some((id, topic, index)) = find_needed(active, turn, only, &response.brokers)
+        && let Some(broker) = response.brokers.iter_mut().find(|it| it.broker_id == id)
+    {
+        broker.needed_by = format!("{topic}-{index}");
+    }
     response
+}
+
+/// Finds the broker, topic and index for [`DescribedBroker::needed_by`], in at most one pass.
+fn find_needed<'t>(
+    active: &'t Active,
+    turn: &'t Turn<'_, '_>,
+    only: i32,
+    brokers: &[DescribedBroker],
+) -> Option<(i32, &'t str, i32)> {
+    let mut planner = Planner::new(turn, active.brokers.removals());
+    if only != -1 {
+        brokers.first().filter(|it| it.is_demoted && it.movable_leaderships == 0)?;
+        return planner.first_that_needs(only).map(|(topic, index)| (only, topic, index));
+    }
+    let early = &turn.config().early_fencing;
+    let relies_on_suspicion = |it: &&DescribedBroker| {
+        early.is_enabled && !it.is_fenced && (early.silence_timeout.is_some() || !it.is_probed)
+    };
+    let ids: BTreeSet<_> =
+        brokers.iter().filter(relies_on_suspicion).map(|it| it.broker_id).collect();
+    if ids.is_empty() {
+        return None;
+    }
+    planner.find_needed(turn.latest().partitions(None), |id| ids.contains(&id))
 }
 
 fn broker(active: &Active, turn: &Turn<'_, '_>, broker: &Broker) -> DescribedBroker {

@@ -162,7 +162,7 @@ fn write(
         })
     }));
     if request.validate_only {
-        turn.check_atomic(records)?;
+        turn.check_atomic(&records)?;
     } else {
         turn.append_atomic_after(stale.partitions, records)?;
         for FeatureUpdateKey { feature, max_version_level: to, .. } in updates {

@@ -1,8 +1,8 @@
 //! Changes of existing partitions: replicas, leaders, ISRs, ELRs and directories.
 //!
 //! Every change of an ISR comes from a [`Planner`], which takes all unavailable brokers out of it,
-//! whichever operation asked for the change. Operations can therefore overlap and visit
-//! partitions in any order.
+//! whichever operation asked for the change. Only a follower whose fencing is not yet in the log
+//! stays. Operations can therefore overlap and visit partitions in any order.
 
 mod alter;
 mod change;

@@ -66,6 +66,6 @@ impl Records {
 
     /// Checks that [`Records::append`] would succeed.
     pub(crate) fn validate(self, turn: &Turn<'_, '_>) -> Result<(), ApiError> {
-        turn.check_atomic(self.records)
+        turn.check_atomic(&self.records)
     }
 }

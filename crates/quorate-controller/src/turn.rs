@@ -113,8 +113,8 @@ impl<'a> Turn<'a, '_> {
     }
 
     /// Checks that the records fit into one batch, without writing them.
-    pub(crate) fn check_atomic(&self, records: Vec<MetadataRecord>) -> Result<(), ApiError> {
-        self.encode_atomic(&records).map(drop)
+    pub(crate) fn check_atomic(&self, records: &[MetadataRecord]) -> Result<(), ApiError> {
+        self.encode_atomic(records).map(drop)
     }
 
     /// Like [`Turn::append_atomic`], for about `count` records that `generate` passes to a sink one

@@ -289,6 +289,16 @@ const RULES: &[Rule] = &[
                 && before["isr"].list().is_empty() != is_enabled
         },
     ),
+    rule("A move that removes the leader waits 45 s", |it| {
+        let before = it.before("partition");
+        let leader = &before["leader"];
+        before.is_object()
+            && (before["isCatchingUp"] == true
+                || it.state.joins_below_min_isr(before, it.after(1, "isr")))
+            && it.after(1, "leader") == leader
+            && it.after(1, "removingReplicas").list().contains(leader)
+            && it.after(0, "leader") != leader
+    }),
     rule("A reassignment does not complete while all remaining in-sync replicas", |it| {
         let is_moving = |side| {
             ["addingReplicas", "removingReplicas"]

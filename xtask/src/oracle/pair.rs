@@ -86,7 +86,8 @@ impl Pair {
             Controller::start(binary, &dir, spec.properties(&properties), logs_decisions)
         };
         let quorate = start("quorate", specs.0)?;
-        let java = start("java", specs.1)?;
+        let mut java = start("java", specs.1)?;
+        java.state.static_min_isr = if configuration == Configuration::Secured { 2 } else { 1 };
         Ok(Pair { java, quorate, configuration, level: OLDEST, is_stale: true })
     }
 

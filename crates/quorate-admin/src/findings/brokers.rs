@@ -31,6 +31,13 @@ pub(crate) fn examine(view: &DescribeBrokersResponse) -> (Vec<Finding>, Vec<Stri
                 broker.leaderships
             ));
         }
+        if !broker.needed_by.is_empty() {
+            facts.push(printable(&format!(
+                "partition {} would be below its minimum ISR without broker {id}, so closed \
+                 connections or silence do not fence that broker early. {SEE_MANUAL}",
+                broker.needed_by
+            )));
+        }
         let fencing = broker.early_fencing.as_ref();
         match fencing.filter(|it| it.age_ms < RECENT_MS || it.backoff_ms > 0) {
             Some(it) if it.was_false && view.false_fencings > 1 => {
@@ -94,6 +101,17 @@ mod tests {
         let mut view = DescribeBrokersResponse::default();
         (view.brokers, view.false_fencings) = (vec![broker], false_alarms);
         examine(&view)
+    }
+
+    #[test]
+    fn a_partition_that_prevents_early_fencing_is_only_a_note() {
+        let mut broker = DescribedBroker::default();
+        (broker.broker_id, broker.is_probed, broker.needed_by) = (7, true, "t-3".to_owned());
+        let mut view = DescribeBrokersResponse::default();
+        view.brokers = vec![broker];
+        let (warnings, facts) = examine(&view);
+        assert_eq!(warnings, []);
+        assert!(facts[0].contains("t-3 would be below its minimum ISR without broker 7"));
     }
 
     #[test]

@@ -240,6 +240,8 @@ impl Detector {
             match self.grounds(turn, id, seen, census) {
                 Some(grounds) if !self.allows(now, id, grounds.evidence()) => {}
                 Some(grounds @ Grounds::Refused(_)) => {
+                    let contact = sessions.last_contact(id).unwrap_or(now);
+                    removals.may_return.insert(id, contact + config.broker_session_timeout);
                     removals.fence(id, FenceReason::Early(grounds))
                 }
                 Some(grounds) => self.suspect(turn, removals, id, grounds),

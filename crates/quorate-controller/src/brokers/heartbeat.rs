@@ -149,6 +149,7 @@ impl Brokers {
     ) -> Result<(), ApiError> {
         let id = request.broker_id;
         let broker = self.check_epoch(turn.latest(), id, request.broker_epoch)?;
+        self.removals.may_return.remove(id);
         let mut records = vec![registration_change(broker, |record| record.fenced = UNFENCE)];
         records.extend(self.sweeps.on_unfence(turn, &self.removals, id));
         self.append(turn, records)?;

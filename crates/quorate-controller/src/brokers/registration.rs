@@ -151,7 +151,7 @@ impl Brokers {
         check_features(turn, request)?;
         check_identity(request)?;
         // The record is written last, after the previous incarnation has left its ISRs.
-        turn.check_atomic(vec![MetadataRecord::RegisterBroker(new_record(turn, request))])
+        turn.check_atomic(&[MetadataRecord::RegisterBroker(new_record(turn, request))])
     }
 }
 

@@ -1,13 +1,14 @@
-//! Takes a broker out of its ISRs in bounded steps: for fencing, controlled shutdown, a failed
-//! directory, a restart or an unregistration.
+//! Takes a broker out of its ISRs: for fencing, controlled shutdown, a failed directory, a restart
+//! or an unregistration. This file tracks the causes, and `steps.rs` writes the records.
 //!
 //! - From the start of a removal, the affected replicas cannot lead or join an ISR, and those that
 //!   may have lost messages cannot join an ELR. One pass therefore finds them all.
 //! - A broker has at most one removal. A further cause joins it and restarts the pass.
-//! - The record that fences the broker, drops the directory or registers the new incarnation comes
-//!   last. After a failover without it, the cause recurs at the next leader, Java or Quorate.
-//! - A fencing without proof is abandoned as soon as a partition needs the broker.
+//! - Until its record is written, a fencing without proof is abandoned as soon as a partition needs
+//!   the broker.
 //! - A demotion is a pass without another cause. It moves only leaderships.
+
+mod steps;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,19 +16,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use quorate_metadata::{Broker, Metadata, PartitionId, PartitionSet};
 use quorate_wire::Uuid;
 use quorate_wire::message::{BrokerRegistrationRequest, UnregisterBrokerRequest};
-use quorate_wire::metadata::{MetadataRecord, UnregisterBrokerRecord};
 use tracing::{info, warn};
 
-use super::demotion::Demotions;
+use self::steps::Phase;
 use super::evidence::Grounds;
-use super::offsets::Mark;
-use super::{Brokers, is_demoted, registration_change};
-use crate::error::ApiError;
-use crate::partitions::Planner;
+use super::is_demoted;
+use super::waits::Waits;
 use crate::request::Responder;
-use crate::turn::Turn;
-
-const FENCE: i8 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum FenceReason {
@@ -53,13 +48,20 @@ pub(crate) struct Removals {
     /// The brokers in the order of their next steps. They take turns.
     queue: VecDeque<i32>,
     started: u64,
-    pub(crate) demotions: Demotions,
+    pub(crate) demoted: BTreeSet<i32>,
+    /// The partitions that keep a leader which is demoted or being reassigned. A replica has joined
+    /// them at a high watermark that stood still, so it can lack the `acks=1` messages since then.
+    pub(crate) catching_up: Waits<PartitionId>,
+    /// The brokers that were fenced on proof, until their sessions would have ended. The proof can
+    /// be false, so their partitions get no automatic unclean election.
+    pub(crate) may_return: Waits<i32>,
 }
 
 #[derive(Default)]
 struct Removal {
     order: u64,
     failed_directories: BTreeSet<Uuid>,
+    /// Set until the record that fences the broker is written.
     fence: Option<FenceReason>,
     /// The request of a new incarnation.
     registration: Option<Responder<BrokerRegistrationRequest>>,
@@ -71,21 +73,24 @@ struct Removal {
     is_needed: Cell<bool>,
     /// Whether the log can hold some of its records.
     has_begun: bool,
-    /// The set being visited and the last partition visited in it. `None` before the first step.
-    cursor: Option<(PartitionSet, Option<PartitionId>)>,
+    /// The current phase and the last partition visited in it. `None` before the first step.
+    cursor: Option<(Phase, Option<PartitionId>)>,
 }
 
 impl Removals {
     /// Starts removals for inactive brokers that the previous leader may not have finished with.
     pub(super) fn new(latest: &Metadata) -> Removals {
         let mut removals = Removals::default();
-        for broker in latest.brokers().filter(|broker| !broker.is_active()) {
+        let mut inactive: Vec<_> = latest.brokers().filter(|broker| !broker.is_active()).collect();
+        // The last to leave an ISR stays electable, and a fenced broker may never return.
+        inactive.sort_by_key(|broker| !broker.is_fenced());
+        for broker in inactive {
             let mut in_isr = latest.partitions_in(PartitionSet::Isr(broker.id()), None);
             if !broker.is_fenced() || in_isr.next().is_some() {
                 removals.start(broker.id()).has_begun = true;
             }
         }
-        removals.demotions.brokers =
+        removals.demoted =
             latest.brokers().map(Broker::id).filter(|&id| is_demoted(latest, id)).collect();
         removals.start_demotions(latest);
         removals
@@ -93,9 +98,7 @@ impl Removals {
 
     /// Starts a pass for each demoted broker that leads partitions.
     pub(super) fn start_demotions(&mut self, latest: &Metadata) {
-        for broker in
-            self.demotions.brokers.clone().into_iter().filter(|&id| latest.leader_count(id) > 0)
-        {
+        for broker in self.demoted.clone().into_iter().filter(|&id| latest.leader_count(id) > 0) {
             self.start(broker);
         }
     }
@@ -116,16 +119,21 @@ impl Removals {
         self.by_broker.get(&broker).into_iter().for_each(|removal| removal.is_needed.set(true));
     }
 
-    /// Abandons a fencing without proof. The partitions' leaders add the broker to the ISRs again.
-    pub(super) fn end_suspicion(&mut self, broker: i32) {
-        if let Some(removal) = self.by_broker.get_mut(&broker).filter(|it| it.is_suspected()) {
-            removal.fence = None;
-            removal.is_needed.set(false);
-            info!(
-                broker,
-                "abandoned an early fencing: the broker is alive, or a partition needs it"
-            );
-        }
+    /// Abandons a fencing without proof, and returns whether there was one. The partitions' leaders
+    /// add the broker to the ISRs again.
+    pub(super) fn end_suspicion(&mut self, broker: i32) -> bool {
+        let Some(removal) = self.by_broker.get_mut(&broker).filter(|it| it.is_suspected()) else {
+            return false;
+        };
+        removal.fence = None;
+        removal.is_needed.set(false);
+        info!(broker, "abandoned an early fencing: the broker is alive, or a partition needs it");
+        true
+    }
+
+    /// Whether a broker is being fenced or removed, but is still active in the log.
+    pub(crate) fn awaits_fencing(&self, broker: &Broker) -> bool {
+        broker.is_active() && !self.is_active(broker)
     }
 
     /// Whether a broker is being fenced, other than on suspicion.
@@ -261,121 +269,8 @@ impl Removals {
     }
 }
 
-impl Brokers {
-    /// Runs the first step of a broker's removal from the ISRs, and from the ELRs, unless other
-    /// removals are waiting. A small removal then ends within the heartbeat that caused it.
-    pub(super) fn step_new_removal(
-        &mut self,
-        turn: &mut Turn<'_, '_>,
-        broker: i32,
-    ) -> Result<(), ApiError> {
-        for cursor in [None, Some((PartitionSet::Elr(broker), None))] {
-            if self.removals.queue == [broker] && self.removals.by_broker[&broker].cursor == cursor
-            {
-                self.step_removal(turn)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Runs one step of the next removal. After an error, the same step is tried again later.
-    pub(super) fn step_removal(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), ApiError> {
-        let Some(&id) = self.removals.queue.front() else { return Ok(()) };
-        self.removals.queue.rotate_left(1);
-        let removal = &self.removals.by_broker[&id];
-        let (set, after) = removal.cursor.unwrap_or((PartitionSet::Isr(id), None));
-        let mut planner = Planner::new(turn, &self.removals);
-        let elr = PartitionSet::Elr(id);
-        let is_in_elr = turn.latest().partitions_in(elr, None).next().is_some();
-        let leaves_elrs = removal.is_unclean
-            || !removal.failed_directories.is_empty()
-            || !removal.unregistrations.is_empty()
-            || turn.latest().broker(id).is_some_and(|it| self.removals.removes_directory(it));
-        let renames =
-            turn.latest().broker(id).is_some_and(|it| self.removals.renames_directories(it));
-        let cursor = match planner.update(turn.latest().partitions_in(set, after)) {
-            Some(last) => Some((set, Some(last))),
-            // This set also has the partitions of which the broker is only the last known leader.
-            None if renames && set != PartitionSet::WithElr => Some((PartitionSet::WithElr, None)),
-            None if leaves_elrs && set != elr && is_in_elr => Some((elr, None)),
-            None => None,
-        };
-        let mut records = planner.into_records();
-        if removal.is_needed.get() {
-            self.removals.end_suspicion(id);
-        }
-        if let (None, Some(broker)) = (cursor, turn.latest().broker(id)) {
-            records.extend(self.removals.by_broker[&id].final_records(broker));
-        }
-        self.append(turn, records)?;
-
-        if cursor.is_some() {
-            self.removals.by_broker.entry(id).and_modify(|removal| {
-                (removal.cursor, removal.has_begun) = (cursor, true);
-            });
-        } else if let Some(removal) = self.removals.by_broker.remove(&id) {
-            self.removals.queue.pop_back();
-            self.finish_removal(turn, id, removal);
-        }
-        Ok(())
-    }
-
-    fn finish_removal(&mut self, turn: &mut Turn<'_, '_>, broker: i32, removal: Removal) {
-        match removal.fence {
-            Some(FenceReason::SessionExpired) => {
-                let timeout = turn.config().broker_session_timeout;
-                warn!(broker, ?timeout, "fenced broker: no heartbeat within the session timeout");
-            }
-            Some(FenceReason::NoDirectories) => {
-                warn!(broker, "fenced broker: all its log directories have failed");
-            }
-            Some(FenceReason::Requested) => info!(broker, "fenced broker at its request"),
-            Some(FenceReason::Shutdown) => info!(broker, "fenced broker: it can now shut down"),
-            Some(FenceReason::Early(grounds)) => self.detector.on_fenced(turn, broker, grounds),
-            Some(FenceReason::Restarted) => info!(broker, "fenced broker: it has restarted"),
-            None => {}
-        }
-        if !removal.unregistrations.is_empty() {
-            self.end_session(broker);
-            self.detector.on_unregistered(broker);
-            self.stopped.remove(&broker);
-            self.offsets.forget(broker);
-            info!(broker, "unregistered broker");
-        }
-        for responder in removal.unregistrations {
-            responder.respond(turn, Ok(Default::default()));
-        }
-        if let Some(responder) = removal.registration {
-            let result = self.append_registration(turn, responder.request());
-            responder.respond(turn, result);
-        } else if turn.latest().broker(broker).is_some_and(Broker::in_controlled_shutdown) {
-            self.offsets.set(Mark::HandedOver(broker));
-        }
-    }
-}
-
 impl Removal {
     fn is_suspected(&self) -> bool {
         self.fence.is_some_and(FenceReason::is_suspicion)
-    }
-
-    fn final_records(&self, broker: &Broker) -> Vec<MetadataRecord> {
-        let mut records = Vec::new();
-        let mut online = broker.directories().to_vec();
-        online.retain(|directory| !self.failed_directories.contains(directory));
-        if !online.is_empty() && online.len() < broker.directories().len() {
-            records.push(registration_change(broker, |record| record.log_dirs = online));
-        }
-        if self.fence.is_some() {
-            records.push(registration_change(broker, |record| record.fenced = FENCE));
-        }
-        if !self.unregistrations.is_empty() {
-            records.push(MetadataRecord::UnregisterBroker(UnregisterBrokerRecord {
-                broker_id: broker.id(),
-                broker_epoch: broker.epoch(),
-                ..Default::default()
-            }));
-        }
-        records
     }
 }

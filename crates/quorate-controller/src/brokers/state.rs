@@ -4,7 +4,7 @@ use super::removal::FenceReason;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum State {
-    /// It is unfenced only after it has left all its ISRs.
+    /// It is unfenced or released only after it has left all its ISRs.
     Fenced {
         is_being_removed: bool,
     },
@@ -44,7 +44,7 @@ pub(super) fn transition(state: State, report: Report) -> Transition {
     let Report { has_storage, is_ready, wants_fence, wants_shutdown } = report;
     match state {
         State::Stopped => Transition::Release,
-        State::Fenced { .. } if wants_shutdown => Transition::Release,
+        State::Fenced { is_being_removed: false } if wants_shutdown => Transition::Release,
         State::Fenced { is_being_removed: false } if has_storage && is_ready && !wants_fence => {
             Transition::Unfence
         }
@@ -81,7 +81,7 @@ mod tests {
         let (asked, down, failed) = (Fence(Requested), Fence(Shutdown), Fence(NoDirectories));
         let table = [
             (Fenced { is_being_removed: false }, [Unfence, Stay, Stay, Release, Stay]),
-            (Fenced { is_being_removed: true }, [Stay, Stay, Stay, Release, Stay]),
+            (Fenced { is_being_removed: true }, [Stay; 5]),
             (Active { leads: true }, [Stay, Stay, asked, BeginShutdown, failed]),
             (Active { leads: false }, [Stay, Stay, asked, down, failed]),
             (ShuttingDown { is_handed_over: false }, [Stay, Stay, Stay, Stay, failed]),

@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::change::{Change, Rules};
 use super::directories::{LOST, is_online, is_unknown};
-use super::reassignments::Assignment;
+use super::reassignments::{Assignment, without};
 use crate::brokers::Removals;
 use crate::configs;
 use crate::placement::{UNASSIGNED_DIRECTORY, default_directory};
@@ -64,6 +64,8 @@ pub(crate) struct Planner<'t, 'a, 'b> {
     removals: &'t Removals,
     /// A broker whose unfencing record will precede these records.
     unfenced: Option<i32>,
+    /// A broker whose fencing record, if it needs one, will share a batch with these records.
+    fenced: Option<i32>,
     /// The brokers that are being fenced without proof.
     suspects: Vec<i32>,
     /// The rules of the most recent topic.
@@ -73,7 +75,7 @@ pub(crate) struct Planner<'t, 'a, 'b> {
     /// A partition needs about eight lookups, and its neighbors use the same brokers.
     replicas: [Cell<Option<Replica<'t>>>; BROKER_SLOTS],
     records: Vec<MetadataRecord>,
-    /// The partitions whose demoted leaders must wait for a replica that has just joined the ISR.
+    /// The partitions whose leaders must wait for a replica that has just joined the ISR.
     pub(super) deferred: Vec<PartitionId>,
 }
 
@@ -83,6 +85,7 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             turn,
             removals,
             unfenced: None,
+            fenced: None,
             suspects: removals.suspects(turn.latest()),
             rules: None,
             inherited_rules: None,
@@ -96,6 +99,10 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         Planner { unfenced: Some(broker), ..self }
     }
 
+    pub(crate) fn with_fenced(self, broker: i32) -> Self {
+        Planner { fenced: Some(broker), ..self }
+    }
+
     pub(crate) fn into_records(self) -> Vec<MetadataRecord> {
         self.records
     }
@@ -107,6 +114,34 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         partitions: impl Iterator<Item = Partition<'p>>,
     ) -> Option<PartitionId> {
         self.visit(partitions, |_| Some(Target::default()))
+    }
+
+    /// Updates all the partitions, or none if there are more than `limit`. Returns whether it did.
+    pub(crate) fn update_at_most<'p>(
+        &mut self,
+        limit: usize,
+        mut partitions: impl Iterator<Item = Partition<'p>>,
+    ) -> bool {
+        let all: Vec<_> = partitions.by_ref().take(limit).collect();
+        let fits = partitions.next().is_none();
+        if fits {
+            all.into_iter().for_each(|it| _ = self.change(it, Target::default()));
+        }
+        fits
+    }
+
+    /// Like [`update`](Self::update), for the partitions that a broker leads.
+    pub(crate) fn move_leaderships(
+        &mut self,
+        broker: i32,
+        after: Option<PartitionId>,
+    ) -> Option<PartitionId> {
+        let latest = self.turn.latest();
+        if latest.leader_count(broker) == 0 {
+            return None;
+        }
+        let rest = latest.partitions_in(PartitionSet::Isr(broker), after);
+        self.visit(rest, |partition| (partition.leader() == broker).then(Target::default))
     }
 
     /// Like [`update`](Self::update), with a target for each partition. `None` skips it.
@@ -137,6 +172,9 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         let mut rules = self.rules(id.topic);
         if target.election != Election::Configured {
             rules.allows_unclean = target.election == Election::Unclean;
+        } else if rules.allows_unclean && target.assignment.is_none() {
+            let mut complete = partition.isr().iter().chain(partition.elr());
+            rules.allows_unclean = !complete.any(|id| self.removals.may_return.contains(id));
         }
         let mut change = Change::new(partition, rules);
         if let Some(assignment) = target.assignment {
@@ -179,12 +217,26 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         let mut leaving = change.isr.clone();
         leaving.retain(|&replica| !is_available(replica) || emptied == Some(replica));
         leaving.sort_by_key(|&id| (!is_lost(id), is_intact(id), self.removals.order(id)));
-        for &replica in &leaving {
+        let leader = partition.leader();
+        let has_leader = isr.contains(&leader) && !leaving.contains(&leader);
+        // A leader would keep its high watermark back for a follower that leaves before its fencing.
+        // A new leader does not know that follower. The broker's removal visits the partition later.
+        let leaves_later = |id: i32| {
+            has_leader && self.awaits_fencing(id) && target.directory.is_none_or(|it| it.0 != id)
+        };
+        for &replica in leaving.iter().filter(|&&id| !leaves_later(id)) {
             change.remove_from_isr(replica, is_intact(replica));
         }
-        if target.assignment.is_some()
-            || !change.isr.iter().any(|replica| leaving.contains(replica))
-        {
+
+        let demoted = &self.removals.demoted;
+        let defers = (demoted.contains(&leader) || partition.is_reassigning())
+            && partition.isr().len() < rules.min_isr.min(partition.replicas().len())
+            && isr.iter().any(|id| !partition.isr().contains(id));
+        let is_catching_up = has_leader && (defers || self.removals.catching_up.contains(&id));
+        let delays_move = is_catching_up && change.assignment.removing.contains(&leader);
+        let keeps_leader = delays_move || (is_catching_up && demoted.contains(&leader));
+        let have_left = !change.isr.iter().any(|replica| leaving.contains(replica));
+        if !delays_move && (have_left || (target.assignment.is_some() && !has_leader)) {
             change.complete_reassignment(|id| !is_lost(id));
         }
         change.elr.retain(|&replica| is_intact(replica));
@@ -196,13 +248,8 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         if let Some(replica) = target.last_candidate {
             change.restore(replica);
         }
-        let prefers_first = target.election == Election::Preferred;
-        let (demotions, leader) = (&self.removals.demotions, partition.leader());
-        let defers = demotions.contains(leader)
-            && partition.isr().len() < rules.min_isr.min(partition.replicas().len())
-            && isr.iter().any(|id| !partition.isr().contains(id));
-        let keeps_leader = defers || demotions.is_deferred(id);
-        let is_demoted = |id| demotions.contains(id) && !(keeps_leader && id == leader);
+        let prefers_first = target.election == Election::Preferred && !keeps_leader;
+        let is_demoted = |id| demoted.contains(&id) && !(keeps_leader && id == leader);
         change.elect(prefers_first, is_available, is_demoted);
 
         let version = self.turn.metadata_version();
@@ -249,14 +296,43 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
     /// Returns the topic and index of a partition that would be below its minimum ISR without a
     /// broker. It visits all partitions of the broker, but changes none.
     pub(crate) fn first_that_needs(&mut self, broker: i32) -> Option<(&'t str, i32)> {
-        let turn = self.turn;
-        let needs =
-            turn.latest().partitions_in(PartitionSet::Isr(broker), None).find(|partition| {
-                let min_isr =
-                    self.rules(partition.id().topic).min_isr.min(partition.replicas().len());
-                self.others_in_sync(*partition, broker).count() < min_isr
-            })?;
-        Some((self.topic_name(needs.id().topic), needs.id().index))
+        let partitions = self.turn.latest().partitions_in(PartitionSet::Isr(broker), None);
+        self.find_needed(partitions, |id| id == broker).map(|(_, topic, index)| (topic, index))
+    }
+
+    /// Like [`first_that_needs`](Self::first_that_needs), for any selected broker, which comes first
+    /// in the result.
+    pub(crate) fn find_needed(
+        &mut self,
+        mut partitions: impl Iterator<Item = Partition<'t>>,
+        is_selected: impl Fn(i32) -> bool,
+    ) -> Option<(i32, &'t str, i32)> {
+        partitions.find_map(|partition| {
+            let (id, broker) =
+                (partition.id(), *partition.isr().iter().find(|&&id| is_selected(id))?);
+            (self.others_in_sync(partition, broker).count() < self.min_isr(partition))
+                .then(|| (broker, self.topic_name(id.topic), id.index))
+        })
+    }
+
+    /// Whether a reassignment removes the leader, and a replica may have joined the ISR while that
+    /// was below its minimum.
+    pub(crate) fn may_be_catching_up(&mut self, partition: Partition<'_>) -> bool {
+        let isr = partition.isr();
+        let older = without(isr, partition.adding_replicas()).len();
+        partition.removing_replicas().contains(&partition.leader())
+            && (older < self.min_isr(partition)
+                || Assignment::of(partition).completed(isr).is_some())
+    }
+
+    fn min_isr(&mut self, partition: Partition<'_>) -> usize {
+        self.rules(partition.id().topic).min_isr.min(partition.replicas().len())
+    }
+
+    /// Whether a broker is being fenced in a later batch than these records.
+    fn awaits_fencing(&self, id: i32) -> bool {
+        self.fenced != Some(id)
+            && self.broker(id).is_some_and(|it| self.removals.awaits_fencing(it))
     }
 
     /// Counts the partitions that a broker leads although another in-sync replica, which is not
@@ -264,7 +340,7 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
     pub(crate) fn movable_leaderships(&self, broker: i32) -> usize {
         let partitions = self.turn.latest().partitions_in(PartitionSet::Isr(broker), None);
         let can_move =
-            |it| self.others_in_sync(it, broker).any(|id| !self.removals.demotions.contains(id));
+            |it| self.others_in_sync(it, broker).any(|id| !self.removals.demoted.contains(&id));
         partitions.filter(|&it| it.leader() == broker && can_move(it)).count()
     }
 

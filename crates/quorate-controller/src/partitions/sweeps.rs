@@ -65,8 +65,12 @@ impl Sweeps {
 
     /// Brings the next rebalance forward, if rebalances are enabled.
     pub(crate) fn rebalance_now(&mut self, now: Instant) {
-        self.preferred.repeats = self.preferred.cursor.is_some();
-        self.preferred.due = self.preferred.due.map(|due| due.min(now));
+        self.preferred.bring_forward(now);
+    }
+
+    /// Brings the next pass over the leaderless partitions forward.
+    pub(crate) fn elect_now(&mut self, now: Instant) {
+        self.leaderless.bring_forward(now);
     }
 
     /// Starts the elections that unfencing a broker allows. Append the returned records together
@@ -78,6 +82,10 @@ impl Sweeps {
         broker: i32,
     ) -> Vec<MetadataRecord> {
         let mut planner = Planner::new(turn, removals).with_unfenced(broker);
+        let leaderless = turn.latest().partitions_in(PartitionSet::Leaderless, None);
+        if planner.update_at_most(turn.config().atomic_partitions, leaderless) {
+            return planner.into_records();
+        }
         if self.leaderless.cursor.is_some() {
             self.leaderless.repeats = true;
         } else {
@@ -119,6 +127,11 @@ impl Sweeps {
 impl Sweep {
     fn is_due(&self, now: Instant) -> bool {
         self.due.is_some_and(|due| due <= now)
+    }
+
+    fn bring_forward(&mut self, now: Instant) {
+        self.repeats = self.cursor.is_some();
+        self.due = self.due.map(|due| due.min(now));
     }
 
     fn advance(&mut self, cursor: Option<PartitionId>, step: Instant, pass: Option<Instant>) {

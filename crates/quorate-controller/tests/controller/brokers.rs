@@ -1,6 +1,7 @@
 //! Brokers, partition changes and producer ids.
 
 mod alter_partition;
+mod batches;
 mod cluster;
 mod demotion;
 mod directories;

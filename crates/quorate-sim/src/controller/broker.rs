@@ -2,7 +2,7 @@
 
 mod directories;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use quorate_core::Offset;
@@ -78,6 +78,10 @@ pub(super) struct Broker {
     previous_epochs: BTreeMap<Uuid, Option<i64>>,
     /// It stays offline until an operator repairs it.
     pub(super) failed_directory: Option<Uuid>,
+    /// Whether a directory has ever failed.
+    pub(super) has_failed_directory: bool,
+    /// The partitions and partition epochs for which it has proposed an ISR.
+    pub(super) proposals: BTreeSet<(PartitionKey, i32)>,
     pub(super) metadata_end: Offset,
     directories: Vec<Directory>,
     /// The number of directories that it has ever had.
@@ -242,6 +246,7 @@ impl Broker {
                 && let Some(mut change) = leader.propose_isr(oldest, &self.metadata, broker_epoch)
             {
                 change.partition_index = *index;
+                self.proposals.insert(((*topic, *index), change.partition_epoch));
                 if version < 3 {
                     let members = change.new_isr_with_epochs.drain(..);
                     change.new_isr = members.map(|member| member.broker_id).collect();

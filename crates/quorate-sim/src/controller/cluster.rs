@@ -53,6 +53,8 @@ pub(super) struct Cluster {
     /// The number of committed batches in `timeline`.
     replayed: usize,
     timeline: Timeline,
+    /// The followers that the current batch has evicted from an ISR, and that are still active.
+    evicted: Vec<i32>,
     network: Network,
     brokers: Vec<Broker>,
     /// The broker that stays away after an outage. In the quiet phase, the others recover first.
@@ -98,6 +100,7 @@ impl Cluster {
             applied: vec![Offset::ZERO; plan.nodes()],
             replayed: 0,
             timeline: Timeline::new(settings.min_isr),
+            evicted: Vec::new(),
             network: Network::new(plan.network),
             brokers: (0..settings.brokers).map(|index| Broker::new(index, &settings)).collect(),
             absent: None,

@@ -122,6 +122,7 @@ impl Settings {
         config.unclean_election_interval = self.election_interval;
         config.catch_up_time = Duration::from_micros(self.replica_lag * 3 / 2);
         config.step_partitions = self.step_partitions;
+        config.atomic_partitions = self.step_partitions * 2 - 1;
         config.set(MIN_ISR, &self.min_isr.to_string()).expect("the min ISR is positive");
         config.set("quorate.broker.silence.timeout.ms", "1000").expect("the timeout is valid");
         let elr = self.has_elr.then_some((ELIGIBLE_LEADER_REPLICAS, 1));

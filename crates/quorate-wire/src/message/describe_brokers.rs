@@ -65,6 +65,12 @@ pub struct DescribedBroker {
     pub movable_leaderships: i32,
     /// Its latest early fencing since the controller became active.
     pub early_fencing: Option<DescribedFencing>,
+    /// A partition, as `TOPIC-INDEX`, that would be below its minimum ISR without this broker, or
+    /// empty. It is set for a demoted broker that was requested alone. In a list of all brokers, it is
+    /// set for one whose early fencing that partition prevents.
+    #[doc(hidden)]
+    #[wire(tag = 0)]
+    pub needed_by: String,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

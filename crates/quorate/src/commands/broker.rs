@@ -95,7 +95,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
 
 fn demote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Failure> {
     let id = change.id;
-    let Demotion { changed, leaderships_before, leaderships, warnings, .. } =
+    let Demotion { changed, leaderships_before, leaderships, needed_by, warnings, .. } =
         block_on(admin.demote(id))?;
     warn(&warnings);
     let moved = leaderships_before.saturating_sub(leaderships).max(0);
@@ -105,6 +105,7 @@ fn demote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Fai
             "changed": changed,
             "movedLeaderships": moved,
             "remainingLeaderships": leaderships,
+            "neededBy": needed_by,
             "warnings": warnings,
         });
         return say(out, &object.to_string());
@@ -115,18 +116,20 @@ fn demote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Fai
         false => format!("broker {id} is already demoted"),
     };
     say(out, &result)?;
-    match leaderships {
-        0 => say(out, "it leads no partition"),
-        _ => {
-            let partitions = counted(leaderships, "partition");
-            say(
-                out,
-                &format!(
-                    "it still leads {partitions} whose other in-sync replicas, if any, are demoted"
-                ),
-            )
-        }
-    }
+    let remaining = match leaderships {
+        0 => "it leads no partition".to_owned(),
+        _ => format!(
+            "it still leads {} whose other in-sync replicas, if any, are demoted",
+            counted(leaderships, "partition")
+        ),
+    };
+    say(out, &remaining)?;
+    let Some(partition) = needed_by else { return Ok(()) };
+    let risk = format!(
+        "do not stop it yet: partition {partition} would be below its minimum ISR, and reject \
+         acks=all writes"
+    );
+    say(out, &risk)
 }
 
 fn promote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Failure> {

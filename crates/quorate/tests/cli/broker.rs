@@ -54,7 +54,9 @@ fn a_demotion_moves_what_can_move_and_a_promotion_returns_it() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, _brokers) = one_voter(&dir, "");
     let printed = |line| success(&broker(&cluster, line));
-    let stays = "it still leads 1 partition whose other in-sync replicas, if any, are demoted\n";
+    let stays = "it still leads 1 partition whose other in-sync replicas, if any, are demoted\n\
+                 do not stop it yet: partition alone-0 would be below its minimum ISR, and reject \
+                 acks=all writes\n";
     assert_eq!(printed("demote 11"), format!("demoted broker 11: 2 leaderships moved\n{stays}"));
     assert_eq!(printed("demote 11"), format!("broker 11 is already demoted\n{stays}"));
     assert_eq!(
@@ -75,9 +77,23 @@ fn a_demotion_moves_what_can_move_and_a_promotion_returns_it() {
     assert_eq!(printed("promote 11"), "broker 11 is not demoted: nothing was changed\n");
     let expected = json!({
         "brokerId": 12, "changed": true, "movedLeaderships": 1, "remainingLeaderships": 0,
-        "warnings": [],
+        "neededBy": null, "warnings": [],
     });
     assert_eq!(object(&cluster, "demote 12"), expected);
+}
+
+#[test]
+fn a_partition_at_its_minimum_isr_is_named_although_the_broker_leads_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, "min.insync.replicas=2");
+    let report = object(&cluster, "demote 12");
+    assert_eq!(
+        (&report["remainingLeaderships"], &report["neededBy"]),
+        (&json!(0), &json!("shared-0"))
+    );
+    // The fake brokers are not probed.
+    let view = block_on(cluster.admin().brokers()).unwrap().view;
+    assert_eq!(view.brokers.iter().filter(|it| !it.needed_by.is_empty()).count(), 1);
 }
 
 #[test]
@@ -163,7 +179,7 @@ fn a_demotion_that_cannot_commit_is_finished_under_the_next_leader() {
         format!("voter {leader} does not respond, so its support for demotions is unknown");
     let expected = json!({
         "brokerId": 11, "changed": true, "movedLeaderships": 20, "remainingLeaderships": 0,
-        "warnings": [warning],
+        "neededBy": null, "warnings": [warning],
     });
     assert_eq!(report, expected);
     assert!(demote.wait(TIMEOUT).unwrap().success());

@@ -205,6 +205,11 @@ impl Cluster {
     }
 }
 
+/// Makes every operation visit one partition in each step.
+pub(super) fn single_steps(config: &mut ControllerConfig) {
+    (config.step_partitions, config.atomic_partitions) = (1, 1);
+}
+
 pub(super) fn directory(broker: i32, number: u8) -> Uuid {
     let mut bytes = [number + 1; 16];
     bytes[..4].copy_from_slice(&broker.to_be_bytes());

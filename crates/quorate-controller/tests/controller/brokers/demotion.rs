@@ -25,7 +25,7 @@ fn set(cluster: &mut Cluster, name: &str, value: Option<&str>) -> i16 {
 }
 
 fn cluster() -> Cluster {
-    let mut cluster = Cluster::with(33, true, |config| config.step_partitions = 1);
+    let mut cluster = Cluster::with(33, true, single_steps);
     let full = partition(&[1, 2, 3], &[1, 2, 3]);
     cluster.create(1, vec![full.clone(), partition(&[1, 2], &[1]), full]);
     cluster

@@ -56,7 +56,7 @@ fn a_replica_assigned_to_an_offline_directory_leaves_the_isr() {
 
 #[test]
 fn a_failed_directory_affects_only_its_partitions_until_a_new_registration() {
-    let mut cluster = Cluster::with(33, true, |config| config.step_partitions = 1);
+    let mut cluster = Cluster::with(33, true, single_steps);
     let shared = partition(&[1, 2], &[1, 2]);
     cluster.create(1, vec![shared.clone(), shared, partition(&[1], &[1])]);
     assign(&mut cluster, &[(TOPIC, 0, directory(1, 1))]);

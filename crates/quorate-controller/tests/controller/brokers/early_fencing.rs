@@ -94,7 +94,7 @@ impl Watched {
     /// Three partitions on the brokers 1 to 3 with a minimum ISR of 2, and one step for each.
     fn new(properties: &[(&str, &str)]) -> Watched {
         let mut config = harness::config();
-        config.step_partitions = 1;
+        single_steps(&mut config);
         properties.iter().for_each(|(key, value)| assert!(config.set(key, value).unwrap()));
         let brokers = ALL.map(|id| (id, (Running, 0))).into();
         let outside = Arc::new(Mutex::new(Outside { brokers, ..Outside::default() }));
@@ -297,16 +297,40 @@ fn suspicion_changes_nothing_while_a_partition_needs_the_broker() {
 #[test]
 fn suspicion_is_abandoned_when_a_partition_comes_to_need_the_broker() {
     let mut cluster = Watched::new(&[]);
-    cluster.set(&[2], Gone);
+    cluster.set(&[1], Gone);
     cluster.stays_calm(2990);
     cluster.skip(30);
     cluster.step();
     assert_eq!(
         [cluster.show(0), cluster.show(2)],
-        ["leader 1 isr [1, 3]", "leader 1 isr [1, 2, 3]"]
+        ["leader 2 isr [2, 3]", "leader 1 isr [1, 2, 3]"]
     );
     cluster.fence(3);
     assert_eq!((cluster.fenced(), &*cluster.show(2)), (vec![3], "leader 1 isr [1, 2]"));
+}
+
+#[test]
+fn proof_causes_no_unclean_election_until_the_session_would_have_ended() {
+    for (fails_over, returns) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut cluster = Watched::new(&[("unclean.leader.election.enable", "true")]);
+        cluster.inherit(&[config("min.insync.replicas", "1")]);
+        cluster.alter(0, &[1]);
+        cluster.wait(2000);
+        cluster.set(&[1], Dead);
+        cluster.wait(20);
+        if fails_over {
+            cluster.failover();
+        }
+        cluster.wait(8800);
+        assert_eq!(cluster.show(0), "leader -1 isr [] elr [1] last [1]");
+        if returns {
+            cluster.set(&[1], Running);
+            cluster.beat(1, |_| {});
+        }
+        cluster.wait(200);
+        let expected = if returns { "leader 1 isr [1]" } else { "leader 2 isr [2] recovering" };
+        assert_eq!(cluster.show(0), expected);
+    }
 }
 
 #[test]

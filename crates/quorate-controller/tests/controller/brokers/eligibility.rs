@@ -99,7 +99,7 @@ fn every_report_of_a_lost_copy_ends_its_eligibility_at_once() {
         unregister,
     ];
     for report in reports {
-        let mut cluster = Cluster::with(33, true, |config| config.step_partitions = 1);
+        let mut cluster = Cluster::with(33, true, single_steps);
         cluster.create(2, vec![partition(&[2, 1], &[2, 1])]);
         stop(&mut cluster, 2);
         stop(&mut cluster, 1);

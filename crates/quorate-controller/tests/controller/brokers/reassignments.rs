@@ -1,5 +1,7 @@
 use quorate_core::message::code::*;
-use quorate_wire::message::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopics};
+use quorate_wire::message::{
+    ElectLeadersRequest, ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopics,
+};
 use quorate_wire::metadata::PartitionRecord;
 
 use super::cluster::*;
@@ -15,7 +17,8 @@ fn a_reassignment_completes_when_the_added_replicas_are_in_sync() {
     let mut cluster = Cluster::new();
     let moves_leader = moving(&[3, 2, 1], &[1], &[3], &[1]);
     cluster.create(2, vec![moves_leader, moving(&[1, 3, 2], &[1, 2], &[3], &[2])]);
-    assert_eq!(cluster.alter(0, &[1, 3]).error_code, NEW_LEADER_ELECTED);
+    assert_eq!(cluster.alter(0, &[1, 3]).error_code, NONE);
+    cluster.pass(45, &ALL);
     assert_eq!(cluster.show(0), "leader 3 isr [3]", "a removed replica is not eligible");
     assert_eq!(cluster.partition(0).replicas, [3, 2]);
     assert_eq!(cluster.partition(0).directories, [directory(3, 0), directory(2, 0)]);
@@ -154,4 +157,62 @@ fn a_reassignment_does_not_leave_only_replicas_in_failed_directories() {
     cluster.start(2, false);
     cluster.alter(0, &[1, 2]);
     assert_eq!(cluster.partition(0).replicas, [2]);
+}
+
+/// Moves the only replica from broker 1 to broker 2, which has just joined the ISR.
+fn joined(min_isr: usize) -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.create(min_isr, vec![partition(&[1], &[1])]);
+    reassign(&mut cluster, Some(&[2]));
+    cluster.alter(0, &[1, 2]);
+    cluster
+}
+
+#[track_caller]
+fn assert_completes_after_45_seconds(cluster: &mut Cluster) {
+    cluster.pass(44, &ALL);
+    cluster.call(&ElectLeadersRequest { topic_partitions: None, ..Default::default() });
+    assert_eq!(cluster.show(0), "leader 1 isr [1, 2]");
+    cluster.pass(1, &ALL);
+    assert_eq!((&*cluster.show(0), cluster.partition(0).replicas), ("leader 2 isr [2]", vec![2]));
+}
+
+#[test]
+fn only_a_move_below_the_min_isr_keeps_its_leader_while_the_new_replica_catches_up() {
+    assert_eq!(joined(1).show(0), "leader 2 isr [2]");
+    assert_completes_after_45_seconds(&mut joined(2));
+}
+
+#[test]
+fn the_wait_starts_again_after_a_failover_or_when_the_replica_rejoins() {
+    let rejoin: fn(&mut Cluster) = |cluster| {
+        cluster.alter(0, &[1]);
+        cluster.alter(0, &[1, 2]);
+    };
+    for event in [rejoin, |cluster| cluster.failover()] {
+        let mut cluster = joined(2);
+        cluster.pass(30, &ALL);
+        event(&mut cluster);
+        assert_completes_after_45_seconds(&mut cluster);
+    }
+}
+
+#[test]
+fn adding_first_and_removing_the_leader_at_once_waits_too() {
+    let mut cluster = Cluster::new();
+    cluster.create(2, vec![partition(&[1], &[1])]);
+    reassign(&mut cluster, Some(&[1, 2]));
+    cluster.alter(0, &[1, 2]);
+    reassign(&mut cluster, Some(&[2]));
+    assert_completes_after_45_seconds(&mut cluster);
+}
+
+#[test]
+fn a_waiting_move_ends_at_once_with_its_leader_or_its_cancellation() {
+    let mut cluster = joined(2);
+    cluster.fence(1);
+    assert_eq!((&*cluster.show(0), cluster.partition(0).replicas), ("leader 2 isr [2]", vec![2]));
+    let mut cluster = joined(2);
+    reassign(&mut cluster, None);
+    assert_eq!((&*cluster.show(0), cluster.partition(0).replicas), ("leader 1 isr [1]", vec![1]));
 }

@@ -46,7 +46,7 @@ fn cases() -> impl Iterator<Item = (Setup, Vec<(i32, Step)>)> {
 
 /// Two partitions on brokers 1 and 2.
 fn cluster((elr, min_isr, directories): Setup) -> Cluster {
-    let mut cluster = Cluster::with(33, elr, |config| config.step_partitions = 1);
+    let mut cluster = Cluster::with(33, elr, single_steps);
     for id in [1, 2] {
         stop(&mut cluster, id);
         let mut request = cluster.registration(id);

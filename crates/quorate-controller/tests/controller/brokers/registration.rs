@@ -100,7 +100,7 @@ fn a_resent_registration_keeps_the_epoch_and_state() {
 
 #[test]
 fn overlapping_registrations_cannot_share_a_directory() {
-    let mut cluster = Cluster::with(33, true, |config| config.step_partitions = 1);
+    let mut cluster = Cluster::with(33, true, single_steps);
     cluster.create(1, vec![partition(&[1], &[1]); 10]);
     cluster.pass(9, &[]);
     let [slow, fast] = [1, 5].map(|id| {
@@ -120,7 +120,9 @@ fn a_broker_life_cycle_works_at_every_metadata_version() {
         let mut moving = partition(&[3, 2], &[2]);
         (moving.adding_replicas, moving.removing_replicas) = (vec![3], vec![2]);
         cluster.create(2, vec![partition(&[2, 1], &[2, 1]), partition(&[1], &[1]), moving]);
-        assert_eq!(cluster.alter(2, &[2, 3]).error_code, NEW_LEADER_ELECTED);
+        assert_eq!(cluster.alter(2, &[2, 3]).error_code, NONE);
+        cluster.pass(45, &ALL);
+        assert_eq!(cluster.partition(2).replicas, [3]);
         let response = cluster.beat(1, |it| {
             (it.cordoned_log_dirs, it.offline_log_dirs) = (Some(vec![]), vec![directory(1, 1)]);
         });

@@ -14,7 +14,7 @@ const LAST: i32 = COUNT - 1;
 
 /// Equal partitions on brokers 1 to 3, of which a step visits one.
 fn stepped(elr: bool, min_isr: usize, isr: &[i32]) -> Cluster {
-    let mut cluster = Cluster::with(33, elr, |config| config.step_partitions = 1);
+    let mut cluster = Cluster::with(33, elr, single_steps);
     cluster.create(min_isr, (0..COUNT).map(|_| partition(&[1, 2, 3], isr)).collect());
     cluster
 }

@@ -6,14 +6,17 @@ use super::cluster::*;
 
 #[test]
 fn a_broker_leaves_its_isrs_and_is_then_unregistered_once() {
-    let mut cluster = Cluster::with(33, true, |config| config.step_partitions = 1);
+    let mut cluster = Cluster::with(33, true, single_steps);
     cluster.create(2, vec![partition(&[1, 2], &[1, 2]); 3]);
     let request = UnregisterBrokerRequest { broker_id: 1, ..Default::default() };
     let heartbeat = cluster.heartbeat(1, |_| {});
     let resent = cluster.send(&request);
     assert_eq!(cluster.call(&request).error_code, 0);
     assert_eq!(cluster.response(&resent).unwrap().error_code, 0);
-    assert!(matches!(cluster.take_records()[3..], [MetadataRecord::UnregisterBroker(_)]));
+    assert!(matches!(
+        cluster.take_records()[3..],
+        [MetadataRecord::BrokerRegistrationChange(_), MetadataRecord::UnregisterBroker(_)]
+    ));
     assert_eq!(cluster.show(2), "leader 2 isr [2]");
     assert_eq!(
         (cluster.call(&request).error_code, cluster.call(&heartbeat).error_code),

@@ -89,6 +89,7 @@ impl Broker {
         if self.directories.len() < 2 || !self.is_serving() {
             return None;
         }
+        self.has_failed_directory = true;
         let failed = *self.failed_directory.get_or_insert(random.pick(&self.directories).id);
         for replica in self.replicas.values_mut().filter(|it| it.directory == failed) {
             (replica.is_offline, replica.leader) = (true, None);

@@ -61,6 +61,32 @@ pub(crate) fn check_batch(model: &Model) -> Result<(), String> {
     }
 }
 
+/// The followers that the controller takes out of an ISR because of their broker's state. By the end
+/// of the batch, the log must show that state, or the leader holds its high watermark for them.
+pub(crate) fn evicted_followers(
+    key: PartitionKey,
+    old: &Partition,
+    new: &Partition,
+    brokers: &[Broker],
+) -> Vec<i32> {
+    let broker = |id| &brokers[broker_index(id)];
+    if old.leader == NO_LEADER
+        || old.leader_epoch != new.leader_epoch
+        || broker(old.leader).proposals.contains(&(key, old.epoch))
+    {
+        return Vec::new();
+    }
+    let has_same_copy =
+        |id| !broker(id).has_failed_directory && old.directory(id) == new.directory(id);
+    old.isr.iter().copied().filter(|&id| !new.isr.contains(&id) && has_same_copy(id)).collect()
+}
+
+/// Whether a broker is in no ISR, except as the last member of a leaderless partition.
+pub(crate) fn has_left_isrs(model: &Model, id: i32) -> bool {
+    let mut own = model.partitions.values().filter(|it| it.isr.contains(&id));
+    own.all(|it| it.isr == [id] && it.leader == NO_LEADER)
+}
+
 /// The effect of one record.
 pub(crate) struct Change<'a> {
     pub(crate) before: &'a Model,
@@ -101,6 +127,11 @@ impl Change<'_> {
         match self.before.brokers.get(&id).filter(|old| old.incarnation == new.incarnation) {
             Some(old) => {
                 rule(old.epoch == new.epoch, "an incarnation changes its epoch")?;
+                let is_unfenced = old.is_fenced && !new.is_fenced;
+                rule(
+                    !is_unfenced || has_left_isrs(self.after, id),
+                    "a broker is unfenced in an ISR",
+                )?;
                 let mut failed =
                     self.after.partitions.values().filter(|it| {
                         self.after.is_offline(it, id) && !self.before.is_offline(it, id)
@@ -114,6 +145,7 @@ impl Change<'_> {
                 // Kafka derives the next epoch from the log end offset.
                 rule(new.epoch <= new.offset.0, "the broker epoch is above the record's offset")?;
                 rule(new.is_fenced, "a new incarnation is not fenced")?;
+                rule(has_left_isrs(self.after, id), "a new incarnation inherits an ISR")?;
                 let is_clean =
                     self.brokers[broker_index(id)].is_clean(new.incarnation, self.before);
                 let is_eligible = self.after.partitions.values().any(|it| it.elr.contains(&id));
@@ -162,8 +194,14 @@ impl Change<'_> {
         let is_unchanged = old.is_some_and(|old| (old.leader, &old.isr) == (*leader, isr));
         let keeps_last_member =
             (!self.after.has_elr || is_unchanged) && isr.len() == 1 && *leader == NO_LEADER;
-        let has_fenced = isr.iter().any(|id| self.after.brokers[id].is_fenced);
-        rule(keeps_last_member || !has_fenced, "a fenced broker is in the ISR")
+        let is_fenced = |id: &i32| self.after.brokers[id].is_fenced;
+        rule(*leader == NO_LEADER || !is_fenced(leader), "a fenced broker leads")?;
+        // A large removal fences first. The next change of the partition must remove the follower.
+        let awaits_removal = is_unchanged && *leader != NO_LEADER;
+        rule(
+            keeps_last_member || awaits_removal || !isr.iter().any(is_fenced),
+            "a fenced broker is in the ISR",
+        )
     }
 
     fn reassignment(

@@ -32,6 +32,10 @@ impl Cluster {
                 self.verify(records::NAME, result.map_err(locate));
             }
             self.verify(records::NAME, records::check_batch(self.timeline.latest()));
+            if let Some(id) = self.evicted.pop() {
+                let error = format!("follower {id} leaves an ISR in a batch before its fencing");
+                self.verify(records::NAME, Err(error));
+            }
         }
     }
 
@@ -43,6 +47,7 @@ impl Cluster {
         self.timeline.push(offset, &record).map_err(|error| format!("{error}: {record:?}"))?;
         let after = &Rc::clone(self.timeline.latest());
         self.on_record(&record, before, after);
+        self.evicted.retain(|id| after.is_active(*id));
         let (brokers, admin, history) = (&self.brokers, &self.admin, &self.history);
         let result = Change { before, after, history, brokers, admin }.check(&record);
         match record {
@@ -105,6 +110,7 @@ impl Cluster {
 
     fn on_partition_change(&mut self, key: PartitionKey, before: &Model, after: &Model) {
         let (old, new) = (&before.partitions[&key], &after.partitions[&key]);
+        self.evicted.extend(records::evicted_followers(key, old, new, &self.brokers));
         let election = Election::between(after, old, new);
         if election.is_some()
             && after.demoted.contains(&old.leader)

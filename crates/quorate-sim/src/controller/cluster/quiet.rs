@@ -3,6 +3,7 @@
 use super::Cluster;
 use super::network::Caller;
 use crate::checkers::ensure;
+use crate::controller::checkers::records::has_left_isrs;
 use crate::controller::model::NO_LEADER;
 use crate::counters::Extra;
 use crate::facts::Facts;
@@ -34,7 +35,7 @@ impl Cluster {
             let (id, phase, registration) =
                 (broker.id, broker.phase, model.brokers.get(&broker.id));
             let is_right = match self.absent == Some(index) {
-                true => registration.is_none_or(|it| it.is_fenced),
+                true => registration.is_none_or(|it| it.is_fenced) && has_left_isrs(model, id),
                 false => broker.is_active(model),
             };
             ensure(is_right, || {
