@@ -4,6 +4,7 @@
 //! One pair of controllers runs per configuration. The pair is upgraded through every
 //! `metadata.version` and emptied before each sequence, so a sequence can be replayed alone.
 
+mod batches;
 mod call;
 mod compare;
 mod controller;
@@ -101,8 +102,11 @@ pub(crate) fn run(options: &Options) -> Result<String> {
                 seed = seed.wrapping_add(1);
             }
         }
-        let places = configuration == Configuration::Plain && !options.replay;
-        if places { placement::check(&mut pair) } else { Ok(String::new()) }
+        match configuration {
+            _ if options.replay => Ok(String::new()),
+            Configuration::Plain => placement::check(&mut pair),
+            Configuration::Secured => batches::check(&mut pair),
+        }
     };
     let result = std::thread::scope(|scope| {
         let start =

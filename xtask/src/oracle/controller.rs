@@ -26,6 +26,8 @@ pub(super) struct Controller {
     pub name: String,
     pub symbols: Symbols,
     pub state: State,
+    /// The sizes of the batches that held the latest new records.
+    pub batch_sizes: Vec<usize>,
     cluster: ProcessCluster,
     stream: TcpStream,
     segment: File,
@@ -66,6 +68,7 @@ impl Controller {
             name,
             symbols,
             state,
+            batch_sizes: Vec::new(),
             cluster,
             stream,
             segment,
@@ -168,7 +171,9 @@ impl Controller {
     /// Returns the masked records that were appended since the last call, without the markers.
     pub(super) fn new_records(&mut self) -> Result<Vec<Value>> {
         let mut records = Vec::new();
+        self.batch_sizes.clear();
         while let Some(batch) = self.next_batch() {
+            let before = records.len();
             self.symbols.define("@offset", batch.last_offset().into());
             self.symbols.define("@raftEpoch", batch.leader_epoch().into());
             for (record, version) in decode(&batch)? {
@@ -182,6 +187,7 @@ impl Controller {
                     records.push(json);
                 }
             }
+            self.batch_sizes.extend(Some(records.len() - before).filter(|size| *size > 0));
         }
         Ok(records)
     }
