@@ -8,15 +8,17 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::{Process, ProcessCluster, Release, TIMEOUT, run};
 
 /// The scripts in Kafka's `bin` directory and their classes in `org.apache.kafka.tools`.
-const CLASSES: [(&str, &str); 9] = [
+const CLASSES: [(&str, &str); 11] = [
     ("kafka-cluster", "ClusterTool"),
     // It is in this package in 4.4, but not in 4.0.
     ("kafka-configs", "ConfigCommand"),
     ("kafka-console-consumer", "consumer.ConsoleConsumer"),
     ("kafka-console-producer", "ConsoleProducer"),
     ("kafka-features", "FeatureCommand"),
+    ("kafka-get-offsets", "GetOffsetShell"),
     ("kafka-leader-election", "LeaderElectionCommand"),
     ("kafka-metadata-quorum", "MetadataQuorumCommand"),
+    ("kafka-producer-perf-test", "ProducerPerformance"),
     ("kafka-reassign-partitions", "reassign.ReassignPartitionsCommand"),
     ("kafka-topics", "TopicCommand"),
 ];

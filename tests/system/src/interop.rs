@@ -14,6 +14,7 @@ mod inspect;
 mod lead;
 mod migrate;
 mod mutations;
+mod reassignment;
 mod security;
 mod slow_link;
 mod snapshots;
@@ -45,6 +46,8 @@ pub(crate) enum Options {
     Eligibility(eligibility::Options),
     /// `quorate broker demote` and `promote`, under load and with a Java voter.
     Demotion,
+    /// A reassignment below the minimum ISR keeps its acks=1 messages.
+    Reassignment,
     /// Quorate takes over a cluster from a Java controller, and hands it back.
     Inherit(inherit::Options),
     /// `quorate metadata` and `quorate migrate check` against a running Java controller.
@@ -75,6 +78,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
     match options {
         Options::Brokers(options) => brokers::cases(&options),
         Options::Tools(options) => tools::cases(&options),
+        Options::Reassignment => vec![reassignment::case()],
         Options::Demotion => brokers::demotion::cases(),
         Options::Inherit(options) => inherit::cases(&options),
         Options::Inspect(options) => inspect::cases(&options),
