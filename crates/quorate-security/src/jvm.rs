@@ -4,6 +4,7 @@ mod words;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::Path;
 use std::sync::OnceLock;
 
 use crate::tls::ClientTls;
@@ -163,20 +164,39 @@ impl JvmOptions {
         ClientTls::new(&Settings::new(self.named_trust_store())).err()
     }
 
-    /// Returns the JVM's default trust store as `ssl.truststore.*` settings, if it can be used.
-    /// Java falls back to its own CAs too if it cannot read the file.
-    pub(crate) fn trust_store(&self) -> impl Iterator<Item = (String, &str)> {
-        let is_usable = self.trust_store_error().is_none();
-        self.named_trust_store().filter(move |_| is_usable)
+    /// Whether the default trust store names a file that does not exist. Only then do the system's
+    /// CAs replace it. `NONE` names a store without a file, such as a hardware token.
+    ///
+    /// Differs from Kafka: Java also falls back to its own CAs if it may not read the file.
+    #[doc(hidden)]
+    pub fn is_trust_store_missing(&self) -> bool {
+        let path = self.get(TRUST_STORE).map(str::trim).filter(|path| *path != "NONE");
+        path.is_some_and(|path| matches!(Path::new(path).try_exists(), Ok(false)))
     }
 
-    /// Like [`Self::trust_store`], but keeps an unusable store that was meant for this program, so
+    /// Returns the JVM's default trust store as `ssl.truststore.*` settings. There are none if the
+    /// system's CAs apply.
+    pub(crate) fn trust_store(&self) -> Result<Vec<(String, &str)>, SecurityError> {
+        if self.is_trust_store_missing() {
+            return Ok(Vec::new());
+        }
+        match self.trust_store_error() {
+            None => Ok(self.named_trust_store().collect()),
+            Some(error) => Err(SecurityError::new(
+                format!("cannot load the default trust store, -D{TRUST_STORE}"),
+                error.parts().1,
+                format!("check the file, -D{TRUST_STORE}Password and -D{TRUST_STORE}Type"),
+            )),
+        }
+    }
+
+    /// Like [`Self::trust_store`], but keeps a missing store that was meant for this program, so
     /// that loading it fails.
     #[cfg(feature = "http")]
-    pub(crate) fn required_trust_store(&self) -> Vec<(String, &str)> {
-        match self.is_trust_store_shared {
-            true => self.trust_store().collect(),
-            false => self.named_trust_store().collect(),
+    pub(crate) fn required_trust_store(&self) -> Result<Vec<(String, &str)>, SecurityError> {
+        match !self.is_trust_store_shared && self.is_trust_store_missing() {
+            true => Ok(self.named_trust_store().collect()),
+            false => self.trust_store(),
         }
     }
 
@@ -236,15 +256,29 @@ mod tests {
     }
 
     #[test]
-    fn other_variables_cannot_prevent_a_start() {
+    fn a_trust_store_that_cannot_be_loaded_is_never_replaced() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "damaged").unwrap();
+        for variable in ["KAFKA_OPTS", "JAVA_TOOL_OPTIONS"] {
+            for path in [file.path(), file.path().parent().unwrap(), Path::new("NONE")] {
+                let options = from(&[(variable, &format!("-D{TRUST_STORE}={}", path.display()))]);
+                assert!(options.trust_store().is_err(), "{variable} {path:?}");
+                #[cfg(feature = "http")]
+                assert!(options.required_trust_store().is_err(), "{variable} {path:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn missing_files_in_other_variables_cannot_prevent_a_start() {
         let name = "java.security.auth.login.config";
         let shared = format!("-D{name}=/absent -D{TRUST_STORE}=/absent");
         let options = from(&[("KAFKA_JMX_OPTS", &shared)]);
         assert_eq!((options.get(name), options.misplaced()), (None, &[name][..]));
-        assert!(options.trust_store_error().is_some() && options.trust_store().next().is_none());
+        assert!(options.trust_store_error().is_some() && options.trust_store().unwrap().is_empty());
         let options = from(&[("KAFKA_JMX_OPTS", &shared), ("KAFKA_OPTS", &format!("-D{name}=a"))]);
         assert_eq!((options.get(name), options.misplaced()), (Some("a"), &[][..]));
         let only_password = JvmOptions::parse(&format!("-D{TRUST_STORE}Password=changeit"));
-        assert!(only_password.trust_store().next().is_none());
+        assert!(only_password.trust_store().unwrap().is_empty());
     }
 }

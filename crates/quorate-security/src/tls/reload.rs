@@ -140,7 +140,7 @@ impl Stores {
         }
         let source = match Source::trust_store(settings)? {
             None if verifies_peers => {
-                Source::trust_store(&Settings::new(JvmOptions::current().trust_store()))?
+                Source::trust_store(&Settings::new(JvmOptions::current().trust_store()?))?
             }
             source => source,
         };

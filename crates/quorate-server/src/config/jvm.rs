@@ -268,7 +268,7 @@ fn security_file(value: &str) -> Vec<Dropped> {
     named.collect()
 }
 
-/// Reports a default trust store that Quorate replaces with the system's CAs.
+/// Reports a default trust store that Quorate cannot use.
 fn trust_store(options: &JvmOptions, needs: Needs) -> Option<Dropped> {
     let get = |suffix| options.get(&format!("{TRUST_STORE}{suffix}")).filter(|it| !it.is_empty());
     let (name, cause, changes_trust) = if get("").is_some() {
@@ -280,6 +280,10 @@ fn trust_store(options: &JvmOptions, needs: Needs) -> Option<Dropped> {
     };
     let name = format!("-D{TRUST_STORE}{name}");
     Some(match needs.default_trust_store {
+        // Whatever loads the store reports the error, which no variable can turn off.
+        true if get("").is_some() && !options.is_trust_store_missing() => {
+            Dropped::new(name, Warning, format!("{cause}, so a node that needs it does not start"))
+        }
         true => {
             let impact = if changes_trust { Weakness } else { Warning };
             Dropped::new(name, impact, format!("{cause}, so the system's CAs are trusted"))

@@ -25,7 +25,7 @@ impl Http {
         let uri = uri.ok_or_else(|| config.settings.error(key, "malformed URL", "correct it"))?;
         let tls = match uri.scheme_str() {
             Some("https") => {
-                let tls = ClientTls::new(&tls_settings(config))?;
+                let tls = ClientTls::new(&tls_settings(config)?)?;
                 Finding::of_notices(&tls.reload()).for_each(|finding| config.report(finding));
                 Some(tls)
             }
@@ -80,12 +80,12 @@ impl Http {
 }
 
 /// As in Kafka, these are the `ssl.*` options of the JAAS entry, or else the JVM's trust store.
-fn tls_settings(config: &Config) -> Settings {
+fn tls_settings(config: &Config) -> Result<Settings, SecurityError> {
     let entry = config.jaas.entries_of(Module::OAuthBearer).next();
     let options = entry.into_iter().flat_map(|entry| entry.with_prefix("ssl."));
     let mut pairs: Vec<_> = options.map(|(key, value)| (format!("ssl.{key}"), value)).collect();
     if !pairs.iter().any(|(key, _)| key.starts_with("ssl.truststore.")) {
-        pairs.extend(config.jvm.required_trust_store());
+        pairs.extend(config.jvm.required_trust_store()?);
     }
-    Settings::new(pairs)
+    Ok(Settings::new(pairs))
 }

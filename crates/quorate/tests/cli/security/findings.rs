@@ -139,3 +139,23 @@ fn accepted_differences_are_warnings_and_the_key_set_comes_through_the_proxy() {
     assert_eq!(requests.recv_timeout(TIMEOUT).unwrap(), url);
     assert_eq!(provider.requests("/jwks"), [""; 0]);
 }
+
+#[test]
+fn a_default_trust_store_that_cannot_be_loaded_stops_only_a_node_that_needs_it() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    let mut stores = authority.settings(dir.path(), "node").unwrap();
+    let file = dir.path().join("default.p12");
+    fs::write(&file, "damaged").unwrap();
+    let options = format!("-Djavax.net.ssl.trustStore={}", file.display());
+    let variables = [("KAFKA_OPTS", &*options), ("QUORATE_IGNORE_JVM_OPTIONS", "trustStore")];
+    let tls = "listener.security.protocol.map=CONTROLLER:SSL\nssl.client.auth=required";
+    start(&mut Home::formatted(&(lines(&stores) + tls)), &variables);
+
+    stores.retain(|(key, _)| !key.starts_with("ssl.truststore."));
+    let home = Home::formatted(&(lines(&stores) + tls));
+    let error = refusal(&run(home.node.command().envs(variables), TIMEOUT).unwrap());
+    assert!(error.contains("cannot load the default trust store"), "{error}");
+    for command in ["config", "migrate"] {
+        assert_eq!(check(&home, command, &variables).0.status.code(), Some(1));
+    }
+}
