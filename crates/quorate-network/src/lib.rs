@@ -8,6 +8,7 @@
 
 mod admission;
 mod audit;
+mod bind;
 mod caller;
 mod client;
 mod clock;
@@ -37,6 +38,8 @@ mod warn;
 
 #[doc(hidden)]
 pub use admission::NodeConnections;
+#[doc(hidden)]
+pub use bind::bind_host;
 pub use caller::ListenerSecurity;
 pub use client::{Client, ClientError};
 pub use connector::{ConnectError, Connector};

@@ -23,7 +23,7 @@ use quorate_rpc::server::{
     encode_snapshot_answer, is_forced,
 };
 use quorate_rpc::service::{ApiSpec, Features, MAX_RAFT_REQUEST_BYTES};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
@@ -32,6 +32,7 @@ use tracing::{debug, info, warn};
 use crate::SecurityProtocol;
 use crate::admission::Exceeded;
 use crate::audit::Audit;
+use crate::bind::Sockets;
 use crate::caller::{Caller, ListenerSecurity};
 use crate::clock::now_ms;
 use crate::frame::{Budget, Frame, FrameError, FrameReader, OWN_BUFFER, with_size, write_all};
@@ -42,8 +43,6 @@ use crate::traffic::{Counters, Traffic};
 
 /// How long the listener rests when the system has no socket to give.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// All brokers connect to a new leader at once. A full backlog would delay voters by a second.
-const BACKLOG: i32 = 4096;
 /// A listener replaces at most this many unfinished handshakes, and then pauses. During a flood,
 /// that leaves each handshake time to finish, and the Raft thread time for its other work.
 const EVICTIONS_PER_PAUSE: (u32, Duration) = (16, Duration::from_millis(3));
@@ -114,7 +113,7 @@ impl Reply {
     }
 }
 
-/// A running listener. Dropping it closes its socket and all its connections.
+/// A running listener. Dropping it closes its sockets and all its connections.
 #[derive(Debug)]
 pub struct Listener {
     name: ListenerName,
@@ -171,16 +170,17 @@ impl Listener {
         service: Option<ServiceRoute>,
         security: ListenerSecurity,
     ) -> io::Result<Listener> {
-        let socket = bind(&config.host, config.port).await.map_err(|error| {
+        let sockets = Sockets::bind(&config.host, config.port).await.map_err(|error| {
             let ListenerConfig { name, host, port, .. } = &config;
             io::Error::new(
                 error.kind(),
                 format!("listener {name} cannot bind {host}:{port}: {error}"),
             )
         })?;
-        socket2::SockRef::from(&socket).listen(BACKLOG)?;
-        let address = socket.local_addr()?;
-        info!(listener = %config.name, %address, protocol = %security.protocol, "listening");
+        let addresses = sockets.addresses()?;
+        for address in &addresses {
+            info!(listener = %config.name, %address, protocol = %security.protocol, "listening");
+        }
         #[cfg(feature = "security")]
         if let Some(inbound) = &security.inbound {
             inbound.prefetch();
@@ -194,9 +194,9 @@ impl Listener {
             Server { config, limits, context, inbox, snapshots, service, security, apis, traffic };
         Ok(Listener {
             name,
-            address,
+            address: addresses[0],
             traffic: server.traffic.clone(),
-            task: tokio::spawn(accept(socket, server)),
+            task: tokio::spawn(accept(sockets, server)),
         })
     }
 
@@ -205,7 +205,7 @@ impl Listener {
         &self.name
     }
 
-    /// The bound address.
+    /// The bound address. Of a name that is bound in both IP families, the one that resolves first.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -219,17 +219,6 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         self.task.abort();
-    }
-}
-
-async fn bind(host: &str, port: u16) -> io::Result<TcpListener> {
-    if !host.is_empty() {
-        return TcpListener::bind((host, port)).await;
-    }
-    match TcpListener::bind(("::", port)).await {
-        Ok(socket) => Ok(socket),
-        // A host without IPv6.
-        Err(_) => TcpListener::bind(("0.0.0.0", port)).await,
     }
 }
 
@@ -274,14 +263,14 @@ struct Server {
 /// The service API of a request, or `None` for a request to the replica.
 type Destination<'a> = Option<(&'a ServiceRoute, &'a ApiSpec)>;
 
-async fn accept(socket: TcpListener, server: Server) {
+async fn accept(mut sockets: Sockets, server: Server) {
     let server = Arc::new(server);
     // Dropped with this task, and the connections with it.
     let mut connections = JoinSet::new();
     let mut evictions = 0;
     loop {
         tokio::select! {
-            accepted = socket.accept() => match accepted {
+            accepted = sockets.accept() => match accepted {
                 Ok((tcp, peer)) => match server.start(tcp, peer, &mut connections) {
                     Ok(false) => {}
                     Ok(true) if server.security.protocol == SecurityProtocol::Plaintext => {

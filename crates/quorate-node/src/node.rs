@@ -248,7 +248,7 @@ impl<F: FileSystem> NodeBuilder<F> {
         self.validate()?;
         start_driver(self.directory, &self.config, self.limits)?;
         for listener in self.config.listeners.iter().filter(|listener| !listener.host.is_empty()) {
-            std::net::TcpListener::bind((listener.host.as_str(), 0))
+            quorate_network::bind_host(&listener.host, 0)
                 .map_err(|source| listen_error(listener, source))?;
         }
         Ok(())

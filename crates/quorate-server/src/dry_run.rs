@@ -64,7 +64,7 @@ fn check_http(config: &Config) -> Result<(), Error> {
             Some((name, _)) => {
                 Err(io::Error::new(ErrorKind::AddrInUse, format!("{name} has this port")))
             }
-            None => http::bind(&Endpoint::new(&endpoint.host, 0)).map(drop),
+            None => quorate_network::bind_host(&endpoint.host, 0).map(drop),
         };
         bound.map_err(|error| http::bind_error(setting, &endpoint, &error))?;
         taken.push((setting, endpoint));

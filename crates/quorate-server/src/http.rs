@@ -24,6 +24,7 @@ use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router, middleware};
 use quorate_core::Endpoint;
+use quorate_network::bind_host;
 use tokio::sync::{oneshot, watch};
 use tracing::{info, warn};
 
@@ -89,22 +90,28 @@ impl HttpServer {
         let (mut listeners, mut own_address) = (Vec::new(), None);
         let mut listen = |setting: &str, endpoint: &Endpoint, router: Router| {
             let failed = |error| bind_error(setting, endpoint, &error);
-            let listener = bind(endpoint).map_err(failed)?;
-            listener.set_nonblocking(true).map_err(failed)?;
-            let address = listener.local_addr().map_err(failed)?;
-            listeners.push((listener, router.layer(middleware::map_response(add_headers))));
-            Ok::<_, Error>(address)
+            let router = router.layer(middleware::map_response(add_headers));
+            let mut addresses = Vec::new();
+            for socket in bind_host(&endpoint.host, endpoint.port).map_err(failed)? {
+                addresses.push(socket.local_addr().map_err(failed)?);
+                listeners.push((socket, router.clone()));
+            }
+            Ok::<_, Error>(addresses)
         };
         if let Some(endpoint) = &config.http_listener {
-            let address =
+            let addresses =
                 listen(KEY, endpoint, router(Shared { samples: samples.clone(), viewed }))?;
-            info!(%address, "serving HTTP");
-            own_address = Some(address);
+            addresses.iter().for_each(|address| info!(%address, "serving HTTP"));
+            own_address = addresses.first().copied();
         }
         for Exporter { setting, endpoint, format } in exporters {
             format.warnings().iter().for_each(|warning| warn!("{warning}"));
             match listen(setting, &endpoint, export::router(format, samples.clone())) {
-                Ok(address) => info!(%address, setting, "serving Kafka's metrics"),
+                Ok(addresses) => {
+                    for address in addresses {
+                        info!(%address, setting, "serving Kafka's metrics");
+                    }
+                }
                 Err(error) => tolerate(error)?,
             }
         }
@@ -172,14 +179,6 @@ impl Drop for HttpServer {
 pub(crate) fn bind_error(setting: &str, endpoint: &Endpoint, error: &std::io::Error) -> Error {
     Error::config(format!("cannot listen on {setting}={endpoint}: {error}"))
         .next(format!("free the port, or correct {setting}"))
-}
-
-pub(crate) fn bind(endpoint: &Endpoint) -> std::io::Result<TcpListener> {
-    match &*endpoint.host {
-        "" => TcpListener::bind(("::", endpoint.port))
-            .or_else(|_| TcpListener::bind(("0.0.0.0", endpoint.port))),
-        host => TcpListener::bind((host, endpoint.port)),
-    }
 }
 
 fn router(shared: Shared) -> Router {
