@@ -18,6 +18,7 @@ use tracing::{error, info, warn};
 use crate::ControllerConfig;
 use crate::active::Active;
 use crate::error::{ApiError, code};
+use crate::features::UnsupportedLevel;
 use crate::turn::Turn;
 
 const MIN_HANDOVER_DELAY: Duration = Duration::from_secs(1);
@@ -89,6 +90,8 @@ impl Role {
 pub(crate) struct Activation {
     /// The records for a log without a `metadata.version`, or the reason why there are none.
     pub(crate) bootstrap: Result<BootstrapRecords, String>,
+    /// The verdict on the last committed state that could be replayed.
+    pub(crate) unsupported: Option<UnsupportedLevel>,
     handover_delay: Duration,
     last_handover: Instant,
 }
@@ -97,6 +100,7 @@ impl Activation {
     pub(crate) fn new() -> Activation {
         Activation {
             bootstrap: Err("the metadata directory has none".to_owned()),
+            unsupported: None,
             handover_delay: Duration::ZERO,
             last_handover: Instant::default(),
         }
@@ -104,6 +108,9 @@ impl Activation {
 
     /// Appends the activation records of a new leader.
     pub(crate) fn start(&mut self, turn: &mut Turn<'_, '_>) -> Role {
+        if let Some(level) = self.unsupported.clone() {
+            return self.hand_over(turn.config, turn.now(), &level.reason);
+        }
         match self.append_records(turn) {
             Ok(last) => Role::Activating { last, end: last.is_none().then_some(Offset::ZERO) },
             Err(reason) => {
@@ -114,6 +121,9 @@ impl Activation {
 
     /// Returns the role of a leader whose activation records are committed.
     pub(crate) fn finish(&mut self, turn: &mut Turn<'_, '_>) -> Role {
+        if let Some(level) = self.unsupported.clone() {
+            return self.hand_over(turn.config, turn.now(), &level.reason);
+        }
         if let Err(reason) = self.check_image(turn.image) {
             return self.hand_over(turn.config, turn.now(), &reason);
         }

@@ -15,6 +15,7 @@ use tracing::{error, info, warn};
 use crate::activation::{Activation, Role};
 use crate::configs::connection_limits::ConnectionLimits;
 use crate::controllers::Registrar;
+use crate::features::UnsupportedLevel;
 use crate::monitor::{BrokerMonitor, Monitor};
 use crate::overview::{Overview, Reporter};
 use crate::request::Requests;
@@ -48,7 +49,8 @@ type StatisticsCallback = Box<dyn FnMut(&Statistics) + Send>;
 /// A KRaft controller. It is active while its node leads, and a standby otherwise.
 ///
 /// A record that cannot be replayed does not stop the node. The node keeps replicating and voting,
-/// but takes no snapshots and does not become active.
+/// but takes no snapshots and does not become active. Neither does it become active while a
+/// committed feature level is above its range.
 pub struct Controller {
     config: ControllerConfig,
     image: MetadataImage,
@@ -67,6 +69,7 @@ pub struct Controller {
     reported: Statistics,
     on_active: Box<dyn FnMut(Epoch) + Send>,
     on_statistics: StatisticsCallback,
+    on_unsupported: Option<Box<dyn FnOnce(UnsupportedLevel) + Send>>,
     reporter: Option<Reporter>,
 }
 
@@ -89,6 +92,7 @@ impl Controller {
             reported: Statistics::default(),
             on_active: Box::new(|_| {}),
             on_statistics: Box::new(|_| {}),
+            on_unsupported: None,
             reporter: None,
         }
     }
@@ -125,6 +129,16 @@ impl Controller {
     /// runs on the apply thread and must not block.
     pub fn on_overview(&mut self, callback: impl FnMut(Overview) + Send + 'static) {
         self.reporter = Some(Reporter::new(Box::new(callback)));
+    }
+
+    /// Sets a callback for a committed feature level above this node's range. It runs on the apply
+    /// thread, and not before the node has caught up, because a later record may lower the level.
+    #[doc(hidden)]
+    pub fn on_unsupported_level(
+        &mut self,
+        callback: impl FnOnce(UnsupportedLevel) + Send + 'static,
+    ) {
+        self.on_unsupported = Some(Box::new(callback));
     }
 
     /// Lets clients read and change log levels. By default, the controller lists no loggers.
@@ -248,6 +262,14 @@ impl Controller {
         }
     }
 
+    fn report_unsupported_level(&mut self) {
+        if let Some(level) = self.activation.unsupported.as_ref().filter(|_| self.has_caught_up)
+            && let Some(callback) = self.on_unsupported.take()
+        {
+            callback(level.clone());
+        }
+    }
+
     fn on_replayed(&mut self, end: OffsetAndEpoch, result: Result<(), ApplyError>) {
         self.applied = Some(end);
         self.on_overview_changed();
@@ -258,6 +280,10 @@ impl Controller {
                 "cannot replay the metadata log; this node keeps replicating, but takes no \
                  snapshots and cannot act as the controller; a newer release may know the record"
             );
+        } else {
+            let committed = self.image.committed_summary();
+            self.activation.unsupported = UnsupportedLevel::find(&self.config, committed);
+            self.report_unsupported_level();
         }
         self.report_statistics();
     }
@@ -267,7 +293,8 @@ impl Controller {
     }
 
     fn has_failed_while_active(&self) -> bool {
-        matches!(self.role, Role::Active(_)) && self.image.failure().is_some()
+        matches!(self.role, Role::Active(_))
+            && (self.image.failure().is_some() || self.activation.unsupported.is_some())
     }
 
     fn has_new_features(&self) -> bool {
@@ -304,8 +331,9 @@ impl StateMachine for Controller {
     }
 
     fn snapshot(&mut self) -> Option<SnapshotRecords> {
-        // Inside a transaction, the image is behind the log.
-        if self.image.snapshot_id() != self.applied {
+        // Inside a transaction, the image is behind the log. An unsupported level may need other
+        // record versions.
+        if self.image.snapshot_id() != self.applied || self.activation.unsupported.is_some() {
             return None;
         }
         Some(Box::new(self.image.snapshot()?))
@@ -320,6 +348,7 @@ impl StateMachine for Controller {
 
     fn caught_up(&mut self) {
         self.has_caught_up = true;
+        self.report_unsupported_level();
         self.publish_committed();
     }
 

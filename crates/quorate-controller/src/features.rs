@@ -12,9 +12,9 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use quorate_driver::service::{CallError, CallId, Features, ServiceRequest};
 use quorate_metadata::features::{
-    ELIGIBLE_LEADER_REPLICAS, KRAFT_VERSION, METADATA_VERSION, supported_ranges,
+    ELIGIBLE_LEADER_REPLICAS, KRAFT_VERSION, METADATA_VERSION, supported_range, supported_ranges,
 };
-use quorate_metadata::{BROKER_RESOURCE, MetadataVersion, Summary};
+use quorate_metadata::{BROKER_RESOURCE, Summary};
 use quorate_wire::frame::{SIZE_LEN, encode_request};
 use quorate_wire::message::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
@@ -47,11 +47,32 @@ pub(crate) fn supported(
 }
 
 fn ranges(with_unstable: bool) -> impl Iterator<Item = (&'static str, RangeInclusive<i16>)> {
-    let (lowest, unstable) = MetadataVersion::levels();
-    supported_ranges().map(move |(name, range)| match name {
-        METADATA_VERSION if with_unstable => (name, lowest..=unstable),
-        _ => (name, range),
-    })
+    supported_ranges().map(move |(name, _)| (name, supported_range(name, with_unstable)))
+}
+
+/// A committed feature level above this node's range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UnsupportedLevel {
+    /// Names the feature, its level and the supported range.
+    pub reason: String,
+    /// Whether `unstable.feature.versions.enable` would make the level supported.
+    pub is_unstable: bool,
+}
+
+impl UnsupportedLevel {
+    pub(crate) fn find(config: &ControllerConfig, committed: &Summary) -> Option<Self> {
+        committed.features().find_map(|(name, level)| {
+            let (min, max) = supported_range(name, config.unstable_feature_versions).into_inner();
+            (level > max).then(|| UnsupportedLevel {
+                reason: format!(
+                    "the cluster has level {level} of feature {name:?}, but this node supports \
+                     only levels {min} to {max}"
+                ),
+                is_unstable: supported_range(name, true).contains(&level),
+            })
+        })
+    }
 }
 
 /// Returns the supported and the committed feature levels.

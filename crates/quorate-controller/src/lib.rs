@@ -54,5 +54,7 @@ pub use configs::Loggers;
 pub use configs::outdated::{OutdatedConfig, outdated_configs};
 pub use controller::{Controller, Statistics};
 pub use credentials::CredentialView;
+#[doc(hidden)]
+pub use features::UnsupportedLevel;
 pub use overview::{BrokerOverview, OfflinePartition, Overview};
 pub use quorate_metadata::bootstrap::BootstrapError;

@@ -195,6 +195,15 @@ pub fn supported_ranges() -> impl Iterator<Item = (&'static str, RangeInclusive<
     std::iter::once((METADATA_VERSION, MINIMUM.0..=LATEST_PRODUCTION.0)).chain(others)
 }
 
+/// Returns the levels of a feature that a controller supports. An unknown feature has only level 0.
+#[doc(hidden)]
+pub fn supported_range(name: &str, with_unstable: bool) -> RangeInclusive<i16> {
+    match name {
+        METADATA_VERSION if with_unstable => MINIMUM.0..=MetadataVersion::levels().1,
+        _ => supported_ranges().find(|(known, _)| *known == name).map_or(0..=0, |(_, range)| range),
+    }
+}
+
 /// Lists the features except `metadata.version` by name, each with its highest level.
 pub fn supported() -> impl Iterator<Item = (&'static str, i16)> {
     FEATURES.iter().map(|(name, highest, _)| (*name, *highest))

@@ -207,18 +207,11 @@ impl Report {
         self.metadata_version = version.map(MetadataVersion::name);
         let kraft = (KRAFT_VERSION, replay.quorum.kraft_version);
         for (name, level) in metadata.features().chain([kraft]) {
-            let range = features::supported_ranges().find(|(known, _)| *known == name);
-            let step = match range {
-                Some((_, range)) if range.contains(&level) => continue,
-                _ if name == METADATA_VERSION && config.unstable_features && version.is_some() => {
-                    continue;
-                }
-                _ if name == METADATA_VERSION && level < MetadataVersion::levels().0 => {
-                    RAISE_VERSION
-                }
-                Some((_, range)) if level < *range.start() => {
-                    "upgrade it with kafka-features first"
-                }
+            let range = features::supported_range(name, config.unstable_features);
+            let step = match name {
+                _ if range.contains(&level) => continue,
+                METADATA_VERSION if level < *range.start() => RAISE_VERSION,
+                _ if level < *range.start() => "upgrade it with kafka-features first",
                 _ => KEEP_KAFKA,
             };
             self.problem(format!("Quorate does not support level {level} of feature {name}"), step);

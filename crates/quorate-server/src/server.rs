@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use quorate_controller::{Controller, CredentialView, Loggers, Statistics};
+use quorate_controller::{Controller, CredentialView, Loggers, Statistics, UnsupportedLevel};
 use quorate_core::{Epoch, ListenerName, NodeId};
 use quorate_network::{Connector, Limits, ListenerSecurity};
 use quorate_node::{Directory, Node, NodeBuilder, OpenError, StartError};
@@ -29,6 +29,7 @@ pub struct Server {
     /// The latest epoch in which this node became the active controller.
     active: watch::Receiver<Option<Epoch>>,
     statistics: watch::Receiver<Statistics>,
+    unsupported: watch::Receiver<Option<UnsupportedLevel>>,
     http: Option<HttpServer>,
 }
 
@@ -67,6 +68,10 @@ impl Server {
         controller.on_statistics(move |statistics| {
             sender.send_replace(statistics.clone());
         });
+        let (sender, unsupported) = watch::channel(None);
+        controller.on_unsupported_level(move |level| {
+            sender.send_replace(Some(level));
+        });
 
         let (sender, overview) = watch::channel((Instant::now(), Arc::default()));
         if http.is_some() {
@@ -87,7 +92,7 @@ impl Server {
         }
         let id = config.node;
         info!(node = id.0, "started");
-        Ok(Server { id, node, active, statistics, http })
+        Ok(Server { id, node, active, statistics, unsupported, http })
     }
 
     /// Returns the address of `quorate.http.listener`, if it is set. The listener closes when the
@@ -99,6 +104,21 @@ impl Server {
     /// Returns the Raft node, to shut it down or wait for it to stop.
     pub fn node(&self) -> &Node {
         &self.node
+    }
+
+    /// Waits for a committed feature level above this node's range. The node then does not act as
+    /// the controller, and the caller should shut it down. Returns `None` if it stops first.
+    #[doc(hidden)]
+    pub async fn unsupported_level(&self) -> Option<Error> {
+        let level = self.unsupported.clone().wait_for(Option::is_some).await.ok()?.clone()?;
+        let step = "keep the directory, and start the release of Kafka or Quorate that ran on it \
+                    before, or a newer one that supports this level";
+        Some(Error::config(level.reason).next(match level.is_unstable {
+            true => format!(
+                "{step}. If this is a test cluster, set unstable.feature.versions.enable=true"
+            ),
+            false => step.to_owned(),
+        }))
     }
 
     /// Subscribes to the counts of brokers, topics and partitions in the committed metadata.

@@ -232,3 +232,62 @@ fn the_controller_keeps_the_state_machine_contract() {
     let view = |controller: &Controller| controller.image().committed();
     conformance::check(|| Controller::new(config()), view, &batches).unwrap();
 }
+
+/// Returns a node that is replaying its log, and the unsupported level that it reports.
+fn replaying() -> (Harness, mpsc::Receiver<String>) {
+    let (mut controller, (sender, reports)) = (Controller::new(config()), mpsc::channel());
+    controller.on_unsupported_level(move |level| sender.send(level.reason).unwrap());
+    let mut h = Harness::start(controller, 8 << 20);
+    commit_level(&mut h, "metadata.version", 33);
+    (h, reports)
+}
+
+fn commit_level(h: &mut Harness, name: &str, level: i16) {
+    h.append(&[feature_level(name, level).unwrap()]);
+    h.commit();
+}
+
+#[test]
+fn a_level_above_the_range_counts_only_while_it_is_committed() {
+    for (name, level, highest) in [
+        ("metadata.version", 34, 33),
+        ("metadata.version", 35, 33),
+        ("share.version", 3, 2),
+        ("future.version", 1, 0),
+    ] {
+        let (mut h, reports) = replaying();
+        commit_level(&mut h, name, level);
+        h.may_resign = true;
+        h.inherit(&[MetadataRecord::BeginTransaction(Default::default())]);
+        let reason = reports.try_recv().unwrap();
+        assert!(reason.contains(name) && reason.ends_with(&format!("to {highest}")), "{reason}");
+        assert!(create(&mut h, topic("t", 1, 1)).error_message.unwrap().contains(&reason));
+        h.advance(SECOND);
+        assert_eq!((take_resignations(&mut h), h.take_records()), (1, vec![]));
+
+        // The level was lowered again, and then raised in a transaction that never ends.
+        let (mut h, reports) = replaying();
+        commit_level(&mut h, name, level);
+        assert!(h.host.snapshot().is_none());
+        commit_level(&mut h, name, highest);
+        h.host.caught_up();
+        h.replicate(&[MetadataRecord::BeginTransaction(Default::default())]);
+        commit_level(&mut h, name, level);
+        h.elect();
+        assert!(h.controller().statistics().is_active && reports.try_recv().is_err());
+
+        h.depose();
+        commit_level(&mut h, name, level);
+        assert_eq!(reports.try_recv(), Ok(reason));
+    }
+}
+
+#[test]
+fn an_unsupported_level_is_reported_although_its_records_cannot_be_replayed() {
+    let (mut h, reports) = replaying();
+    commit_level(&mut h, "metadata.version", 35);
+    h.append(&[UNKNOWN_RECORD]);
+    h.commit();
+    h.host.caught_up();
+    assert!(reports.try_recv().is_ok() && logs::take().contains("cannot replay"));
+}

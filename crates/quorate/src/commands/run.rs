@@ -32,7 +32,7 @@ is built in. `quorate config check` validates a configuration without starting.
 
 Exit codes:
   0  stopped by SIGTERM, SIGINT or SIGHUP (a leader first tries to hand over)
-  1  invalid arguments or configuration, or a listener's address is in use
+  1  invalid arguments or configuration, an address in use, or an unsupported feature level
   2  the directory is unformatted, belongs to another node, is in use or is corrupt
   3  storage failed while running; nothing was acknowledged after the failure
   4  internal error; please report it")]
@@ -145,14 +145,18 @@ async fn serve(args: &Args, config: &Config, levels: Levels) -> Result<StopReaso
     let reason = tokio::select! {
         name = stop_signals.next() => {
             info!(signal = name, "stopping");
-            node.shutdown().await
+            Ok(node.shutdown().await)
         }
-        reason = node.stopped() => reason,
+        Some(error) = server.unsupported_level() => match node.shutdown().await {
+            StopReason::ShutDown => Err(error.into()),
+            failure => Ok(failure),
+        },
+        reason = node.stopped() => Ok(reason),
     };
     if let Some(work) = work {
         work.finish().await;
     }
-    Ok(reason)
+    reason
 }
 
 /// The disk of this machine.

@@ -11,12 +11,13 @@ use quorate_testkit::{End, Process};
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     ApiVersionsRequest, BrokerHeartbeatRequest, BrokerRegistrationRequest, CreatableTopic,
-    CreatableTopicResult, CreateTopicsRequest, RegisteredFeature,
+    CreatableTopicResult, CreateTopicsRequest, FeatureUpdateKey, RegisteredFeature,
+    UpdateFeaturesRequest,
 };
 use serde_json::{Value, json};
 
 use crate::support::{
-    BINARY, Home, STABLE, TIMEOUT, quorate, stdout, text, three_controllers, wait_until,
+    BINARY, Home, STABLE, TIMEOUT, quorate, stdout, success, text, three_controllers, wait_until,
 };
 
 /// Registers and unfences a broker that has the features of Kafka 4.0. Returns a function that sends
@@ -166,4 +167,36 @@ fn dev_accepts_a_kafka_4_0_broker_and_counts_its_partitions() {
     let log = fs::read_to_string(dir.path().join("node1/log")).unwrap();
     assert!(log.contains("--workload writes test records to the real metadata log"), "{log}");
     assert!(dev.end(End::Terminate).unwrap().success());
+}
+
+#[test]
+fn a_node_exits_at_an_unsupported_feature_level_until_it_is_lowered() {
+    const ACTIVE: &str = "this node is the active controller";
+    const UNSTABLE: &str = "unstable.feature.versions.enable=true";
+    let set_level = |home: &mut Home, max_version_level, upgrade_type| {
+        home.start(&["--override", UNSTABLE]);
+        home.wait_for(ACTIVE);
+        let feature = "metadata.version".to_owned();
+        let update =
+            FeatureUpdateKey { feature, max_version_level, upgrade_type, ..Default::default() };
+        let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+        let admin = Admin::new([endpoint(&home.endpoint())]).with_timeout(TIMEOUT);
+        wait_until("the level is set", || {
+            block_on(admin.send_to_controller(&request)).unwrap().error_code == 0
+        });
+        home.stop();
+    };
+    let mut home = Home::formatted("");
+    set_level(&mut home, 34, 1);
+    let (code, log) = home.refused();
+    assert!(code == Some(1) && !log.contains(ACTIVE), "{log}");
+    for part in ["level 34 of feature \"metadata.version\"", "levels 7 to 33", UNSTABLE] {
+        assert!(log.contains(part), "{log}");
+    }
+    success(&quorate(["metadata", "--directory", &home.data().display().to_string()]));
+
+    set_level(&mut home, 33, 2);
+    home.start(&[]);
+    home.wait_for(ACTIVE);
+    home.stop();
 }
