@@ -205,7 +205,13 @@ fn topics(latest: &Metadata) -> ClusterHealth {
     for partition in latest.partitions_in(PartitionSet::Leaderless, None).take(MAX_EXAMPLES) {
         let id = partition.id();
         let topic = latest.topic(id.topic).map(|it| shorten(it.name())).unwrap_or_default();
-        health.offline.push(format!("{topic}-{}", id.index));
+        let name = format!("{topic}-{}", id.index);
+        let candidates = [partition.isr(), partition.elr(), partition.last_known_elr()];
+        let runs = |id: &i32| latest.broker(*id).is_some_and(|broker| !broker.is_fenced());
+        if candidates.iter().all(|ids| ids.is_empty()) && partition.replicas().iter().all(runs) {
+            health.without_candidate.push(name.clone());
+        }
+        health.offline.push(name);
         awaited.extend(partition.isr().iter().chain(partition.elr()).take(MAX_BROKERS).copied());
     }
     health.awaited_brokers = awaited.into_iter().collect();

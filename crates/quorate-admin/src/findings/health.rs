@@ -114,12 +114,26 @@ fn fenced(ids: &[i32], login: Option<String>) -> Finding {
 
 fn offline(health: &ClusterHealth) -> Finding {
     let (count, all) = (health.offline_count, health.partitions);
-    let cause =
+    let mut cause =
         format!("partitions without a leader: {count} of {all} ({})", some(&health.offline, count));
-    let start = match health.awaited_brokers.as_slice() {
+    let mut start = match health.awaited_brokers.as_slice() {
         [] => "Bring back all brokers that have their replicas".to_owned(),
         ids => format!("Bring back the brokers that have their data, first {}", list(ids)),
     };
+    if !health.without_candidate.is_empty() {
+        let names = health.without_candidate.join(", ");
+        cause = format!(
+            "{cause}; all brokers of {names} run, but no replica is known to have the data, as \
+             after a log directory was replaced or merged into another"
+        );
+        let compare = "Compare the copies of each such partition, and request its unclean election \
+                       while only the broker with the longest copy runs; see \"Partitions without a \
+                       candidate\" in the troubleshooting guide";
+        start = match health.without_candidate.len() < health.offline.len() {
+            true => format!("{start}. {compare}"),
+            false => compare.to_owned(),
+        };
+    }
     let step = format!("{start}. An unclean election can lose acknowledged messages");
     Finding::new(FindingKind::OfflinePartitions, -1, &cause, &step)
 }
@@ -153,5 +167,24 @@ fn are(ids: &[i32]) -> String {
     match ids {
         [id] => format!("broker {id} is"),
         _ => format!("brokers {} are", list(ids)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn running_brokers_are_not_awaited() {
+        let mut health = ClusterHealth::default();
+        health.offline.push("t-0".to_owned());
+        let advice = |health: &ClusterHealth| {
+            ["Bring back", "the longest copy"].map(|part| offline(health).message.contains(part))
+        };
+        assert_eq!(advice(&health), [true, false]);
+        health.without_candidate.push("t-0".to_owned());
+        assert_eq!(advice(&health), [false, true]);
+        health.offline.push("t-1".to_owned());
+        assert_eq!(advice(&health), [true, true]);
     }
 }

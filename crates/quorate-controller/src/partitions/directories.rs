@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use quorate_metadata::PartitionId;
+use quorate_metadata::{Partition, PartitionId};
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse,
     AssignReplicasToDirsResponseDirectory, AssignReplicasToDirsResponsePartition,
     AssignReplicasToDirsResponseTopic,
 };
+use quorate_wire::metadata::PartitionChangeRecord;
+use tracing::warn;
 
 use super::planner::{Election, Planner, Target};
 use crate::active::Active;
@@ -88,6 +90,7 @@ pub(crate) fn assign_directories(
 
     let (removals, replaced) = active.brokers.removals_and_replaced();
     let mut planner = Planner::new(turn, removals);
+    let mut stranded = Vec::new();
     for (partition, directory) in assignments.into_values() {
         let mut both = partition.directory_of(broker).into_iter().chain([directory]);
         let is_move = both.all(|directory| is_online(registration.directories(), directory));
@@ -97,9 +100,31 @@ pub(crate) fn assign_directories(
         if planner.is_emptied(partition, broker, directory) {
             target.last_candidate = replaced.insert(latest, partition, broker);
         }
-        planner.change(partition, target);
+        if planner.change(partition, target).is_some_and(|it| drops_last_candidate(partition, it)) {
+            stranded.push(partition.id());
+        }
     }
     let records = planner.into_records();
     active.brokers.append(turn, records)?;
+    if let Some(first) = stranded.first() {
+        warn!(
+            broker,
+            partitions = stranded.len(),
+            topic = turn.latest().topic(first.topic).map(|topic| topic.name()),
+            partition = first.index,
+            "partitions lost their last leader candidate: its replicas have moved out of a lost \
+             log directory, and may be empty; run `quorate doctor` before any unclean election"
+        );
+    }
     Ok(response)
+}
+
+fn drops_last_candidate(partition: Partition<'_>, record: &PartitionChangeRecord) -> bool {
+    let lists = [
+        (partition.isr(), &record.isr),
+        (partition.elr(), &record.eligible_leader_replicas),
+        (partition.last_known_elr(), &record.last_known_elr),
+    ];
+    lists.iter().any(|(old, _)| !old.is_empty())
+        && lists.iter().all(|(old, new)| new.as_deref().unwrap_or(old).is_empty())
 }

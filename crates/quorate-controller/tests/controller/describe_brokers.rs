@@ -38,7 +38,7 @@ fn broker_ids(h: &Harness, id: ReplyId) -> Result<Vec<i32>, ErrorCode> {
     Ok(response(h, id)?.brokers.iter().map(|broker| broker.broker_id).collect())
 }
 
-fn health(h: &mut Harness) -> ClusterHealth {
+pub(crate) fn health(h: &mut Harness) -> ClusterHealth {
     let id = send(h, None);
     h.settle();
     response(h, id).unwrap().health.unwrap()

@@ -121,6 +121,9 @@ pub struct ClusterHealth {
     pub unused: Vec<i32>,
     /// The rejections that still matter.
     pub rejections: Vec<DescribedRejection>,
+    /// The partitions in `offline` that have no candidate, although all their brokers are unfenced.
+    #[wire(tag = 0)]
+    pub without_candidate: Vec<String>,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

@@ -5,7 +5,9 @@ use quorate_wire::message::*;
 
 use super::cluster::*;
 use super::eligibility::stop;
+use crate::describe_brokers::health;
 use crate::fixtures::election;
+use crate::logs;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -73,28 +75,31 @@ fn run(cluster: &mut Cluster, id: i32, step: Step, is_clean: bool) {
             assert_eq!(cluster.call(&request).error_code, 0);
         }
         Assign => {
-            let partitions = [0, 1].map(|partition_index| AssignReplicasToDirsRequestPartition {
-                partition_index,
-                ..Default::default()
-            });
-            let topics = vec![AssignReplicasToDirsRequestTopic {
-                topic_id: TOPIC,
-                partitions: partitions.into(),
-                ..Default::default()
-            }];
             let first = cluster.latest().broker(id).unwrap().directories()[0];
-            let directory =
-                AssignReplicasToDirsRequestDirectory { id: first, topics, ..Default::default() };
-            let request = AssignReplicasToDirsRequest {
-                broker_id: id,
-                broker_epoch: cluster.epoch(id),
-                directories: vec![directory],
-                ..Default::default()
-            };
-            assert_eq!(cluster.call(&request).error_code, 0);
+            assign(cluster, id, first);
         }
         Unfence => assert!(!cluster.beat(id, |_| {}).is_fenced),
     }
+}
+
+fn assign(cluster: &mut Cluster, id: i32, to: Uuid) {
+    let partitions = [0, 1].map(|partition_index| AssignReplicasToDirsRequestPartition {
+        partition_index,
+        ..Default::default()
+    });
+    let topics = vec![AssignReplicasToDirsRequestTopic {
+        topic_id: TOPIC,
+        partitions: partitions.into(),
+        ..Default::default()
+    }];
+    let directory = AssignReplicasToDirsRequestDirectory { id: to, topics, ..Default::default() };
+    let request = AssignReplicasToDirsRequest {
+        broker_id: id,
+        broker_epoch: cluster.epoch(id),
+        directories: vec![directory],
+        ..Default::default()
+    };
+    assert_eq!(cluster.call(&request).error_code, 0);
 }
 
 fn start(cluster: &mut Cluster, id: i32, is_clean: bool) {
@@ -273,4 +278,29 @@ fn after_a_failover_among_unclean_restarts_an_unclean_election_repairs_the_parti
     assert_eq!(cluster.show(1), "leader -1 isr []");
     cluster.call(&election(1, &[("t", &[1])]));
     assert_eq!(cluster.show(1), "leader 2 isr [2] recovering");
+}
+
+#[test]
+fn merged_directories_are_reported_unless_the_broker_first_starts_with_both() {
+    let setups = SETUPS.into_iter().filter(|setup| setup.2 == 2);
+    for (setup, keeps_both) in setups.flat_map(|it| [(it, false), (it, true)]) {
+        let mut cluster = cluster(setup);
+        stop(&mut cluster, 1);
+        stop(&mut cluster, 2);
+        for id in [1, 2] {
+            let mut request = cluster.registration(id);
+            request.previous_broker_epoch = cluster.epoch(id);
+            request.log_dirs = vec![directory(id, 1)];
+            request.log_dirs.extend(keeps_both.then(|| directory(id, 0)));
+            assert_eq!(cluster.call(&request).error_code, 0);
+            assign(&mut cluster, id, directory(id, 1));
+            assert!(health(&mut cluster).without_candidate.is_empty());
+            run(&mut cluster, id, Unfence, true);
+        }
+        let (log, health) = (logs::take(), health(&mut cluster));
+        let expected = if keeps_both { &[][..] } else { &["t-0", "t-1"] };
+        assert_eq!([health.offline, health.without_candidate], [expected; 2], "{setup:?}");
+        let warnings = log.matches("unclean election broker=2 partitions=2").count();
+        assert_eq!(warnings, usize::from(!keeps_both), "{setup:?} {log}");
+    }
 }
