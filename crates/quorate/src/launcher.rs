@@ -29,19 +29,26 @@ pub(crate) fn is_active() -> bool {
 pub(crate) fn run() -> Result<(), Failure> {
     let arguments: Vec<OsString> = env::args_os().skip(1).collect();
     let command = ServerCommand::parse(&arguments, |name| env::var(name).ok())?;
-    match command {
-        Some(command) if is_controller(&command)? => run_controller(&command),
-        _ => Err(real_java::exec(&arguments)),
+    let Some(command) = command else { return Err(real_java::exec(&arguments)) };
+    // A broker keeps its stderr, unless Java cannot be started.
+    let checked = match is_controller(&command) {
+        Ok(false) => Err(real_java::exec(&arguments)),
+        result => result,
+    };
+    let options = JvmOptions::from_words(command.jvm_options.iter().map(String::as_str));
+    if let Some(directory) = options.get("kafka.logs.dir").filter(|it| !it.is_empty()) {
+        crate::log_file::replace_discarded_stderr(Path::new(directory));
     }
+    checked?;
+    run_controller(&command, options)
 }
 
-fn run_controller(command: &ServerCommand) -> Result<(), Failure> {
+fn run_controller(command: &ServerCommand, options: JvmOptions) -> Result<(), Failure> {
     #[derive(Parser)]
     struct Run {
         #[command(flatten)]
         args: run::Args,
     }
-    let options = JvmOptions::from_words(command.jvm_options.iter().map(String::as_str));
     let jmx = options.get("com.sun.management.jmxremote.port").map(|_| {
         "the JMX port stays closed, because only a JVM can serve it; scrape the JMX exporter's port \
          or quorate.http.listener instead"

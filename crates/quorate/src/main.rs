@@ -8,6 +8,7 @@ mod counts;
 mod failure;
 mod kerberos;
 mod launcher;
+mod log_file;
 mod memory;
 mod progress;
 mod terminal;

@@ -19,6 +19,7 @@ mod generate;
 mod host;
 mod launcher;
 mod log;
+mod log_file;
 mod metadata;
 mod names;
 mod old_releases;

@@ -57,7 +57,7 @@ impl Log {
                 tracing::warn!(target: DECISIONS, total, "{MESSAGE}");
             }
         };
-        let queue = Queue::start(io::stderr(), report)
+        let queue = Queue::start(crate::log_file::Stderr, report)
             .map_err(|error| super::internal(format!("cannot start the log thread: {error}")))?;
         let log = Log { queue, format };
         let builder = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter);
