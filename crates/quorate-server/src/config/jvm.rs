@@ -34,6 +34,10 @@ const ONLY_IN_FILES: &str = "jdk.certpath.disabledAlgorithms jdk.sasl.disabledMe
 const NEVER_OFFERED: &str = "3DES_EDE_CBC anon DES DH DiffieHellman DSA DTLSv1.0 ECDH MD5withRSA \
     NULL RC4 SSLv2 SSLv2Hello SSLv3 TLSv1 TLSv1.1";
 
+/// Parts of the file names of agents that only observe. Any other agent may enforce something.
+const MONITORING_AGENTS: &str = "applicationinsights-agent dd-java-agent elastic-apm-agent \
+    jmxtrans-agent jolokia newrelic opentelemetry otel-javaagent pyroscope";
+
 const HARMLESS: &str = "no other client is admitted without it";
 
 /// Prefixes of properties, the impact of ignoring them, and the consequence. The first match counts.
@@ -125,18 +129,22 @@ struct Dropped {
     name: String,
     impact: Impact,
     consequence: String,
-    stops_launcher: bool,
 }
 
 impl Dropped {
     fn new(name: String, impact: Impact, consequence: impl Into<String>) -> Dropped {
-        Dropped { name, impact, consequence: consequence.into(), stops_launcher: impact != Warning }
+        Dropped { name, impact, consequence: consequence.into() }
+    }
+
+    /// The launcher refuses exactly what `migrate check` calls a problem.
+    fn stops_launcher(&self) -> bool {
+        self.impact != Warning
     }
 
     fn finding(&self) -> Finding {
-        let Dropped { name, impact, consequence, stops_launcher } = self;
+        let Dropped { name, impact, consequence } = self;
         let step = format!(". Remove it, or accept this by naming it in {IGNORE_VARIABLE}");
-        let step = if *stops_launcher { step.as_str() } else { "" };
+        let step = if self.stops_launcher() { step.as_str() } else { "" };
         Finding::new(*impact, format!("{name} is not applied: {consequence}{step}"))
     }
 }
@@ -145,7 +153,7 @@ impl Config {
     /// Fails if this process has a JVM option that the launcher cannot do without.
     #[doc(hidden)]
     pub fn check_jvm_options(&self) -> Result<(), Error> {
-        let mut refused = self.dropped_options().into_iter().filter(|it| it.stops_launcher);
+        let mut refused = self.dropped_options().into_iter().filter(Dropped::stops_launcher);
         let Some(first) = refused.next() else { return Ok(()) };
         let error = Error::config(first.finding().text);
         Err(refused.fold(error, |error, option| error.next(option.finding().text)))
@@ -199,16 +207,18 @@ fn dropped(options: &JvmOptions, needs: Needs, ignored: &str) -> Vec<Dropped> {
     let jars = options.agents().map(|(jar, _)| jar).filter(|jar| !is_known_agent(jar));
     for name in jars.map(|jar| format!("-javaagent:{jar}")).chain(options.opaque().to_vec()) {
         all.push(match name.starts_with("-agent") || name.starts_with("-javaagent") {
-            true => Dropped {
-                stops_launcher: true,
-                ..Dropped::new(name, Warning, "only a JVM runs agents, so the launcher refuses it")
-            },
+            true if is_monitoring_agent(&name) => {
+                let consequence = "only a JVM runs agents, so its metrics and its port are missing; \
+                                   point monitoring and health checks at quorate.http.listener";
+                Dropped::new(name, Warning, consequence)
+            }
+            true => Dropped::new(name, Failure, "only a JVM runs agents"),
             false => Dropped::new(name, Failure, "the options in its file are not read"),
         });
     }
     let parts = || ignored.split(',').map(str::trim).filter(|part| !part.is_empty());
     for option in &mut all {
-        if option.stops_launcher && parts().any(|part| option.name.contains(part)) {
+        if option.stops_launcher() && parts().any(|part| option.name.contains(part)) {
             *option =
                 Dropped::new(option.name.clone(), Warning, format!("{IGNORE_VARIABLE} names it"));
         }
@@ -307,6 +317,11 @@ fn is_known_agent(jar: &str) -> bool {
     is_exporter_agent(jar) || name.starts_with("kafka-agent")
 }
 
+fn is_monitoring_agent(option: &str) -> bool {
+    let file = option.rsplit('/').next().unwrap_or(option);
+    MONITORING_AGENTS.split(' ').any(|part| file.contains(part))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -317,7 +332,7 @@ mod tests {
     fn named(line: &str, needs: Needs, ignored: &str) -> Vec<(String, Impact, bool)> {
         let all = dropped(&JvmOptions::from_words(line.split_whitespace()), needs, ignored);
         assert!(all.iter().all(|option| !option.finding().text.contains("hunter2")), "{line}");
-        all.into_iter().map(|option| (option.name, option.impact, option.stops_launcher)).collect()
+        all.iter().map(|it| (it.name.clone(), it.impact, it.stops_launcher())).collect()
     }
 
     #[test]
@@ -361,8 +376,8 @@ mod tests {
             assert_eq!(named(option, ALL, &format!("other, {name}")), [(name, Warning, false)]);
         }
         let agents = named("-javaagent:a.jar=hunter2 -agentlib:jdwp=hunter2", ALL, "jdwp,");
-        let expected = [("-javaagent:a.jar", true), ("-agentlib:jdwp", false)];
-        assert_eq!(agents, expected.map(|(name, stops)| (name.to_owned(), Warning, stops)));
+        let expected = [("-javaagent:a.jar", Failure, true), ("-agentlib:jdwp", Warning, false)];
+        assert_eq!(agents, expected.map(|(name, impact, stops)| (name.to_owned(), impact, stops)));
     }
 
     #[test]

@@ -159,3 +159,31 @@ fn a_default_trust_store_that_cannot_be_loaded_stops_only_a_node_that_needs_it()
         assert_eq!(check(&home, command, &variables).0.status.code(), Some(1));
     }
 }
+
+#[test]
+fn the_migration_check_and_the_launcher_agree_on_every_agent() {
+    let dir = tempfile::tempdir().unwrap();
+    let java = dir.path().join("java");
+    std::os::unix::fs::symlink(BINARY, &java).unwrap();
+    for (agent, starts) in [
+        ("-javaagent:/opt/jolokia-jvm-1.7.2.jar", true),
+        ("-javaagent:opentelemetry-javaagent.jar", true),
+        ("-javaagent:/opt/dd-java-agent.jar", true),
+        ("-javaagent:/opt/jolokia/policy.jar", false),
+        ("-agentlib:jdwp", false),
+    ] {
+        let home = Home::formatted("");
+        let (output, report) = check(&home, "migrate", &[("KAFKA_OPTS", agent)]);
+        assert_eq!(output.status.success(), starts, "{report:#}");
+        let mut launcher = Command::new(&java);
+        launcher.args([agent, "kafka.Kafka", &home.config()]);
+        let log = if starts {
+            let _node = Process::start("node", &mut launcher, &home.node.log()).unwrap();
+            home.wait_for(LEADER);
+            home.log()
+        } else {
+            refusal(&run(&mut launcher, TIMEOUT).unwrap())
+        };
+        assert!(log.contains(agent) && report.to_string().contains(agent), "{log}");
+    }
+}
