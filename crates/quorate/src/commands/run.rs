@@ -4,6 +4,7 @@ mod empty_voter;
 mod levels;
 mod logging;
 mod queue;
+mod repeats;
 mod signals;
 
 use std::path::PathBuf;

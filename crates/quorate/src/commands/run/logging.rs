@@ -17,10 +17,14 @@ use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 
 use super::levels::Levels;
 use super::queue::{Kind, Queue};
+use super::repeats::Limited;
 use crate::failure::{Exit, Failure};
 
 /// How long the process waits at exit for stderr to accept the last lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The target of the warning about dropped lines, which can be audit lines.
+pub(super) const LOST_LINES: &str = module_path!();
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -50,7 +54,7 @@ impl Log {
             const MESSAGE: &str = "log lines were dropped because stderr was blocked or failing";
             // A filter that passes only audit lines must not hide their loss.
             if tracing::enabled!(Level::WARN) {
-                tracing::warn!(total, "{MESSAGE}");
+                tracing::warn!(target: LOST_LINES, total, "{MESSAGE}");
             } else if tracing::enabled!(target: CHANGES, Level::WARN) {
                 tracing::warn!(target: CHANGES, total, "{MESSAGE}");
             } else {
@@ -65,13 +69,17 @@ impl Log {
         let levels = match format {
             Format::Text => {
                 let builder = builder.with_ansi(io::stderr().is_terminal());
-                let builder = builder.fmt_fields(EscapedFields).with_filter_reloading();
+                let builder = builder.fmt_fields(EscapedFields);
+                let builder =
+                    builder.map_event_format(|it| Limited::new(it, format)).with_filter_reloading();
                 let handle = builder.reload_handle();
                 builder.init();
                 Levels::new(level, move |filter| _ = handle.reload(filter))
             }
             Format::Json => {
-                let builder = builder.json().flatten_event(true).with_filter_reloading();
+                let builder = builder.json().flatten_event(true);
+                let builder =
+                    builder.map_event_format(|it| Limited::new(it, format)).with_filter_reloading();
                 let handle = builder.reload_handle();
                 builder.init();
                 Levels::new(level, move |filter| _ = handle.reload(filter))
@@ -225,6 +233,31 @@ mod tests {
                 let event: serde_json::Value = serde_json::from_str(event).unwrap();
                 assert_eq!(event["text"], text);
             }
+        }
+    }
+
+    #[test]
+    fn repeats_are_limited_but_audit_lines_and_distinct_events_are_not() {
+        const CHILD: &str = "QUORATE_TEST_LOG_FORMAT";
+        if let Ok(format) = env::var(CHILD) {
+            let (log, _) = Log::start("info", Format::from_str(&format, false).unwrap()).unwrap();
+            for n in 1..=300 {
+                tracing::warn!(target: "node", peer = n / 300, "identical");
+                tracing::error!(target: "node", "varying at {n}");
+                tracing::warn!(target: "node", broker = n, "fenced");
+                tracing::warn!(target: "node", principal = "User:admin", "forced");
+                tracing::warn!(target: CHANGES, "changing");
+            }
+            return log.queue.flush(Duration::from_secs(60));
+        }
+        for (format, end) in [("text", " suppressed=289\n"), ("json", ",\"suppressed\":289}\n")] {
+            let mut child = process::Command::new(env::current_exe().unwrap());
+            let output = child.arg("repeats_are_limited").env(CHILD, format).output().unwrap();
+            let log = String::from_utf8(output.stderr).unwrap();
+            let words = ["identical", "varying", "fenced", "forced", "changing", end, "\n"];
+            assert_eq!(words.map(|it| log.matches(it).count()), [11, 100, 300, 300, 300, 1, 1011]);
+            let is_json = |line| serde_json::from_str::<serde_json::Value>(line).is_ok();
+            assert!(format == "text" || log.lines().all(is_json), "{log}");
         }
     }
 
