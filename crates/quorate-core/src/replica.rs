@@ -299,6 +299,14 @@ impl Replica {
             return Err(StartError::NotAStaticVoter(config.node));
         }
         let committed = latest.map_or(Offset::ZERO, |snapshot| snapshot.id.offset);
+        let membership = match voters.recorded_in(BOOTSTRAP_OFFSET, committed).last() {
+            // `--standalone` makes any new disk a sole voter. Only the log tells whether this disk
+            // has created the cluster. A disk that has lost only records is not new.
+            Some((BOOTSTRAP_OFFSET, set)) if set.len() == 1 && loss != Some(Loss::Records) => {
+                voters.recorded_in(Offset::ZERO, recovered.log_end).next()
+            }
+            last => last,
+        };
         let mut replica = Replica {
             chance: Chance::new(config.seed),
             epoch: Epoch(0),
@@ -310,10 +318,7 @@ impl Replica {
                 recovered.epochs,
                 recovered.snapshots,
             ),
-            was_voter: voters
-                .recorded_in(BOOTSTRAP_OFFSET, committed)
-                .last()
-                .is_some_and(|(_, set)| set.contains(&config.key())),
+            was_voter: membership.is_some_and(|(_, set)| set.contains(&config.key())),
             voters,
             high_watermark: None,
             committed,
