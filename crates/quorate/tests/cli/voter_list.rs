@@ -22,9 +22,13 @@ fn running(dir: &TempDir, old: i32, all: usize, properties: &str) -> ProcessClus
 
 /// Starts a node with the voters 1 to `voters`.
 fn start(cluster: &mut ProcessCluster, id: i32, voters: i32) {
+    start_as(NodeSpec::quorate(), cluster, id, voters);
+}
+
+fn start_as(spec: NodeSpec, cluster: &mut ProcessCluster, id: i32, voters: i32) {
     let entry = |id| format!("{id}@{}", cluster.node(id).unwrap().endpoint());
     let list = (1..=voters).map(entry).collect::<Vec<_>>().join(",");
-    let spec = NodeSpec::quorate().properties(&format!("controller.quorum.voters={list}"));
+    let spec = spec.properties(&format!("controller.quorum.voters={list}"));
     cluster.replace(id, spec).unwrap();
     cluster.start(id).unwrap();
 }
@@ -43,6 +47,14 @@ fn wait_for_equal_logs(cluster: &mut ProcessCluster, last: i32) {
         let logs: Vec<_> = (1..=last).map(|id| log(cluster.node(id).unwrap())).collect();
         panic!("{error}\n{}\n{}", doctor(cluster), logs.join("\n"));
     }
+}
+
+fn wait_for_registrations(cluster: &ProcessCluster) {
+    let request = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
+    wait_until("the registrations", || {
+        let response = block_on(cluster.admin().send_to_controller_with(&request, |_| false));
+        response.is_ok_and(|it| it.brokers.len() == cluster.running().len())
+    });
 }
 
 #[test]
@@ -112,14 +124,9 @@ fn new_voters_that_copied_the_log_are_followed() {
         let mut cluster = running(&dir, old, count, &idle);
         let before = cluster.wait_for_leader(0).unwrap();
         let log = batches_below(cluster.node(before.leader).unwrap(), before.high_watermark);
-        let request = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
         for id in old + 1..=all {
             start(&mut cluster, id, all);
-            wait_until("the registrations", || {
-                let response =
-                    block_on(cluster.admin().send_to_controller_with(&request, |_| false));
-                response.is_ok_and(|it| it.brokers.len() == cluster.running().len())
-            });
+            wait_for_registrations(&cluster);
             wait_for_equal_logs(&mut cluster, id);
         }
         for id in 1..=old {
@@ -130,5 +137,37 @@ fn new_voters_that_copied_the_log_are_followed() {
         cluster.wait_for_voters().unwrap();
         assert!(!doctor(&cluster).contains("changed-voter-list"));
         assert_eq!(batches_below(cluster.node(all).unwrap(), before.high_watermark), log);
+    }
+}
+
+/// The order of "Change a static voter list" in `docs/operating/voters.md`.
+#[test]
+fn a_quorum_grows_under_the_launcher_if_the_new_voters_start_first() {
+    let launch = |cluster: &mut ProcessCluster, id, voters| {
+        start_as(NodeSpec::quorate().through_launcher(), cluster, id, voters);
+    };
+    // Two new voters can elect a leader without the last records of a busy sole voter.
+    let idle = format!("{STABLE}{NO_IDLE_WRITES}");
+    for (steps, properties) in [(&[(1, 2), (2, 3)][..], BUSY), (&[(1, 3)], &idle)] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = running(&dir, 1, 3, properties);
+        for &(old, all) in steps {
+            let before = cluster.wait_for_leader(0).unwrap();
+            let log = batches_below(cluster.node(before.leader).unwrap(), before.high_watermark);
+            (old + 1..=all).for_each(|id| launch(&mut cluster, id, all));
+            for id in old + 1..=all {
+                cluster.wait_for_log(id, "the repair is complete").unwrap();
+            }
+            wait_for_registrations(&cluster);
+            wait_for_equal_logs(&mut cluster, all);
+            for id in 1..=old {
+                cluster.end(id, End::Terminate).unwrap();
+                launch(&mut cluster, id, all);
+                wait_for_equal_logs(&mut cluster, all);
+            }
+            assert_eq!(cluster.wait_for_voters().unwrap().voters, Vec::from_iter(1..=all));
+            assert!(!doctor(&cluster).contains("changed-voter-list"));
+            assert_eq!(batches_below(cluster.node(all).unwrap(), before.high_watermark), log);
+        }
     }
 }
