@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use crate::{Connector, Endpoint};
 
 /// A slower lookup continues, and the first connection to the name waits for it.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Addresses {

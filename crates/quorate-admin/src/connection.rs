@@ -10,8 +10,8 @@ use quorate_rpc::extension::{ExtensionRequest, ExtensionResponse};
 use quorate_wire::Uuid;
 use quorate_wire::message::{
     DescribeQuorumRequest, DescribeQuorumRequestPartition, DescribeQuorumRequestTopic,
-    DescribeReplicaRequest, DescribeReplicaResponse, FetchPartition, FetchRequest, FetchTopic,
-    Request,
+    DescribeReplicaRequest, DescribeReplicaResponse, FetchPartition, FetchRequest, FetchResponse,
+    FetchTopic, Request,
 };
 
 use crate::{Error, ErrorKind, QuorumDescription, Result};
@@ -124,18 +124,29 @@ impl Connection {
         Ok(partition.map(|partition| QuorumDescription::new(endpoint, partition, response.nodes)))
     }
 
-    /// Returns the endpoint of the leader that the node follows.
-    ///
-    /// The rejection of a Fetch in an old epoch names the leader. The request has no replica id, so
-    /// the node does not track the client as an observer.
-    pub(crate) async fn known_leader(&mut self) -> Result<Option<Endpoint>> {
+    /// Sends a Fetch whose rejection names the node's epoch and leader. It has no replica id, so the
+    /// node does not track the client as an observer.
+    pub(crate) async fn fetch_in_epoch_zero(
+        &mut self,
+        cluster: Option<&str>,
+    ) -> Result<FetchResponse> {
         let topics = vec![FetchTopic {
             topic: TOPIC.to_owned(),
             topic_id: Uuid::METADATA_TOPIC,
-            partitions: vec![FetchPartition { current_leader_epoch: 0, ..Default::default() }],
+            partitions: vec![FetchPartition {
+                current_leader_epoch: 0,
+                last_fetched_epoch: 0,
+                ..Default::default()
+            }],
             ..Default::default()
         }];
-        let response = self.send(&FetchRequest { topics, ..Default::default() }).await?;
+        let cluster_id = cluster.map(str::to_owned);
+        self.send(&FetchRequest { cluster_id, topics, ..Default::default() }).await
+    }
+
+    /// Returns the endpoint of the leader that the node follows.
+    pub(crate) async fn known_leader(&mut self) -> Result<Option<Endpoint>> {
+        let response = self.fetch_in_epoch_zero(None).await?;
         let partition = response.responses.iter().flat_map(|topic| &topic.partitions).next();
         let leader = partition.map_or(-1, |partition| partition.current_leader.leader_id);
         let node = response.node_endpoints.iter().find(|n| leader >= 0 && n.node_id == leader);

@@ -30,6 +30,8 @@ mod diagnose;
 #[doc(hidden)]
 pub mod download;
 mod error;
+#[doc(hidden)]
+pub mod existence;
 mod findings;
 mod quorum;
 mod reassign;

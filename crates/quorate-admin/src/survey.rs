@@ -12,7 +12,7 @@ use crate::findings::{shares_a_voter, wrong_address};
 use crate::{Connection, Connector, Endpoint, Error, ErrorKind, QuorumDescription};
 
 /// The most nodes contacted in one round, however many the responses name.
-const MAX_NODES: usize = 64;
+pub(crate) const MAX_NODES: usize = 64;
 
 /// All nodes that could be discovered.
 #[derive(Clone, Debug, Default)]

@@ -8,7 +8,6 @@ mod format;
 mod join;
 mod link;
 mod metrics;
-mod probe;
 mod prometheus;
 mod read;
 mod recovery;

@@ -208,6 +208,16 @@ impl Config {
         self.listeners.advertised.first().map(|listener| (listener.host.as_str(), listener.port))
     }
 
+    /// Returns the addresses that the controller advertises or binds, which can be wildcards.
+    #[doc(hidden)]
+    pub fn own_endpoints(&self) -> Vec<Endpoint> {
+        let bound = self.listeners.bind.iter().map(|listener| match listener.host.as_str() {
+            "" => Endpoint::new("0.0.0.0", listener.port),
+            host => Endpoint::new(host, listener.port),
+        });
+        bound.chain(self.listeners.endpoints().values().cloned()).collect()
+    }
+
     /// Returns the bootstrap servers, followed by the endpoints of the static voters.
     pub fn quorum_endpoints(&self) -> Vec<Endpoint> {
         let voters = self.static_voters.iter().map(|(_, endpoint)| endpoint);

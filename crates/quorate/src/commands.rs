@@ -6,6 +6,7 @@ pub(crate) mod config;
 pub(crate) mod container;
 pub(crate) mod dev;
 pub(crate) mod doctor;
+mod existence;
 pub(crate) mod format;
 pub(crate) mod generate;
 pub(crate) mod info;

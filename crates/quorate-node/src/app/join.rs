@@ -11,6 +11,7 @@ use std::net::ToSocketAddrs as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_admin::existence::{Action, Mode, decide, survey};
 use quorate_admin::{Admin, VoterChange};
 use quorate_core::{Endpoint, ReplicaKey};
 use quorate_network::Connector;
@@ -20,7 +21,6 @@ use quorate_wire::message::Listener;
 use tokio::time::{Instant, sleep};
 
 use super::error::parse_address;
-use super::probe::{Found, probe};
 use super::{FormatError, StartError};
 use crate::Handle;
 
@@ -70,9 +70,9 @@ impl Membership {
         File::create(dir.join(MARKER_FILE))
             .map_err(|source| FormatError::Io { dir: dir.to_owned(), source })?;
         Ok(match found {
-            Found::Records => format.joining(),
-            Found::Refusal => format.under_repair(true).voters(self.voters.iter().cloned()),
-            _ => format.voters(self.voters.iter().cloned()),
+            Action::Create => format.voters(self.voters.iter().cloned()),
+            Action::Repair => format.under_repair(true).voters(self.voters.iter().cloned()),
+            _ => format.joining(),
         }?)
     }
 
@@ -83,31 +83,24 @@ impl Membership {
         peers: &[String],
         connector: &Connector,
         timeout: Duration,
-    ) -> Result<Found, StartError> {
+    ) -> Result<Action, StartError> {
         let voters = self.voters.iter().map(|(_, address)| parse_address(address));
         let voters = voters.collect::<Result<Vec<_>, _>>()?;
-        let mut silent = peers.iter().map(|it| parse_address(it)).collect::<Result<Vec<_>, _>>()?;
+        let mut peers = peers.iter().map(|it| parse_address(it)).collect::<Result<Vec<_>, _>>()?;
         let deadline = Instant::now() + timeout;
         loop {
-            silent.retain(|peer| !voters.iter().any(|voter| is_same_address(peer, voter)));
-            let (mut reason, mut is_refused) = (None, false);
-            let all = Vec::from_iter(voters.iter().chain(&silent).cloned());
-            for (address, found) in probe(connector, &self.cluster, all).await {
-                match found {
-                    Found::Records => return Ok(Found::Records),
-                    _ if !silent.contains(&address) => {}
-                    Found::Refusal => is_refused = true,
-                    Found::NoRecords => silent.retain(|peer| *peer != address),
-                    Found::Silence(error) => reason = Some(error.message().to_owned()),
+            peers.retain(|peer| !voters.iter().any(|voter| is_same_address(peer, voter)));
+            let all = [&voters[..], &peers].concat();
+            let reports = survey(connector, &self.cluster, &all, &[]).await;
+            let (of_peers, of_voters): (Vec<_>, Vec<_>) =
+                reports.into_iter().partition(|report| peers.contains(&report.name()));
+            let decision = decide(Mode::Peers, &of_peers);
+            match decision.action.max(decide(Mode::InitialVoters, &of_voters).action) {
+                Action::Wait if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+                Action::Wait | Action::Fail => {
+                    return Err(StartError::Undecided { reason: decision.reasons() });
                 }
-            }
-            match reason {
-                _ if is_refused => return Ok(Found::Refusal),
-                None => return Ok(Found::NoRecords),
-                Some(reason) if Instant::now() >= deadline => {
-                    return Err(StartError::Undecided { reason });
-                }
-                Some(_) => sleep(POLL_INTERVAL).await,
+                action => return Ok(action),
             }
         }
     }

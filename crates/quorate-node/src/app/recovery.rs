@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use bytes::Bytes;
+use quorate_admin::existence::{Mode, decide, survey};
 use quorate_core::message::{ControlRecord, KRaftVersion};
 use quorate_core::retired::{RECOVERY_EPOCH_MARGIN, RECOVERY_OFFSET_MARGIN};
 use quorate_core::voters::VoterSet;
@@ -21,7 +22,6 @@ use quorate_storage::{
 use super::backup::{records, unblock, values, write_snapshot};
 use super::error::parse_address;
 use super::format::{check_identity, voter};
-use super::probe::{Found, probe};
 use super::survivor::Survivor;
 use super::{Backup, BackupError};
 use crate::clock::wall_ms;
@@ -232,15 +232,11 @@ impl Recovery {
         let old = backup.voters.iter().filter(|_| cluster == backup.cluster).map(|(_, at)| at);
         let addresses = old.chain(&self.peers).chain([&self.address]);
         let addresses = addresses.map(|it| Ok(parse_address(it)?)).collect::<Result<Vec<_>>>()?;
-        let probed = async { Ok(probe(&self.connector, &cluster, addresses).await) };
-        for (address, found) in quorate_admin::block_on(probed)? {
-            let reason = match found {
-                Found::Records => "it responds, and has records".to_owned(),
-                Found::Refusal => "it responds, and may have records".to_owned(),
-                Found::Silence(error) if error.may_be_running() => error.message().to_owned(),
-                Found::Silence(_) | Found::NoRecords => continue,
-            };
-            return Err(BackupError::Running { address: address.to_string(), reason });
+        let reports = async { Ok(survey(&self.connector, &cluster, &addresses, &[]).await) };
+        let decision = decide(Mode::Recovery, &quorate_admin::block_on(reports)?);
+        if let Some(cause) = decision.causes.into_iter().next() {
+            let address = cause.name().to_string();
+            return Err(BackupError::Running { address, reason: cause.reason });
         }
         let start = self.start(backup)?.offset;
         let (source, end) = (source.to_owned(), backup.end);

@@ -7,14 +7,13 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read as _, Write};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use quorate_admin::{Admin, ErrorKind, block_on};
+use quorate_admin::existence::{Action, Mode};
 use quorate_offline::directories::{self, State};
 use quorate_server::Config;
 use quorate_storage::RealFs;
 
-use super::{format, run};
+use super::{existence, format, run};
 use crate::failure::Failure;
 use crate::terminal::note;
 
@@ -121,7 +120,7 @@ fn format_flags(args: &Args, config: &Config) -> Result<Vec<String>, Failure> {
         ));
     }
     let creates = match voters {
-        Some(voters) => !cluster_exists(config, voters)?,
+        Some(voters) => may_create(config, cluster, voters)?,
         None => false,
     };
     let (mode, outcome) = match (voters, creates) {
@@ -145,34 +144,17 @@ fn format_flags(args: &Args, config: &Config) -> Result<Vec<String>, Failure> {
     Ok(flags)
 }
 
-/// Tells whether a reachable controller leads or has records. A Java controller does not report
-/// its log, so it counts as having records.
-fn cluster_exists(config: &Config, voters: &str) -> Result<bool, Failure> {
+/// Tells whether no reachable controller knows the cluster.
+fn may_create(config: &Config, cluster: &str, voters: &str) -> Result<bool, Failure> {
     let mut endpoints = config.quorum_endpoints();
     if !matches!(voters, "static" | "standalone") {
         // The bootstrap servers may name only this node.
         let voters = quorate_offline::format::voters::parse(voters, config.default_listener())?;
         endpoints.extend(voters.iter().flat_map(|(_, voter)| voter.endpoints.values().cloned()));
     }
-    let admin =
-        Admin::new(endpoints).with_connector(config.connector()?).with_timeout(Duration::ZERO);
-    let undecided = |error: &quorate_admin::Error| {
-        Failure::new(format!("cannot tell whether the cluster exists: {}", error.message())).next(
-            "that controller may be running and have records; correct the cause, and start again",
-        )
-    };
-    match block_on(admin.describe()) {
-        Ok((survey, leader)) => {
-            let mut views = survey.nodes.iter().map(|node| node.view.as_ref());
-            let exists =
-                leader.is_some() || views.any(|view| view.is_none_or(|it| it.log_end_offset > 0));
-            let failure = survey.failure_of_running_node().filter(|_| !exists);
-            failure.map_or(Ok(exists), |error| Err(undecided(error)))
-        }
-        Err(error) if error.may_be_running() => Err(undecided(&error)),
-        Err(error) if error.kind() == ErrorKind::Unreachable => Ok(false),
-        Err(error) => Err(error.into()),
-    }
+    endpoints.sort();
+    endpoints.dedup();
+    Ok(existence::decide(Mode::Requested, config, cluster, &endpoints)?.action == Action::Create)
 }
 
 /// Writes the mounted file and the variables to a file that only this user can read.

@@ -30,7 +30,7 @@ fn start(cluster: &mut ProcessCluster, id: i32, new_cluster: &str) {
     node.start_with(|name, _, log| Process::start(name, &mut command, log)).unwrap();
 }
 
-fn replace_volume(cluster: &mut ProcessCluster, id: i32, new_cluster: &str) {
+pub(crate) fn replace_volume(cluster: &mut ProcessCluster, id: i32, new_cluster: &str) {
     cluster.end(id, End::Kill).unwrap();
     fs::remove_dir_all(cluster.node(id).unwrap().data()).unwrap();
     start(cluster, id, new_cluster);
@@ -118,6 +118,9 @@ fn standalone_creates_no_second_cluster_beside_a_running_one() {
     start(&mut cluster, 1, "standalone");
     cluster.wait_for_log(1, "QUORATE_NEW_CLUSTER is still set").unwrap();
     cluster.wait_for_leader(1).unwrap();
+    let other = run(entry_point(&cluster, 2, "standalone").env("CLUSTER_ID", "other"), TIMEOUT);
+    assert!(text(&other.unwrap().stderr).contains("it belongs to cluster"));
+    assert!(!cluster.node(2).unwrap().data().exists());
     start(&mut cluster, 2, "standalone");
     cluster.wait_for_log(2, "joining as an observer").unwrap();
     cluster.run_quorum_command(&["add", "2"]).unwrap();

@@ -1,6 +1,7 @@
 //! The binary under the name `java`.
 
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
 use std::process::{Command, Output};
@@ -10,7 +11,8 @@ use quorate_storage::{RealFs, repair};
 use quorate_testkit::{End, NodeSpec, ProcessCluster, run};
 use tempfile::TempDir;
 
-use crate::repair::{BUSY, batches_below, log_repair};
+use crate::container;
+use crate::repair::{BUSY, batches_below, log, log_repair};
 use crate::support::{BINARY, TIMEOUT, refusal, success, wait_until};
 
 /// A launcher, and a script that stands for the real Java.
@@ -166,20 +168,65 @@ fn a_sole_voter_starts_but_joins_its_grown_quorum_after_it_lost_its_volume() {
     cluster.start_controllers().unwrap();
     cluster.wait_for_log(1, "the repair is complete").unwrap();
     assert_eq!(batches_below(cluster.node(1).unwrap(), before.high_watermark), committed);
+    let directory = cluster.directory(1).unwrap();
+    wait_until("the new directory among the voters", || {
+        let voters = block_on(cluster.admin().leader()).unwrap().partition.current_voters;
+        voters.iter().any(|voter| voter.replica_directory_id.to_string() == directory)
+    });
+    assert_eq!(cluster.wait_for_voters().unwrap().voters.len(), 3);
+}
+
+#[test]
+fn an_empty_sole_voter_waits_for_its_only_bootstrap_server_unless_that_is_itself() {
+    for server in [1, 2] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = launched(&dir, 2).initial_voters(1).format().unwrap();
+        let port = cluster.port(server).unwrap();
+        let servers = format!("controller.quorum.bootstrap.servers=localhost:{port}");
+        cluster.replace(1, NodeSpec::quorate().through_launcher().properties(&servers)).unwrap();
+        cluster.start(1).unwrap();
+        if server == 2 {
+            cluster.wait_for_log(1, &format!("the bootstrap servers localhost:{port}")).unwrap();
+            cluster.start(2).unwrap();
+        }
+        cluster.wait_for_leader(0).unwrap();
+        let log = log(cluster.node(1).unwrap());
+        assert_eq!(log.contains("This sole voter is empty"), server == 2, "{log}");
+        assert!(!log.contains("creates a cluster, although"), "{log}");
+    }
+}
+
+fn with_password(password: &str) -> NodeSpec {
+    NodeSpec::quorate().through_launcher().properties(&format!(
+        "listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT\n\
+         sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.controller.protocol=PLAIN\n\
+         listener.name.controller.plain.sasl.jaas.config=\
+         org.apache.kafka.common.security.plain.PlainLoginModule required \
+         username=node password={password} user_node=right;"
+    ))
+}
+
+#[test]
+fn an_empty_node_does_not_take_its_own_forwarder_for_another_controller() {
+    // A forwarder closes each connection while nothing listens behind it.
+    let forwarder = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = forwarder.local_addr().unwrap();
+    std::thread::spawn(move || forwarder.incoming().for_each(drop));
+    let spec = with_password("right").properties(&format!(
+        "advertised.listeners=CONTROLLER://{address}\ncontroller.quorum.bootstrap.servers={address}"
+    ));
+    let dir = tempfile::tempdir().unwrap();
+    let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path()).controllers([spec]);
+    let mut cluster = builder.start().unwrap();
+    cluster.wait_for_log(1, "leader epoch=1").unwrap();
+    container::replace_volume(&mut cluster, 1, "standalone");
+    cluster.wait_for_log(1, "leader epoch=1").unwrap();
 }
 
 #[test]
 fn an_empty_sole_voter_creates_no_cluster_beside_a_controller_that_refuses_its_login() {
     let dir = tempfile::tempdir().unwrap();
-    let specs = ["stale", "right"].map(|password| {
-        NodeSpec::quorate().through_launcher().properties(&format!(
-            "listener.security.protocol.map=CONTROLLER:SASL_PLAINTEXT\n\
-             sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.controller.protocol=PLAIN\n\
-             listener.name.controller.plain.sasl.jaas.config=\
-             org.apache.kafka.common.security.plain.PlainLoginModule required \
-             username=node password={password} user_node=right;"
-        ))
-    });
+    let specs = ["stale", "right"].map(with_password);
     let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path()).controllers(specs);
     let mut cluster = builder.initial_voters(1).format().unwrap();
     cluster.start(2).unwrap();

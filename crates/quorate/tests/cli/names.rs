@@ -5,6 +5,7 @@ use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_admin::existence::{self, Action, Mode};
 use quorate_admin::{Admin, Endpoint, Survey, VoterChange, block_on};
 use quorate_network::Settings;
 use quorate_network::sasl::NoCredentials;
@@ -149,4 +150,29 @@ fn voters_that_have_moved_find_each_other_behind_one_name() {
         survey.views().all(|(_, view)| view.diagnostics().unwrap().alarms.is_empty()),
         "{survey:?}"
     );
+}
+
+#[test]
+fn an_empty_sole_voter_waits_for_each_address_of_a_name_but_its_own() {
+    let pods = Pods::new(1, &[3]);
+    let (admin, at) = (pods.admin(PODS), |host| [Endpoint::new(host, pods.port)]);
+    let (cluster, servers, own) = (pods.directories.cluster_id(), at(PODS), at("n3.invalid"));
+    let expect = |action, last_bytes: &[u8]| {
+        let causes = last_bytes.iter().map(|last| format!("{PODS}/127.0.0.{last}:{}", pods.port));
+        let expected = (action, Vec::from_iter(causes).join(", "));
+        wait_until(&format!("{expected:?}"), || {
+            let survey = existence::survey(admin.connector(), cluster, &servers, &own);
+            let reports = block_on(async { Ok(survey.await) }).unwrap();
+            let decision = existence::decide(Mode::SoleVoter, &reports);
+            (decision.action, decision.addresses()) == expected
+        });
+    };
+    expect(Action::Create, &[]);
+    pods.listed.lock().unwrap().extend([1, 2]);
+    expect(Action::Wait, &[1, 2]);
+    let _empty = pods.start(2, false);
+    expect(Action::Wait, &[1]);
+    let _leader = pods.start(1, false);
+    *pods.listed.lock().unwrap() = vec![3, 4, 1];
+    expect(Action::Join, &[1]);
 }

@@ -3,10 +3,14 @@
 //! Once a Java controller leads, once Quorate. Nodes of the other make become voters by commands of either side and by
 //! themselves (KIP-1186), are removed, and lose their disks. The leader changes only at the end, when
 //! Quorate transfers its leadership to a Java voter. A Java leader cannot do that.
+//!
+//! In a third case, an empty sole voter must tell an empty Java controller from one with records.
 
+use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_admin::{BlockingConnection, Endpoint, block_on};
 use quorate_testkit::logs;
 use quorate_testkit::{End, NodeSpec, Probe, ProcessCluster, Release, stdout_of, wait_for};
 
@@ -45,7 +49,61 @@ pub(super) fn cases(options: &Options) -> Vec<Case> {
             Ok(format!("{} voter changes under one leader", voters.changes))
         })
     });
-    cases.into()
+    let name = "interop::voters::empty-sole-voter";
+    cases.into_iter().chain([Case::with_kafka(name, &options.version, empty_sole_voter)]).collect()
+}
+
+fn empty_sole_voter(stage: &Stage, release: &Release) -> Result<String> {
+    let ours = NodeSpec::quorate().through_launcher();
+    let ours = ours.properties("controller.quorum.auto.join.enable=true");
+    let specs = [ours.clone(), NodeSpec::java(release), ours];
+    let mut quorum = stage.builder().controllers(specs).initial_voters(1).format()?;
+    let start_java = |quorum: &mut ProcessCluster| {
+        quorum.start(ADDED)?;
+        wait_for("the Java controller", PATIENCE, || {
+            quorum.check()?;
+            let address = Endpoint::new("127.0.0.1", quorum.port(ADDED)?);
+            Ok(BlockingConnection::open(&address, PATIENCE).ok().map(drop))
+        })
+    };
+    let wait_for_voter = |quorum: &mut ProcessCluster, id| {
+        let directory = quorum.directory(id)?;
+        wait_for(&format!("the directory of node {id} among the voters"), PATIENCE, || {
+            quorum.check()?;
+            let voters = block_on(quorum.admin().leader())?.partition.current_voters;
+            Ok(voters.iter().find(|it| it.replica_directory_id.to_string() == directory).map(drop))
+        })
+    };
+    step(&stage.name, "creates a cluster beside an empty Java observer", || {
+        start_java(&mut quorum)?;
+        quorum.start_controllers()?;
+        wait_for_voter(&mut quorum, JOINS)?;
+        let log = fs::read_to_string(quorum.node(LEADER)?.log())?;
+        ensure!(!log.contains("creates a cluster, although"), "a node counted as silent: {log}");
+        quorum.run_quorum_command(&["add", &ADDED.to_string()])?;
+        Ok(format!("voters {:?}", quorum.wait_for_voters()?.voters))
+    })?;
+    let lose_disk = |quorum: &mut ProcessCluster| {
+        quorum.end(LEADER, End::Kill)?;
+        quorum.lose_disk_to_standalone(LEADER)?;
+        fs::write(quorum.node(LEADER)?.log(), "")?;
+        quorum.start(LEADER)?;
+        quorum.wait_for_log(LEADER, "the node joins it instead of creating another")?;
+        Ok("under repair".to_owned())
+    };
+    step(&stage.name, "joins if only a Java follower is left", || {
+        quorum.end(JOINS, End::Kill)?;
+        lose_disk(&mut quorum)
+    })?;
+    step(&stage.name, "joins if that follower has lost its quorum-state", || {
+        quorum.end(ADDED, End::Kill)?;
+        fs::remove_file(quorum.node(ADDED)?.log_dir().join("quorum-state"))?;
+        start_java(&mut quorum)?;
+        lose_disk(&mut quorum)
+    })?;
+    quorum.start(JOINS)?;
+    wait_for_voter(&mut quorum, LEADER)?;
+    Ok(format!("one cluster, {} equal bytes", logs::compare_committed(&mut quorum)?.bytes))
 }
 
 /// Who leads; the others are of the other make.

@@ -7,16 +7,15 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate_admin::{BlockingConnection, Connector, Endpoint};
+use quorate_admin::existence::{Action, Mode};
 use quorate_server::Config;
 
-use super::cluster_exists;
+use crate::commands::existence;
 use crate::failure::Failure;
 use crate::terminal::note;
 
 pub(super) const NAME: &str = "unanimous";
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -34,21 +33,13 @@ pub(super) fn creates(config: &Config, cluster: &str) -> Result<bool, Failure> {
         note(&format!("Only the controller that advertises {first} can create the cluster."));
         return Ok(false);
     }
-    let connector = config.connector()?;
     let mut reported = (String::new(), Instant::now());
     loop {
-        let obstacle = match cluster_exists(config, "standalone") {
-            Ok(true) => return Ok(false),
-            Ok(false) => {
-                let silent = others.iter().filter(|other| !is_empty(&connector, other, cluster));
-                let silent: Vec<_> = silent.map(Endpoint::to_string).collect();
-                if silent.is_empty() {
-                    return Ok(true);
-                }
-                format!("waiting for {}", silent.join(", "))
-            }
-            Err(failure) => failure.message,
-        };
+        let decision = existence::decide(Mode::Unanimous, config, cluster, others)?;
+        if decision.action != Action::Wait {
+            return Ok(decision.action == Action::Create);
+        }
+        let obstacle = format!("waiting for {}\n  {}", decision.addresses(), decision.reasons());
         if obstacle != reported.0 || reported.1.elapsed() >= REPORT_INTERVAL {
             note(&format!(
                 "The volume is empty, and a new cluster needs an empty log on every other \
@@ -58,14 +49,4 @@ pub(super) fn creates(config: &Config, cluster: &str) -> Result<bool, Failure> {
         }
         thread::sleep(RETRY_INTERVAL);
     }
-}
-
-/// Tells whether a controller responds, and has never seen a quorum.
-fn is_empty(connector: &Connector, endpoint: &Endpoint, cluster: &str) -> bool {
-    let view = BlockingConnection::open_with(connector, endpoint, REQUEST_TIMEOUT)
-        .and_then(|mut connection| connection.describe_replica());
-    view.is_ok_and(|view| {
-        let is_new = view.log_end_offset == 0 && view.epoch == 0 && view.voters.is_empty();
-        view.error_code == 0 && view.cluster_id == cluster && is_new
-    })
 }
