@@ -493,10 +493,11 @@ impl<R: Replies> Driver<R> {
                     .or_else(|| self.check_boundary_on_disk(now, target))
                     .ok_or(Unreachable::Malformed)?;
             if !is_boundary {
-                tracing::warn!(
-                    target: TARGET, peer = %from, %diverging,
-                    "refused: the log would be truncated inside a batch, at {target}"
+                let what = format!(
+                    "the log would be truncated inside a batch, at {target}: {from} says that the \
+                     logs diverge at {diverging}"
                 );
+                self.on_event(now, Event::Refused { peer: None, what });
                 return Err(Unreachable::Malformed);
             }
         }
