@@ -222,7 +222,8 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         // A leader would keep its high watermark back for a follower that leaves before its fencing.
         // A new leader does not know that follower. The broker's removal visits the partition later.
         let leaves_later = |id: i32| {
-            has_leader && self.awaits_fencing(id) && target.directory.is_none_or(|it| it.0 != id)
+            let reports_loss = target.directory.is_some_and(|it| it.0 == id) && is_lost(id);
+            has_leader && self.awaits_fencing(id) && !reports_loss
         };
         for &replica in leaving.iter().filter(|&&id| !leaves_later(id)) {
             change.remove_from_isr(replica, is_intact(replica));

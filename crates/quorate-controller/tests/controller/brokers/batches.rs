@@ -121,3 +121,11 @@ fn a_successor_removes_a_fenced_follower_from_its_remaining_isrs() {
     cluster.failover();
     assert_eq!(cluster.show(8), "leader 3 isr [3, 2]");
 }
+
+#[test]
+fn a_follower_that_reports_a_directory_during_its_fencing_leaves_no_sooner() {
+    let mut cluster = filled(Cluster::with(33, true, single_steps), 9);
+    cluster.begin(1, |it| it.want_fence = true);
+    assert_eq!(super::directories::assign(&mut cluster, &[(TOPIC, 8, directory(1, 0))]), [0, 0]);
+    assert_eq!(order(&mut cluster), ["leaders", "fence", "followers"]);
+}
