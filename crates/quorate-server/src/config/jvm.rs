@@ -34,9 +34,9 @@ const ONLY_IN_FILES: &str = "jdk.certpath.disabledAlgorithms jdk.sasl.disabledMe
 const NEVER_OFFERED: &str = "3DES_EDE_CBC anon DES DH DiffieHellman DSA DTLSv1.0 ECDH MD5withRSA \
     NULL RC4 SSLv2 SSLv2Hello SSLv3 TLSv1 TLSv1.1";
 
-/// Parts of the file names of agents that only observe. Any other agent may enforce something.
+/// Parts of the paths of agents that only observe. Any other agent may enforce something.
 const MONITORING_AGENTS: &str = "applicationinsights-agent dd-java-agent elastic-apm-agent \
-    jmxtrans-agent jolokia newrelic opentelemetry otel-javaagent pyroscope";
+    jmxtrans-agent jolokia newrelic opentelemetry otel-auto-instrumentation otel-javaagent pyroscope";
 
 const HARMLESS: &str = "no other client is admitted without it";
 
@@ -318,8 +318,7 @@ fn is_known_agent(jar: &str) -> bool {
 }
 
 fn is_monitoring_agent(option: &str) -> bool {
-    let file = option.rsplit('/').next().unwrap_or(option);
-    MONITORING_AGENTS.split(' ').any(|part| file.contains(part))
+    MONITORING_AGENTS.split(' ').any(|part| option.contains(part))
 }
 
 #[cfg(test)]
