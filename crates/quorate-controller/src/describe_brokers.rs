@@ -21,6 +21,8 @@ use crate::{BrokerOverview, EarlyFencing};
 /// The size limit of a request, which has one number.
 pub(crate) const MAX_REQUEST_BYTES: usize = 64 << 10;
 const MAX_BROKERS: usize = 10_000;
+/// The partitions that a list of all brokers searches for one note, while heartbeats wait.
+const MAX_SEARCHED: usize = 200_000;
 
 /// Handles DescribeBrokers. The response waits for the commit, so that a tool never takes an
 /// uncommitted change of a leader for done.
@@ -90,7 +92,7 @@ fn find_needed<'t>(
     if ids.is_empty() {
         return None;
     }
-    planner.find_needed(turn.latest().partitions(None), |id| ids.contains(&id))
+    planner.find_needed(turn.latest().partitions(None).take(MAX_SEARCHED), |id| ids.contains(&id))
 }
 
 fn broker(active: &Active, turn: &Turn<'_, '_>, broker: &Broker) -> DescribedBroker {

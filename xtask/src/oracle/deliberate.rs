@@ -299,6 +299,18 @@ const RULES: &[Rule] = &[
             && it.after(1, "removingReplicas").list().contains(leader)
             && it.after(0, "leader") != leader
     }),
+    rule("Preferred elections skip the partition meanwhile", |it| {
+        let [java, quorate] = it.at.parents;
+        let is_skipped = |record: &Value| {
+            record["partitionId"] == java["partitionId"]
+                && it.state.get(&entity(record))["isCatchingUp"] == true
+        };
+        let is_result = java["errorCode"] == 0
+            && quorate["errorCode"] == 80
+            && it.java.records.iter().any(is_skipped);
+        let is_record = it.before("partition")["isCatchingUp"] == true && it.at.quorate.is_null();
+        it.is(ElectLeaders) && it.body()["electionType"] != 1 && (is_result || is_record)
+    }),
     rule("A reassignment does not complete while all remaining in-sync replicas", |it| {
         let is_moving = |side| {
             ["addingReplicas", "removingReplicas"]

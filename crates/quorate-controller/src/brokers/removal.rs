@@ -49,7 +49,7 @@ pub(crate) struct Removals {
     queue: VecDeque<i32>,
     started: u64,
     pub(crate) demoted: BTreeSet<i32>,
-    /// The partitions that keep a leader which is demoted or being reassigned. A replica has joined
+    /// The partitions that keep their leader. During a demotion or reassignment, a replica has joined
     /// them at a high watermark that stood still, so it can lack the `acks=1` messages since then.
     pub(crate) catching_up: Waits<PartitionId>,
     /// The brokers that were fenced on proof, until their sessions would have ended. The proof can

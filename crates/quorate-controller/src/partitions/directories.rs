@@ -112,7 +112,7 @@ pub(crate) fn assign_directories(
             partitions = stranded.len(),
             topic = turn.latest().topic(first.topic).map(|topic| topic.name()),
             partition = first.index,
-            "partitions lost their last leader candidate: its replicas have moved out of a lost \
+            "partitions lost their last leader candidate: this broker's replicas have left a lost \
              log directory, and may be empty; run `quorate doctor` before any unclean election"
         );
     }

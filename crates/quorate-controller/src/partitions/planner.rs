@@ -235,7 +235,6 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
             && isr.iter().any(|id| !partition.isr().contains(id));
         let is_catching_up = has_leader && (defers || self.removals.catching_up.contains(&id));
         let delays_move = is_catching_up && change.assignment.removing.contains(&leader);
-        let keeps_leader = delays_move || (is_catching_up && demoted.contains(&leader));
         let have_left = !change.isr.iter().any(|replica| leaving.contains(replica));
         if !delays_move && (have_left || (target.assignment.is_some() && !has_leader)) {
             change.complete_reassignment(|id| !is_lost(id));
@@ -249,8 +248,8 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         if let Some(replica) = target.last_candidate {
             change.restore(replica);
         }
-        let prefers_first = target.election == Election::Preferred && !keeps_leader;
-        let is_demoted = |id| demoted.contains(&id) && !(keeps_leader && id == leader);
+        let prefers_first = target.election == Election::Preferred && !is_catching_up;
+        let is_demoted = |id| demoted.contains(&id) && !(is_catching_up && id == leader);
         change.elect(prefers_first, is_available, is_demoted);
 
         let version = self.turn.metadata_version();

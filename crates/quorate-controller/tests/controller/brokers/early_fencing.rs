@@ -9,6 +9,7 @@ use quorate_controller::monitor::{BrokerMonitor, Listener, Observation, ProbeTar
 use quorate_core::message::code::DUPLICATE_BROKER_REGISTRATION;
 use quorate_driver::service::ServiceInput;
 use quorate_wire::message::BrokerRegistrationRequest;
+use quorate_wire::metadata::{MetadataRecord, PartitionRecord};
 
 use self::Is::*;
 use super::cluster::*;
@@ -331,6 +332,44 @@ fn proof_causes_no_unclean_election_until_the_session_would_have_ended() {
         let expected = if returns { "leader 1 isr [1]" } else { "leader 2 isr [2] recovering" };
         assert_eq!(cluster.show(0), expected);
     }
+}
+
+#[test]
+fn a_brokers_return_ends_the_wait_for_unclean_elections() {
+    let mut cluster = Watched::new(&[("unclean.leader.election.enable", "true")]);
+    cluster.inherit(&[config("min.insync.replicas", "1")]);
+    cluster.alter(0, &[1]);
+    for state in [Dead, Running] {
+        cluster.set(&[1], state);
+        cluster.wait(2000);
+        assert_eq!(cluster.is_fenced(1), state == Dead);
+    }
+    cluster.fence(1);
+    assert_eq!(cluster.show(0), "leader 2 isr [2] recovering");
+}
+
+#[test]
+fn a_suspect_is_not_fenced_if_a_partition_that_it_follows_has_come_to_need_it() {
+    let mut cluster = Watched::new(&[]);
+    let followed = (3..12).map(|partition_id| {
+        MetadataRecord::Partition(PartitionRecord {
+            partition_id,
+            ..partition(&[2, 1, 4], &[2, 1, 4])
+        })
+    });
+    let led = (12..30).map(|partition_id| {
+        MetadataRecord::Partition(PartitionRecord { partition_id, ..partition(&[4, 2], &[4, 2]) })
+    });
+    cluster.inherit(&Vec::from_iter(followed.chain(led)));
+    cluster.wait(2000);
+    cluster.set(&[1], Gone);
+    cluster.stays_calm(2990);
+    cluster.skip(30);
+    cluster.step();
+    assert_eq!(cluster.show(0), "leader 2 isr [2, 3]");
+    // Broker 4 is still moving its leaderships when broker 1 is about to be fenced.
+    cluster.fence(4);
+    assert_eq!((cluster.fenced(), &*cluster.show(11)), (vec![4], "leader 2 isr [2, 1]"));
 }
 
 #[test]

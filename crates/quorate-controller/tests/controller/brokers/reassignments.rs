@@ -204,6 +204,8 @@ fn adding_first_and_removing_the_leader_at_once_waits_too() {
     reassign(&mut cluster, Some(&[1, 2]));
     cluster.alter(0, &[1, 2]);
     reassign(&mut cluster, Some(&[2]));
+    cluster.pass(30, &ALL);
+    cluster.failover();
     assert_completes_after_45_seconds(&mut cluster);
 }
 
@@ -215,4 +217,18 @@ fn a_waiting_move_ends_at_once_with_its_leader_or_its_cancellation() {
     let mut cluster = joined(2);
     reassign(&mut cluster, None);
     assert_eq!((&*cluster.show(0), cluster.partition(0).replicas), ("leader 1 isr [1]", vec![1]));
+}
+
+#[test]
+fn a_new_first_replica_catches_up_before_a_preferred_election() {
+    let mut cluster = Cluster::new();
+    cluster.create(2, vec![partition(&[2, 1], &[1])]);
+    reassign(&mut cluster, Some(&[3, 1]));
+    cluster.alter(0, &[1, 3]);
+    assert_eq!(cluster.partition(0).replicas, [3, 1]);
+    for (seconds, leader) in [(44, 1), (1, 3)] {
+        cluster.pass(seconds, &ALL);
+        cluster.call(&ElectLeadersRequest { topic_partitions: None, ..Default::default() });
+        assert_eq!(cluster.partition(0).leader, leader);
+    }
 }
