@@ -24,16 +24,7 @@ pub struct Usage {
 /// Reads the usage of a process since it started.
 pub fn of(pid: u32) -> Result<Usage> {
     let proc = Path::new("/proc").join(pid.to_string());
-    let text =
-        |path: PathBuf| fs::read_to_string(&path).with_context(|| path.display().to_string());
-    // Field 2 is the name, in parentheses. Fields 14 and 15 are times in hundredths of a second.
-    let stat = text(proc.join("stat"))?;
-    let fields: Vec<&str> =
-        stat.rsplit_once(") ").context("stat has no name")?.1.split_ascii_whitespace().collect();
-    let ticks = |field: usize| -> Result<u64> {
-        Ok(fields.get(field - 3).context("stat is too short")?.parse()?)
-    };
-    let cpu_seconds = (ticks(14)? + ticks(15)?) as f64 / 100.0;
+    let cpu_seconds = cpu_seconds(pid)?;
     let mut switches = 0;
     let task = proc.join("task");
     for task in fs::read_dir(&task).with_context(|| task.display().to_string())? {
@@ -46,6 +37,23 @@ pub fn of(pid: u32) -> Result<Usage> {
     let (resident_kib, peak_kib) = (field(&status, "VmRSS:")?, field(&status, "VmHWM:")?);
     let anonymous_kib = field(&status, "RssAnon:")?;
     Ok(Usage { cpu_seconds, switches, resident_kib, peak_kib, anonymous_kib })
+}
+
+/// Reads only the CPU time, which is cheap even for a process with many threads.
+#[doc(hidden)]
+pub fn cpu_seconds(pid: u32) -> Result<f64> {
+    // Field 2 is the name, in parentheses. Fields 14 and 15 are times in hundredths of a second.
+    let stat = text(format!("/proc/{pid}/stat").into())?;
+    let fields: Vec<&str> =
+        stat.rsplit_once(") ").context("stat has no name")?.1.split_ascii_whitespace().collect();
+    let ticks = |field: usize| -> Result<u64> {
+        Ok(fields.get(field - 3).context("stat is too short")?.parse()?)
+    };
+    Ok((ticks(14)? + ticks(15)?) as f64 / 100.0)
+}
+
+fn text(path: PathBuf) -> Result<String> {
+    fs::read_to_string(&path).with_context(|| path.display().to_string())
 }
 
 fn field(status: &str, name: &str) -> Result<u64> {

@@ -20,6 +20,7 @@ use self::schedule::Schedule;
 use self::site::Site;
 use crate::case::{Case, Stage};
 use crate::confine::{self, Confined, Users};
+use crate::size::Size;
 
 /// Brokers of 4.3 and 4.4 can commit a transaction in only some of its partitions, with any
 /// controller (KAFKA-20734).
@@ -50,7 +51,7 @@ pub(crate) struct Options {
     /// End with an unclean election, and pass only if the lost messages are reported.
     #[arg(long)]
     plant: bool,
-    /// Inject nine kinds of fault once each, briefly, instead of running for a duration.
+    /// Inject nine kinds of fault once each, briefly, into a small cluster.
     #[arg(long, conflicts_with = "duration")]
     quick: bool,
 }
@@ -71,7 +72,8 @@ pub(crate) fn case(Options { duration, seed, plant, quick }: Options) -> Case {
 fn run(stage: &Stage) -> Result<()> {
     let flags = fs::read(stage.binary.with_file_name(FLAGS_FILE))?;
     let (duration, seed, is_planted): (Option<u64>, u64, bool) = serde_json::from_slice(&flags)?;
-    let mut site = stage.step_for("start", || Ok((Site::start(stage)?, String::new())))?;
+    let size = if duration.is_none() || is_planted { Size::SMALL } else { Size::REAL };
+    let mut site = stage.step_for("start", || Ok((Site::start(stage, size)?, String::new())))?;
     let schedule = duration.map(Duration::from_secs).map_or_else(Schedule::quick, Schedule::timed);
     let start = Instant::now();
     let counts = Injector::new(&mut site, schedule, seed).run()?;

@@ -54,12 +54,12 @@ fn command_with(users: Users, program: &str, tmp: &Path) -> Command {
     unshare
 }
 
-/// Returns a command that has only a network of its own. It keeps its process id, and can switch
-/// to other user and group ids.
+/// Returns a command that has only a network and mounts of its own. It keeps its process id, and
+/// can switch to other user and group ids.
 pub fn network_only(program: &Path) -> Command {
     let script = r#"PATH=$PATH:/usr/sbin:/sbin; ip link set lo up; exec "$@""#;
     let mut unshare = unshare(Users::All);
-    unshare.args(["--net", "sh", "-euc", script, "sh"]).arg(program);
+    unshare.args(["--net", "--mount", "sh", "-euc", script, "sh"]).arg(program);
     unshare
 }
 

@@ -34,6 +34,7 @@ mod partitions;
 mod properties;
 pub mod random;
 pub mod secure;
+pub mod size;
 pub mod step;
 mod vectors;
 mod voters;

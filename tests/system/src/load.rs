@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,12 +19,13 @@ use quorate_admin::{Endpoint, block_on, create_snapshot};
 use quorate_testkit::client::{self, Client};
 use quorate_testkit::logs::{self, Log, Snapshot, decode};
 use quorate_testkit::{FakeBroker, ProcessCluster, TIMEOUT, Task, wait_for};
-use rustix::process::{Resource, getrlimit, setrlimit};
+use quorate_wire::metadata::MetadataRecord;
 
 use self::observer::{Fetched, Observer};
 use self::view::View;
 pub use self::watch::Commits;
 pub(crate) use self::watch::Watch;
+use crate::size::raise_file_limit;
 
 /// The id of the first simulated broker. The others follow it.
 pub const FIRST_BROKER: i32 = 11;
@@ -45,6 +47,8 @@ pub struct Load {
     view: View,
     /// The high watermark right after the latest work was acknowledged.
     committed: i64,
+    /// The end of the last replayed batch that changes a partition.
+    last_change: i64,
     /// The number of topic names used so far.
     names: usize,
     // The expected state.
@@ -56,6 +60,9 @@ pub struct Load {
 
 /// The fencing or the controlled shutdown of a broker.
 pub struct Departure {
+    /// The time until the controller confirmed the request.
+    pub confirmed: Duration,
+    /// The time until the broker was also in no ISR.
     pub elapsed: Duration,
     /// The longest that another broker waited for a heartbeat response meanwhile.
     pub longest_wait: Duration,
@@ -66,10 +73,8 @@ pub struct Departure {
 impl Load {
     /// Starts formatted controllers, and registers brokers that send heartbeats but do not fetch.
     pub fn start(mut cluster: ProcessCluster, brokers: usize) -> Result<Load> {
-        // A broker has a listener and three connections. The controllers inherit the limit.
-        let mut limit = getrlimit(Resource::Nofile);
-        limit.current = limit.maximum.or(limit.current);
-        setrlimit(Resource::Nofile, limit).context("cannot raise the limit on open files")?;
+        // A broker has a listener and three connections.
+        raise_file_limit()?;
         cluster.start_controllers()?;
         let epoch = cluster.wait_for_leader(0)?.epoch;
         let client = Client::new(&cluster);
@@ -82,6 +87,7 @@ impl Load {
             fetchers: BTreeMap::new(),
             view: View::default(),
             committed: 0,
+            last_change: 0,
             names: 0,
             epoch,
             partitions: 0,
@@ -129,33 +135,70 @@ impl Load {
 
     /// Has a broker fenced or shut down at its own request, and verifies the result.
     pub fn remove_broker(&mut self, id: i32, shut_down: bool) -> Result<Departure> {
-        let (_, other) = self.brokers.iter().find(|it| *it.0 != id).context("no other broker")?;
-        let probe = other.send_heartbeats(PROBE_PAUSE);
-        let elapsed = self.broker(id)?.leave(shut_down)?;
-        self.mark_committed()?;
-        let longest_wait = Task::stop_all([probe])?;
-        self.absent = Some(id);
-        Ok(Departure { elapsed, longest_wait, partitions: self.verify()? })
+        self.replay()?;
+        let before = self.cluster.wait_for_leader(0)?;
+        let mut leader = self.cluster.probe(before.leader)?;
+        leader.describe()?;
+        self.silence(id)?;
+        let (heartbeats, start) = (self.heartbeats_beside(id)?, Instant::now());
+        let confirmed = self.broker(id)?.leave(shut_down)?;
+        // The confirmation of a large removal precedes the changes of the followers' ISRs.
+        // The first poll stands for the time of the confirmation.
+        let ((sender, watermarks), mut first) = (channel(), Some(confirmed));
+        let poll = Task::repeat(Duration::ZERO, move || {
+            if let Ok(Some(now)) = leader.describe() {
+                sender.send((first.unwrap_or(start.elapsed()), now.high_watermark))?;
+            }
+            first = None;
+            client::back_off(start);
+            Ok(())
+        });
+        let longest_wait = self.wait_for_removal(id, before.high_watermark, heartbeats)?;
+        let elapsed = wait_for("the high watermark", TIMEOUT, || {
+            Ok(watermarks.try_iter().find(|(_, end)| *end >= self.last_change).map(|it| it.0))
+        })?;
+        Task::stop_all([poll])?;
+        Ok(Departure { confirmed, elapsed, longest_wait, partitions: self.verify()? })
     }
 
     /// Closes all sockets of a broker that does not fetch, like SIGKILL, and verifies the fencing.
-    pub fn kill_broker(&mut self, id: i32) -> Result<Commits> {
+    /// Also returns the longest that another broker waited for a heartbeat response meanwhile.
+    pub fn kill_broker(&mut self, id: i32) -> Result<(Commits, Duration)> {
         self.verify()?;
-        let partitions = self.view.topics.values().flatten();
-        let changes = i64::try_from(partitions.filter(|it| it.isr.contains(&id)).count())?;
         let watch = Watch::start(&mut self.cluster)?;
-        let end = self.cluster.wait_for_leader(0)?.high_watermark + changes;
-        let start = Instant::now();
+        let before = self.cluster.wait_for_leader(0)?.high_watermark;
+        let (heartbeats, start) = (self.heartbeats_beside(id)?, Instant::now());
         self.silence(id)?;
         drop((self.brokers.remove(&id), self.listeners.remove(&id)));
-        wait_for("the fencing", TIMEOUT, || {
-            self.settle()?;
-            Ok(self.cluster.describe()?.filter(|now| now.high_watermark > end))
-        })?;
+        let longest_wait = self.wait_for_removal(id, before, heartbeats)?;
         let commits = watch.finish(&mut self.cluster, start)?;
-        self.mark_committed()?;
+        self.verify().map(|_| (commits, longest_wait))
+    }
+
+    /// Has another broker send frequent heartbeats.
+    fn heartbeats_beside(&self, id: i32) -> Result<Task> {
+        let (_, other) = self.brokers.iter().find(|it| *it.0 != id).context("no other broker")?;
+        Ok(other.send_heartbeats(PROBE_PAUSE))
+    }
+
+    /// Waits until a removal that began at `offset` has left the broker in no ISR. Returns the
+    /// longest wait of the `heartbeats`.
+    fn wait_for_removal(&mut self, id: i32, offset: i64, heartbeats: Task) -> Result<Duration> {
+        // Reading the log would take CPU time from the controller, so the log must first be still.
+        wait_for("the changes of the ISRs", TIMEOUT, || {
+            let before = self.committed;
+            thread::sleep(Duration::from_millis(50));
+            self.mark_committed()?;
+            let records = usize::try_from(self.committed - offset)?;
+            Ok((self.committed == before && records > self.view.isrs_with(id)).then_some(()))
+        })?;
+        let longest_wait = Task::stop_all([heartbeats])?;
         self.absent = Some(id);
-        self.verify().map(|_| commits)
+        wait_for(&format!("broker {id} to leave all ISRs"), TIMEOUT, || {
+            self.mark_committed()?;
+            self.replay()?;
+            Ok((self.view.isrs_with(id) == 0).then_some(longest_wait))
+        })
     }
 
     /// Unfences a broker. It stays out of the ISRs until [`Load::expand_isrs`].
@@ -207,17 +250,22 @@ impl Load {
     }
 
     fn replay(&mut self) -> Result<()> {
-        let Load { observer, view, committed, .. } = self;
+        let Load { observer, view, committed, last_change, .. } = self;
         let mut progress = (observer.offset, Instant::now());
         while observer.offset < *committed {
             observer.poll(*committed, &mut |fetched| match fetched {
                 Fetched::Snapshot => {
                     view.clear();
+                    // The snapshot may cover changes.
+                    *last_change = *committed;
                     Ok(())
                 }
-                Fetched::Batch(batch) => {
-                    decode(&batch)?.into_iter().try_for_each(|(record, _)| view.apply(record))
-                }
+                Fetched::Batch(batch) => decode(&batch)?.into_iter().try_for_each(|(record, _)| {
+                    if matches!(record, MetadataRecord::PartitionChange(_)) {
+                        *last_change = batch.end_offset();
+                    }
+                    view.apply(record)
+                }),
             })?;
             if observer.offset > progress.0 {
                 progress = (observer.offset, Instant::now());
@@ -250,6 +298,7 @@ impl Load {
     pub fn fence_during_snapshot(&mut self, controller: i32, broker: i32) -> Result<()> {
         // Without a new record there would be no new snapshot.
         self.first_write(Instant::now())?;
+        self.replay()?;
         let endpoint = Endpoint::new("127.0.0.1", self.cluster.port(controller)?);
         let dir = self.cluster.node(controller)?.log_dir();
         let interval = Duration::from_millis(100);

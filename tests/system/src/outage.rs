@@ -1,29 +1,48 @@
-//! Three real brokers under the load of two producers, and the delay that the loss of one causes.
+//! Three real brokers under the load of clients, and the delay that the loss of one causes.
 
+mod brokers;
+mod processes;
 mod producer;
 
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::Ipv4Addr;
+use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use quorate_admin::{BlockingConnection, Endpoint, block_on};
+use quorate_admin::block_on;
 use quorate_testkit::{
-    NodeSpec, Process, ProcessCluster, Release, Signal, TIMEOUT, complete_lines, wait_for,
+    End, NodeSpec, Process, ProcessCluster, Release, Signal, TIMEOUT, complete_lines, stdout_of,
+    wait_for,
 };
-use quorate_wire::message::{ElectLeadersRequest, MetadataRequest, MetadataResponsePartition};
+use quorate_wire::message::ElectLeadersRequest;
 
+use self::brokers::{Brokers, Condition, is_balanced, is_in_sync, lacks_victim};
+use self::processes::{CpuMeter, connection_rank, watch_exit};
 use self::producer::Producer;
 use crate::load::Watch;
 use crate::monitoring::quorum::create_assigned;
+use crate::size::{Connections, Greeting, KEEP_IDLE_CONNECTIONS, PER_TOPIC, Size, placement};
+
+/// The group id of the controllers' processes, by which a firewall can recognize their packets.
+pub const CONTROLLER_GROUP: u32 = 1;
 
 const BROKERS: [i32; 3] = [11, 12, 13];
 /// Always the same broker, because a survivor that has just restarted is slow to take over.
 const VICTIM: i32 = BROKERS[0];
-const TOPIC: &str = "messages";
-const PARTITIONS: usize = 12;
-/// The pause between two Metadata requests to a broker.
-const POLL: Duration = Duration::from_millis(10);
+const SURVIVORS: [i32; 2] = [BROKERS[1], BROKERS[2]];
+const TRANSACTIONS: &str = "transactions";
+/// Each has one partition, which the victim leads.
+const COORDINATORS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+
+const BROKER: &str = "min.insync.replicas=2\n\
+    group.initial.rebalance.delay.ms=0\n\
+    initial.broker.registration.timeout.ms=180000\n\
+    offsets.topic.num.partitions=1\n\
+    transaction.state.log.num.partitions=1\n";
 
 /// The way in which a broker is lost.
 #[derive(Clone, Copy, PartialEq)]
@@ -36,112 +55,216 @@ pub enum Fault {
     Pause,
 }
 
-/// The consequences of one fault.
+/// The consequences of one fault. Times count from the signal.
 pub struct Outage {
-    /// From the signal until an observer of the log learns that the last ISR change is committed.
+    /// The share of the broker's connections that precede the active controller's probe.
+    pub probe_rank: Option<f64>,
+    /// Until an observer of the log learns that the fencing is committed.
+    pub fenced: Duration,
+    /// Until it learns that the last ISR change is committed.
     pub committed: Duration,
-    /// From the signal until no other broker lists the lost one in an ISR.
+    /// Until no other broker lists the lost one in the ISR of a partition with traffic.
+    pub known: Duration,
+    /// Until their replicas of these partitions have the new leader epochs.
     pub applied: Duration,
-    /// The longest wait of a message from librdkafka, and from the Java client.
-    pub waits: Option<[Duration; 2]>,
+    /// It is missing after [`Fault::Pause`].
+    pub clients: Option<ClientOutage>,
 }
 
-/// Running controllers, brokers and producers.
+/// The consequences of a fault that ends the broker's process.
+pub struct ClientOutage {
+    /// Until the first and the last socket is closed.
+    pub closed: [Duration; 2],
+    /// Until the first and the last partition has acknowledged a message sent after the signal.
+    pub acknowledged: [Duration; 2],
+    /// The CPU time until the latter, of the surviving brokers, the controllers and the clients.
+    pub cpu: [Duration; 3],
+    /// The longest wait of librdkafka, the Java producer, the consumer and a transaction.
+    pub waits: [Duration; 4],
+    /// The longest wait of the Java producer in the second before the signal.
+    pub usual: Duration,
+}
+
+/// Running controllers, brokers and clients.
 pub struct Site {
     pub cluster: ProcessCluster,
+    size: Size,
+    /// The time between two messages of a producer.
+    pause: Duration,
+    /// The topics with messages.
+    topics: [String; 2],
     producers: [Producer; 2],
+    connections: BTreeMap<i32, Connections>,
 }
 
 impl Site {
-    /// Starts the brokers of [`Site::add_brokers`] and the producers. The controllers must be running.
-    pub fn start(mut cluster: ProcessCluster, release: &Release) -> Result<Site> {
-        BROKERS.into_iter().try_for_each(|id| cluster.start(id))?;
-        BROKERS.into_iter().try_for_each(|id| cluster.wait_for_broker(id))?;
-        // As after automatic placement, the survivors share the leaderships of a lost broker.
-        let replicas = |partition: usize| {
-            let step = 1 + partition / BROKERS.len() % 2;
-            [0, step, 2 * step].map(|it| BROKERS[(partition + it) % BROKERS.len()]).to_vec()
-        };
-        create_assigned(&cluster, TOPIC, (0..PARTITIONS).map(replicas))?;
-        wait_for_partitions(&mut cluster, "the topic", is_balanced)?;
-        let (dir, brokers) = (cluster.dir(), cluster.bootstrap_servers());
-        let producers =
-            [Producer::librdkafka(dir, &brokers)?, Producer::java(release, dir, &brokers)?];
-        Ok(Site { cluster, producers })
+    /// Specifies a broker, with Kafka's default threads and timeouts.
+    pub fn broker(release: &Release) -> NodeSpec {
+        NodeSpec::java(release).properties(BROKER).properties(KEEP_IDLE_CONNECTIONS)
     }
 
-    /// Formats the brokers.
-    pub fn add_brokers(cluster: &mut ProcessCluster, release: &Release) -> Result<()> {
-        let spec = NodeSpec::broker(release, 3).properties("min.insync.replicas=2");
-        BROKERS.into_iter().try_for_each(|id| cluster.add_broker(id, spec.clone()))
-    }
-
-    /// Restarts lost nodes, and waits until each broker leads its share and gets messages.
-    pub fn recover(&mut self) -> Result<()> {
-        let cluster = &mut self.cluster;
-        cluster.start_controllers()?;
+    /// Starts formatted controllers, the brokers and the clients. Call [`Site::prepare`] next.
+    /// The process must have its own mounts, as in [`crate::confine::network_only`].
+    pub fn start(
+        mut cluster: ProcessCluster,
+        release: &Release,
+        size: Size,
+        pause: Duration,
+        survivor: &NodeSpec,
+        victim: &NodeSpec,
+    ) -> Result<Site> {
+        size.reserve_files()?;
+        start_controllers(&mut cluster)?;
         for id in BROKERS {
-            if !cluster.node(id)?.is_running() {
-                cluster.start(id)?;
-                cluster.wait_for_broker(id)?;
-            }
+            // Real brokers do not share a disk with each other and with the controllers.
+            let data = cluster.dir().join(format!("node-{id}/data"));
+            fs::create_dir_all(&data)?;
+            stdout_of(Command::new("mount").args(["-t", "tmpfs", "tmpfs"]).arg(data))?;
+            cluster.add_broker(id, if id == VICTIM { victim } else { survivor }.clone())?;
+            cluster.start(id)?;
         }
-        cluster.wait_for_clean_start()?;
-        wait_for_partitions(cluster, "full ISRs", |it| it.isr_nodes.len() == BROKERS.len())?;
+        BROKERS.into_iter().try_for_each(|id| cluster.wait_for_broker(id))?;
+        for name in COORDINATORS {
+            create_assigned(&cluster, name, placement(BROKERS).take(1))?;
+        }
+        let topics = size.create_topics(&cluster, BROKERS)?;
+        // Brokers learn of this topic only when they have created the logs of the others.
+        wait_for_partitions(&mut cluster, size.partitions, "the topics", is_in_sync)?;
+        create_assigned(&cluster, TRANSACTIONS, placement(BROKERS))?;
+        wait_for_partitions(&mut cluster, all_partitions(size), "the logs", is_in_sync)?;
+        let (dir, brokers) = (cluster.dir(), cluster.bootstrap_servers());
+        let producers = [
+            Producer::librdkafka(dir, &brokers, &topics, pause)?,
+            Producer::java(release, dir, &brokers, &topics, pause)?,
+        ];
+        let mut site =
+            Site { cluster, size, pause, topics, producers, connections: BTreeMap::new() };
+        for id in SURVIVORS {
+            let mut connections = site.new_connections(id)?;
+            connections.add(size.connections)?;
+            site.connections.insert(id, connections);
+        }
+        Ok(site)
+    }
+
+    /// Replaces the controllers one by one. The brokers keep running.
+    pub fn switch_controllers(&mut self, spec: &NodeSpec) -> Result<()> {
+        start_controllers(&mut self.cluster)?;
+        for id in self.controllers()? {
+            self.cluster.end(id, End::Terminate)?;
+            self.cluster.replace(id, spec.clone())?;
+            start_controllers(&mut self.cluster)?;
+        }
+        Ok(())
+    }
+
+    /// Restarts lost nodes, and waits until each broker leads its share and has all its clients.
+    pub fn prepare(&mut self, victim: &NodeSpec, has_probes: bool) -> Result<()> {
+        let (cluster, count) = (&mut self.cluster, all_partitions(self.size));
+        start_controllers(cluster)?;
+        if !cluster.node(VICTIM)?.is_running() {
+            cluster.replace(VICTIM, victim.clone())?;
+            cluster.start(VICTIM)?;
+            cluster.wait_for_broker(VICTIM)?;
+        }
+        wait_for_partitions(cluster, count, "full ISRs", is_in_sync)?;
         let election = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
         block_on(cluster.admin().with_timeout(TIMEOUT).send_to_controller(&election))?;
-        wait_for_partitions(cluster, "the preferred leaders", is_balanced)?;
+        wait_for_partitions(cluster, count, "the preferred leaders", is_balanced)?;
+        self.connect_to_victim(has_probes)?;
+        self.connections.values().try_for_each(Connections::wait_until_open)?;
+        self.wait_for_observers()?;
+        self.producers.iter().for_each(|it| it.set_sending(true));
         // After one more message for each partition, the producers know the new leaders.
-        sleep(Duration::from_millis(300));
-        self.longest_waits(Instant::now()).map(drop)
+        sleep(self.pause * 20);
+        self.wait_for_clients()
     }
 
-    /// Stages a fault after `delay`. The lost nodes stay down until [`Site::recover`].
+    /// Restarts a controller after each quarter of the connections, so that no probe is the oldest
+    /// or the newest. Those two are closed before or after the clients flood the listen queue.
+    fn connect_to_victim(&mut self, has_probes: bool) -> Result<()> {
+        let (mut connections, mut left) = (self.new_connections(VICTIM)?, self.size.connections);
+        for id in self.controllers()?.into_iter().filter(|_| has_probes) {
+            // A client takes over the file descriptor of the old probe.
+            self.cluster.end(id, End::Terminate)?;
+            connections.add(self.size.connections / 4)?;
+            left -= self.size.connections / 4;
+            start_controllers(&mut self.cluster)?;
+            wait_for(&format!("the probe of controller {id}"), TIMEOUT, || self.probe_rank(id))?;
+        }
+        connections.add(left)?;
+        self.connections.insert(VICTIM, connections);
+        Ok(())
+    }
+
+    /// Stages a fault after `delay`. The lost nodes stay down until [`Site::prepare`].
     pub fn lose(&mut self, fault: Fault, delay: Duration) -> Result<Outage> {
+        let (due, count) = (Instant::now() + delay, all_partitions(self.size));
+        // This fails at the end if a partition changes before the signal.
         let watch = Watch::start(&mut self.cluster)?;
-        sleep(delay);
-        let cluster = &mut self.cluster;
-        let mut brokers = connect(cluster)?;
-        ensure!(all_partitions(&mut brokers, is_balanced)?, "a partition changed without a fault");
-        brokers.retain(|(id, _)| *id != VICTIM);
-        let controller = cluster.wait_for_leader(0)?.leader;
+        let mut survivors = Brokers::connect(&self.cluster, &SURVIVORS)?;
+        ensure!(survivors.have(count, is_balanced)?, "a partition changed without a fault");
+        let controller = self.cluster.wait_for_leader(0)?.leader;
+        let probe_rank = self.probe_rank(controller)?;
+        let connections = self.connections.remove(&VICTIM).context("the site is not prepared")?;
+        let exit = watch_exit(self.cluster.process(VICTIM)?.id())?;
         let lost = (fault == Fault::KillWithController).then_some(controller).into_iter();
-        let lost = lost.chain([VICTIM]).map(|id| cluster.node_mut(id)?.take_process());
+        let lost = lost.chain([VICTIM]).map(|id| self.cluster.node_mut(id)?.take_process());
         let mut lost = lost.collect::<Result<Vec<_>>>()?;
         let signal = match fault {
             Fault::Kill | Fault::KillWithController => Signal::KILL,
             Fault::Terminate => Signal::TERM,
             Fault::Pause => Signal::STOP,
         };
+        sleep(due - Instant::now());
+        ensure!(connections.first_close().is_none(), "a connection closed without a fault");
 
-        let start = Instant::now();
+        let (meter, start) = (self.start_meter()?, Instant::now());
         lost.iter_mut().try_for_each(|process| process.signal(signal))?;
-        let is_dropped = |it: &MetadataResponsePartition| {
-            it.isr_nodes.len() == BROKERS.len() - 1 && !it.isr_nodes.contains(&VICTIM)
-        };
-        while !all_partitions(&mut brokers, is_dropped)? {
-            ensure!(start.elapsed() < TIMEOUT, "the ISRs do not drop just broker {VICTIM}");
-            sleep(POLL);
-        }
-        let applied = start.elapsed();
-
-        let mut waits = None;
+        let [known, applied] = survivors.wait_for_removal(&self.topics)?.map(|it| it - start);
+        let mut clients = None;
         if fault != Fault::Pause {
-            lost.iter_mut().try_for_each(|process| process.wait(TIMEOUT).map(drop))?;
+            let exit = exit.recv_timeout(TIMEOUT).context("the broker does not exit")?;
             // New leaders and their followers can still delay later messages.
             sleep(Duration::from_secs(1));
-            waits = Some(self.longest_waits(start)?);
+            self.wait_for_clients()?;
+            let first_close = connections.first_close().context("no connection has closed")?;
+            let times = || self.producers.iter().flat_map(|it| it.first_acknowledgements(start));
+            let (first, last) = times().min().zip(times().max()).context("no acknowledgement")?;
+            let [[librdkafka, ..], [java, consumer, transaction]] =
+                self.producers.each_ref().map(|it| it.longest_waits(start..));
+            let [usual, ..] =
+                self.producers[1].longest_waits(start - Duration::from_secs(1)..start);
+            clients = Some(ClientOutage {
+                closed: [first_close.min(exit) - start, exit - start],
+                acknowledged: [first - start, last - start],
+                cpu: meter.until(last)?,
+                waits: [librdkafka, java, consumer, transaction],
+                usual,
+            });
         }
-        let committed = watch.finish(&mut self.cluster, start)?.last_change;
-        Ok(Outage { committed, applied, waits })
+        // Each replica Fetch visits all its partitions, so even this traffic slows a restart down.
+        self.producers.iter().for_each(|it| it.set_sending(false));
+        wait_for_partitions(&mut self.cluster, count, "all ISRs to shrink", lacks_victim)?;
+        let commits = watch.finish(&mut self.cluster, start)?;
+        let (fenced, committed) = (commits.fenced, commits.last_change);
+        Ok(Outage { probe_rank, fenced, committed, known, applied, clients })
     }
 
     /// Checks that a consumer reads every message once, in order, and at its acknowledged offset.
     /// Returns their number.
     pub fn verify(mut self) -> Result<usize> {
         let sent = self.producers.iter_mut().map(Producer::stop).sum::<Result<usize>>()?;
+        (0..self.topics.len()).try_for_each(|index| self.read_topic(index))?;
+        self.producers.iter().try_for_each(|it| it.ledger.check_stored().context(it.name))?;
+        self.cluster.kill_all();
+        stdout_of(Command::new("umount").args(self.cluster.brokers().map(|node| node.data())))?;
+        Ok(sent)
+    }
+
+    fn read_topic(&mut self, index: usize) -> Result<()> {
         let mut kcat = Command::new("kcat");
-        kcat.args(["-C", "-b", &self.cluster.bootstrap_servers(), "-t", TOPIC]);
+        kcat.args(["-C", "-b", &self.cluster.bootstrap_servers(), "-t", &self.topics[index]]);
         kcat.args(["-o", "beginning", "-e", "-f", "%p %o %s\n"]);
         let log = self.cluster.dir().join("consumer.log");
         let mut consumer = Process::start_piped("the consumer", &mut kcat, &log)?;
@@ -151,6 +274,7 @@ impl Site {
                 else {
                     return None;
                 };
+                let partition = partition.parse::<usize>().ok()? * self.topics.len() + index;
                 let producer = self.producers.iter_mut().find(|it| it.name == name)?;
                 Some(producer.ledger.record(&format!("stored {partition} {offset} {number}")))
             };
@@ -158,53 +282,85 @@ impl Site {
         }
         let status = consumer.wait(TIMEOUT)?;
         ensure!(status.success(), "the consumer ended with {status}");
-        self.producers.iter().try_for_each(|it| it.ledger.check_stored().context(it.name))?;
-        Ok(sent)
+        Ok(())
     }
 
-    fn longest_waits(&mut self, since: Instant) -> Result<[Duration; 2]> {
-        let [librdkafka, java] = &mut self.producers;
-        Ok([librdkafka.longest_wait(since)?, java.longest_wait(since)?])
+    fn wait_for_clients(&mut self) -> Result<()> {
+        self.producers.iter_mut().try_for_each(Producer::flush)?;
+        let [_, java] = &mut self.producers;
+        java.wait_for_consumer_and_transaction()
+    }
+
+    /// Waits until all brokers have found the active controller, and have its log.
+    fn wait_for_observers(&mut self) -> Result<()> {
+        let committed = self.cluster.wait_for_leader(0)?.high_watermark;
+        let admin = self.cluster.admin().with_timeout(TIMEOUT);
+        wait_for("the brokers to fetch the metadata", TIMEOUT, || {
+            let mut observers = block_on(admin.leader())?.partition.observers;
+            observers.retain(|it| it.log_end_offset >= committed);
+            let has_fetched = |id| observers.iter().any(|it| it.replica_id == id);
+            Ok(BROKERS.into_iter().all(has_fetched).then_some(()))
+        })
+    }
+
+    /// Returns the controllers, with the active one last.
+    fn controllers(&mut self) -> Result<Vec<i32>> {
+        let mut quorum = self.cluster.wait_for_leader(0)?;
+        quorum.voters.sort_by_key(|id| *id == quorum.leader);
+        Ok(quorum.voters)
+    }
+
+    fn new_connections(&self, broker: i32) -> Result<Connections> {
+        let address = (Ipv4Addr::LOCALHOST, self.cluster.port(broker)?);
+        Connections::new(address.into(), Greeting::ApiVersions)
+    }
+
+    fn probe_rank(&mut self, controller: i32) -> Result<Option<f64>> {
+        let victim = self.cluster.process(VICTIM)?.id();
+        connection_rank(self.cluster.process(controller)?.id(), victim, self.cluster.port(VICTIM)?)
+    }
+
+    fn start_meter(&mut self) -> Result<CpuMeter> {
+        let clients = self.producers.iter().flat_map(Producer::pids).chain([std::process::id()]);
+        let mut groups = [Vec::new(), Vec::new(), clients.collect()];
+        for id in self.cluster.running() {
+            groups[usize::from(!BROKERS.contains(&id))].push(self.cluster.process(id)?.id());
+        }
+        CpuMeter::start(groups)
     }
 }
 
-fn is_balanced(partition: &MetadataResponsePartition) -> bool {
-    partition.isr_nodes.len() == BROKERS.len()
-        && partition.replica_nodes.first() == Some(&partition.leader_id)
+fn all_partitions(size: Size) -> usize {
+    size.partitions + COORDINATORS.len() + PER_TOPIC
 }
 
-fn connect(cluster: &ProcessCluster) -> Result<Vec<(i32, BlockingConnection)>> {
-    let open = |id| {
-        let endpoint = Endpoint::new("127.0.0.1", cluster.port(id)?);
-        Ok((id, BlockingConnection::open(&endpoint, TIMEOUT)?))
-    };
-    BROKERS.into_iter().map(open).collect()
+/// Starts the stopped controllers, and waits until all have caught up.
+fn start_controllers(cluster: &mut ProcessCluster) -> Result<()> {
+    let stopped = cluster.controllers().filter(|node| !node.is_running());
+    for id in Vec::from_iter(stopped.map(|node| node.id)) {
+        cluster.node_mut(id)?.start_with(|name, command, log| {
+            Process::start(name, command.gid(CONTROLLER_GROUP), log)
+        })?;
+    }
+    cluster.wait_for_clean_start()
 }
 
+/// Waits until each running broker describes `count` partitions that satisfy `condition`.
 fn wait_for_partitions(
     cluster: &mut ProcessCluster,
+    count: usize,
     what: &str,
-    condition: impl Fn(&MetadataResponsePartition) -> bool,
+    condition: Condition,
 ) -> Result<()> {
-    let mut brokers = connect(cluster)?;
+    let running = Vec::from_iter(cluster.running().into_iter().filter(|id| BROKERS.contains(id)));
+    let mut brokers = Brokers::connect(cluster, &running)?;
     wait_for(what, TIMEOUT, || {
         cluster.check()?;
-        Ok(all_partitions(&mut brokers, &condition)?.then_some(()))
-    })
-}
-
-/// Tells whether each broker describes all partitions in a way that satisfies `condition`.
-fn all_partitions(
-    brokers: &mut [(i32, BlockingConnection)],
-    condition: impl Fn(&MetadataResponsePartition) -> bool,
-) -> Result<bool> {
-    let request = MetadataRequest { topics: None, ..Default::default() };
-    for (_, broker) in brokers {
-        let topics = broker.send(&request)?.topics;
-        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-        if partitions.filter(|it| condition(it)).count() != PARTITIONS {
-            return Ok(false);
+        if brokers.have(count, condition)? {
+            return Ok(Some(()));
         }
-    }
-    Ok(true)
+        // Describing all partitions takes CPU time from the brokers.
+        sleep(Duration::from_millis(count as u64 / 10));
+        Ok(None)
+    })
 }

@@ -1,6 +1,6 @@
 //! `cargo xtask partitions`: the memory of three controllers that hold a million partitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use quorate_testkit::logs::{Log, Snapshot, decode};
 use quorate_testkit::{End, NodeSpec, TIMEOUT, wait_for};
+use quorate_wire::Uuid;
 use quorate_wire::metadata::MetadataRecord;
 
 use crate::case::{Case, LONG_FETCH_TIMEOUT, Stage};
@@ -55,11 +56,12 @@ fn measure(options: &Options, stage: &Stage) -> Result<String> {
     let stopped_at = run.load.cluster.wait_for_leader(0)?.high_watermark;
     let slowest = run.load.silence(FENCED)?;
     run.step("fence a broker", |load| {
-        wait_for("the session to expire", TIMEOUT, || {
+        wait_for("the broker to be fenced and in no ISR", TIMEOUT, || {
             load.cluster.check()?;
             thread::sleep(Duration::from_millis(500));
             fencings.update(&log_dir)?;
-            Ok(fencings.found.first().map(|(id, offset)| format!("broker {id} at offset {offset}")))
+            let fencing = fencings.found.first().filter(|_| fencings.isrs.is_empty());
+            Ok(fencing.map(|(id, offset)| format!("broker {id} at offset {offset}")))
         })
     })?;
     let verify = |snapshot: Snapshot| {
@@ -123,6 +125,8 @@ struct Fencings {
     end: i64,
     /// The broker id and the offset of each record.
     found: Vec<(i32, i64)>,
+    /// The partitions whose ISR contains [`FENCED`].
+    isrs: HashSet<(Uuid, i32)>,
 }
 
 impl Fencings {
@@ -131,10 +135,19 @@ impl Fencings {
         ensure!(log.start <= from, "the log no longer holds offset {from}");
         for batch in log.intact_batches().filter(|batch| batch.base_offset() >= from) {
             for (offset, (record, _)) in (self.end..).zip(decode(&batch)?) {
-                if let MetadataRecord::BrokerRegistrationChange(change) = record
-                    && change.fenced == 1
-                {
-                    self.found.push((change.broker_id, offset));
+                match record {
+                    MetadataRecord::BrokerRegistrationChange(change) if change.fenced == 1 => {
+                        self.found.push((change.broker_id, offset));
+                    }
+                    MetadataRecord::Partition(new) if new.isr.contains(&FENCED) => {
+                        self.isrs.insert((new.topic_id, new.partition_id));
+                    }
+                    MetadataRecord::PartitionChange(change)
+                        if change.isr.as_ref().is_some_and(|isr| !isr.contains(&FENCED)) =>
+                    {
+                        self.isrs.remove(&(change.topic_id, change.partition_id));
+                    }
+                    _ => {}
                 }
             }
             self.end = batch.end_offset();

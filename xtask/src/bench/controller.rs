@@ -100,7 +100,7 @@ pub(super) const PROPERTIES: &str = "auto.leader.rebalance.enable=false";
 
 /// The options of Kafka's start script, with a 4 GB heap. They override those for test JVMs. At the
 /// default level, Java would log a line for every partition.
-const JVM: &str = "-Xms4g -Xmx4g -XX:-UseSerialGC -XX:+UseG1GC -XX:TieredStopAtLevel=4 \
+pub(super) const JVM: &str = "-Xms4g -Xmx4g -XX:-UseSerialGC -XX:+UseG1GC -XX:TieredStopAtLevel=4 \
     -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:MaxInlineLevel=15 \
     -Dorg.slf4j.simpleLogger.defaultLogLevel=warn";
 
@@ -236,6 +236,7 @@ impl Bench<'_> {
             ensure!(fenced.partitions > 0, "the fenced broker had no replicas");
             sample = sample
                 .with(FENCE, fenced.elapsed.as_secs_f64())
+                .with("Of that, until fenced, s", fenced.confirmed.as_secs_f64())
                 .with("Partitions changed", fenced.partitions as f64)
                 .with(WAIT, fenced.longest_wait.as_secs_f64() * 1e3);
         }

@@ -12,7 +12,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 pub(super) use self::plot::Plot;
@@ -36,7 +36,7 @@ pub(super) struct Output {
 }
 
 /// The figures of one row of a table, in one round. A figure's name includes its unit.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct Sample {
     table: String,
     labels: Map<String, Value>,
@@ -85,7 +85,24 @@ pub(super) struct Report {
     #[serde(skip)]
     pub(super) plot_dir: PathBuf,
     #[serde(skip)]
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
+    #[serde(skip)]
+    json: Option<PathBuf>,
+}
+
+/// The JSON form of an earlier [`Report`].
+#[derive(Deserialize)]
+pub(super) struct Earlier {
+    command: String,
+    conditions: Vec<String>,
+    samples: Vec<Sample>,
+}
+
+impl Earlier {
+    pub(super) fn read(file: &Path) -> Result<Earlier> {
+        let read = || -> Result<Earlier> { Ok(serde_json::from_slice(&fs::read(file)?)?) };
+        read().with_context(|| file.display().to_string())
+    }
 }
 
 impl Report {
@@ -95,6 +112,15 @@ impl Report {
         let (row, figures) = (sample.row().join(", "), figures.collect::<Vec<_>>().join("; "));
         println!("bench {}: {table}, round {round}, {row}: {figures}", self.benchmark);
         self.samples.push(Sample { table: table.to_owned(), round, ..sample });
+    }
+
+    /// Adds the rows of an earlier `--json` file that this report lacks, and names their origin.
+    pub(super) fn merge(&mut self, mut earlier: Earlier) {
+        earlier.samples.retain(|it| !self.rows(&it.table).contains(&it.row()));
+        earlier.conditions.retain(|it| !self.conditions.contains(it));
+        let conditions = earlier.conditions.join(". ");
+        self.conditions.push(format!("Other rows are from `{}` ({conditions})", earlier.command));
+        self.samples.splice(..0, earlier.samples);
     }
 
     /// Orders the rows of all tables by a key of their labels.
@@ -110,15 +136,19 @@ impl Report {
 
     /// Runs one measurement in an empty directory, which remains only after a failure.
     pub(super) fn in_dir<T>(&self, work: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
-        in_dir(&self.dir, work)
+        let dir = &self.dir;
+        fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
+        // Writes that the previous measurement left behind must not slow this one down.
+        rustix::fs::sync();
+        let result = work(dir).with_context(|| format!("see {}", dir.display()))?;
+        fs::remove_dir_all(dir).with_context(|| dir.display().to_string())?;
+        Ok(result)
     }
 
-    /// Like [`Report::in_dir`], for a measurement that adds samples as it goes.
-    pub(super) fn add_in_dir<T>(
-        &mut self,
-        work: impl FnOnce(&mut Report, &Path) -> Result<T>,
-    ) -> Result<T> {
-        in_dir(&self.dir.clone(), |dir| work(self, dir))
+    /// Writes the results so far to the file of `--json`.
+    pub(super) fn save(&self) -> Result<()> {
+        let Some(file) = &self.json else { return Ok(()) };
+        write(file, &(serde_json::to_string_pretty(self)? + "\n"))
     }
 
     /// Returns the rows of a table, in the order in which they were first measured.
@@ -141,13 +171,12 @@ pub(super) fn run(
         conditions: machine::of_quorate(&target()),
         plot_dir: base.join("plots"),
         dir: target().join("bench").join(format!("{name}-{}", std::process::id())),
+        json: output.json.clone(),
         ..Report::default()
     };
     let outcome = measure(&mut report);
     println!("\n{}", render::markdown(&report));
-    if let Some(file) = &output.json {
-        write(file, &(serde_json::to_string_pretty(&report)? + "\n"))?;
-    }
+    report.save()?;
     outcome?;
     for plot in &report.plots {
         fs::create_dir_all(&report.plot_dir)?;
@@ -196,15 +225,6 @@ pub(super) fn build(check: &str, package: &str, program: &str) -> Result<PathBuf
 
 pub(super) fn mib(kib: u64) -> f64 {
     kib as f64 / 1024.0
-}
-
-fn in_dir<T>(dir: &Path, work: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
-    fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
-    // Writes that the previous measurement left behind must not slow this one down.
-    rustix::fs::sync();
-    let result = work(dir).with_context(|| format!("see {}", dir.display()))?;
-    fs::remove_dir_all(dir).with_context(|| dir.display().to_string())?;
-    Ok(result)
 }
 
 fn write(file: &Path, text: &str) -> Result<()> {

@@ -12,7 +12,7 @@ use crate::binary;
 use crate::step::{root, step, succeed, target};
 
 /// The page must stay short enough to read as a whole.
-const MAX_BYTES: usize = 15_000;
+const MAX_BYTES: usize = 18_000;
 
 const END: &str = "<!-- end -->\n";
 
@@ -35,7 +35,14 @@ pub(super) const WHOLE: Section =
 const SECTIONS: [Section; 8] = [
     Section {
         command: "outage",
-        omitted: &["Committed, ms", "Kill to last ISR change, ms", "Requested fencing, ms"],
+        omitted: &[
+            "Probe position, %",
+            "Last ISR change",
+            "Kill to last move, ms",
+            "Request to fenced, ms",
+            "Request to last ISR change, ms",
+        ],
+        medians: &super::outage::STAGES,
         ..WHOLE
     },
     Section {

@@ -47,7 +47,7 @@ fn elect_unclean_leaders(site: &Site) -> Result<()> {
     wait_for("the unclean elections", RECOVERY_TIMEOUT, || {
         thread::sleep(Duration::from_millis(500));
         let topic = ElectLeadersTopic {
-            topic: "messages".to_owned(),
+            topic: site.topics[0].clone(),
             partitions: remaining.iter().copied().collect(),
             ..Default::default()
         };

@@ -23,6 +23,7 @@ use crate::interop::brokers::ledger::PARTITIONS;
 use crate::network::{self, RAFT_PORT};
 use crate::random::Random;
 use crate::secure::pki;
+use crate::size::{Connections, Greeting, KEEP_IDLE_CONNECTIONS, Size, TOPIC_PREFIX};
 
 /// The first three are the initial voters.
 pub(super) const CONTROLLERS: [i32; 5] = [1, 2, 3, 4, 5];
@@ -64,6 +65,9 @@ pub(super) fn all_nodes() -> impl Iterator<Item = i32> {
 pub(super) struct Site {
     pub(super) cluster: ProcessCluster,
     pub(super) clients: Clients,
+    /// The topics of the messages and of the transactions.
+    pub(super) topics: [String; 2],
+    connections: Vec<Connections>,
     /// The number of damaged disks that needed a repair.
     pub(super) repairs: u32,
     specs: Specs,
@@ -91,7 +95,8 @@ impl Specs {
     fn broker(&self, id: i32) -> Result<NodeSpec> {
         let disks = self.disks(id).map(|disk| disk.display().to_string()).join(",");
         let own = format!("listeners=BROKER://{}:{RAFT_PORT}\nlog.dirs={disks}", host(id)?);
-        self.place(id, NodeSpec::broker(&self.release, 3).properties(BROKER).properties(&own))
+        let spec = NodeSpec::broker(&self.release, 3).kafka_opts("-Xmx1g").properties(BROKER);
+        self.place(id, spec.properties(KEEP_IDLE_CONNECTIONS).properties(&own))
     }
 
     fn disks(&self, broker: i32) -> [PathBuf; 2] {
@@ -113,7 +118,8 @@ fn host(id: i32) -> Result<String> {
 
 impl Site {
     /// Starts the cluster and the clients.
-    pub(super) fn start(stage: &Stage) -> Result<Site> {
+    pub(super) fn start(stage: &Stage, size: Size) -> Result<Site> {
+        size.reserve_files()?;
         let (release, authority) = (Release::installed(KAFKA)?, Authority::new("ca")?);
         let specs = Specs { release, authority, dir: stage.dir.clone() };
         let Specs { release, authority, dir } = &specs;
@@ -129,10 +135,18 @@ impl Site {
         let properties = CLIENT.to_owned() + &pki::store_properties(dir, 0, authority)?;
         let brokers = cluster.bootstrap_servers();
         let clients = Clients::start_with(release, dir, &brokers, &properties, RECOVERY_TIMEOUT)?;
-        let (damaged, runs) = (BTreeSet::new(), BTreeMap::new());
-        let mut site = Site { cluster, clients, repairs: 0, specs, damaged, runs };
+        let (topics, connections, damaged, runs) = Default::default();
+        let mut site =
+            Site { cluster, clients, topics, connections, repairs: 0, specs, damaged, runs };
         site.wait_for_brokers(&BROKERS)?;
-        site.clients.execute("start-persistent")?;
+        site.topics = size.create_topics(&site.cluster, BROKERS)?;
+        for id in BROKERS {
+            let address = network::raft_address(id.try_into()?);
+            let mut connections = Connections::new(address, Greeting::Nothing)?;
+            connections.add(size.connections)?;
+            site.connections.push(connections);
+        }
+        site.clients.execute(&format!("start-persistent {}", site.topics.join(" ")))?;
         site.wait_until_recovered()?;
         Ok(site)
     }
@@ -203,6 +217,7 @@ impl Site {
             self.wait_for_brokers(&BROKERS)?;
             self.clients.wait_for_all_partitions()?;
             self.wait_for_full_isrs()?;
+            self.connections.iter().try_for_each(Connections::wait_until_open)?;
             logs::compare_committed(&mut self.cluster).map(drop)
         };
         let result = wait();
@@ -280,8 +295,8 @@ impl Site {
     /// Checks that the replicas of each partition have the same batches, and that all log
     /// directories are in use.
     fn compare_replicas(&mut self) -> Result<String> {
-        let (mut used, mut bytes) = (BTreeSet::new(), 0);
-        for topic in ["messages", "transactions"] {
+        let mut bytes = 0;
+        for topic in &self.topics {
             for name in (0..PARTITIONS).map(|partition| format!("{topic}-{partition}")) {
                 let disks = BROKERS.into_iter().flat_map(|id| self.specs.disks(id));
                 let disks: Vec<_> = disks.filter(|disk| disk.join(&name).exists()).collect();
@@ -295,10 +310,13 @@ impl Site {
                 })?;
                 ensure!(end > 0, "{name} has no readable batch");
                 bytes += logs::compare(&replicas.iter().collect::<Vec<_>>(), end)?.bytes;
-                used.extend(disks);
             }
         }
-        ensure!(used.len() == BROKERS.len() * DISKS.len(), "only {used:?} have replicas");
+        for disk in BROKERS.into_iter().flat_map(|id| self.specs.disks(id)) {
+            let mut names = fs::read_dir(&disk)?.flatten().map(|entry| entry.file_name());
+            let is_used = names.any(|name| name.to_string_lossy().starts_with(TOPIC_PREFIX));
+            ensure!(is_used, "{} has no replica", disk.display());
+        }
         Ok(format!("{bytes} equal bytes on each broker"))
     }
 }

@@ -31,6 +31,11 @@ impl View {
         self.acls = 0;
     }
 
+    /// Counts the ISRs that contain a broker.
+    pub(super) fn isrs_with(&self, broker: i32) -> usize {
+        self.topics.values().flatten().filter(|it| it.isr.contains(&broker)).count()
+    }
+
     pub(super) fn apply(&mut self, record: MetadataRecord) -> Result<()> {
         match record {
             MetadataRecord::Topic(topic) => _ = self.topics.insert(topic.topic_id, Vec::new()),

@@ -28,6 +28,8 @@ pub struct Commits {
     pub first_move: Duration,
     /// The last change of a leader.
     pub last_move: Duration,
+    /// The fencing record, which the changes of followers can come after.
+    pub fenced: Duration,
     /// The last change of any kind.
     pub last_change: Duration,
 }
@@ -66,22 +68,28 @@ impl Watch {
             batches.extend(new);
         }
         Task::stop_all([self.task])?;
-        let (mut moves, mut changes) = (Vec::new(), Vec::new());
+        let (mut moves, mut changes, mut fencing) = (Vec::new(), Vec::new(), None);
         for batch in batches.iter().filter(|batch| batch.end_offset() <= end) {
             for (record, _) in decode(batch)? {
                 if let MetadataRecord::PartitionChange(change) = record {
                     moves.extend((change.leader != NO_LEADER_CHANGE).then(|| batch.end_offset()));
                     changes.push(batch.end_offset());
+                } else if let MetadataRecord::BrokerRegistrationChange(change) = record
+                    && change.fenced == 1
+                {
+                    fencing = Some(batch.end_offset());
                 }
             }
         }
         let elapsed = |offset: Option<&i64>| -> Result<Duration> {
-            let offset = offset.context("no leadership has moved")?;
+            let offset = offset.context("no leadership has moved, or no broker is fenced")?;
             let commit = watermarks.iter().find(|(_, committed)| committed >= offset);
             let (time, _) = commit.with_context(|| format!("offset {offset} is not committed"))?;
             time.checked_duration_since(fault).context("a partition changed before the fault")
         };
+        elapsed(changes.first())?;
         Ok(Commits {
+            fenced: elapsed(fencing.as_ref())?,
             first_move: elapsed(moves.first())?,
             last_move: elapsed(moves.last())?,
             last_change: elapsed(changes.last())?,

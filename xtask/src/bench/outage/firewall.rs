@@ -1,16 +1,14 @@
 //! A firewall between controllers and brokers. They share an address, so the rule recognizes the
 //! controllers by their group id.
 
-use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use quorate_testkit::{Process, ProcessCluster, stdout_of};
+use quorate_system_tests::outage::CONTROLLER_GROUP as GROUP;
+use quorate_testkit::{ProcessCluster, stdout_of};
 
-const GROUP: u32 = 1;
-
-/// Starts the controllers, and drops their packets to the brokers' listeners.
-pub(super) fn start_controllers(cluster: &mut ProcessCluster) -> Result<()> {
+/// Drops the controllers' packets to the brokers' listeners.
+pub(super) fn add(cluster: &ProcessCluster) -> Result<()> {
     let links = stdout_of(Command::new("ip").args(["-brief", "link", "show"]))?;
     let is_confined = links.lines().all(|line| line.starts_with("lo "));
     ensure!(is_confined, "this process is not in a network namespace of its own: {links}");
@@ -19,12 +17,8 @@ pub(super) fn start_controllers(cluster: &mut ProcessCluster) -> Result<()> {
         "add table probes; add chain probes output {{ type filter hook output priority 0; }}; \
          add rule probes output meta skgid {GROUP} tcp dport {{ {} }} counter drop",
         ports.join(", ")
-    ))?;
-    for id in Vec::from_iter(cluster.controllers().map(|node| node.id)) {
-        let node = cluster.node_mut(id)?;
-        node.start_with(|name, command, log| Process::start(name, command.gid(GROUP), log))?;
-    }
-    Ok(())
+    ))
+    .map(drop)
 }
 
 /// Removes the rule. Fails if it has stopped no probe.

@@ -36,13 +36,13 @@ import org.apache.kafka.common.serialization.StringSerializer;
  * line on stdout, which the caller checks. An unexpected exception ends the process.
  */
 public final class Clients {
-    private static final String MESSAGES = "messages";
-    static final String TRANSACTIONS = "transactions";
     static final List<Integer> BROKERS = List.of(11, 12, 13);
     static final int PARTITIONS = 6;
     static final int TIMEOUT_MS = 170_000;
     private static final Duration POLL = Duration.ofMillis(200);
 
+    private String messages = "messages";
+    String transactions = "transactions";
     private final String bootstrap;
     /** Settings that override those of every client. */
     private final Properties overrides = new Properties();
@@ -83,14 +83,14 @@ public final class Clients {
         switch (words[0]) {
             case "start" -> start();
             case "start-messages" -> startMessages();
-            case "start-persistent" -> startPersistent();
+            case "start-persistent" -> startPersistent(words[1], words[2]);
             case "try-describe" -> persistent.tryDescribe();
             case "write-to-topics" -> persistent.writeToTopics();
             case "burst" -> burst.release(4);
             case "stop" -> stop();
-            case "read" -> read(MESSAGES, "stored");
+            case "read" -> read(messages, "stored");
             case "transact" -> transact();
-            case "read-transactions" -> read(TRANSACTIONS, "committed");
+            case "read-transactions" -> read(transactions, "committed");
             case "describe" -> describe();
             case "populate" ->
                 entities.populate(words[1], Integer.parseInt(words[2]), Integer.parseInt(words[3]));
@@ -101,7 +101,7 @@ public final class Clients {
     }
 
     private void start() throws Exception {
-        for (String topic : List.of(TRANSACTIONS, "kcat")) {
+        for (String topic : List.of(transactions, "kcat")) {
             create(new NewTopic(topic, PARTITIONS, replicas));
         }
         startMessages();
@@ -109,14 +109,16 @@ public final class Clients {
     }
 
     private void startMessages() throws Exception {
-        create(new NewTopic(MESSAGES, PARTITIONS, replicas));
+        create(new NewTopic(messages, PARTITIONS, replicas));
         writers.add(spawn(this::produce));
         spawn(this::consume);
         spawn(this::consume);
     }
 
-    private void startPersistent() throws Exception {
-        create(new NewTopic(TRANSACTIONS, PARTITIONS, replicas));
+    private void startPersistent(String messages, String transactions) throws Exception {
+        this.messages = messages;
+        this.transactions = transactions;
+        create(new NewTopic(transactions, PARTITIONS, replicas));
         startMessages();
         writers.addAll(persistent.start());
     }
@@ -134,7 +136,7 @@ public final class Clients {
             while (writing) {
                 for (int i = 0; i < 5 * PARTITIONS; i++) {
                     int value = sent++;
-                    producer.send(message(MESSAGES, value), (metadata, error) -> {
+                    producer.send(message(messages, value), (metadata, error) -> {
                         if (error != null) {
                             fail(error);
                         }
@@ -154,7 +156,7 @@ public final class Clients {
 
     private void consume() {
         try (var consumer = consumer(Map.of("group.id", "group"))) {
-            consumer.subscribe(List.of(MESSAGES));
+            consumer.subscribe(List.of(messages));
             while (true) {
                 poll(consumer, "consumed");
             }
@@ -183,7 +185,7 @@ public final class Clients {
             if (!(error.getCause() instanceof TopicExistsException)) {
                 throw error.getCause() instanceof Exception cause ? cause : error;
             }
-            // The request was retried after its response was lost.
+            // The caller created it, or the request was retried after its response was lost.
             System.out.println("exists " + topic.name());
         }
     }
@@ -193,11 +195,11 @@ public final class Clients {
         try (var producer = producer(Map.of("transactional.id", "transaction"))) {
             producer.initTransactions();
             producer.beginTransaction();
-            IntStream.range(0, 6).forEach(value -> producer.send(message(TRANSACTIONS, value)));
+            IntStream.range(0, 6).forEach(value -> producer.send(message(transactions, value)));
             producer.flush();
             producer.abortTransaction();
             producer.beginTransaction();
-            IntStream.range(6, 12).forEach(value -> producer.send(message(TRANSACTIONS, value)));
+            IntStream.range(6, 12).forEach(value -> producer.send(message(transactions, value)));
             producer.commitTransaction();
         }
     }

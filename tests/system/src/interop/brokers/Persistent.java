@@ -79,7 +79,7 @@ final class Persistent {
                 for (int partition = 0; partition < Clients.PARTITIONS; partition++) {
                     String value = Integer.toString(number);
                     producer.send(
-                        new ProducerRecord<>(Clients.TRANSACTIONS, partition, null, value));
+                        new ProducerRecord<>(clients.transactions, partition, null, value));
                 }
                 producer.flush();
                 Thread.sleep(300);
@@ -108,7 +108,7 @@ final class Persistent {
         Map<String, Object> config = Map.of("group.id", "transactions",
             "group.protocol", "consumer", "isolation.level", "read_committed");
         try (var consumer = clients.consumer(config)) {
-            consumer.subscribe(List.of(Clients.TRANSACTIONS));
+            consumer.subscribe(List.of(clients.transactions));
             while (true) {
                 try {
                     Clients.poll(consumer, "delivered");

@@ -1,0 +1,100 @@
+//! The tables, targets and plot of the rows that lose a real broker.
+
+use quorate_system_tests::outage::{Fault, Outage};
+
+use super::{ROWS, Row, SYSTEMS, System, ms};
+use crate::bench::harness::{Bound, KAFKA, Plot, Report, Sample, Target, median};
+
+const WAITS: &str = "Longest wait after the loss of a broker, ms";
+const CLIENTS: [&str; 4] = ["librdkafka", "Java producer", "Consumer", "Transaction"];
+
+const TIMELINE: &str = "Time from the signal, ms";
+const KNOWN: &str = "Brokers know";
+const DETECTION: &str = "Last close to fenced";
+pub(in crate::bench) const STAGES: [&str; 11] = [
+    "First close",
+    "Last close",
+    "Fenced",
+    "Last ISR change",
+    KNOWN,
+    "Brokers applied",
+    "First ack",
+    "All partitions ack",
+    "CPU, brokers",
+    "CPU, controllers",
+    "CPU, clients",
+];
+
+/// Adds the figures of one round.
+pub(super) fn add(report: &mut Report, system: System, row: Row, round: u32, outage: &Outage) {
+    let (name, fault) = ROWS[row as usize];
+    let empty =
+        Sample::default().label("Fault", name).label("Controllers", SYSTEMS[system as usize]);
+    let sample = |names: &[&str], times: &[_]| {
+        names.iter().zip(times).fold(empty.clone(), |all, (name, time)| all.with(name, ms(*time)))
+    };
+    let metadata = [outage.fenced, outage.committed, outage.known, outage.applied];
+    let timeline = match &outage.clients {
+        Some(it) => {
+            report.add(
+                WAITS,
+                round,
+                sample(&CLIENTS, &it.waits).with("Before the fault", ms(it.usual)),
+            );
+            let detection = ms(outage.fenced) - ms(it.closed[1]);
+            sample(&STAGES, &[&it.closed[..], &metadata, &it.acknowledged, &it.cpu].concat())
+                .with(DETECTION, (fault != Fault::Terminate).then_some(detection))
+        }
+        None => sample(&STAGES[2..], &metadata),
+    };
+    let position = outage.probe_rank.map(|rank| rank * 100.0);
+    report.add(TIMELINE, round, timeline.with("Probe position, %", position));
+}
+
+/// Compares medians and extremes, because the two systems have independent rounds.
+pub(super) fn judge(report: &mut Report) {
+    let values = |table, row: Row, figure| {
+        let series = |system| report.series(table, &[ROWS[row as usize].0, system], figure);
+        SYSTEMS.map(|system| Vec::from_iter(series(system).into_values()))
+    };
+    let (mut targets, mut pairs) = (Vec::new(), Vec::new());
+    let mut target = |row: Row, name: String, bound, value| {
+        targets.push(Target::new(format!("{}: {name}", ROWS[row as usize].0), bound, [value]));
+    };
+    for row in [Row::Kill, Row::Tuned, Row::Heap] {
+        let [_, ours] = values(TIMELINE, row, DETECTION);
+        if let Some(worst) = ours.into_iter().reduce(f64::max) {
+            target(row, "last close to fenced, worst ms".to_owned(), Bound::AtMost(300.0), worst);
+        }
+    }
+    for (row, table, figures, least, event) in [
+        (Row::Kill, WAITS, &CLIENTS[..], 5.0, Some("Default brokers")),
+        (Row::Tuned, WAITS, &CLIENTS, 20.0, Some("Tuned brokers")),
+        (Row::Both, WAITS, &CLIENTS[..2], 5.0, None),
+        (Row::Term, WAITS, &CLIENTS[..2], 1.0, None),
+        (Row::Silent, TIMELINE, &[KNOWN], 4.0, None),
+    ] {
+        for &figure in figures {
+            let [java, ours] = values(table, row, figure);
+            let fastest = java.iter().copied().reduce(f64::min);
+            let Some((fastest, worst)) = fastest.zip(ours.iter().copied().reduce(f64::max)) else {
+                continue;
+            };
+            let (java, ours) = (median(&java), median(&ours));
+            target(row, format!("{figure}, times shorter"), Bound::AtLeast(least), java / ours);
+            let Some(event) = event else { continue };
+            let name = format!("{figure}, worst round / Java's fastest");
+            target(row, name, Bound::AtMost(1.0), worst / fastest);
+            if CLIENTS[..2].contains(&figure) {
+                pairs.push((format!("{event}: {figure}"), [java / 1e3, ours / 1e3]));
+            }
+        }
+    }
+    report.targets.extend(targets);
+    report.plots.extend((!pairs.is_empty()).then(|| Plot::Pairs {
+        name: "outage".to_owned(),
+        title: "Longest wait of a message after a broker is killed (median)".to_owned(),
+        series: [format!("Kafka {KAFKA} controllers"), "Quorate".to_owned()],
+        pairs,
+    }));
+}
