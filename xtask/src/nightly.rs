@@ -195,8 +195,8 @@ mod tests {
 
     #[test]
     fn words_select_checks_and_a_misspelled_one_is_an_error() {
-        let selected = select(&["brokers".into()]).unwrap();
-        assert!(selected.iter().map(|check| check.command).eq(["interop brokers"]));
+        let selected = select(&["demotion".into()]).unwrap();
+        assert!(selected.iter().map(|check| check.command).eq(["interop demotion"]));
         assert!(select(&["brokers".into(), "borkers".into()]).is_err());
     }
 
