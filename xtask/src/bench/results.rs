@@ -34,7 +34,7 @@ pub(super) const WHOLE: Section =
 
 const SECTIONS: [Section; 8] = [
     Section {
-        command: "outage",
+        command: "outage --pause-ms 50 --broker-opts=-XX:TieredStopAtLevel=1",
         omitted: &[
             "Probe position, %",
             "Last ISR change",
