@@ -38,7 +38,7 @@ pub(crate) enum CallInput {
     Read(u64, ReadKind),
     Transfer(u64, usize),
     Request(u64, Caller, Bytes),
-    Response(CorrelationId, Result<ExtensionResponse, Unreachable>),
+    Response(CorrelationId, Box<Result<ExtensionResponse, Unreachable>>),
     /// The applier has advanced.
     Applied,
 }
@@ -118,7 +118,7 @@ impl<W: Workload> World<'_, W> {
                 watch.calls.insert(ReplyId::new(number), Pending::Request(from));
                 driver.on_extension_request(now, ReplyId::new(number), request);
             }
-            CallInput::Response(id, response) => driver.on_extension_response(now, id, response),
+            CallInput::Response(id, response) => driver.on_extension_response(now, id, *response),
             CallInput::Applied => {}
         }
     }
@@ -201,7 +201,7 @@ impl<W: Workload> World<'_, W> {
         let mut random = self.draw_message(node, to.node);
         self.note(node, || format!("responds {result:?} to n{}", to.node + 1));
         if let Fate::Arrives(wait) = self.fate(node, to.node, &mut random) {
-            let inbound = Box::new(Inbound::Call(CallInput::Response(to.id, result)));
+            let inbound = Box::new(Inbound::Call(CallInput::Response(to.id, Box::new(result))));
             self.after(wait, Happening::Deliver { node: to.node, boot: to.boot, inbound });
         }
     }
