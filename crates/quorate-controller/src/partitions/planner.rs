@@ -140,8 +140,12 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
         if latest.leader_count(broker) == 0 {
             return None;
         }
-        let rest = latest.partitions_in(PartitionSet::Isr(broker), after);
-        self.visit(rest, |partition| (partition.leader() == broker).then(Target::default))
+        let (limit, mut last) = (self.turn.config().step_partitions.max(1), None);
+        let mut rest = latest.partitions_in(PartitionSet::Isr(broker), after);
+        // Skipping a partition is cheap, so a step looks at more of them to fill its batch.
+        let seen = rest.by_ref().take(limit.saturating_mul(4)).inspect(|it| last = Some(it.id()));
+        self.update(seen.filter(|it| it.leader() == broker).take(limit));
+        rest.next().and(last)
     }
 
     /// Like [`update`](Self::update), with a target for each partition. `None` skips it.

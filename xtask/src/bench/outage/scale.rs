@@ -13,7 +13,7 @@ use crate::load::{FIRST_BROKER, Load};
 const TABLE: &str = "One broker of ten";
 const PER_TOPIC: usize = 100;
 const FIRST: &str = "Kill to first move, ms";
-const LAST: &str = "Kill to last move, ms";
+const LAST: &str = "Kill to last ISR change, ms";
 const REQUESTED: &str = "Request to last ISR change, ms";
 const WAIT: &str = "Longest heartbeat wait, ms";
 
@@ -41,9 +41,9 @@ pub(super) fn run(
         let sample = Sample::default()
             .label("Partitions", &label)
             .with(FIRST, ms(killed.first_move))
-            .with(LAST, ms(killed.last_move))
+            .with("Kill to last move, ms", ms(killed.last_move))
             .with("Kill to fenced, ms", ms(killed.fenced))
-            .with("Kill to last ISR change, ms", ms(killed.last_change))
+            .with(LAST, ms(killed.last_change))
             .with("Request to fenced, ms", ms(requested.confirmed))
             .with(REQUESTED, ms(requested.elapsed))
             .with(WAIT, ms(wait.max(requested.longest_wait)));
@@ -53,7 +53,11 @@ pub(super) fn run(
         [FIRST, LAST, REQUESTED, WAIT].map(|figure| report.series(TABLE, &[&label], figure));
     report.targets.extend([
         Target::new(FIRST, Bound::AtMost(100.0), first.into_values()),
-        Target::new("Last move / requested fencing", Bound::AtMost(1.3), ratios(&last, &requested)),
+        Target::new(
+            "Kill / request, to the last ISR change",
+            Bound::AtMost(1.3),
+            ratios(&last, &requested),
+        ),
         Target::new(WAIT, Bound::AtMost(300.0), waits.into_values().reduce(f64::max)),
     ]);
     Ok(())
