@@ -12,7 +12,7 @@ pub use contact::survey;
 use crate::Endpoint;
 use crate::addresses::name_of;
 
-/// What one address says about the cluster.
+/// One address's evidence that the cluster exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verdict {
@@ -57,7 +57,7 @@ pub enum Mode {
     Recovery,
 }
 
-/// What the caller does next. Each action overrides those before it.
+/// The caller's next action. Each action overrides those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Action {
@@ -79,7 +79,7 @@ pub enum Action {
 pub struct Report {
     /// The address. The host is `NAME/ADDRESS` if the name has several.
     pub address: Endpoint,
-    /// What was found there.
+    /// The verdict on that address.
     pub verdict: Verdict,
     /// The verdict or error in words, without the address.
     pub reason: String,
@@ -96,7 +96,7 @@ impl Report {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Decision {
-    /// What to do.
+    /// The action to take.
     pub action: Action,
     /// Empty if, and only if, the action is [`Action::Create`].
     pub causes: Vec<Report>,

@@ -34,7 +34,7 @@ const ONLY_IN_FILES: &str = "jdk.certpath.disabledAlgorithms jdk.sasl.disabledMe
 const NEVER_OFFERED: &str = "3DES_EDE_CBC anon DES DH DiffieHellman DSA DTLSv1.0 ECDH MD5withRSA \
     NULL RC4 SSLv2 SSLv2Hello SSLv3 TLSv1 TLSv1.1";
 
-/// Parts of the paths of agents that only observe. Any other agent may enforce something.
+/// Parts of the names of agents that only observe. Any other agent may enforce something.
 const MONITORING_AGENTS: &str = "applicationinsights-agent dd-java-agent elastic-apm-agent \
     jmxtrans-agent jolokia newrelic opentelemetry otel-auto-instrumentation otel-javaagent pyroscope";
 
@@ -290,7 +290,7 @@ fn trust_store(options: &JvmOptions, needs: Needs) -> Option<Dropped> {
     };
     let name = format!("-D{TRUST_STORE}{name}");
     Some(match needs.default_trust_store {
-        // Whatever loads the store reports the error, which no variable can turn off.
+        // The code that loads the store reports the error, which no variable can turn off.
         true if get("").is_some() && !options.is_trust_store_missing() => {
             Dropped::new(name, Warning, format!("{cause}, so a node that needs it does not start"))
         }
@@ -317,8 +317,11 @@ fn is_known_agent(jar: &str) -> bool {
     is_exporter_agent(jar) || name.starts_with("kafka-agent")
 }
 
+/// Decides by the file's name. The OpenTelemetry operator names only the directory after its agent.
 fn is_monitoring_agent(option: &str) -> bool {
-    MONITORING_AGENTS.split(' ').any(|part| option.contains(part))
+    let path = option.strip_suffix("/javaagent.jar").unwrap_or(option);
+    let name = path.rsplit('/').next().unwrap_or(path);
+    MONITORING_AGENTS.split(' ').any(|part| name.contains(part))
 }
 
 #[cfg(test)]

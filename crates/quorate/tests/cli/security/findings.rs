@@ -169,6 +169,7 @@ fn the_migration_check_and_the_launcher_agree_on_every_agent() {
         ("-javaagent:/opt/jolokia-jvm-1.7.2.jar", true),
         ("-javaagent:opentelemetry-javaagent.jar", true),
         ("-javaagent:/opt/dd-java-agent.jar", true),
+        ("-javaagent:/otel-auto-instrumentation-java/javaagent.jar", true),
         ("-javaagent:/opt/jolokia/policy.jar", false),
         ("-agentlib:jdwp", false),
     ] {
