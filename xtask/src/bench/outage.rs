@@ -105,7 +105,7 @@ const ROWS: [(&str, Fault); 7] = [
     ("kill -9, 6 GiB heap", Fault::Kill),
     ("kill -9, with the active controller", Fault::KillWithController),
     ("SIGTERM", Fault::Terminate),
-    ("SIGSTOP", Fault::Pause),
+    ("SIGSTOP, silence timeout 1.5 s on Quorate", Fault::Pause),
     ("kill -9, probes blocked", Fault::Kill),
 ];
 

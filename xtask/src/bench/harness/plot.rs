@@ -8,6 +8,9 @@ use super::{Report, median, number};
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
+/// A label, and the rounds of its two bars.
+type Pair = (String, [Vec<f64>; 2]);
+
 const WIDTH: u32 = 720;
 const FONT: (&str, u32) = ("sans-serif", 16);
 const COLORS: [RGBColor; 4] =
@@ -18,7 +21,7 @@ pub(in crate::bench) enum Plot {
     /// One bar for each label and value.
     Bars { name: String, title: String, bars: Vec<(String, f64)> },
     /// Two bars of seconds for each label. `series` names the bars.
-    Pairs { name: String, title: String, series: [String; 2], pairs: Vec<(String, [f64; 2])> },
+    Pairs { name: String, title: String, series: [String; 2], pairs: Vec<Pair> },
     /// Figures over the rows of a table, which are evenly spaced. Each panel lists its figures.
     Lines { name: String, table: String, panels: Vec<Vec<&'static str>> },
 }
@@ -75,8 +78,8 @@ fn draw_bars(area: &Area<'_>, bars: &[(String, f64)]) -> Result<()> {
     Ok(())
 }
 
-fn draw_pairs(area: &Area<'_>, series: &[String; 2], pairs: &[(String, [f64; 2])]) -> Result<()> {
-    let most = pairs.iter().flat_map(|(_, values)| *values).fold(1e-3, f64::max);
+fn draw_pairs(area: &Area<'_>, series: &[String; 2], pairs: &[Pair]) -> Result<()> {
+    let most = pairs.iter().flat_map(|(_, values)| values).map(median).fold(1e-3, f64::max);
     let mut chart = ChartBuilder::on(area)
         .margin(10)
         .build_cartesian_2d(0.0..1.4 * most, pairs.len() as f64..0.0)?;
@@ -84,8 +87,10 @@ fn draw_pairs(area: &Area<'_>, series: &[String; 2], pairs: &[(String, [f64; 2])
         let font = FontDesc::from(FONT).style(FontStyle::Bold);
         chart.draw_series([Text::new(label.clone(), (0.0, index as f64 + 0.08), font)])?;
         for (side, color) in [RGBColor(160, 160, 160), COLORS[0]].into_iter().enumerate() {
-            let (top, end) = (index as f64 + 0.32 + 0.29 * side as f64, values[side]);
-            let text = format!("{end:.2} s, {}", series[side]);
+            let (top, end) = (index as f64 + 0.32 + 0.29 * side as f64, median(&values[side]));
+            let min = values[side].iter().copied().fold(end, f64::min);
+            let max = values[side].iter().copied().fold(end, f64::max);
+            let text = format!("{end:.2} s ({min:.1} to {max:.1}), {}", series[side]);
             chart.draw_series([Rectangle::new([(0.0, top), (end, top + 0.26)], color.filled())])?;
             chart.draw_series([Text::new(text, (end + 0.012 * most, top + 0.05), FONT)])?;
         }

@@ -3,7 +3,7 @@
 use quorate_system_tests::outage::{Fault, Outage};
 
 use super::{ROWS, Row, SYSTEMS, System, ms};
-use crate::bench::harness::{Bound, KAFKA, Plot, Report, Sample, Target, median};
+use crate::bench::harness::{Bound, Plot, Report, Sample, Target, median};
 
 const WAITS: &str = "Longest wait after the loss of a broker, ms";
 const CLIENTS: [&str; 4] = ["librdkafka", "Java producer", "Consumer", "Transaction"];
@@ -80,21 +80,22 @@ pub(super) fn judge(report: &mut Report) {
             let Some((fastest, worst)) = fastest.zip(ours.iter().copied().reduce(f64::max)) else {
                 continue;
             };
+            let rounds = [&java, &ours].map(|all| all.iter().map(|ms| ms / 1e3).collect());
             let (java, ours) = (median(&java), median(&ours));
             target(row, format!("{figure}, times shorter"), Bound::AtLeast(least), java / ours);
             let Some(event) = event else { continue };
             let name = format!("{figure}, worst round / Java's fastest");
             target(row, name, Bound::AtMost(1.0), worst / fastest);
             if CLIENTS[..2].contains(&figure) {
-                pairs.push((format!("{event}: {figure}"), [java / 1e3, ours / 1e3]));
+                pairs.push((format!("{event}: {figure}"), rounds));
             }
         }
     }
     report.targets.extend(targets);
     report.plots.extend((!pairs.is_empty()).then(|| Plot::Pairs {
         name: "outage".to_owned(),
-        title: "Longest wait of a message after a broker is killed (median)".to_owned(),
-        series: [format!("Kafka {KAFKA} controllers"), "Quorate".to_owned()],
+        title: "Longest wait of a message after a broker is killed (median and range)".to_owned(),
+        series: ["Kafka".to_owned(), "Quorate".to_owned()],
         pairs,
     }));
 }
