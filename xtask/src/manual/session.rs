@@ -48,9 +48,9 @@ start_dev() {
 cargo() {
     case "${QUORATE_BIN:+substitute}:$*" in
         *:test*) grep -qxE " *step cargo $*( --no-fail-fast)?" .ci/run || { echo ".ci/run lacks cargo $*" >&2; exit 1; } ;;
-        ':run --release -- dev'*) start_dev command "$CARGO" "$@" ;;
+        ':run -- dev'*) start_dev command "$CARGO" "$@" ;;
         :build* | :install*) command "$CARGO" "$@" ;;
-        'substitute:run --release -- dev'*) start_dev "$QUORATE_BIN" "${@:4}" ;;
+        'substitute:run -- dev'*) start_dev "$QUORATE_BIN" "${@:3}" ;;
         substitute:install*) install -D "$QUORATE_BIN" "$CARGO_INSTALL_ROOT/bin/quorate" ;;
         *) echo "the manual check cannot run: cargo $*" >&2; exit 1 ;;
     esac
@@ -191,7 +191,7 @@ mod tests {
             "```sh\necho 'Field:  1 up'\n```\n```text\nField:  1 down\n```",
             "```sh\ncargo test\n```",
             "```sh\ncargo doc\n```",
-            "```sh\ncargo run --release -- dev\n```",
+            "```sh\ncargo run -- dev\n```",
         ] {
             assert!(run_page(page).is_err(), "{page}");
         }
