@@ -238,7 +238,7 @@ impl Replica {
     }
 
     fn stuck_voters(&self, now: Instant, leader: &Leader) -> impl Iterator<Item = Alarm> {
-        let stuck = leader.stuck_voters(self.late(now), self.config.fetch_timeout);
+        let stuck = leader.stuck_voters(self.liveness_window(now), self.config.fetch_timeout);
         stuck.map(move |(node, offset, since)| {
             let message = format!(
                 "voter {node} has been stuck at offset {offset} for {} s; the leader's log ends at \

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use crate::ids::{Epoch, Instant, NodeId, Offset};
 use crate::io::{Batch, Content, Event, NotAppended, ProposalId, Write};
 use crate::message::ControlRecord;
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 use crate::voters::{BOOTSTRAP_OFFSET, Voter};
@@ -29,7 +29,7 @@ pub(crate) struct OpenBatch {
 }
 
 /// Room for so many records and proposals is kept from one batch to the next, at the most.
-const KEPT_ROOM: usize = 1024;
+const RETAINED_CAPACITY: usize = 1024;
 
 /// The length of a record batch's header (record batch v2).
 const BATCH_HEADER_LEN: usize = 61;
@@ -109,7 +109,7 @@ impl Replica {
     /// Takes a proposal of the local state machine, or says why not.
     pub(crate) fn on_propose(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: ProposalId,
         epoch: Epoch,
         records: Vec<Bytes>,
@@ -131,7 +131,7 @@ impl Replica {
             _ => Some(NotAppended::NotLeader { epoch: self.epoch, leader: self.other_leader() }),
         };
         if let Some(reason) = refused {
-            turn.output.events.push(Event::NotAppended { id, reason });
+            cx.output.events.push(Event::NotAppended { id, reason });
             return;
         }
         if let Role::Leader(leader) = &self.role
@@ -140,13 +140,13 @@ impl Replica {
         {
             if leader.is_paused() {
                 let reason = NotAppended::QueueFull;
-                return turn.output.events.push(Event::NotAppended { id, reason });
+                return cx.output.events.push(Event::NotAppended { id, reason });
             }
-            self.cut_open_batch(turn);
+            self.seal_open_batch(cx);
         }
         if let Role::Leader(leader) = &mut self.role {
             let open = &mut leader.open;
-            open.opened.get_or_insert(turn.now);
+            open.opened.get_or_insert(cx.now);
             open.records_len = open.len_with(&records) - BATCH_HEADER_LEN;
             open.proposals.push((id, records.len()));
             open.records.extend(records);
@@ -159,13 +159,13 @@ impl Replica {
             return None;
         };
         let opened = leader.open.opened.filter(|_| !leader.is_paused())?;
-        let cut_now =
+        let seal_now =
             !self.log.has_unflushed_appends() || leader.has_parked_voter(self.voters.voters());
-        Some(if cut_now { now } else { opened + self.config.linger })
+        Some(if seal_now { now } else { opened + self.config.linger })
     }
 
     /// Appends the open batch.
-    pub(crate) fn cut_open_batch(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn seal_open_batch(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -173,30 +173,30 @@ impl Replica {
             return;
         }
         // The records go to the driver. The next batch will be about as large.
-        let room = leader.open.records.len().min(KEPT_ROOM);
-        let next = OpenBatch { records: Vec::with_capacity(room), ..OpenBatch::default() };
+        let capacity = leader.open.records.len().min(RETAINED_CAPACITY);
+        let next = OpenBatch { records: Vec::with_capacity(capacity), ..OpenBatch::default() };
         let mut open = core::mem::replace(&mut leader.open, next);
         let encoded_len = BATCH_HEADER_LEN + open.records_len;
         let (base, end) =
-            self.append_own(turn, open.records.len(), encoded_len, Content::Data(open.records));
+            self.append_own(cx, open.records.len(), encoded_len, Content::Data(open.records));
         let mut next = base;
         for (id, count) in open.proposals.drain(..) {
             let proposal_end = next.plus(count);
             let event = Event::Appended { id, base: next, end: proposal_end, epoch: self.epoch };
-            turn.output.events.push(event);
+            cx.output.events.push(event);
             next = proposal_end;
         }
         assert!(next == end, "every record belongs to a proposal");
         if let Role::Leader(leader) = &mut self.role {
-            open.proposals.shrink_to(KEPT_ROOM);
+            open.proposals.shrink_to(RETAINED_CAPACITY);
             leader.open.proposals = open.proposals;
         }
-        self.on_log_grown(turn);
+        self.on_log_grown(cx);
     }
 
     /// The first batch of an epoch: the leader change and, where the log does not say it yet, who votes
     /// (KIP-595, KIP-853). The batch also restates a reassignment target, which would otherwise end.
-    pub(crate) fn append_start_of_epoch(&mut self, turn: &mut Turn<'_>, granting: Vec<NodeId>) {
+    pub(crate) fn append_start_of_epoch(&mut self, cx: &mut Context<'_>, granting: Vec<NodeId>) {
         let voters = self.voters.voters().clone();
         let mut records = vec![ControlRecord::LeaderChange {
             leader: self.config.node,
@@ -206,18 +206,18 @@ impl Replica {
         let mine = self.config.voter();
         let is_new = self.voters.voters_offset() == Some(BOOTSTRAP_OFFSET);
         let has_moved = voters.find(self.config.node).is_some_and(|stored| *stored != mine);
-        let has_target = self.inherit_target(turn.now);
+        let has_target = self.inherit_target(cx.now);
         if self.voters.kraft_version().is_reconfigurable() && (is_new || has_moved || has_target) {
             records.push(ControlRecord::KRaftVersion(self.voters.kraft_version()));
             records.push(ControlRecord::Voters(voters.with_updated(self.config.node, mine)));
         }
-        self.append_control(turn, records);
+        self.append_control(cx, records);
     }
 
     /// Appends control records in a batch of their own; they count from now on. Gives the offset of the last one.
     pub(crate) fn append_control(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         records: Vec<ControlRecord>,
     ) -> Offset {
         let stamp = |record| match record {
@@ -232,26 +232,26 @@ impl Replica {
                 .map(|(i, record)| control_record_len(i, record))
                 .sum::<usize>();
         let (base, _) =
-            self.append_own(turn, records.len(), encoded_len, Content::Control(records.clone()));
+            self.append_own(cx, records.len(), encoded_len, Content::Control(records.clone()));
         let mut last = base;
         for (i, record) in records.into_iter().enumerate() {
             last = base.plus(i);
-            self.read_control(turn.now, last, record);
+            self.read_control(cx.now, last, record);
         }
-        self.on_log_grown(turn);
+        self.on_log_grown(cx);
         last
     }
 
     fn append_own(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         count: usize,
         encoded_len: usize,
         content: Content,
     ) -> (Offset, Offset) {
         let (base, end) = (self.log.end(), self.log.end().plus(count));
         let batch = Batch { base, end, epoch: self.epoch, encoded_len, content };
-        let write = self.outbox.write(turn, Write::Append(batch));
+        let write = self.outbox.write(cx, Write::Append(batch));
         self.log.append(write, self.epoch, base, end);
         if let Role::Leader(leader) = &mut self.role {
             leader.on_appended(end, encoded_len);

@@ -20,14 +20,14 @@ use core::time::Duration;
 use crate::ids::{Endpoint, NodeId, ReplicaKey};
 use crate::io::Destination;
 use crate::message::{ErrorCode, Request, Unreachable, VoteRequest, VoterAnswer};
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 
 /// The state of the search. Servers are indexes into the configured bootstrap servers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Discovery {
     /// The questions that remain. The first one for a server is the one in flight, if any is.
-    questions: BTreeSet<(usize, ReplicaKey)>,
+    probes: BTreeSet<(usize, ReplicaKey)>,
     found: BTreeMap<NodeId, Found>,
 }
 
@@ -70,10 +70,10 @@ impl Replica {
     pub(crate) fn search_for_voters(&mut self) {
         let Some(round) = &self.last_round else { return };
         let (missing, present): (Vec<_>, Vec<_>) =
-            round.answers.iter().partition(|(_, answer)| is_missing(answer));
+            round.answers.iter().partition(|(_, response)| is_missing(response));
         let own = self.config.endpoints.get(&self.config.default_listener);
         let taken: Vec<_> = present.iter().map(|(id, _)| self.recorded_endpoint(**id)).collect();
-        let mut questions = BTreeSet::new();
+        let mut probes = BTreeSet::new();
         for voter in missing.iter().filter_map(|(id, _)| self.voters().key(**id)) {
             let servers = self.config.bootstrap_servers.iter().map(Some).enumerate();
             let untried = servers.filter(|(_, server)| {
@@ -82,40 +82,39 @@ impl Replica {
                     && !taken.contains(server)
             });
             if voter.directory.is_some() {
-                questions.extend(untried.map(|(index, _)| (index, voter)));
+                probes.extend(untried.map(|(index, _)| (index, voter)));
             }
         }
         // The role is about to change, which cancels the probes in flight.
-        self.discovery.questions = questions;
+        self.discovery.probes = probes;
     }
 
     /// Asks each idle server its next question.
     #[inline]
-    pub(crate) fn send_identity_probes(&mut self, turn: &mut Turn<'_>) {
-        if !self.discovery.questions.is_empty() {
-            self.ask_servers(turn);
+    pub(crate) fn send_identity_probes(&mut self, cx: &mut Context<'_>) {
+        if !self.discovery.probes.is_empty() {
+            self.probe_servers(cx);
         }
     }
 
     #[cold]
-    fn ask_servers(&mut self, turn: &mut Turn<'_>) {
+    fn probe_servers(&mut self, cx: &mut Context<'_>) {
         if self.leading_epoch().is_some() || self.responding_leader().is_some() {
             // The remaining voters find the leader through their own bootstrap servers.
-            return self.discovery.questions.clear();
+            return self.discovery.probes.clear();
         }
         for (server, endpoint) in self.config.bootstrap_servers.clone().into_iter().enumerate() {
             let id = self.probe_id(server);
-            let Some(voter) = self.next_question(server).filter(|_| self.outbox.is_ready(id))
-            else {
+            let Some(voter) = self.next_probe(server).filter(|_| self.outbox.is_ready(id)) else {
                 continue;
             };
-            self.send_identity_probe(turn, voter, (id, endpoint), self.config.request_timeout);
+            self.send_identity_probe(cx, voter, (id, endpoint), self.config.request_timeout);
         }
     }
 
     pub(crate) fn send_identity_probe(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         voter: ReplicaKey,
         (id, endpoint): (NodeId, Endpoint),
         timeout: Duration,
@@ -127,26 +126,26 @@ impl Replica {
             log_end: self.log.end_and_epoch(),
             pre_vote: true,
         });
-        self.outbox.request(turn, Destination { id, endpoint }, probe, timeout);
+        self.outbox.request(cx, Destination { id, endpoint }, probe, timeout);
     }
 
     /// Handles the outcome of a probe: the error code in its response, or the reason for none.
     pub(crate) fn on_identity_probe(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         outcome: Result<ErrorCode, Unreachable>,
     ) {
         let mut servers = 0..self.config.bootstrap_servers.len();
         let Some(server) = servers.find(|server| self.probe_id(*server) == from) else {
-            return self.on_endpoint_probe(turn, from, outcome);
+            return self.on_endpoint_probe(cx, from, outcome);
         };
-        let Some(voter) = self.next_question(server) else { return };
+        let Some(voter) = self.next_probe(server) else { return };
         let error = outcome.ok();
         if !matches!(error, Some(ErrorCode::NONE | ErrorCode::INVALID_VOTER_KEY)) {
-            return self.discovery.questions.retain(|(asked, _)| *asked != server);
+            return self.discovery.probes.retain(|(probed, _)| *probed != server);
         }
-        self.discovery.questions.remove(&(server, voter));
+        self.discovery.probes.remove(&(server, voter));
         if error == Some(ErrorCode::NONE) {
             let recorded = self.recorded_endpoint(voter.id).cloned();
             let (found, voters) = (&mut self.discovery.found, self.voters.voters());
@@ -160,9 +159,9 @@ impl Replica {
         self.discovery.found.remove(&id);
     }
 
-    fn next_question(&self, server: usize) -> Option<ReplicaKey> {
-        let mut questions = self.discovery.questions.iter();
-        questions.find(|(asked, _)| *asked == server).map(|(_, voter)| *voter)
+    fn next_probe(&self, server: usize) -> Option<ReplicaKey> {
+        let mut probes = self.discovery.probes.iter();
+        probes.find(|(probed, _)| *probed == server).map(|(_, voter)| *voter)
     }
 
     /// Probes use the ids after those of the bootstrap servers, so that a silent server does not
@@ -173,8 +172,8 @@ impl Replica {
     }
 }
 
-fn is_missing(answer: &VoterAnswer) -> bool {
-    match answer {
+fn is_missing(response: &VoterAnswer) -> bool {
+    match response {
         VoterAnswer::None | VoterAnswer::Unreachable(_) => true,
         VoterAnswer::Refused { error, .. } => *error != ErrorCode::NONE,
         VoterAnswer::Granted => false,

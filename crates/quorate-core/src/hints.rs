@@ -21,9 +21,9 @@ use crate::config::Config;
 use crate::ids::{Instant, NodeId};
 use crate::io::Destination;
 use crate::message::{ErrorCode, Unreachable};
-use crate::outbox::{RequestKind, Turn};
+use crate::outbox::{Context, RequestKind};
 use crate::replica::Replica;
-use crate::role::{Early, Role};
+use crate::role::{EarlyRound, Role};
 
 /// So many round trips are in a δ: two for a connection and its versions, one for the pre-vote, half a one for the vote.
 const ROUND_TRIPS: u32 = 4;
@@ -41,17 +41,17 @@ impl Replica {
     /// A request has no usable answer: the peer is left alone for a while.
     pub(crate) fn on_unreachable(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         peer: NodeId,
         kind: RequestKind,
         why: Unreachable,
     ) {
         if kind == RequestKind::IdentityProbe {
-            return self.on_identity_probe(turn, peer, Err(why));
+            return self.on_identity_probe(cx, peer, Err(why));
         }
         self.forget_discovered(peer);
         if why == Unreachable::TopLevel(ErrorCode::INCONSISTENT_CLUSTER_ID) {
-            self.raise_cluster_id_mismatch(turn.now, peer);
+            self.raise_cluster_id_mismatch(cx.now, peer);
         }
         match self.unreachable.get_mut(&peer) {
             // The Fetches tell more of the leader.
@@ -65,19 +65,19 @@ impl Replica {
                 {
                     self.unreachable.remove(&oldest);
                 }
-                self.unreachable.insert(peer, (why, turn.now));
+                self.unreachable.insert(peer, (why, cx.now));
             }
         }
-        let is_tried_again = kind.is_fetch() && self.on_fetch_unreachable(turn.now, peer, why);
+        let is_tried_again = kind.is_fetch() && self.on_fetch_unreachable(cx.now, peer, why);
         if kind == RequestKind::FetchSnapshot {
-            self.on_fetch_snapshot_unreachable(turn, why);
+            self.on_fetch_snapshot_unreachable(cx, why);
         }
         if !is_tried_again {
-            self.outbox.back_off(peer, turn.now + self.config.retry_backoff);
+            self.outbox.back_off(peer, cx.now + self.config.retry_backoff);
         }
         match kind {
-            RequestKind::Vote => self.on_vote_unreachable(turn, peer, why),
-            RequestKind::ApiVersions => self.on_probe_unreachable(turn, peer, why),
+            RequestKind::Vote => self.on_vote_unreachable(cx, peer, why),
+            RequestKind::ApiVersions => self.on_probe_unreachable(cx, peer, why),
             _ => {}
         }
     }
@@ -89,7 +89,7 @@ impl Replica {
         let rounds = match &mut self.role {
             Role::Follower(role) if takes_hints && role.leader == peer => match why {
                 Unreachable::Reset => return role.on_reset(),
-                Unreachable::Refused => role.takes_refusal(),
+                Unreachable::Refused => role.refusal_hint(),
                 _ => None,
             },
             _ => None,
@@ -103,7 +103,7 @@ impl Replica {
     }
 
     /// What a campaign that begins now returns to, if it begins before the fetch timeout.
-    pub(crate) fn early(&self, now: Instant) -> Option<Early> {
+    pub(crate) fn early(&self, now: Instant) -> Option<EarlyRound> {
         match &self.role {
             Role::Follower(role) => role.early(now),
             _ => None,
@@ -112,7 +112,7 @@ impl Replica {
 
     /// When an early round ends that begins now. Who asks for pre-votes does not fetch: after a hint it stays short, and leaves
     /// a leader that lives half of the time until the fetch timeout. After a hand-over nobody is there to fetch from.
-    pub(crate) fn early_round_deadline(&self, now: Instant, early: Early) -> Instant {
+    pub(crate) fn early_round_deadline(&self, now: Instant, early: EarlyRound) -> Instant {
         let time = self.delay_unit() * ROUND_DELAYS;
         let left = early.fetch_deadline.since(now);
         now + if early.handed_over {
@@ -123,13 +123,13 @@ impl Replica {
     }
 
     /// An early round was not won: as before it, but for the next one.
-    pub(crate) fn return_from_early_round(&mut self, now: Instant, early: Early) {
+    pub(crate) fn return_from_early_round(&mut self, now: Instant, early: EarlyRound) {
         let campaign_at = early.handed_over.then(|| {
             let unit = self.delay_unit();
-            now + unit * doubled(early.rounds - 1) + self.chance.up_to(unit / 2)
+            now + unit * doubled(early.rounds - 1) + self.rng.up_to(unit / 2)
         });
         if let Role::Follower(role) = &mut self.role {
-            role.on_early_in_vain(early, campaign_at);
+            role.on_early_round_lost(early, campaign_at);
         }
     }
 
@@ -153,7 +153,7 @@ impl Replica {
             rounds => unit * doubled(rounds),
         };
         let in_turn = unit * u32::try_from(rank).unwrap_or(u32::MAX);
-        backoff + unit / 4 + in_turn + self.chance.up_to(unit / 4)
+        backoff + unit / 4 + in_turn + self.rng.up_to(unit / 4)
     }
 }
 

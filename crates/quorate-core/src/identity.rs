@@ -33,7 +33,7 @@ pub(crate) struct Identities {
     /// When each voter's offset last went back, and how often it has recently.
     regressions: BTreeMap<NodeId, (Instant, u32)>,
     /// When an observer with a live voter's id was first and last seen.
-    twins: BTreeMap<NodeId, (Instant, Instant)>,
+    duplicates: BTreeMap<NodeId, (Instant, Instant)>,
 }
 
 /// Only claims influence the protocol.
@@ -67,7 +67,7 @@ impl Replica {
 
     /// The endpoints that this replica lists in a Fetch.
     pub(crate) fn unrecorded_endpoints(&self) -> Endpoints {
-        let is_known = self.voters.has_me_right()
+        let is_known = self.voters.is_own_entry_current()
             || (self.is_voter() && !self.voters.kraft_version().is_reconfigurable());
         if is_known { Endpoints::new() } else { self.config.endpoints.clone() }
     }
@@ -160,9 +160,9 @@ impl Replica {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(voter_fetch) = leader.last_fetch(observer.id) else { return };
         let timeout = self.config.fetch_timeout;
-        let twins = &mut leader.identities.twins;
-        twins.retain(|_, (_, last)| now.since(*last) < timeout);
-        let (first, last) = twins.entry(observer.id).or_insert((now, now));
+        let duplicates = &mut leader.identities.duplicates;
+        duplicates.retain(|_, (_, last)| now.since(*last) < timeout);
+        let (first, last) = duplicates.entry(observer.id).or_insert((now, now));
         *last = now;
         if voter_fetch.since(*first) >= timeout && now.since(voter_fetch) < timeout {
             self.raise_duplicate_node_id(now, observer);

@@ -14,7 +14,6 @@ extern crate alloc;
 
 pub mod alarms;
 mod append;
-mod chance;
 pub mod config;
 mod discovery;
 mod error_code;
@@ -35,6 +34,7 @@ pub mod reassignment;
 pub mod repair;
 mod replica;
 pub mod retired;
+mod rng;
 mod role;
 mod rpc;
 mod start;

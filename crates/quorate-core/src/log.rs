@@ -115,15 +115,17 @@ impl Log {
 
     /// The largest epoch not above the asked one, and where it ends. An epoch below all that are known
     /// ends where the first known one begins, but before the log start if that is known; one above all ends at the log end.
-    pub(crate) fn end_of_epoch(&self, asked: Epoch) -> OffsetAndEpoch {
-        let after = self.epochs.partition_point(|(epoch, _)| *epoch <= asked);
+    pub(crate) fn end_of_epoch(&self, requested: Epoch) -> OffsetAndEpoch {
+        let after = self.epochs.partition_point(|(epoch, _)| *epoch <= requested);
         let end = self.epochs.get(after).map_or(self.end, |(_, first)| *first);
         match after.checked_sub(1).and_then(|i| self.epochs.get(i)) {
             Some((epoch, _)) => OffsetAndEpoch::new(end, *epoch),
             None => match self.known_start() {
-                Some(start) if asked >= start.epoch => OffsetAndEpoch::new(end, start.epoch),
-                Some(start) => OffsetAndEpoch::new(Offset(start.offset.0.saturating_sub(1)), asked),
-                None => OffsetAndEpoch::new(end, asked.min(self.last_epoch())),
+                Some(start) if requested >= start.epoch => OffsetAndEpoch::new(end, start.epoch),
+                Some(start) => {
+                    OffsetAndEpoch::new(Offset(start.offset.0.saturating_sub(1)), requested)
+                }
+                None => OffsetAndEpoch::new(end, requested.min(self.last_epoch())),
             },
         }
     }
@@ -259,18 +261,18 @@ mod tests {
         Snapshot { id: place(offset, epoch), size: 100 }
     }
 
-    fn ends(log: &Log, asked: impl IntoIterator<Item = i32>) -> Vec<OffsetAndEpoch> {
-        asked.into_iter().map(|epoch| log.end_of_epoch(Epoch(epoch))).collect()
+    fn ends(log: &Log, requested: impl IntoIterator<Item = i32>) -> Vec<OffsetAndEpoch> {
+        requested.into_iter().map(|epoch| log.end_of_epoch(Epoch(epoch))).collect()
     }
 
     #[test]
-    fn end_of_epoch_names_the_largest_epoch_not_above_the_asked_one() {
+    fn end_of_epoch_names_the_largest_epoch_not_above_the_requested_one() {
         let cases = [(0, 0, 0), (1, 5, 1), (2, 5, 1), (3, 12, 3), (4, 20, 4), (9, 20, 4)];
-        for (asked, end, epoch) in cases {
+        for (requested, end, epoch) in cases {
             assert_eq!(
-                log().end_of_epoch(Epoch(asked)),
+                log().end_of_epoch(Epoch(requested)),
                 OffsetAndEpoch::new(Offset(end), Epoch(epoch)),
-                "asked {asked}"
+                "asked {requested}"
             );
         }
         let empty = Log::new(Offset(0), Offset(0), vec![], vec![]);

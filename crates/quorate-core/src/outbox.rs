@@ -4,9 +4,9 @@
 //!
 //! | What leaves | Waits for | Where |
 //! |---|---|---|
-//! | whatever bears an epoch: a Vote, its answer, every other message | the latest election state | [`Outbox::answer`], [`Outbox::request`] |
+//! | whatever bears an epoch: a Vote, its answer, every other message | the latest election state | [`Outbox::respond`], [`Outbox::request`] |
 //! | a Fetch at offset `o` | the log below `o` as well, that is, every write so far | `Outbox::request` |
-//! | records in a Fetch answer | leader=self of this epoch; **not** the leader's own flush | `Outbox::answer` |
+//! | records in a Fetch answer | leader=self of this epoch; **not** the leader's own flush | `Outbox::respond` |
 //! | the leader's own part in the high watermark | its own log | `Log::durable_end`, used in `role/leader.rs` |
 //!
 //! One request at a time goes to each destination (KIP-595), and one Fetch or FetchSnapshot at a time to anyone: two could
@@ -23,7 +23,7 @@ use crate::message::{LogRange, Request, Response};
 use crate::repair::PROBE_OFFSET;
 
 /// A step in progress: the time, and what is asked of the world so far.
-pub(crate) struct Turn<'a> {
+pub(crate) struct Context<'a> {
     pub(crate) now: Instant,
     pub(crate) output: &'a mut Output,
     /// Where in the output this step's election state stands.
@@ -69,7 +69,7 @@ enum Slot {
 }
 
 /// A request whose answer came.
-pub(crate) struct Answered {
+pub(crate) struct Completed {
     pub(crate) by: NodeId,
     pub(crate) kind: RequestKind,
     /// When it was sent; absent for one that had not left yet.
@@ -147,41 +147,41 @@ impl Outbox {
     }
 
     /// Numbers a write and hands it to storage.
-    pub(crate) fn write(&mut self, turn: &mut Turn<'_>, write: Write) -> WriteId {
+    pub(crate) fn write(&mut self, cx: &mut Context<'_>, write: Write) -> WriteId {
         let id = WriteId(self.last_write.0 + 1);
         self.last_write = id;
         if matches!(write, Write::ElectionState(_)) {
             self.last_election = id;
         }
-        self.unfinished.push_back((id, turn.now));
-        turn.output.writes.push((id, write));
+        self.unfinished.push_back((id, cx.now));
+        cx.output.writes.push((id, write));
         id
     }
 
     /// Answers a request, once the election state that the answer tells of is durable.
-    pub(crate) fn answer(
+    pub(crate) fn respond(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         response: Response<LogRange>,
     ) {
-        self.send_after(turn, self.last_election, Message::Response { id, response });
+        self.send_after(cx, self.last_election, Message::Response { id, response });
     }
 
     /// Answers a tool, to which nothing is promised: at once, even while the disk is stuck.
-    pub(crate) fn answer_tool(
+    pub(crate) fn respond_now(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         response: Response<LogRange>,
     ) {
-        turn.output.messages.push(Message::Response { id, response });
+        cx.output.messages.push(Message::Response { id, response });
     }
 
     /// Sends a request to a destination that is [ready](Outbox::is_ready), once what it promises is durable.
     pub(crate) fn request(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         to: Destination,
         request: Request,
         timeout: Duration,
@@ -214,29 +214,29 @@ impl Outbox {
         self.last_correlation += 1;
         let id = CorrelationId(self.last_correlation);
         self.slots.insert(to.id, Slot::Awaiting { id, kind, timeout, sent: None });
-        self.send_after(turn, after, Message::Request { to, id, request });
+        self.send_after(cx, after, Message::Request { to, id, request });
     }
 
-    fn send_after(&mut self, turn: &mut Turn<'_>, write: WriteId, message: Message) {
+    fn send_after(&mut self, cx: &mut Context<'_>, write: WriteId, message: Message) {
         if write <= self.durable {
-            self.send(turn, message);
+            self.send(cx, message);
         } else {
             let place = self.held.partition_point(|(held, _)| *held <= write);
             self.held.insert(place, (write, message));
         }
     }
 
-    fn send(&mut self, turn: &mut Turn<'_>, message: Message) {
+    fn send(&mut self, cx: &mut Context<'_>, message: Message) {
         if let Message::Request { to, .. } = &message
             && let Some(Slot::Awaiting { sent, .. }) = self.slots.get_mut(&to.id)
         {
-            *sent = Some(turn.now);
+            *sent = Some(cx.now);
         }
-        turn.output.messages.push(message);
+        cx.output.messages.push(message);
     }
 
     /// Lets go what waited for these writes. A prompt report tells how long they took.
-    pub(crate) fn on_durable(&mut self, turn: &mut Turn<'_>, through: WriteId, is_prompt: bool) {
+    pub(crate) fn on_durable(&mut self, cx: &mut Context<'_>, through: WriteId, is_prompt: bool) {
         assert!(through <= self.last_write, "{through:?} was never asked for");
         self.durable = self.durable.max(through);
         while let Some((id, since)) = self.unfinished.front().copied() {
@@ -245,13 +245,13 @@ impl Outbox {
             }
             if is_prompt {
                 // A moving average over eight writes or so.
-                self.write_time = (self.write_time * 7 + turn.now.since(since)) / 8;
+                self.write_time = (self.write_time * 7 + cx.now.since(since)) / 8;
             }
             self.unfinished.pop_front();
         }
         while self.held.front().is_some_and(|(id, _)| *id <= through) {
             if let Some((_, message)) = self.held.pop_front() {
-                self.send(turn, message);
+                self.send(cx, message);
             }
         }
     }
@@ -262,7 +262,7 @@ impl Outbox {
     }
 
     /// Takes note of how long an answer took that nobody held back on purpose.
-    pub(crate) fn note_answer_time(&mut self, time: Duration) {
+    pub(crate) fn note_round_trip(&mut self, time: Duration) {
         self.shortest = Some(self.shortest.map_or(time, |shortest| shortest.min(time)));
     }
 
@@ -296,15 +296,15 @@ impl Outbox {
     }
 
     /// Takes the request that this answer belongs to, if it still counts.
-    pub(crate) fn take(&mut self, answered: CorrelationId) -> Option<Answered> {
-        let answered = self.slots.iter().find_map(|(to, slot)| match slot {
-            Slot::Awaiting { id, kind, sent, .. } if *id == answered => {
-                Some(Answered { by: *to, kind: *kind, sent: *sent })
+    pub(crate) fn take(&mut self, completed: CorrelationId) -> Option<Completed> {
+        let completed = self.slots.iter().find_map(|(to, slot)| match slot {
+            Slot::Awaiting { id, kind, sent, .. } if *id == completed => {
+                Some(Completed { by: *to, kind: *kind, sent: *sent })
             }
             _ => None,
         })?;
-        self.slots.remove(&answered.by);
-        Some(answered)
+        self.slots.remove(&completed.by);
+        Some(completed)
     }
 
     /// Whether the answer to this request still counts.

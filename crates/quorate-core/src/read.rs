@@ -11,7 +11,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::ids::{Epoch, NodeId, Offset, ReplicaKey};
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 use crate::voters::VoterSet;
@@ -41,7 +41,7 @@ pub enum ReadState {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Rounds {
     /// The latest round that something waits for.
-    wanted: u64,
+    requested: u64,
     /// The latest round for which a request was created.
     sent: u64,
     /// The latest round that a majority has accepted.
@@ -61,12 +61,12 @@ impl Rounds {
     /// Returns a round for which no request exists yet.
     pub(crate) fn join_next(&mut self) -> u64 {
         // A sole voter confirms a round without sending it.
-        self.wanted = self.sent.max(self.confirmed) + 1;
-        self.wanted
+        self.requested = self.sent.max(self.confirmed) + 1;
+        self.requested
     }
 
     pub(crate) fn is_pending(&self) -> bool {
-        self.confirmed < self.wanted
+        self.confirmed < self.requested
     }
 
     pub(crate) fn is_confirmed(&self, round: u64) -> bool {
@@ -86,7 +86,7 @@ impl Rounds {
     }
 
     fn on_sent(&mut self, key: ReplicaKey) {
-        self.sent = self.wanted;
+        self.sent = self.requested;
         let accepted = self.accepted_by(key);
         self.voters.insert(key.id, VoterRounds { key, sent: self.sent, accepted });
     }
@@ -97,7 +97,7 @@ impl Rounds {
         let others = voters.ids().filter(|id| *id != me.id).filter_map(|id| voters.key(id));
         let mut rounds: Vec<u64> = others.map(|key| self.accepted_by(key)).collect();
         if voters.contains(&me) {
-            rounds.push(self.wanted);
+            rounds.push(self.requested);
         }
         rounds.sort_unstable_by(|a, b| b.cmp(a));
         let round = rounds.get(voters.majority() - 1).copied().unwrap_or(0);
@@ -150,19 +150,19 @@ impl Replica {
 
     /// Sends the pending round to each voter that has no request in flight, so that a silent voter
     /// delays nothing.
-    pub(crate) fn run_rounds(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn run_rounds(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let (me, voters) = (self.config.key(), self.voters.voters());
         leader.rounds.count(me, voters);
         let rounds = &leader.rounds;
         let is_needed = |key: &ReplicaKey| {
             let is_awaited = leader.transfer.as_ref().is_some_and(|it| it.awaits(*key, rounds));
-            is_awaited || (rounds.is_pending() && rounds.accepted_by(*key) < rounds.wanted)
+            is_awaited || (rounds.is_pending() && rounds.accepted_by(*key) < rounds.requested)
         };
         let ready = voters.ids().filter(|id| *id != me.id && self.outbox.is_ready(*id));
         let keys: Vec<_> = ready.filter_map(|id| voters.key(id)).filter(is_needed).collect();
         for key in keys {
-            if self.send_begin_quorum_epoch(turn, key.id)
+            if self.send_begin_quorum_epoch(cx, key.id)
                 && let Role::Leader(leader) = &mut self.role
             {
                 leader.rounds.on_sent(key);
@@ -172,7 +172,7 @@ impl Replica {
 
     /// Commits up to the latest read index, if a record of the leader's epoch proves that the log
     /// is a prefix of the leader's.
-    pub(crate) fn commit_read_index(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn commit_read_index(&mut self, cx: &mut Context<'_>) {
         if let Role::Follower(role) = &self.role
             && let Some(index) = role.read_index
             && self.log.last_epoch() == self.epoch
@@ -180,7 +180,7 @@ impl Replica {
         {
             let known = index.min(self.log.end());
             if known > self.committed {
-                self.set_high_watermark(turn, known);
+                self.set_high_watermark(cx, known);
             }
         }
     }

@@ -23,7 +23,7 @@ use crate::io::Destination;
 use crate::message::{
     ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark, Received, Request,
 };
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 use crate::wording::term;
@@ -153,24 +153,24 @@ impl Replica {
 
     /// Ends a complete repair. Timers must run afterwards, since a campaign may be overdue.
     #[cold]
-    pub(crate) fn check_repair(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn check_repair(&mut self, cx: &mut Context<'_>) {
         let Some(repair) = &self.repair else { return };
         if repair.has_skipped_epochs {
             if self.outbox.oldest_unfinished().is_none() {
                 self.repair = None;
                 if self.is_only_voter() && self.takes_part() && !self.is_shutting_down() {
-                    self.lead_alone(turn);
+                    self.lead_alone(cx);
                 }
             }
         } else if self.is_empty_voter() {
-            self.check_empty_voter(turn);
+            self.check_empty_voter(cx);
         } else if self.repair_target().is_some_and(|target| self.is_repaired(target)) {
             self.repair = None;
-        } else if self.recovers_votes_alone(turn.now) && self.unconfirmed_voters().next().is_none()
+        } else if self.recovers_votes_alone(cx.now) && self.unconfirmed_voters().next().is_none()
             // A Fetch that waited for the local disk says nothing about the leader.
             && !(matches!(self.role, Role::Follower(_)) && self.outbox.is_fetching())
         {
-            self.skip_epochs(turn, EPOCH_MARGIN);
+            self.skip_epochs(cx, EPOCH_MARGIN);
         }
     }
 
@@ -183,16 +183,16 @@ impl Replica {
         );
         repair.loss == Loss::Votes
             && !expects_leader
-            && (self.may_stand() || repair.is_vote_needed && !self.voters().is_empty())
+            && (self.is_eligible() || repair.is_vote_needed && !self.voters().is_empty())
             && self.takes_part()
             && !self.is_shutting_down()
     }
 
-    fn skip_epochs(&mut self, turn: &mut Turn<'_>, count: i32) {
+    fn skip_epochs(&mut self, cx: &mut Context<'_>, count: i32) {
         let epoch = Epoch(self.epoch.0.saturating_add(count)).min(Epoch::MAX);
         if let Some(repair) = self.repair.as_mut().filter(|_| epoch > self.epoch) {
             repair.has_skipped_epochs = true;
-            self.become_unattached(turn, epoch, None, "its earlier votes are unknown");
+            self.become_unattached(cx, epoch, None, "its earlier votes are unknown");
         }
     }
 
@@ -203,19 +203,19 @@ impl Replica {
         }
     }
 
-    pub(crate) fn send_repair_probes(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn send_repair_probes(&mut self, cx: &mut Context<'_>) {
         if self.repair.is_none() || self.is_shutting_down() {
             return;
         }
         if self.is_empty_voter() {
-            return self.ask_for_empty_logs(turn);
+            return self.probe_empty_logs(cx);
         }
         match (self.responding_leader(), self.repair_target()) {
-            (Some(leader), None) => self.send_repair_probe(turn, leader),
-            (None, _) if !self.recovers_votes_alone(turn.now) => {}
+            (Some(leader), None) => self.send_repair_probe(cx, leader),
+            (None, _) if !self.recovers_votes_alone(cx.now) => {}
             _ => {
                 for voter in self.unconfirmed_voters().collect::<Vec<_>>() {
-                    self.send_repair_probe(turn, voter);
+                    self.send_repair_probe(cx, voter);
                 }
             }
         }
@@ -223,12 +223,12 @@ impl Replica {
 
     pub(crate) fn on_repair_probe_response(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         response: &FetchResponse<Received>,
     ) {
-        if self.recovers_votes_alone(turn.now) {
-            return self.on_epoch_report(turn, from, response);
+        if self.recovers_votes_alone(cx.now) {
+            return self.on_epoch_report(cx, from, response);
         }
         let is_leader = self.leader() == Some(from);
         let Some(repair) = &mut self.repair else { return };
@@ -248,26 +248,26 @@ impl Replica {
         if is_usable {
             repair.confirmed.insert(from);
         } else {
-            self.outbox.back_off(from, turn.now + self.config.retry_backoff);
+            self.outbox.back_off(from, cx.now + self.config.retry_backoff);
         }
     }
 
     /// Adopts the epoch and the leader that a voter reports.
     fn on_epoch_report(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         response: &FetchResponse<Received>,
     ) {
         let mut current = response.current.clone();
         // This replica can have led that epoch.
         current.leader.take_if(|leader| *leader == self.config.node);
-        self.check_response(turn, from, response.error, &current);
+        self.check_response(cx, from, response.error, &current);
         if let Role::Follower(role) = &mut self.role
             && role.leader == from
             && response.error == ErrorCode::NONE
         {
-            role.on_fetched(turn.now + self.config.fetch_timeout);
+            role.on_fetched(cx.now + self.config.fetch_timeout);
         }
         let has_epoch = matches!(
             response.error,
@@ -280,7 +280,7 @@ impl Replica {
             Some(repair) if has_epoch && current.epoch <= self.epoch => {
                 repair.confirmed.insert(from);
             }
-            _ => self.outbox.back_off(from, turn.now + self.config.retry_backoff),
+            _ => self.outbox.back_off(from, cx.now + self.config.retry_backoff),
         }
     }
 
@@ -319,7 +319,7 @@ impl Replica {
         }
     }
 
-    fn send_repair_probe(&mut self, turn: &mut Turn<'_>, id: NodeId) {
+    fn send_repair_probe(&mut self, cx: &mut Context<'_>, id: NodeId) {
         let endpoint = match &self.role {
             // The fallback can lead to another node, whose epoch must not count as the leader's.
             Role::Follower(role) if role.leader == id && role.has_fetched() => {
@@ -338,7 +338,7 @@ impl Replica {
             high_watermark: FetcherHighWatermark::Unknown,
             endpoints: Endpoints::new(),
         });
-        self.outbox.request(turn, Destination { id, endpoint }, probe, self.config.request_timeout);
+        self.outbox.request(cx, Destination { id, endpoint }, probe, self.config.request_timeout);
     }
 }
 

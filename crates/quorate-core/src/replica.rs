@@ -9,7 +9,6 @@ use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
 use crate::alarms::Incidents;
-use crate::chance::Chance;
 use crate::config::{Config, Recovered};
 use crate::discovery::Discovery;
 use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
@@ -21,11 +20,12 @@ use crate::log::Log;
 use crate::message::{
     ControlRecord, ElectionRound, ErrorCode, KRaftVersion, Request, Response, Unreachable,
 };
-use crate::outbox::{Outbox, Turn};
+use crate::outbox::{Context, Outbox};
 use crate::reasons;
 use crate::repair::{Loss, Repair};
 use crate::retired::{REJECTION, Retirement};
-use crate::role::{Role, Spoiled, Unattached};
+use crate::rng::Rng;
+use crate::role::{DownloadBackoff, Role, Unattached};
 use crate::voter_list::ListChange;
 use crate::voters::{BOOTSTRAP_OFFSET, VoterHistory, VoterSet};
 use crate::wording::term;
@@ -54,14 +54,14 @@ pub struct Replica {
     /// The snapshot that storage was told to finish, and has not reported on.
     pub(crate) finishing: Option<OffsetAndEpoch>,
     /// How large a slice is asked for, in bytes: less after each that did not come in time, more after each that came early.
-    pub(crate) slice_bytes: u32,
+    pub(crate) chunk_bytes: u32,
     /// The last snapshot that came in vain.
-    pub(crate) spoiled: Option<Spoiled>,
+    pub(crate) download_backoff: Option<DownloadBackoff>,
     pub(crate) repair: Option<Repair>,
     pub(crate) list_change: Option<Box<ListChange>>,
     pub(crate) retirement: Retirement,
     pub(crate) outbox: Outbox,
-    pub(crate) chance: Chance,
+    pub(crate) rng: Rng,
     pub(crate) integrity_fault: Option<IntegrityFault>,
     pub(crate) last_round: Option<ElectionRound>,
     pub(crate) incidents: Incidents,
@@ -87,8 +87,8 @@ const SHORTEST_TIME: Duration = Duration::from_millis(1);
 /// How far a shutdown has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Shutdown {
-    NotWanted,
-    Wanted { deadline: Instant },
+    NotRequested,
+    Requested { deadline: Instant },
     Complete,
 }
 
@@ -150,13 +150,13 @@ impl Hash for Replica {
             was_voter,
             removed_at,
             finishing,
-            slice_bytes,
-            spoiled,
+            chunk_bytes,
+            download_backoff,
             repair,
             list_change,
             retirement,
             outbox,
-            chance,
+            rng,
             integrity_fault,
             last_round: _,
             incidents: _,
@@ -174,9 +174,9 @@ impl Hash for Replica {
         // The configuration never changes: it is enough to say whose it is.
         (config.node, epoch, voted, role, log, voters, repair).hash(state);
         (self.awaits_bootstrap(), discovery, list_change, retirement).hash(state);
-        (high_watermark, committed, outbox, chance, integrity_fault).hash(state);
+        (high_watermark, committed, outbox, rng, integrity_fault).hash(state);
         (persisted, announced_leader, storage_failed, shutdown).hash(state);
-        (was_voter, removed_at, finishing, slice_bytes, spoiled).hash(state);
+        (was_voter, removed_at, finishing, chunk_bytes, download_backoff).hash(state);
     }
 }
 
@@ -308,7 +308,7 @@ impl Replica {
             last => last,
         };
         let mut replica = Replica {
-            chance: Chance::new(config.seed),
+            rng: Rng::new(config.seed),
             epoch: Epoch(0),
             voted: None,
             role: Role::Unattached(Unattached { leader: None, election_deadline: None }),
@@ -324,8 +324,8 @@ impl Replica {
             committed,
             removed_at: recovered.removed_at,
             finishing: None,
-            slice_bytes: config.fetch_snapshot_max_bytes,
-            spoiled: None,
+            chunk_bytes: config.fetch_snapshot_max_bytes,
+            download_backoff: None,
             repair: loss.map(Repair::new),
             list_change: None,
             retirement: Retirement::default(),
@@ -341,15 +341,15 @@ impl Replica {
             persisted: recovered.election.clone(),
             announced_leader: None,
             storage_failed: false,
-            shutdown: Shutdown::NotWanted,
+            shutdown: Shutdown::NotRequested,
             may_fetch_at: None,
             config,
         };
         replica.list_change = replica.find_list_change(recovered.election.as_ref(), last_change);
-        let mut turn = Turn { now, output, election_write: None };
-        replica.resume(&mut turn, recovered.election);
-        replica.persist_election(&mut turn);
-        replica.finish(&mut turn, false);
+        let mut cx = Context { now, output, election_write: None };
+        replica.resume(&mut cx, recovered.election);
+        replica.persist_election(&mut cx);
+        replica.finish(&mut cx, false);
         Ok(replica)
     }
 
@@ -470,94 +470,92 @@ impl Replica {
 
     /// Processes one input and adds the resulting work to `output`. `now` must never decrease.
     pub fn step(&mut self, now: Instant, input: Input, output: &mut Output) {
-        let mut turn = Turn { now, output, election_write: None };
-        let turn = &mut turn;
+        let mut cx = Context { now, output, election_write: None };
+        let cx = &mut cx;
         let is_tick = matches!(input, Input::Tick);
         match input {
             Input::Request { id, via, request } => match request {
-                Request::DescribeReplica => self.on_describe_replica(turn, id),
-                Request::DescribeQuorum => self.on_describe_quorum(turn, id),
+                Request::DescribeReplica => self.on_describe_replica(cx, id),
+                Request::DescribeQuorum => self.on_describe_quorum(cx, id),
                 _ if self.storage_failed => {
                     let response = Response::TopLevel(ErrorCode::BROKER_NOT_AVAILABLE);
-                    self.outbox.answer_tool(turn, id, response);
+                    self.outbox.respond_now(cx, id, response);
                 }
                 _ if self.crosses_recovery(now, &request) => {
-                    self.outbox.answer_tool(turn, id, Response::TopLevel(REJECTION));
+                    self.outbox.respond_now(cx, id, Response::TopLevel(REJECTION));
                 }
-                Request::Vote(request) => self.on_vote_request(turn, id, &via, request),
+                Request::Vote(request) => self.on_vote_request(cx, id, &via, request),
                 Request::BeginQuorumEpoch(request) => {
-                    self.on_begin_quorum_epoch(turn, id, &via, request)
+                    self.on_begin_quorum_epoch(cx, id, &via, request)
                 }
-                Request::EndQuorumEpoch(request) => {
-                    self.on_end_quorum_epoch(turn, id, &via, request)
-                }
-                Request::Fetch(request) => self.on_fetch_request(turn, id, via, request),
-                Request::FetchSnapshot(request) => self.on_fetch_snapshot(turn, id, &via, &request),
-                Request::AddVoter(request) => self.on_add_voter(turn, id, request),
-                Request::RemoveVoter(voter) => self.on_remove_voter(turn, id, voter),
-                Request::UpdateVoter(request) => self.on_update_voter(turn, id, &via, request),
+                Request::EndQuorumEpoch(request) => self.on_end_quorum_epoch(cx, id, &via, request),
+                Request::Fetch(request) => self.on_fetch_request(cx, id, via, request),
+                Request::FetchSnapshot(request) => self.on_fetch_snapshot(cx, id, &via, &request),
+                Request::AddVoter(request) => self.on_add_voter(cx, id, request),
+                Request::RemoveVoter(voter) => self.on_remove_voter(cx, id, voter),
+                Request::UpdateVoter(request) => self.on_update_voter(cx, id, &via, request),
                 Request::UpdateKRaftVersion(request) => {
-                    self.on_update_kraft_version(turn, id, request)
+                    self.on_update_kraft_version(cx, id, request)
                 }
-                Request::AlterQuorum(target) => self.on_alter_quorum(turn, id, target),
+                Request::AlterQuorum(target) => self.on_alter_quorum(cx, id, target),
                 // The edge answers it: what a node supports is no matter of its state.
                 Request::ApiVersions => {
                     let supported = Some(KRaftVersion::SUPPORTED);
-                    self.outbox.answer_tool(turn, id, Response::ApiVersions(supported));
+                    self.outbox.respond_now(cx, id, Response::ApiVersions(supported));
                 }
             },
-            Input::Response { id, response } => self.on_response(turn, id, response),
+            Input::Response { id, response } => self.on_response(cx, id, response),
             Input::Propose { id, epoch, records } => {
-                self.on_propose(turn, id, epoch, records);
+                self.on_propose(cx, id, epoch, records);
                 // The tick that seals the open batch is already due, and runs the other timers too.
-                if matches!(turn.output.deadline, Some((at, Timeout::Linger)) if at <= now) {
+                if matches!(cx.output.deadline, Some((at, Timeout::Linger)) if at <= now) {
                     return;
                 }
             }
-            Input::Resign { epoch } => self.on_resign(turn, epoch),
-            Input::Durable { through } => self.on_durable(turn, through),
+            Input::Resign { epoch } => self.on_resign(cx, epoch),
+            Input::Durable { through } => self.on_durable(cx, through),
             Input::SnapshotFrozen { snapshot } => self.on_snapshot_frozen(snapshot),
-            Input::MoveLogStart { to } => self.on_move_log_start(turn, to),
+            Input::MoveLogStart { to } => self.on_move_log_start(cx, to),
             Input::SnapshotStored { id, through } => self.on_snapshot_stored(id, through),
-            Input::SnapshotReceived { id, result } => self.on_snapshot_received(turn, id, result),
-            Input::Storage(StorageTrouble::Failed) => self.on_storage_failed(turn),
-            Input::Shutdown => self.on_shutdown(turn),
-            Input::Tick => self.commit_read_index(turn),
+            Input::SnapshotReceived { id, result } => self.on_snapshot_received(cx, id, result),
+            Input::Storage(StorageTrouble::Failed) => self.on_storage_failed(cx),
+            Input::Shutdown => self.on_shutdown(cx),
+            Input::Tick => self.commit_read_index(cx),
         }
-        self.finish(turn, is_tick);
+        self.finish(cx, is_tick);
     }
 
     /// What every step ends with: timers that are due, what the role wants to send, the leader for listeners,
     /// and the next deadline.
-    fn finish(&mut self, turn: &mut Turn<'_>, is_tick: bool) {
+    fn finish(&mut self, cx: &mut Context<'_>, is_tick: bool) {
         if self.repair.is_some() {
-            self.check_repair(turn);
+            self.check_repair(cx);
         }
         if self.list_change.is_some() {
-            self.check_list_change(turn);
+            self.check_list_change(cx);
         }
-        self.expire(turn, is_tick);
-        self.act(turn);
-        self.check_shutdown(turn);
-        self.announce_leader(turn);
-        turn.output.deadline = self.deadline(turn.now);
+        self.expire(cx, is_tick);
+        self.send_requests(cx);
+        self.check_shutdown(cx);
+        self.announce_leader(cx);
+        cx.output.deadline = self.deadline(cx.now);
         debug_assert!(
-            turn.output.deadline.is_none_or(|(at, why)| at > turn.now || why == Timeout::Linger),
+            cx.output.deadline.is_none_or(|(at, why)| at > cx.now || why == Timeout::Linger),
             "a timer that is due must be acted on: {:?} as {}",
-            turn.output.deadline,
+            cx.output.deadline,
             self.role.name()
         );
     }
 
-    fn on_durable(&mut self, turn: &mut Turn<'_>, through: crate::io::WriteId) {
+    fn on_durable(&mut self, cx: &mut Context<'_>, through: crate::io::WriteId) {
         // A leader that does not wait for its disk hears of it late.
         // A write that spans a pause of the process says nothing about the disk either.
-        let is_stalled = |since| turn.now.since(since) > self.config.fetch_timeout;
+        let is_stalled = |since| cx.now.since(since) > self.config.fetch_timeout;
         let is_prompt = !matches!(self.role, Role::Leader(_))
             && !self.outbox.oldest_unfinished().is_some_and(is_stalled);
-        self.outbox.on_durable(turn, through, is_prompt);
+        self.outbox.on_durable(cx, through, is_prompt);
         self.log.on_durable(through);
-        self.advance_high_watermark(turn);
+        self.advance_high_watermark(cx);
     }
 
     /// The state machine's snapshot stands for the records below its end from now on.
@@ -577,32 +575,32 @@ impl Replica {
         self.voters.prune(end);
     }
 
-    fn on_move_log_start(&mut self, turn: &mut Turn<'_>, to: OffsetAndEpoch) {
+    fn on_move_log_start(&mut self, cx: &mut Context<'_>, to: OffsetAndEpoch) {
         let is_possible = self.log.snapshot(to).is_some() && to.offset > self.log.start();
         if !is_possible || self.storage_failed {
             return;
         }
         assert!(to.offset <= self.committed, "a snapshot {to} above {}", self.committed);
-        self.outbox.write(turn, Write::MoveStart { to });
+        self.outbox.write(cx, Write::MoveStart { to });
         self.log.move_start(to);
-        turn.output.events.push(Event::LogStart(to));
+        cx.output.events.push(Event::LogStart(to));
     }
 
-    fn on_storage_failed(&mut self, turn: &mut Turn<'_>) {
+    fn on_storage_failed(&mut self, cx: &mut Context<'_>) {
         if matches!(self.role, Role::Leader(_)) {
-            self.become_resigned(turn, reasons::STORAGE_FAILED);
+            self.become_resigned(cx, reasons::STORAGE_FAILED);
         }
         self.storage_failed = true;
     }
 
-    fn on_resign(&mut self, turn: &mut Turn<'_>, epoch: Epoch) {
+    fn on_resign(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
         if matches!(self.role, Role::Leader(_)) && epoch == self.epoch {
-            self.become_resigned(turn, reasons::STATE_MACHINE_RESIGNED);
+            self.become_resigned(cx, reasons::STATE_MACHINE_RESIGNED);
         }
     }
 
     /// Asks for the election state to be written if epoch, leader or vote changed; at most once a step.
-    pub(crate) fn persist_election(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn persist_election(&mut self, cx: &mut Context<'_>) {
         let state = ElectionState {
             epoch: self.epoch,
             leader: self.role.leader(self.config.node),
@@ -622,31 +620,31 @@ impl Replica {
         }
         self.persisted = Some(state.clone());
         let write = Write::ElectionState(state);
-        match turn.election_write {
+        match cx.election_write {
             Some(place) => {
                 assert!(
-                    place + 1 == turn.output.writes.len(),
+                    place + 1 == cx.output.writes.len(),
                     "the election state precedes the step's appends"
                 );
-                turn.output.writes[place].1 = write;
+                cx.output.writes[place].1 = write;
             }
             None => {
-                turn.election_write = Some(turn.output.writes.len());
-                self.outbox.write(turn, write);
+                cx.election_write = Some(cx.output.writes.len());
+                self.outbox.write(cx, write);
             }
         }
     }
 
     /// Writes the election state if it lists other voters than the current ones.
-    pub(crate) fn persist_voter_list(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn persist_voter_list(&mut self, cx: &mut Context<'_>) {
         let voters = self.voters.voters();
         self.persisted.take_if(|state| !voters.ids().eq(state.voters.iter().copied()));
-        self.persist_election(turn);
+        self.persist_election(cx);
     }
 
     /// Tells listeners who leads. This node itself counts from the moment on at which its first record is
     /// committed, so that its state machine has seen every record of older epochs.
-    fn announce_leader(&mut self, turn: &mut Turn<'_>) {
+    fn announce_leader(&mut self, cx: &mut Context<'_>) {
         let leader = match &self.role {
             Role::Leader(_) => self.high_watermark.map(|_| self.config.node),
             _ => self.other_leader(),
@@ -654,7 +652,7 @@ impl Replica {
         let now = Some((self.epoch, leader));
         if self.announced_leader != now {
             self.announced_leader = now;
-            turn.output.events.push(Event::Leader { epoch: self.epoch, leader });
+            cx.output.events.push(Event::Leader { epoch: self.epoch, leader });
         }
     }
 
@@ -674,7 +672,7 @@ impl Replica {
     /// log alone, and then the others cannot elect anybody without its vote, which it refuses to shorter logs (Ongaro 4.2.2).
     ///
     /// Differs from Kafka, where the last two voters stop for good when one removes itself and dies before that is committed.
-    pub(crate) fn may_stand(&self) -> bool {
+    pub(crate) fn is_eligible(&self) -> bool {
         // A start forgets what was committed, but for the removal that the directory remembers.
         let removal_end = self.removed_at.map_or(Offset::ZERO, |at| Offset(at.0.saturating_add(1)));
         self.is_voter() || self.voters.may_need(&self.config.key(), self.committed.max(removal_end))
@@ -709,7 +707,7 @@ impl Replica {
             && self.retirement.rejected_by.is_none()
             && !self.is_under_repair()
             && self.takes_part()
-            && self.may_stand()
+            && self.is_eligible()
             && self.epoch.next().is_some()
             && !self.awaits_bootstrap()
             && self.stuck_deadline().is_none_or(|at| at > now)
@@ -720,7 +718,7 @@ impl Replica {
         self.outbox.oldest_unfinished().map(|since| since + self.config.check_quorum_timeout())
     }
 
-    pub(crate) fn odd(&self, turn: &mut Turn<'_>, peer: Option<NodeId>, what: String) {
-        turn.output.events.push(Event::Refused { peer, what });
+    pub(crate) fn report_invalid(&self, cx: &mut Context<'_>, peer: Option<NodeId>, what: String) {
+        cx.output.events.push(Event::Refused { peer, what });
     }
 }

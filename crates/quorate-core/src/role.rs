@@ -21,12 +21,12 @@ mod resigned;
 mod unattached;
 
 pub(crate) use candidate::Candidate;
-pub(crate) use download::{Download, Misfit, Spoiled};
+pub(crate) use download::{Download, DownloadBackoff, Mismatch};
 pub(crate) use follower::Follower;
 pub(crate) use leader::{
-    Change, ChangeKind, Late, Leader, Parked, Reassignment, Stage, TargetRequest,
+    Change, ChangeKind, Leader, Parked, Reassignment, Stage, TargetRequest, Window,
 };
-pub(crate) use prospective::{Early, Prospective, Tally};
+pub(crate) use prospective::{EarlyRound, Prospective, Tally};
 pub(crate) use resigned::Resigned;
 pub(crate) use unattached::Unattached;
 
@@ -36,7 +36,7 @@ use core::mem;
 
 use crate::ids::{Endpoints, Epoch, Instant, NodeId, ReplicaKey};
 use crate::io::{Event, NotAppended};
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -77,20 +77,20 @@ impl Replica {
     /// Moves to an epoch whose leader is unknown, or known by id alone.
     pub(crate) fn become_unattached(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         epoch: Epoch,
         leader: Option<NodeId>,
         reason: &'static str,
     ) {
-        let election_deadline = self.unattached_deadline(turn.now);
+        let election_deadline = self.unattached_deadline(cx.now);
         self.enter_epoch(epoch);
         let role = Unattached { leader, election_deadline };
-        self.enter(turn, Role::Unattached(role), reason);
+        self.enter(cx, Role::Unattached(role), reason);
     }
 
     /// When an Unattached replica campaigns: as long as before if it waited already, else a fresh time.
     fn unattached_deadline(&mut self, now: Instant) -> Option<Instant> {
-        if !self.may_stand() {
+        if !self.is_eligible() {
             return None;
         }
         let waiting = match &self.role {
@@ -107,13 +107,13 @@ impl Replica {
     }
 
     pub(crate) fn fresh_election_deadline(&mut self, now: Instant) -> Instant {
-        now + self.chance.spread(self.config.election_timeout)
+        now + self.rng.spread(self.config.election_timeout)
     }
 
     /// Follows the leader of an epoch, which is not this replica.
     pub(crate) fn become_follower(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         epoch: Epoch,
         leader: NodeId,
         endpoints: Endpoints,
@@ -127,13 +127,13 @@ impl Replica {
             "epoch {epoch} has the leader {known:?} already, not {leader}"
         );
         self.enter_epoch(epoch);
-        let role = Follower::new(leader, endpoints, turn.now + self.config.fetch_timeout);
-        self.enter(turn, Role::Follower(role), reason);
+        let role = Follower::new(leader, endpoints, cx.now + self.config.fetch_timeout);
+        self.enter(cx, Role::Follower(role), reason);
     }
 
     /// Asks whether an election could be won, before the epoch is raised (KIP-996).
-    pub(crate) fn become_prospective(&mut self, turn: &mut Turn<'_>, reason: &'static str) {
-        assert!(self.may_stand(), "only voters campaign");
+    pub(crate) fn become_prospective(&mut self, cx: &mut Context<'_>, reason: &'static str) {
+        assert!(self.is_eligible(), "only voters campaign");
         let (leader, endpoints) = match &self.role {
             Role::Unattached(role) => (role.leader, Endpoints::new()),
             Role::Follower(role) => (Some(role.leader), role.endpoints.clone()),
@@ -142,82 +142,82 @@ impl Replica {
                 unreachable!("{} does not become prospective", self.role.name())
             }
         };
-        let early = self.early(turn.now);
+        let early = self.early(cx.now);
         let election_deadline = match early {
-            Some(early) => self.early_round_deadline(turn.now, early),
-            None => self.fresh_election_deadline(turn.now),
+            Some(early) => self.early_round_deadline(cx.now, early),
+            None => self.fresh_election_deadline(cx.now),
         };
         let tally = Tally::new(self.config.node, self.voters.voters());
         let role = Prospective { leader, endpoints, tally, election_deadline, early, restarts: 0 };
-        self.enter(turn, Role::Prospective(role), reason);
+        self.enter(cx, Role::Prospective(role), reason);
         self.begin_round(true);
-        self.delay_pre_votes(turn.now);
-        self.try_candidacy(turn);
+        self.delay_pre_votes(cx.now);
+        self.try_candidacy(cx);
     }
 
     /// A Prospective whose pre-vote is won raises the epoch and votes for itself.
-    pub(crate) fn try_candidacy(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn try_candidacy(&mut self, cx: &mut Context<'_>) {
         if let Role::Prospective(role) = &self.role
             && role.tally.is_won()
             && self.has_previous_majority(&role.tally)
         {
-            self.become_candidate(turn, "won the pre-vote");
+            self.become_candidate(cx, "won the pre-vote");
         }
     }
 
-    pub(crate) fn become_candidate(&mut self, turn: &mut Turn<'_>, reason: &'static str) {
+    pub(crate) fn become_candidate(&mut self, cx: &mut Context<'_>, reason: &'static str) {
         assert!(matches!(self.role, Role::Prospective(_)), "a pre-vote comes first");
-        assert!(self.may_stand(), "only voters campaign");
+        assert!(self.is_eligible(), "only voters campaign");
         let epoch = self.epoch.next().expect("only campaigns while an epoch is left");
-        self.end_round(turn, Some(true));
+        self.end_round(cx, Some(true));
         self.enter_epoch(epoch);
         self.voted = Some(self.config.key());
-        let election_deadline = self.fresh_election_deadline(turn.now);
+        let election_deadline = self.fresh_election_deadline(cx.now);
         let tally = Tally::new(self.config.node, self.voters.voters());
         let candidate = Candidate { tally, election_deadline, has_worse_rival: false };
-        self.enter(turn, Role::Candidate(candidate), reason);
+        self.enter(cx, Role::Candidate(candidate), reason);
         self.begin_round(false);
-        self.try_leadership(turn);
+        self.try_leadership(cx);
     }
 
     /// A Candidate with a majority of votes leads.
-    pub(crate) fn try_leadership(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn try_leadership(&mut self, cx: &mut Context<'_>) {
         let Role::Candidate(role) = &self.role else {
             return;
         };
         if !role.tally.is_won() || !self.has_previous_majority(&role.tally) {
             return;
         }
-        assert!(self.may_stand(), "only voters lead");
+        assert!(self.is_eligible(), "only voters lead");
         let granting: Vec<NodeId> = role.tally.granted().collect();
-        self.end_round(turn, Some(true));
+        self.end_round(cx, Some(true));
         self.voted = None;
         self.high_watermark = None;
         let mut leader = Leader::new(
-            turn.now,
+            cx.now,
             self.log.end(),
             self.config.key(),
             self.voters.voters(),
             self.config.check_quorum_timeout(),
         );
         if !self.voters.kraft_version().is_reconfigurable() {
-            let introduced =
+            let volatile_voters =
                 self.voters.voters().with_updated(self.config.node, self.config.voter());
-            leader.introduced = Some(introduced);
+            leader.volatile_voters = Some(volatile_voters);
         }
-        self.enter(turn, Role::Leader(Box::new(leader)), "won the election");
-        self.append_start_of_epoch(turn, granting);
+        self.enter(cx, Role::Leader(Box::new(leader)), "won the election");
+        self.append_start_of_epoch(cx, granting);
     }
 
     /// A leader gives up its epoch; nobody leads the rest of it.
-    pub(crate) fn become_resigned(&mut self, turn: &mut Turn<'_>, reason: &'static str) {
+    pub(crate) fn become_resigned(&mut self, cx: &mut Context<'_>, reason: &'static str) {
         let Role::Leader(leader) = &self.role else {
             unreachable!("{} does not resign", self.role.name())
         };
         let preferred = leader.successors(self.config.node, self.voters.voters());
-        let role = self.resigned(turn.now, preferred);
+        let role = self.resigned(cx.now, preferred);
         self.high_watermark = None;
-        self.enter(turn, Role::Resigned(role), reason);
+        self.enter(cx, Role::Resigned(role), reason);
     }
 
     /// A Resigned that tells every other voter, and lets these succeed it, best first.
@@ -241,22 +241,22 @@ impl Replica {
     }
 
     /// The one place where the role changes.
-    fn enter(&mut self, turn: &mut Turn<'_>, role: Role, reason: &'static str) {
+    fn enter(&mut self, cx: &mut Context<'_>, role: Role, reason: &'static str) {
         if matches!(self.role, Role::Prospective(_) | Role::Candidate(_)) {
-            self.end_round(turn, Some(false));
+            self.end_round(cx, Some(false));
         }
         let left = mem::replace(&mut self.role, role);
         self.outbox.forget_requests();
-        turn.output.events.push(Event::Role { role: self.role.name(), epoch: self.epoch, reason });
-        self.note_leader(turn.now);
+        cx.output.events.push(Event::Role { role: self.role.name(), epoch: self.epoch, reason });
+        self.note_leader(cx.now);
         // Before any answer that tells of the new epoch: it waits for this write.
         if !matches!(self.role, Role::Prospective(_) | Role::Resigned(_)) {
-            self.persist_election(turn);
+            self.persist_election(cx);
         }
         match left {
-            Role::Leader(leader) => self.leave_leader(turn, *leader),
+            Role::Leader(leader) => self.leave_leader(cx, *leader),
             Role::Follower(mut follower) => {
-                turn.output.snapshot_writes.extend(follower.give_up_download());
+                cx.output.snapshot_writes.extend(follower.abandon_download());
             }
             _ => {}
         }
@@ -265,16 +265,16 @@ impl Replica {
     /// Whoever leaves Leader answers everybody at once.
     ///
     /// Differs from Kafka, where a leader that becomes Unattached leaves Fetches hanging.
-    fn leave_leader(&mut self, turn: &mut Turn<'_>, leader: Leader) {
+    fn leave_leader(&mut self, cx: &mut Context<'_>, leader: Leader) {
         for parked in leader.parked {
-            self.refuse_fetch(turn, &parked);
+            self.refuse_fetch(cx, &parked);
         }
-        self.fail_change(turn, leader.change);
-        self.fail_target_request(turn, leader.target_request);
-        self.fail_endpoint_probes(turn, leader.endpoint_probes);
+        self.fail_change(cx, leader.change);
+        self.fail_target_request(cx, leader.target_request);
+        self.fail_endpoint_probes(cx, leader.endpoint_probes);
         let reason = NotAppended::NotLeader { epoch: self.epoch, leader: self.other_leader() };
         for (id, _) in leader.open.proposals {
-            turn.output.events.push(Event::NotAppended { id, reason: reason.clone() });
+            cx.output.events.push(Event::NotAppended { id, reason: reason.clone() });
         }
     }
 }

@@ -24,7 +24,7 @@ pub(crate) use self::endpoint_probe::EndpointProbes;
 use crate::ids::{Endpoints, Epoch, Instant, NodeId, Offset, ReplicaKey};
 use crate::io::{CorrelationId, Destination, RequestId};
 use crate::message::{CurrentLeader, ErrorCode, Received, Response, Unreachable, Via};
-use crate::outbox::{Answered, RequestKind, Turn};
+use crate::outbox::{Completed, Context, RequestKind};
 use crate::reasons::NAMED_AS_LEADER;
 use crate::replica::Replica;
 use crate::role::Role;
@@ -39,37 +39,37 @@ pub(crate) enum Handled {
     /// The answer helps nobody: ask the peer again after a backoff.
     BackOff,
     /// Go on with the error and payload.
-    GoOn,
+    Continue,
 }
 
 impl Replica {
     /// Sends what the role wants to be sent.
-    pub(crate) fn act(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn send_requests(&mut self, cx: &mut Context<'_>) {
         if !self.takes_part() && !matches!(self.role, Role::Resigned(_)) {
             return;
         }
-        self.send_repair_probes(turn);
-        self.send_identity_probes(turn);
-        self.send_own_voter(turn);
+        self.send_repair_probes(cx);
+        self.send_identity_probes(cx);
+        self.send_own_voter(cx);
         match &self.role {
-            Role::Prospective(_) | Role::Candidate(_) => self.send_votes(turn),
+            Role::Prospective(_) | Role::Candidate(_) => self.send_votes(cx),
             Role::Leader(leader) => {
                 if leader.reassignment.is_some() || leader.target_request.is_some() {
-                    self.go_on_reassigning(turn);
+                    self.continue_reassignment(cx);
                 }
-                self.send_begin_quorum_epochs(turn);
+                self.send_begin_quorum_epochs(cx);
                 if let Role::Leader(leader) = &self.role
                     && (leader.rounds.is_pending() || leader.transfer.is_some())
                 {
-                    self.run_rounds(turn);
-                    self.run_transfer(turn);
+                    self.run_rounds(cx);
+                    self.run_transfer(cx);
                 }
             }
-            Role::Resigned(_) => self.send_end_quorum_epochs(turn),
+            Role::Resigned(_) => self.send_end_quorum_epochs(cx),
             Role::Follower(_) | Role::Unattached(_)
-                if self.may_fetch_at.is_none_or(|at| at <= turn.now) =>
+                if self.may_fetch_at.is_none_or(|at| at <= cx.now) =>
             {
-                self.send_fetch(turn)
+                self.send_fetch(cx)
             }
             Role::Follower(_) | Role::Unattached(_) => {}
         }
@@ -78,17 +78,17 @@ impl Replica {
     /// A peer answered, or never will.
     pub(crate) fn on_response(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: CorrelationId,
         response: Result<Response<Received>, Unreachable>,
     ) {
         // An answer to a request of an earlier role, or one that timed out, means nothing any more.
-        let Some(Answered { by: from, kind, sent }) = self.outbox.take(id) else {
+        let Some(Completed { by: from, kind, sent }) = self.outbox.take(id) else {
             return;
         };
         let before = self.progress();
-        let may_be_held = !matches!(&self.role, Role::Follower(role) if !role.lets_fetch_wait());
-        let handled = match self.screen_response(turn.now, (from, kind), response) {
+        let may_be_held = !matches!(&self.role, Role::Follower(role) if !role.allows_long_poll());
+        let handled = match self.screen_response(cx.now, (from, kind), response) {
             // With a broken disk nothing can be taken over; that it was heard ends a resignation's retries.
             Ok(_) if self.storage_failed() => {
                 if let Role::Resigned(role) = &mut self.role {
@@ -100,76 +100,76 @@ impl Replica {
                 self.unreachable.remove(&from);
                 match (kind, response) {
                     (_, Response::TopLevel(error)) => {
-                        return self.on_unreachable(turn, from, kind, Unreachable::TopLevel(error));
+                        return self.on_unreachable(cx, from, kind, Unreachable::TopLevel(error));
                     }
                     (RequestKind::Vote, Response::Vote(response)) => {
-                        self.on_vote_response(turn, from, response)
+                        self.on_vote_response(cx, from, response)
                     }
                     (RequestKind::BeginQuorumEpoch, Response::BeginQuorumEpoch(response)) => {
-                        self.on_begin_quorum_epoch_response(turn, from, &response)
+                        self.on_begin_quorum_epoch_response(cx, from, &response)
                     }
                     (RequestKind::EndQuorumEpoch, Response::EndQuorumEpoch(response)) => {
-                        self.on_end_quorum_epoch_response(turn, from, &response)
+                        self.on_end_quorum_epoch_response(cx, from, &response)
                     }
                     (RequestKind::Fetch, Response::Fetch(response)) => {
-                        self.on_fetch_response(turn, from, response)
+                        self.on_fetch_response(cx, from, response)
                     }
                     (RequestKind::StaleFetch, Response::Fetch(_)) => return,
                     (RequestKind::FetchSnapshot, Response::FetchSnapshot(response)) => {
-                        self.on_fetch_snapshot_response(turn, from, response)
+                        self.on_fetch_snapshot_response(cx, from, response)
                     }
                     (RequestKind::RepairProbe, Response::Fetch(response)) => {
-                        return self.on_repair_probe_response(turn, from, &response);
+                        return self.on_repair_probe_response(cx, from, &response);
                     }
                     (RequestKind::IdentityProbe, Response::Vote(response)) => {
-                        return self.on_identity_probe(turn, from, Ok(response.error));
+                        return self.on_identity_probe(cx, from, Ok(response.error));
                     }
                     (RequestKind::ApiVersions, Response::ApiVersions(supported)) => {
-                        self.on_api_versions_response(turn, from, supported)
+                        self.on_api_versions_response(cx, from, supported)
                     }
                     (RequestKind::UpdateVoter, Response::UpdateVoter(response)) => {
-                        self.on_update_voter_response(turn, &response)
+                        self.on_update_voter_response(cx, &response)
                     }
                     (
                         RequestKind::Join,
                         Response::AddVoter(outcome) | Response::RemoveVoter(outcome),
-                    ) => self.on_join_response(turn, &outcome),
-                    _ => return self.on_unreachable(turn, from, kind, Unreachable::Malformed),
+                    ) => self.on_join_response(cx, &outcome),
+                    _ => return self.on_unreachable(cx, from, kind, Unreachable::Malformed),
                 }
             }
-            Err(unreachable) => return self.on_unreachable(turn, from, kind, unreachable),
+            Err(unreachable) => return self.on_unreachable(cx, from, kind, unreachable),
         };
         // A leader holds a Fetch, if it may, until it has something to say, or leads no more. How long a piece of a snapshot
         // takes says more of its size.
         let is_prompt = match kind {
-            RequestKind::Fetch => !may_be_held || self.brought_news(&before),
+            RequestKind::Fetch => !may_be_held || self.has_progressed(&before),
             RequestKind::FetchSnapshot | RequestKind::Join => false,
             _ => true,
         };
         if let Some(sent) = sent
             && is_prompt
         {
-            self.outbox.note_answer_time(turn.now.since(sent));
+            self.outbox.note_round_trip(cx.now.since(sent));
         }
         if self.epoch > before.0 {
-            self.pace_epochs(turn.now);
+            self.throttle_epochs(cx.now);
         }
         if matches!(handled, Handled::BackOff) {
             // The search for a leader is paced: servers that know none have no better answer soon.
             let is_search = kind.is_fetch() && self.leader() != Some(from);
-            let search_pace =
+            let search_backoff =
                 if is_search { self.config.election_timeout / 10 } else { Duration::ZERO };
-            self.outbox.back_off(from, turn.now + self.config.retry_backoff.max(search_pace));
+            self.outbox.back_off(from, cx.now + self.config.retry_backoff.max(search_backoff));
         } else if kind == RequestKind::Fetch {
-            let may_ask_at = sent.map_or(turn.now, |sent| sent + self.config.retry_backoff);
-            let is_idle = may_ask_at > turn.now && self.progress() == before;
-            self.pace_fetches(from, may_ask_at, is_idle);
+            let retry_at = sent.map_or(cx.now, |sent| sent + self.config.retry_backoff);
+            let is_idle = retry_at > cx.now && self.progress() == before;
+            self.throttle_fetches(from, retry_at, is_idle);
         }
     }
 
     /// An answer has raised the epoch, which forgets every backoff: whoever is told so again and again asks once in a
     /// retry backoff.
-    fn pace_epochs(&mut self, now: Instant) {
+    fn throttle_epochs(&mut self, now: Instant) {
         let backoff = self.config.retry_backoff;
         self.may_fetch_at = Some(match self.may_fetch_at {
             Some(last) if now.since(last) < backoff => last + backoff,
@@ -182,7 +182,7 @@ impl Replica {
     }
 
     /// Whether an answer brought something of the leader that was known before it.
-    fn brought_news(&self, before: &Progress) -> bool {
+    fn has_progressed(&self, before: &Progress) -> bool {
         let now = self.progress();
         (now.0, now.1) == (before.0, before.1) && now != *before
     }
@@ -191,7 +191,7 @@ impl Replica {
     /// a retry backoff.
     ///
     /// Differs from Kafka, which asks thousands of times a second.
-    fn pace_fetches(&mut self, from: NodeId, may_ask_at: Instant, is_idle: bool) {
+    fn throttle_fetches(&mut self, from: NodeId, retry_at: Instant, is_idle: bool) {
         let Role::Follower(role) = &mut self.role else {
             return;
         };
@@ -201,7 +201,7 @@ impl Replica {
         let was_idle = core::mem::replace(&mut role.was_idle, is_idle);
         // Once may be chance: a leader that has just learnt something, or has no more room for parked Fetches.
         if was_idle && is_idle {
-            self.outbox.pause(from, may_ask_at);
+            self.outbox.pause(from, retry_at);
         }
     }
 
@@ -228,9 +228,9 @@ impl Replica {
     /// The same for whoever asks as only one can that does not lead.
     ///
     /// Differs from Kafka: a Java replica that lost its disk, and hears that it leads, stops.
-    fn current_leader_for(&self, asker: NodeId, via: &Via) -> CurrentLeader {
+    fn current_leader_for(&self, sender: NodeId, via: &Via) -> CurrentLeader {
         let current = self.current_leader(via);
-        match current.leader == Some(asker) {
+        match current.leader == Some(sender) {
             true => CurrentLeader { leader: None, endpoint: None, ..current },
             false => current,
         }
@@ -248,22 +248,22 @@ impl Replica {
         // Differs from Kafka: our own id in another's mouth, or an epoch near the end of int32, stops a Java
         // replica or its whole quorum. Nothing of such a request is taken over.
         if sender == self.config.node {
-            return Err(Refusal::Odd(format!(
+            return Err(Refusal::Invalid(format!(
                 "a request in epoch {epoch} uses this node's own id"
             )));
         }
         if !self.epoch.may_jump_to(epoch) {
             let ours = self.epoch;
             let what = format!("epoch {epoch} is too far ahead of this node's epoch {ours}");
-            return Err(Refusal::Odd(what));
+            return Err(Refusal::Invalid(what));
         }
         Ok(())
     }
 
     /// Reports a request that no correct peer sends, and rejects it as a whole.
-    fn refuse_odd(&mut self, turn: &mut Turn<'_>, id: RequestId, from: NodeId, what: String) {
-        self.odd(turn, Some(from), what);
-        self.outbox.answer(turn, id, Response::TopLevel(ErrorCode::INVALID_REQUEST));
+    fn reject_invalid(&mut self, cx: &mut Context<'_>, id: RequestId, from: NodeId, what: String) {
+        self.report_invalid(cx, Some(from), what);
+        self.outbox.respond(cx, id, Response::TopLevel(ErrorCode::INVALID_REQUEST));
     }
 
     /// Whether this replica is the one that the sender means (KIP-853).
@@ -277,7 +277,7 @@ impl Replica {
     /// A leader made itself known by a request: follow it if that is news.
     fn learn_leader(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         epoch: Epoch,
         leader: NodeId,
         endpoints: &Endpoints,
@@ -287,8 +287,8 @@ impl Replica {
             && let Some(known) = self.leader()
             && known != leader
         {
-            self.raise_conflicting_leader(turn.now, epoch, leader);
-            return Err(Refusal::Odd(format!(
+            self.raise_conflicting_leader(cx.now, epoch, leader);
+            return Err(Refusal::Invalid(format!(
                 "node {leader} claims to lead epoch {epoch}, whose leader is node {known}"
             )));
         }
@@ -297,14 +297,14 @@ impl Replica {
         } else {
             self.known_endpoints(leader)
         };
-        self.maybe_follow(turn, epoch, Some(leader), endpoints, reason);
+        self.maybe_follow(cx, epoch, Some(leader), endpoints, reason);
         Ok(())
     }
 
     /// Moves to a higher epoch, or to the leader of this one if it was not known, or not so well.
     fn maybe_follow(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         epoch: Epoch,
         leader: Option<NodeId>,
         endpoints: Endpoints,
@@ -318,19 +318,19 @@ impl Replica {
         };
         match leader {
             Some(leader) if !endpoints.is_empty() => {
-                let is_news =
+                let is_new =
                     epoch > self.epoch || stored.is_some_and(|stored| endpoints.len() > stored);
-                if is_news {
-                    self.become_follower(turn, epoch, leader, endpoints, reason);
+                if is_new {
+                    self.become_follower(cx, epoch, leader, endpoints, reason);
                 }
-                is_news
+                is_new
             }
             leader => {
-                let is_news = epoch > self.epoch;
-                if is_news {
-                    self.become_unattached(turn, epoch, leader, reason);
+                let is_new = epoch > self.epoch;
+                if is_new {
+                    self.become_unattached(cx, epoch, leader, reason);
                 }
-                is_news
+                is_new
             }
         }
     }
@@ -341,7 +341,7 @@ impl Replica {
     /// answer brings nothing new: here all of these are followed by a backoff.
     pub(crate) fn check_response(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         error: ErrorCode,
         current: &CurrentLeader,
@@ -355,11 +355,15 @@ impl Replica {
         if !self.epoch.may_jump_to(current.epoch) {
             let Some(next) = self.epoch.step_towards(current.epoch, current.leader.is_some())
             else {
-                self.odd(turn, Some(from), format!("epoch {} is out of range", current.epoch));
+                self.report_invalid(
+                    cx,
+                    Some(from),
+                    format!("epoch {} is out of range", current.epoch),
+                );
                 return Handled::BackOff;
             };
             if next < current.epoch {
-                self.become_unattached(turn, next, None, "a peer is in a much later epoch");
+                self.become_unattached(cx, next, None, "a peer is in a much later epoch");
                 return Handled::Done;
             }
         }
@@ -373,18 +377,18 @@ impl Replica {
             && self.leader().is_some()
             && self.leader() != current.leader;
         if contradicts && let Some(other) = current.leader {
-            self.raise_conflicting_leader(turn.now, current.epoch, other);
+            self.raise_conflicting_leader(cx.now, current.epoch, other);
         }
         if contradicts || (is_mine && !matches!(self.role, Role::Leader(_) | Role::Resigned(_))) {
             let (epoch, leader) = (current.epoch, current.leader.unwrap_or(self.config.node));
             let what =
                 format!("the response wrongly names node {leader} {NAMED_AS_LEADER} {epoch}");
-            self.odd(turn, Some(from), what);
+            self.report_invalid(cx, Some(from), what);
             return Handled::BackOff;
         }
         if is_mine && current.epoch > self.epoch {
-            self.odd(
-                turn,
+            self.report_invalid(
+                cx,
                 Some(from),
                 format!("the response names this node {NAMED_AS_LEADER} {}", current.epoch),
             );
@@ -392,11 +396,11 @@ impl Replica {
         }
         // Differs from Kafka: a candidate does not follow on hearsay. Who really leads its epoch announces itself at once, and
         // goes on doing so; a voter that lies, or errs, could else end every election.
-        let is_hearsay = matches!(self.role, Role::Candidate(_))
+        let is_second_hand = matches!(self.role, Role::Candidate(_))
             && current.epoch == self.epoch
             && current.leader.is_some();
-        if is_hearsay {
-            return if error == ErrorCode::NONE { Handled::GoOn } else { Handled::BackOff };
+        if is_second_hand {
+            return if error == ErrorCode::NONE { Handled::Continue } else { Handled::BackOff };
         }
         let must_move = current.epoch > self.epoch
             || error == ErrorCode::FENCED_LEADER_EPOCH
@@ -404,7 +408,7 @@ impl Replica {
         if must_move {
             let endpoints = self.endpoints_of(current);
             let moved = self.maybe_follow(
-                turn,
+                cx,
                 current.epoch,
                 current.leader,
                 endpoints,
@@ -417,22 +421,22 @@ impl Replica {
         if current.leader.is_some() && is_leaderless {
             let endpoints = self.endpoints_of(current);
             self.maybe_follow(
-                turn,
+                cx,
                 current.epoch,
                 current.leader,
                 endpoints,
                 "learned from a response",
             );
-            return if error == ErrorCode::NONE { Handled::GoOn } else { Handled::Done };
+            return if error == ErrorCode::NONE { Handled::Continue } else { Handled::Done };
         }
         if error == ErrorCode::BROKER_NOT_AVAILABLE || error == ErrorCode::INVALID_VOTER_KEY {
             return Handled::BackOff;
         }
         if error == ErrorCode::INVALID_REQUEST {
-            self.odd(turn, Some(from), "the peer responded with INVALID_REQUEST".into());
+            self.report_invalid(cx, Some(from), "the peer responded with INVALID_REQUEST".into());
             return Handled::BackOff;
         }
-        Handled::GoOn
+        Handled::Continue
     }
 
     /// Where the leader listens that an answer names, as far as the answer or the voter set tells.
@@ -457,5 +461,5 @@ enum Refusal {
     /// An ordinary error for the partition.
     Partition(ErrorCode),
     /// Something that no correct peer sends: the whole request is refused, and a line is logged.
-    Odd(alloc::string::String),
+    Invalid(alloc::string::String),
 }

@@ -4,15 +4,15 @@ use alloc::vec::Vec;
 
 use crate::ids::Endpoints;
 use crate::io::ElectionState;
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::reasons;
 use crate::replica::Replica;
 use crate::role::{Candidate, Follower, Role, Tally, Unattached};
 
 impl Replica {
     /// Takes up the stored epoch, vote and leader. The first row that fits counts.
-    pub(crate) fn resume(&mut self, turn: &mut Turn<'_>, stored: Option<ElectionState>) {
-        let now = turn.now;
+    pub(crate) fn resume(&mut self, cx: &mut Context<'_>, stored: Option<ElectionState>) {
+        let now = cx.now;
         let me = self.config.key();
         let log_epoch = self.log.last_epoch();
         let (epoch, leader, voted) = match stored {
@@ -32,7 +32,7 @@ impl Replica {
             }
             // Differs from Kafka: with a leader known, the lost election is over.
             None if own_vote
-                && self.may_stand()
+                && self.is_eligible()
                 && self.config.campaigns
                 && !self.suspects_fork()
                 && !self.is_under_repair() =>
@@ -52,7 +52,8 @@ impl Replica {
                         now + self.config.fetch_timeout,
                     )),
                     leader => {
-                        let deadline = self.may_stand().then(|| self.fresh_election_deadline(now));
+                        let deadline =
+                            self.is_eligible().then(|| self.fresh_election_deadline(now));
                         Role::Unattached(Unattached { leader, election_deadline: deadline })
                     }
                 }
@@ -63,29 +64,29 @@ impl Replica {
         }
         let event =
             crate::io::Event::Role { role: self.role.name(), epoch, reason: reasons::STARTED };
-        turn.output.events.push(event);
+        cx.output.events.push(event);
         self.note_leader(now);
         if matches!(self.role, Role::Candidate(_)) {
             self.begin_round(false);
         }
         if self.is_only_voter() {
-            self.lead_alone(turn);
+            self.lead_alone(cx);
         }
     }
 
     /// The only voter needs nobody's vote.
-    pub(crate) fn lead_alone(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn lead_alone(&mut self, cx: &mut Context<'_>) {
         match &self.role {
-            Role::Candidate(_) => return self.try_leadership(turn),
+            Role::Candidate(_) => return self.try_leadership(cx),
             Role::Resigned(_) => {
                 if let Some(epoch) = self.epoch.next() {
-                    self.become_unattached(turn, epoch, None, "the only voter");
+                    self.become_unattached(cx, epoch, None, "the only voter");
                 }
             }
             _ => {}
         }
-        if self.can_campaign(turn.now) {
-            self.become_prospective(turn, "the only voter");
+        if self.can_campaign(cx.now) {
+            self.become_prospective(cx, "the only voter");
         }
     }
 

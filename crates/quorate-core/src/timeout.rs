@@ -5,46 +5,46 @@ use core::time::Duration;
 use crate::ids::{Instant, Offset};
 use crate::io::{Event, Timeout};
 use crate::message::Unreachable;
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::reasons;
 use crate::replica::{Replica, Shutdown};
-use crate::role::{Late, Role};
+use crate::role::{Role, Window};
 
 /// The longest time for which a stopping sole voter waits for its observers.
 const OBSERVER_DRAIN: Duration = Duration::from_secs(1);
 
 impl Replica {
     /// Acts on all that is due. A tick also cuts the open batch.
-    pub(crate) fn expire(&mut self, turn: &mut Turn<'_>, is_tick: bool) {
-        for (peer, kind) in self.outbox.expire(turn.now) {
-            self.on_unreachable(turn, peer, kind, Unreachable::TimedOut);
+    pub(crate) fn expire(&mut self, cx: &mut Context<'_>, is_tick: bool) {
+        for (peer, kind) in self.outbox.expire(cx.now) {
+            self.on_unreachable(cx, peer, kind, Unreachable::TimedOut);
         }
-        if is_tick && self.linger_deadline(turn.now).is_some_and(|at| at <= turn.now) {
-            self.cut_open_batch(turn);
+        if is_tick && self.linger_deadline(cx.now).is_some_and(|at| at <= cx.now) {
+            self.seal_open_batch(cx);
         }
-        self.expire_parked(turn);
+        self.expire_parked(cx);
         if let Role::Leader(leader) = &self.role
             && (leader.change.is_some() || leader.target_request.is_some())
         {
-            self.expire_change(turn);
-            self.expire_target_request(turn);
+            self.expire_change(cx);
+            self.expire_target_request(cx);
         }
         // One timeout may lead to another that is due at once: Resigned, Unattached, Prospective.
         for _ in 0..4 {
-            if !self.expire_role(turn) {
+            if !self.expire_role(cx) {
                 break;
             }
         }
     }
 
-    fn expire_role(&mut self, turn: &mut Turn<'_>) -> bool {
-        let now = turn.now;
+    fn expire_role(&mut self, cx: &mut Context<'_>) -> bool {
+        let now = cx.now;
         if self.storage_failed() {
             return false;
         }
         if matches!(self.role, Role::Leader(_)) && self.stuck_deadline().is_some_and(|at| at <= now)
         {
-            self.become_resigned(turn, reasons::WRITE_STUCK);
+            self.become_resigned(cx, reasons::WRITE_STUCK);
             return true;
         }
         let is_shutting_down = self.is_shutting_down();
@@ -52,7 +52,7 @@ impl Replica {
             Role::Unattached(role) => {
                 let is_due = role.election_deadline.is_some_and(|at| at <= now);
                 if is_due && !is_shutting_down && self.can_campaign(now) {
-                    self.become_prospective(turn, "election timeout");
+                    self.become_prospective(cx, "election timeout");
                     return true;
                 }
             }
@@ -67,21 +67,21 @@ impl Replica {
                         Some(_) => reasons::LEADER_REFUSES_CONNECTIONS,
                         None => "fetch timeout",
                     };
-                    self.become_prospective(turn, reason);
+                    self.become_prospective(cx, reason);
                     return true;
                 }
                 let is_silent = role.silent_at().is_some_and(|at| at <= now);
                 // An observer too: the others may have made it a voter, and need its vote before it reads of that.
-                let stays = is_silent && !self.can_campaign(now);
+                let cannot_campaign = is_silent && !self.can_campaign(now);
                 if let Role::Follower(role) = &mut self.role
-                    && stays
+                    && cannot_campaign
                 {
                     role.on_silent();
                 }
             }
             Role::Prospective(role) => {
                 if role.election_deadline <= now {
-                    self.give_up_pre_vote(turn, reasons::PRE_VOTE_TIMEOUT);
+                    self.give_up_pre_vote(cx, reasons::PRE_VOTE_TIMEOUT);
                     return true;
                 }
             }
@@ -89,21 +89,21 @@ impl Replica {
             Role::Candidate(role) => {
                 if !is_shutting_down && role.election_deadline <= now {
                     let can_campaign = self.can_campaign(now);
-                    self.after_candidacy(turn, can_campaign);
+                    self.after_candidacy(cx, can_campaign);
                     return true;
                 }
             }
             Role::Leader(_) if is_shutting_down && !self.is_only_voter() => {
-                self.become_resigned(turn, reasons::SHUTTING_DOWN);
+                self.become_resigned(cx, reasons::SHUTTING_DOWN);
                 return true;
             }
             Role::Leader(_) if self.is_removed() => {
-                self.become_resigned(turn, reasons::REMOVED);
+                self.become_resigned(cx, reasons::REMOVED);
                 return true;
             }
             Role::Leader(role) => {
                 if self.checks_quorum() && role.check_quorum_deadline <= now {
-                    self.become_resigned(turn, reasons::NO_QUORUM);
+                    self.become_resigned(cx, reasons::NO_QUORUM);
                     return true;
                 }
             }
@@ -112,7 +112,7 @@ impl Replica {
                     && !is_shutting_down
                     && let Some(epoch) = self.epoch.next()
                 {
-                    self.become_unattached(turn, epoch, None, "resignation is over");
+                    self.become_unattached(cx, epoch, None, "resignation is over");
                     return true;
                 }
             }
@@ -121,7 +121,7 @@ impl Replica {
     }
 
     /// A pre-vote without success: back to the leader that is known, or on without one.
-    pub(crate) fn give_up_pre_vote(&mut self, turn: &mut Turn<'_>, reason: &'static str) {
+    pub(crate) fn give_up_pre_vote(&mut self, cx: &mut Context<'_>, reason: &'static str) {
         if matches!(&self.role, Role::Prospective(role) if role.early.is_none()) {
             self.search_for_voters();
             self.on_pre_vote_failed();
@@ -133,23 +133,23 @@ impl Replica {
         match role.leader {
             Some(leader) if !role.endpoints.is_empty() => {
                 let endpoints = role.endpoints.clone();
-                self.become_follower(turn, self.epoch, leader, endpoints, reason);
+                self.become_follower(cx, self.epoch, leader, endpoints, reason);
                 if let Some(early) = early {
-                    self.return_from_early_round(turn.now, early);
+                    self.return_from_early_round(cx.now, early);
                 } else if let Role::Follower(role) = &mut self.role {
                     role.has_timed_out = true;
                 }
             }
-            leader => self.become_unattached(turn, self.epoch, leader, reason),
+            leader => self.become_unattached(cx, self.epoch, leader, reason),
         }
     }
 
-    fn after_candidacy(&mut self, turn: &mut Turn<'_>, can_campaign: bool) {
+    fn after_candidacy(&mut self, cx: &mut Context<'_>, can_campaign: bool) {
         if can_campaign {
-            self.become_prospective(turn, "election timeout");
+            self.become_prospective(cx, "election timeout");
         } else if let Role::Candidate(role) = &mut self.role {
             // Looks again later, and goes on as a voter meanwhile.
-            role.election_deadline = turn.now + self.config.election_timeout;
+            role.election_deadline = cx.now + self.config.election_timeout;
         }
     }
 
@@ -162,63 +162,63 @@ impl Replica {
     }
 
     pub(crate) fn is_shutting_down(&self) -> bool {
-        self.shutdown != Shutdown::NotWanted
+        self.shutdown != Shutdown::NotRequested
     }
 
-    pub(crate) fn on_shutdown(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn on_shutdown(&mut self, cx: &mut Context<'_>) {
         if self.is_shutting_down() {
             return;
         }
         let mut timeout = self.config.shutdown_timeout;
-        let late = Late { now: turn.now, time: OBSERVER_DRAIN };
+        let window = Window { now: cx.now, time: OBSERVER_DRAIN };
         // A sole static voter commits alone, and its observers can be the voters of a changed list
         // that elect its successor. It stops appending, and serves them its whole log.
         if self.is_only_voter()
             && self.voters_offset().is_none()
             && let Role::Leader(leader) = &mut self.role
-            && leader.has_observer_below(Offset(i64::MAX), &late)
+            && leader.has_observer_below(Offset(i64::MAX), &window)
         {
             leader.is_draining = true;
             timeout = timeout.min(OBSERVER_DRAIN);
         }
-        self.shutdown = Shutdown::Wanted { deadline: turn.now + timeout };
+        self.shutdown = Shutdown::Requested { deadline: cx.now + timeout };
     }
 
     fn has_lagging_observer(&self, now: Instant) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let late = Late { now, time: OBSERVER_DRAIN };
-        leader.is_draining && leader.has_observer_below(self.log.end(), &late)
+        let window = Window { now, time: OBSERVER_DRAIN };
+        leader.is_draining && leader.has_observer_below(self.log.end(), &window)
     }
 
     /// A shutdown is complete once nobody waits for this node: another leads, or it was never needed.
-    pub(crate) fn check_shutdown(&mut self, turn: &mut Turn<'_>) {
-        let Shutdown::Wanted { deadline } = self.shutdown else {
+    pub(crate) fn check_shutdown(&mut self, cx: &mut Context<'_>) {
+        let Shutdown::Requested { deadline } = self.shutdown else {
             return;
         };
-        let complete = deadline <= turn.now
+        let complete = deadline <= cx.now
             || !self.takes_part()
             || self.is_under_repair()
             || self.is_idle_observer()
-            || self.is_only_voter() && !self.has_lagging_observer(turn.now)
+            || self.is_only_voter() && !self.has_lagging_observer(cx.now)
             || self.other_leader().is_some();
         if complete {
             if matches!(&self.role, Role::Leader(leader) if leader.is_draining) {
                 // This rejects the proposals that were held back.
-                self.become_resigned(turn, reasons::SHUTTING_DOWN);
+                self.become_resigned(cx, reasons::SHUTTING_DOWN);
             }
             self.shutdown = Shutdown::Complete;
-            turn.output.events.push(Event::ShutDown);
+            cx.output.events.push(Event::ShutDown);
         }
     }
 
     /// Whether nobody needs this replica's word: it does not vote, and its voters know if it led them.
     fn is_idle_observer(&self) -> bool {
-        let has_to_say = match &self.role {
+        let must_notify = match &self.role {
             Role::Leader(_) => true,
             Role::Resigned(role) => !role.unacknowledged.is_empty(),
             _ => false,
         };
-        !self.is_voter() && !has_to_say
+        !self.is_voter() && !must_notify
     }
 
     /// The next time at which something is due, and what.
@@ -246,7 +246,7 @@ impl Replica {
             Role::Resigned(role) => (!self.is_shutting_down() && self.epoch.next().is_some())
                 .then_some((role.election_deadline, Timeout::Election)),
         };
-        let paced = self.may_fetch_at.filter(|at| now < *at);
+        let throttled = self.may_fetch_at.filter(|at| now < *at);
         let begin_quorum = match &self.role {
             Role::Leader(role) if !self.is_only_voter() => {
                 Some((role.begin_quorum_deadline, Timeout::BeginQuorumEpoch))
@@ -254,8 +254,8 @@ impl Replica {
             _ => None,
         };
         let shutdown = match self.shutdown {
-            Shutdown::Wanted { deadline } => Some((deadline, Timeout::Shutdown)),
-            Shutdown::NotWanted | Shutdown::Complete => None,
+            Shutdown::Requested { deadline } => Some((deadline, Timeout::Shutdown)),
+            Shutdown::NotRequested | Shutdown::Complete => None,
         };
         let stuck = is_leader.then(|| self.stuck_deadline()).flatten();
         let change = match &self.role {
@@ -282,7 +282,7 @@ impl Replica {
             self.parked_deadline().map(|at| (at, Timeout::ParkedFetch)),
             self.linger_deadline(now).map(|at| (at, Timeout::Linger)),
             self.outbox.deadline(),
-            paced.map(|at| (at, Timeout::Backoff)),
+            throttled.map(|at| (at, Timeout::Backoff)),
         ]
         .into_iter()
         .flatten()

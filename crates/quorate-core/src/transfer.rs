@@ -16,7 +16,7 @@ use core::time::Duration;
 
 use crate::ids::{Epoch, Instant, NodeId, Offset, ReplicaKey};
 use crate::message::ErrorCode;
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::read::Rounds;
 use crate::replica::Replica;
 use crate::role::Role;
@@ -187,7 +187,7 @@ impl Replica {
     }
 
     /// Takes the next step of the transfer, if there is one.
-    pub(crate) fn run_transfer(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn run_transfer(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(mut transfer) = leader.transfer.take() else { return };
         let target = transfer.target;
@@ -200,15 +200,15 @@ impl Replica {
             transfer.deadline = transfer.limit;
             if has_fetched && held >= Some(transfer.began_at) && leader.change.is_none() {
                 transfer.is_paused = true;
-                transfer.deadline = transfer.limit.min(turn.now + self.config.fetch_timeout);
+                transfer.deadline = transfer.limit.min(cx.now + self.config.fetch_timeout);
             }
         }
         // With the whole log committed, no append has an unknown outcome.
         let is_ready = transfer.is_paused && held == Some(end) && self.high_watermark == Some(end);
         if is_ready && is_voter {
-            return self.resign_for(turn, target);
+            return self.resign_for(cx, target);
         }
-        if is_voter && turn.now < transfer.deadline {
+        if is_voter && cx.now < transfer.deadline {
             leader.transfer = Some(transfer);
             return;
         }
@@ -220,15 +220,15 @@ impl Replica {
             0 => TransferError::NotResponding,
             lag => TransferError::NotCaughtUp { lag },
         });
-        self.cut_open_batch(turn);
+        self.seal_open_batch(cx);
     }
 
-    fn resign_for(&mut self, turn: &mut Turn<'_>, target: ReplicaKey) {
-        self.become_resigned(turn, "it transfers its leadership");
+    fn resign_for(&mut self, cx: &mut Context<'_>, target: ReplicaKey) {
+        self.become_resigned(cx, "it transfers its leadership");
         if let Role::Resigned(role) = &mut self.role {
             (role.preferred, role.target) = (vec![target], Some(target.id));
         }
-        self.send_end_quorum_epochs(turn);
+        self.send_end_quorum_epochs(cx);
     }
 
     /// Whether the EndQuorumEpoch request to this voter must wait. The target of a transfer

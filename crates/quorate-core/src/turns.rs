@@ -64,7 +64,7 @@ impl Replica {
                     self.delay_pre_votes(now);
                 } else if is_ahead
                     && now >= self.pre_votes_at
-                    && role.tally.unanswered().any(|id| id == rival.replica.id)
+                    && role.tally.undecided().any(|id| id == rival.replica.id)
                 {
                     self.outbox.forget_request(rival.replica.id);
                 }
@@ -92,7 +92,7 @@ impl Replica {
             |id| matches!(round.answers.get(&id), Some(VoterAnswer::Unreachable(_)));
         if !role.has_worse_rival
             || role.tally.is_rejected_by_majority()
-            || !role.tally.unanswered().all(is_unreachable)
+            || !role.tally.undecided().all(is_unreachable)
         {
             return;
         }
@@ -108,7 +108,7 @@ impl Replica {
         if let Role::Prospective(role) = &self.role
             && now < self.pre_votes_at
         {
-            role.tally.unanswered().for_each(|id| self.outbox.pause(id, self.pre_votes_at));
+            role.tally.undecided().for_each(|id| self.outbox.pause(id, self.pre_votes_at));
         }
     }
 

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use crate::ids::{Epoch, NodeId, Offset, OffsetAndEpoch};
 use crate::io::ElectionState;
 use crate::message::{ControlRecord, FetchOutcome, Received, VoteRequest};
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Tally;
 use crate::wording::term;
@@ -167,7 +167,7 @@ impl Replica {
     #[cold]
     pub(crate) fn compare_logs(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         outcome: &FetchOutcome<Received>,
     ) -> bool {
         let Some(change) = &mut self.list_change else { return false };
@@ -185,7 +185,7 @@ impl Replica {
             _ => "cannot be compared with it, because a snapshot has replaced the records",
         };
         let end = change.end;
-        self.refuse_leader(turn, reason, end);
+        self.refuse_leader(cx, reason, end);
         false
     }
 
@@ -193,7 +193,7 @@ impl Replica {
     /// committed. If so, the leader is refused.
     pub(crate) fn keeps_log(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         target: Offset,
         diverging: OffsetAndEpoch,
     ) -> bool {
@@ -203,16 +203,16 @@ impl Replica {
             target < change.kept && !(is_previous && change.is_growth && !change.can_fork)
         });
         if keeps {
-            self.refuse_leader(turn, LACKS_RECORDS, diverging);
+            self.refuse_leader(cx, LACKS_RECORDS, diverging);
         }
         keeps
     }
 
-    fn refuse_leader(&mut self, turn: &mut Turn<'_>, reason: &'static str, at: OffsetAndEpoch) {
+    fn refuse_leader(&mut self, cx: &mut Context<'_>, reason: &'static str, at: OffsetAndEpoch) {
         if let (Some(leader), Some(change)) = (self.leader(), &mut self.list_change) {
             change.refusal = Some((leader, reason));
         }
-        self.latch_integrity_fault(turn, at);
+        self.enter_integrity_fault(cx, at);
     }
 
     /// Notes the voters of a LeaderChange record that was appended.
@@ -248,14 +248,14 @@ impl Replica {
 
     /// Stores the new list once the log confirms it.
     #[cold]
-    pub(crate) fn check_list_change(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn check_list_change(&mut self, cx: &mut Context<'_>) {
         let Some(change) = &self.list_change else { return };
         let is_confirmed = change.confirmed_at.is_some_and(|at| at < self.committed)
             || self.voters_offset().is_some_and(|at| at < self.committed);
         // A step's election state precedes its appends.
-        if is_confirmed && turn.election_write.is_none() && self.takes_part() {
+        if is_confirmed && cx.election_write.is_none() && self.takes_part() {
             self.list_change = None;
-            self.persist_voter_list(turn);
+            self.persist_voter_list(cx);
         }
     }
 

@@ -150,7 +150,7 @@ pub(crate) struct VoterHistory {
     /// What the set is to say of this replica.
     me: (NodeId, Voter),
     /// Whether the latest one says so: asked in each step, and a comparison of endpoints is long.
-    has_me_right: bool,
+    is_own_entry_current: bool,
 }
 
 /// The offset at which the records of the 0-0 checkpoint count.
@@ -160,17 +160,17 @@ impl VoterHistory {
     pub(crate) fn new(static_voters: VoterSet, me: NodeId, voter: Voter) -> VoterHistory {
         let (voters, kraft_versions) = (Vec::new(), Vec::new());
         let me = (me, voter);
-        VoterHistory { static_voters, voters, kraft_versions, me, has_me_right: false }
+        VoterHistory { static_voters, voters, kraft_versions, me, is_own_entry_current: false }
     }
 
     /// Whether the recorded set that counts says of this replica what it is to say.
-    pub(crate) fn has_me_right(&self) -> bool {
-        self.has_me_right
+    pub(crate) fn is_own_entry_current(&self) -> bool {
+        self.is_own_entry_current
     }
 
-    fn look_for_me(&mut self) {
+    fn check_own_entry(&mut self) {
         let (id, me) = &self.me;
-        self.has_me_right = self.voters().find(*id) == Some(me);
+        self.is_own_entry_current = self.voters().find(*id) == Some(me);
     }
 
     pub(crate) fn voters(&self) -> &VoterSet {
@@ -224,7 +224,7 @@ impl VoterHistory {
 
     pub(crate) fn add_voters(&mut self, offset: Offset, set: VoterSet) {
         self.voters.push((offset, set));
-        self.look_for_me();
+        self.check_own_entry();
     }
 
     pub(crate) fn add_kraft_version(&mut self, offset: Offset, version: KRaftVersion) {
@@ -257,14 +257,14 @@ impl VoterHistory {
     pub(crate) fn clear(&mut self) {
         self.voters.clear();
         self.kraft_versions.clear();
-        self.look_for_me();
+        self.check_own_entry();
     }
 
     /// Forgets what stands at or above the new log end.
     pub(crate) fn truncate(&mut self, to: Offset) {
         self.voters.retain(|(offset, _)| *offset < to);
         self.kraft_versions.retain(|(offset, _)| *offset < to);
-        self.look_for_me();
+        self.check_own_entry();
     }
 }
 
@@ -282,15 +282,15 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_right_with_its_levels_and_until_it_is_cut_off() {
+    fn an_entry_is_current_with_its_levels_until_it_is_truncated() {
         let me = voter(KRaftVersion(1));
         let mut history = VoterHistory::new(set(9), NodeId(1), me);
         history.add_voters(Offset(3), set(1).with_updated(NodeId(1), voter(KRaftVersion(0))));
-        assert!(!history.has_me_right());
+        assert!(!history.is_own_entry_current());
         history.add_voters(Offset(7), set(1));
-        assert!(history.has_me_right());
+        assert!(history.is_own_entry_current());
         history.truncate(Offset(7));
-        assert!(!history.has_me_right());
+        assert!(!history.is_own_entry_current());
     }
 
     #[test]

@@ -9,7 +9,7 @@
 use super::Loss;
 use crate::ids::{Epoch, NodeId, Offset};
 use crate::message::{ErrorCode, Request, VoteRequest, VoteResponse};
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 use crate::rpc::Handled;
@@ -25,29 +25,29 @@ impl Replica {
         self.is_empty_voter() && request.pre_vote && request.log_end.offset == Offset::ZERO
     }
 
-    pub(super) fn check_empty_voter(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn check_empty_voter(&mut self, cx: &mut Context<'_>) {
         let has_leader = self.leader().is_some();
         if let Some(repair) = self.repair.as_mut().filter(|_| has_leader) {
             repair.loss = Loss::ElectionState;
         } else if self.unconfirmed_voters().next().is_none() && self.takes_part() {
             match self.epoch {
-                Epoch(0) => self.end_empty_wait(turn),
+                Epoch(0) => self.end_empty_wait(cx),
                 // A lost directory can have voted in this epoch.
-                _ => self.skip_epochs(turn, 1),
+                _ => self.skip_epochs(cx, 1),
             }
         }
     }
 
     /// The other voters get an election timeout to finish, or a leader would send them into repair.
-    fn end_empty_wait(&mut self, turn: &mut Turn<'_>) {
+    fn end_empty_wait(&mut self, cx: &mut Context<'_>) {
         self.repair = None;
-        let deadline = self.may_stand().then(|| self.fresh_election_deadline(turn.now));
+        let deadline = self.is_eligible().then(|| self.fresh_election_deadline(cx.now));
         if let Role::Unattached(role) = &mut self.role {
             role.election_deadline = deadline;
         }
     }
 
-    pub(super) fn ask_for_empty_logs(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn probe_empty_logs(&mut self, cx: &mut Context<'_>) {
         let ready = self.unconfirmed_voters().filter(|id| self.outbox.is_ready(*id));
         for id in ready.collect::<alloc::vec::Vec<_>>() {
             let Some(to) = self.voter_destination(id) else { continue };
@@ -58,18 +58,20 @@ impl Replica {
                 log_end: self.log.end_and_epoch(),
                 pre_vote: true,
             };
-            self.outbox.request(turn, to, Request::Vote(request), self.config.request_timeout);
+            self.outbox.request(cx, to, Request::Vote(request), self.config.request_timeout);
         }
     }
 
     pub(crate) fn on_empty_log_response(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         response: &VoteResponse,
     ) -> Handled {
-        let handled = self.check_response(turn, from, response.error, &response.current);
-        let (Handled::GoOn, Some(repair)) = (&handled, &mut self.repair) else { return handled };
+        let handled = self.check_response(cx, from, response.error, &response.current);
+        let (Handled::Continue, Some(repair)) = (&handled, &mut self.repair) else {
+            return handled;
+        };
         if response.error != ErrorCode::NONE {
             return Handled::BackOff;
         }
@@ -78,7 +80,7 @@ impl Replica {
             repair.confirmed.insert(from);
         } else {
             repair.refused.insert(from);
-            self.outbox.back_off(from, turn.now + self.config.election_timeout / 10);
+            self.outbox.back_off(from, cx.now + self.config.election_timeout / 10);
         }
         Handled::Done
     }

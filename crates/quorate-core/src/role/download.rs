@@ -20,14 +20,14 @@ pub(crate) struct Download {
     /// So many of them are written.
     stored: u64,
     /// A slice was asked for last, and not a mere sign of life.
-    pub(crate) awaits_slice: bool,
+    pub(crate) awaits_chunk: bool,
     /// When that was.
-    pub(crate) asked: Instant,
+    pub(crate) requested_at: Instant,
 }
 
 /// A snapshot that came and could not be stored, or was damaged: it is not asked for again at once, all of it each time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Spoiled {
+pub(crate) struct DownloadBackoff {
     /// Which, as long as it was always the same: then that one may be damaged, and another is worth a try at once.
     only: Option<OffsetAndEpoch>,
     times: u32,
@@ -37,13 +37,21 @@ pub(crate) struct Spoiled {
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
-impl Spoiled {
+impl DownloadBackoff {
     /// It failed now, and it or an earlier one may have before: the pause doubles each time until one is installed.
-    pub(crate) fn again(before: Option<Spoiled>, id: OffsetAndEpoch, now: Instant) -> Spoiled {
+    pub(crate) fn again(
+        before: Option<DownloadBackoff>,
+        id: OffsetAndEpoch,
+        now: Instant,
+    ) -> DownloadBackoff {
         let times = before.map_or(0, |before| before.times);
         let pause = FIRST_PAUSE * 2u32.saturating_pow(times.min(16));
         let only = before.is_none_or(|before| before.only == Some(id)).then_some(id);
-        Spoiled { only, times: times.saturating_add(1), until: now + pause.min(LONGEST_PAUSE) }
+        DownloadBackoff {
+            only,
+            times: times.saturating_add(1),
+            until: now + pause.min(LONGEST_PAUSE),
+        }
     }
 
     /// Whether it is too early to ask for this one.
@@ -53,11 +61,11 @@ impl Spoiled {
 }
 
 /// Why a slice is not taken.
-pub(crate) enum Misfit {
+pub(crate) enum Mismatch {
     /// The answer is odd; another may be right.
-    Slice(String),
+    Chunk(String),
     /// What has come so far is not of this snapshot.
-    Whole(String),
+    Size(String),
 }
 
 impl Download {
@@ -68,8 +76,8 @@ impl Download {
             position: 0,
             size: None,
             stored: 0,
-            awaits_slice: false,
-            asked: now,
+            awaits_chunk: false,
+            requested_at: now,
         }
     }
 
@@ -92,12 +100,12 @@ impl Download {
     }
 
     /// Takes the next slice, if it is that.
-    pub(crate) fn accept(&mut self, slice: &SnapshotSlice) -> Result<(), Misfit> {
-        let SnapshotSlice { position, size, bytes } = slice;
+    pub(crate) fn accept(&mut self, chunk: &SnapshotSlice) -> Result<(), Mismatch> {
+        let SnapshotSlice { position, size, bytes } = chunk;
         if let Some(known) = self.size
             && known != *size
         {
-            return Err(Misfit::Whole(format!("the size changed from {known} to {size} bytes")));
+            return Err(Mismatch::Size(format!("the size changed from {known} to {size} bytes")));
         }
         // The wire has signed numbers.
         let is_possible = i64::try_from(*size).is_ok_and(|size| size > 0);
@@ -108,7 +116,7 @@ impl Download {
                 self.position = end;
                 Ok(())
             }
-            _ => Err(Misfit::Slice(format!(
+            _ => Err(Mismatch::Chunk(format!(
                 "received {} bytes at position {position} of {size}, but requested position {}",
                 bytes.len(),
                 self.position

@@ -1,6 +1,6 @@
 //! Follower: fetches from the leader of its epoch.
 
-use super::{Download, Early};
+use super::{Download, EarlyRound};
 use crate::ids::{Endpoint, Endpoints, Instant, NodeId, Offset};
 use crate::io::SnapshotWrite;
 
@@ -41,11 +41,11 @@ pub(crate) struct Follower {
     /// The latest read index from this leader. It can overtake the high watermark of a Fetch.
     pub(crate) read_index: Option<Offset>,
     /// When the leader may be told what the voter set is to say of this replica.
-    pub(crate) tell_at: Instant,
+    pub(crate) update_voter_at: Instant,
     /// Below kraft.version 1: this leader knows this replica's directory and what it supports; and when it may be told, since
     /// nothing waits for it.
-    pub(crate) has_introduced_itself: bool,
-    pub(crate) introduce_at: Instant,
+    pub(crate) has_updated_leader: bool,
+    pub(crate) static_update_at: Instant,
 }
 
 impl Follower {
@@ -67,9 +67,9 @@ impl Follower {
             download: None,
             is_behind: true,
             read_index: None,
-            tell_at: Instant::default(),
-            has_introduced_itself: false,
-            introduce_at: fetch_deadline,
+            update_voter_at: Instant::default(),
+            has_updated_leader: false,
+            static_update_at: fetch_deadline,
         }
     }
 
@@ -82,7 +82,7 @@ impl Follower {
     }
 
     /// Gives up the snapshot that is fetched, if there is one: what storage is to be told.
-    pub(crate) fn give_up_download(&mut self) -> Option<SnapshotWrite> {
+    pub(crate) fn abandon_download(&mut self) -> Option<SnapshotWrite> {
         let download = self.download.take().filter(Download::has_begun)?;
         Some(SnapshotWrite::Abandon { id: download.id })
     }
@@ -108,9 +108,9 @@ impl Follower {
     }
 
     /// What a campaign that begins now returns to, if it begins before the fetch timeout.
-    pub(crate) fn early(&self, now: Instant) -> Option<Early> {
+    pub(crate) fn early(&self, now: Instant) -> Option<EarlyRound> {
         let is_early = self.early_at.is_some_and(|at| at <= now) && now < self.fetch_deadline;
-        is_early.then(|| Early {
+        is_early.then(|| EarlyRound {
             fetch_deadline: self.fetch_deadline,
             rounds: self.early_rounds.saturating_add(1),
             handed_over: self.handed_over,
@@ -126,7 +126,7 @@ impl Follower {
 
     /// Whether a refused connection is a hint, and after how many rounds in vain: the leader has answered before, and no
     /// campaign is due already.
-    pub(crate) fn takes_refusal(&self) -> Option<u32> {
+    pub(crate) fn refusal_hint(&self) -> Option<u32> {
         let is_first = self.is_resumed && self.early_at.is_none();
         let is_next = self.early_rounds > 0 && self.early_at.is_none();
         (self.has_fetched || is_first || is_next).then_some(self.early_rounds)
@@ -141,13 +141,13 @@ impl Follower {
     /// Whether the leader may hold our Fetch. Not the first: until it is answered, nobody hears from us that this leader lives.
     ///
     /// Differs from Kafka, whose followers grant pre-votes against an idle leader for as long as it holds their first Fetch.
-    pub(crate) fn lets_fetch_wait(&self) -> bool {
+    pub(crate) fn allows_long_poll(&self) -> bool {
         self.has_fetched
     }
 
     /// Back from an early round that was not won, as if it had not been. One more begins at this time; without it, when the
     /// leader's host refuses a connection again, or at the fetch timeout.
-    pub(crate) fn on_early_in_vain(&mut self, early: Early, campaign_at: Option<Instant>) {
+    pub(crate) fn on_early_round_lost(&mut self, early: EarlyRound, campaign_at: Option<Instant>) {
         self.fetch_deadline = early.fetch_deadline;
         self.handed_over = early.handed_over;
         self.early_rounds = early.rounds;

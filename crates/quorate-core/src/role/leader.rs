@@ -32,7 +32,7 @@ pub(crate) struct Leader {
     /// A sole static voter is stopping, and only serves its observers.
     pub(crate) is_draining: bool,
     /// Voters other than this one that were heard from since the last majority, ascending.
-    heard: Vec<NodeId>,
+    fetched_voters: Vec<NodeId>,
     pub(crate) check_quorum_deadline: Instant,
     pub(crate) begin_quorum_deadline: Instant,
     pub(crate) parked: VecDeque<Parked>,
@@ -49,7 +49,7 @@ pub(crate) struct Leader {
     /// An AlterQuorum request that waits for the previous voter change.
     pub(crate) target_request: Option<TargetRequest>,
     /// Below kraft.version 1, what static voters have said of themselves: their entries in the first set of the log.
-    pub(crate) introduced: Option<VoterSet>,
+    pub(crate) volatile_voters: Option<VoterSet>,
     pub(crate) identities: Identities,
     pub(crate) endpoint_probes: EndpointProbes,
     /// When the high watermark last advanced, or the epoch began.
@@ -63,7 +63,7 @@ pub(crate) struct Leader {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Change {
     /// Who waits for the outcome, and of what; nobody once the answer was given, or where the leader itself wants it.
-    pub(crate) asker: Option<(RequestId, ChangeKind)>,
+    pub(crate) client: Option<(RequestId, ChangeKind)>,
     pub(crate) deadline: Instant,
     pub(crate) stage: Stage,
 }
@@ -131,12 +131,12 @@ struct Progress {
 
 /// A stretch of time that ends now.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Late {
+pub(crate) struct Window {
     pub(crate) now: Instant,
     pub(crate) time: Duration,
 }
 
-impl Late {
+impl Window {
     fn includes(&self, at: Option<Instant>) -> bool {
         at.is_some_and(|at| self.now.since(at) <= self.time)
     }
@@ -165,7 +165,7 @@ impl Leader {
             voters: voters.ids().map(|id| (id, Progress::default())).collect(),
             observers: BTreeMap::new(),
             is_draining: false,
-            heard: Vec::new(),
+            fetched_voters: Vec::new(),
             check_quorum_deadline: now + check_quorum_timeout,
             begin_quorum_deadline: now,
             parked: VecDeque::new(),
@@ -177,7 +177,7 @@ impl Leader {
             reassignment: None,
             target_request: None,
             endpoint_probes: EndpointProbes::default(),
-            introduced: None,
+            volatile_voters: None,
             identities: Identities::default(),
             committed_at: now,
             rounds: Rounds::default(),
@@ -236,7 +236,7 @@ impl Leader {
     }
 
     /// Notes a Fetch that acknowledges nothing. A static voter may come with a new disk, which has nothing of the old one.
-    pub(crate) fn on_misfit(&mut self, replica: ReplicaKey, voters: &VoterSet) {
+    pub(crate) fn on_mismatch(&mut self, replica: ReplicaKey, voters: &VoterSet) {
         if let Some(progress) = self.voters.get_mut(&replica.id)
             && voters.contains(&replica)
             && progress.directory != replica.directory
@@ -250,12 +250,12 @@ impl Leader {
         if replica.id == self.me.id || !voters.contains(&replica) {
             return;
         }
-        if let Err(place) = self.heard.binary_search(&replica.id) {
-            self.heard.insert(place, replica.id);
+        if let Err(place) = self.fetched_voters.binary_search(&replica.id) {
+            self.fetched_voters.insert(place, replica.id);
         }
         let others = voters.majority() - usize::from(voters.contains(&self.me));
-        if self.heard.len() >= others {
-            self.heard.clear();
+        if self.fetched_voters.len() >= others {
+            self.fetched_voters.clear();
             self.check_quorum_deadline = deadline;
         }
     }
@@ -324,7 +324,7 @@ impl Leader {
         for (id, progress) in left.into_iter().filter(|(id, _)| *id != self.me.id) {
             self.observers.extend(before.key(id).map(|key| (key, progress)));
         }
-        self.heard.retain(|id| voters.find(*id).is_some());
+        self.fetched_voters.retain(|id| voters.find(*id).is_some());
         self.check_quorum_deadline = check_quorum_deadline;
     }
 
@@ -345,13 +345,13 @@ impl Leader {
     /// The live voters that have repeated one Fetch for `limit`, with its offset and first repeat.
     pub(crate) fn stuck_voters(
         &self,
-        late: Late,
+        window: Window,
         limit: Duration,
     ) -> impl Iterator<Item = (NodeId, Offset, Instant)> {
         self.voters.iter().filter_map(move |(id, progress)| {
             let is_stuck = progress.stuck_since != Instant::default()
                 && progress.last_fetch?.since(progress.stuck_since) >= limit
-                && late.includes(progress.last_fetch);
+                && window.includes(progress.last_fetch);
             is_stuck.then_some((*id, progress.end?, progress.stuck_since))
         })
     }
@@ -362,45 +362,48 @@ impl Leader {
     }
 
     /// Whether an observer that has fetched recently lacks records below `end`.
-    pub(crate) fn has_observer_below(&self, end: Offset, late: &Late) -> bool {
+    pub(crate) fn has_observer_below(&self, end: Offset, window: &Window) -> bool {
         let mut observers = self.observers.values();
-        observers.any(|it| late.includes(it.last_fetch) && it.end.is_some_and(|at| at < end))
+        observers.any(|it| window.includes(it.last_fetch) && it.end.is_some_and(|at| at < end))
     }
 
     /// Whether this observer has fetched of late, and had all that the leader had.
-    pub(crate) fn is_caught_up(&self, observer: &ReplicaKey, late: &Late) -> bool {
+    pub(crate) fn is_caught_up(&self, observer: &ReplicaKey, window: &Window) -> bool {
         self.observers.get(observer).is_some_and(|progress| {
-            late.includes(progress.last_fetch) && late.includes(progress.last_caught_up)
+            window.includes(progress.last_fetch) && window.includes(progress.last_caught_up)
         })
     }
 
     /// Observers that have fetched of late and say where they listen.
-    pub(crate) fn candidates(&self, late: Late) -> impl Iterator<Item = (ReplicaKey, &Endpoints)> {
+    pub(crate) fn candidates(
+        &self,
+        window: Window,
+    ) -> impl Iterator<Item = (ReplicaKey, &Endpoints)> {
         let observers = self.observers.iter().filter(move |(key, progress)| {
             key.directory.is_some()
                 && !progress.endpoints.is_empty()
-                && late.includes(progress.last_fetch)
+                && window.includes(progress.last_fetch)
         });
         observers.map(|(key, progress)| (*key, &progress.endpoints))
     }
 
     /// Whether a voter lives: it has fetched of late, or is the leader.
-    pub(crate) fn is_live(&self, voter: NodeId, late: &Late) -> bool {
+    pub(crate) fn is_live(&self, voter: NodeId, window: &Window) -> bool {
         voter == self.me.id
-            || self.voters.get(&voter).is_some_and(|progress| late.includes(progress.last_fetch))
+            || self.voters.get(&voter).is_some_and(|progress| window.includes(progress.last_fetch))
     }
 
     /// How many of these voters live.
-    pub(crate) fn live_voters(&self, voters: &VoterSet, late: &Late) -> usize {
-        voters.ids().filter(|id| self.is_live(*id, late)).count()
+    pub(crate) fn live_voters(&self, voters: &VoterSet, window: &Window) -> usize {
+        voters.ids().filter(|id| self.is_live(*id, window)).count()
     }
 
     /// Whether a voter lives, and an observer with its id does too.
-    pub(crate) fn has_twin(&self, voter: NodeId, late: &Late) -> bool {
+    pub(crate) fn has_duplicate(&self, voter: NodeId, window: &Window) -> bool {
         let mut observers = self.observers.iter();
-        self.is_live(voter, late)
+        self.is_live(voter, window)
             && observers
-                .any(|(key, progress)| key.id == voter && late.includes(progress.last_fetch))
+                .any(|(key, progress)| key.id == voter && window.includes(progress.last_fetch))
     }
 
     pub(crate) fn on_appended(&mut self, end: Offset, bytes: usize) {

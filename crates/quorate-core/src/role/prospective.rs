@@ -15,14 +15,14 @@ pub(crate) struct Prospective {
     pub(crate) tally: Tally,
     pub(crate) election_deadline: Instant,
     /// What this round returns to, if it began before the fetch timeout.
-    pub(crate) early: Option<Early>,
+    pub(crate) early: Option<EarlyRound>,
     /// How often the round has restarted for another voter's pre-vote; see `turns.rs`.
     pub(crate) restarts: u32,
 }
 
 /// What a round of pre-votes returns to that a hint or a hand-over has led to, and not the fetch timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Early {
+pub(crate) struct EarlyRound {
     /// When the leader would have counted as silent.
     pub(crate) fetch_deadline: Instant,
     /// How many such rounds there have been, this one included.
@@ -36,7 +36,7 @@ impl Prospective {
     /// has led to before.
     pub(crate) fn on_handed_over(&mut self, fetch_deadline: Instant) {
         let rounds = self.early.filter(|early| early.handed_over).map_or(1, |early| early.rounds);
-        self.early = Some(Early { fetch_deadline, rounds, handed_over: true });
+        self.early = Some(EarlyRound { fetch_deadline, rounds, handed_over: true });
     }
 
     /// Whether a hint alone has led to this round: the leader may live.
@@ -93,7 +93,7 @@ impl Tally {
         self.0.iter().filter(|(_, vote)| **vote == Some(true)).map(|(id, _)| *id)
     }
 
-    pub(crate) fn unanswered(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn undecided(&self) -> impl Iterator<Item = NodeId> {
         self.0.iter().filter(|(_, vote)| vote.is_none()).map(|(id, _)| *id)
     }
 }

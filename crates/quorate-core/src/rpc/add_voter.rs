@@ -6,7 +6,7 @@ use super::{Handled, voter_errors};
 use crate::ids::{NodeId, ReplicaKey};
 use crate::io::{Destination, RequestId};
 use crate::message::{AddVoterRequest, Changed, ErrorCode, KRaftVersion, Request, Unreachable};
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::{Change, ChangeKind, Role, Stage};
 use crate::voters::Voter;
@@ -15,22 +15,22 @@ impl Replica {
     /// Takes up the request of a tool, or of the observer itself.
     pub(crate) fn on_add_voter(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         request: AddVoterRequest,
     ) {
-        let asker = Some((id, ChangeKind::Add));
-        if let Err(refused) = self.check_leads().and_then(|()| self.begin_add(turn, asker, request))
+        let client = Some((id, ChangeKind::Add));
+        if let Err(refused) = self.check_leads().and_then(|()| self.begin_add(cx, client, request))
         {
-            self.answer_change(turn, asker, refused);
+            self.respond_to_change(cx, client, refused);
         }
     }
 
     /// Asks the new voter what it supports, unless something is against it. The order of the checks is Kafka's.
     pub(crate) fn begin_add(
         &mut self,
-        turn: &mut Turn<'_>,
-        asker: Option<(RequestId, ChangeKind)>,
+        cx: &mut Context<'_>,
+        client: Option<(RequestId, ChangeKind)>,
         request: AddVoterRequest,
     ) -> Result<(), Changed> {
         let voter = request.voter;
@@ -53,9 +53,9 @@ impl Replica {
         let timeout = self.config.request_timeout;
         let Role::Leader(leader) = &mut self.role else { return Ok(()) };
         let stage = Stage::Probe(request);
-        leader.change = Some(Change { asker, deadline: turn.now + timeout, stage });
+        leader.change = Some(Change { client, deadline: cx.now + timeout, stage });
         self.outbox.request(
-            turn,
+            cx,
             Destination { id: voter.id, endpoint },
             Request::ApiVersions,
             timeout,
@@ -66,7 +66,7 @@ impl Replica {
     /// The new voter has said which levels of kraft.version it supports.
     pub(super) fn on_api_versions_response(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         supported: Option<(KRaftVersion, KRaftVersion)>,
     ) -> Handled {
@@ -87,18 +87,18 @@ impl Replica {
         };
         if let Some(message) = refused {
             let refused = Changed::refused(ErrorCode::INVALID_REQUEST, message);
-            self.answer_change(turn, change.asker, refused);
+            self.respond_to_change(cx, change.client, refused);
             return Handled::Done;
         }
         // Differs from Kafka, which takes an observer that last fetched an hour ago: such a voter could stop the quorum.
-        let late = self.late(turn.now);
-        if !matches!(&self.role, Role::Leader(leader) if leader.is_caught_up(&voter, &late)) {
+        let window = self.liveness_window(cx.now);
+        if !matches!(&self.role, Role::Leader(leader) if leader.is_caught_up(&voter, &window)) {
             let message = format!(
                 "{voter} has not caught up with the log, or is not fetching as an observer \
                  with this directory id: start it, and check its lag with DescribeQuorum"
             );
             let refused = Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message);
-            self.answer_change(turn, change.asker, refused);
+            self.respond_to_change(cx, change.client, refused);
             return Handled::Done;
         }
         let added = Voter {
@@ -108,10 +108,10 @@ impl Replica {
         };
         let voters = self.voters.voters().with(voter.id, added);
         // Whoever joins by itself must be free to fetch the record: the commit needs it.
-        let asker = change.asker.filter(|_| request.ack_when_committed);
-        self.append_voters(turn, asker, voters);
-        if change.asker.is_some() && asker.is_none() {
-            self.answer_change(turn, change.asker, Changed::DONE);
+        let client = change.client.filter(|_| request.ack_when_committed);
+        self.append_voters(cx, client, voters);
+        if change.client.is_some() && client.is_none() {
+            self.respond_to_change(cx, change.client, Changed::DONE);
         }
         Handled::Done
     }
@@ -119,7 +119,7 @@ impl Replica {
     /// The new voter did not answer.
     pub(crate) fn on_probe_unreachable(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         why: Unreachable,
     ) {
@@ -130,15 +130,15 @@ impl Replica {
                 request.voter
             );
             let refused = Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message);
-            self.answer_change(turn, change.asker, refused);
+            self.respond_to_change(cx, change.client, refused);
         }
     }
 
     /// The change that waits for this replica's word. An answer that comes too late finds none.
     fn take_probe(&mut self, from: NodeId) -> Option<(Change, AddVoterRequest)> {
         let Role::Leader(leader) = &mut self.role else { return None };
-        let is_asked = |change: &mut Change| matches!(&change.stage, Stage::Probe(request) if request.voter.id == from);
-        let change = leader.change.take_if(is_asked)?;
+        let is_probed = |change: &mut Change| matches!(&change.stage, Stage::Probe(request) if request.voter.id == from);
+        let change = leader.change.take_if(is_probed)?;
         match change.stage.clone() {
             Stage::Probe(request) => Some((change, request)),
             Stage::Appended(_) => None,

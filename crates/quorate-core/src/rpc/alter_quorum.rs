@@ -13,7 +13,7 @@ use core::time::Duration;
 use crate::ids::{Instant, NodeId, ReplicaKey};
 use crate::io::RequestId;
 use crate::message::{AddVoterRequest, Changed, ErrorCode};
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::reassignment::{MAX_TARGET, Step, Target, plan};
 use crate::replica::Replica;
 use crate::role::{ChangeKind, Reassignment, Role, Stage, TargetRequest};
@@ -52,7 +52,7 @@ impl Replica {
     /// Sets, replaces or cancels the target. The response follows the commit of its record.
     pub(crate) fn on_alter_quorum(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         target: Option<BTreeSet<NodeId>>,
     ) {
@@ -67,22 +67,22 @@ impl Replica {
                 // Abandon a step of the old target that has not reached the log.
                 leader
                     .change
-                    .take_if(|it| it.asker.is_none() && matches!(it.stage, Stage::Probe(_)));
-                let deadline = turn.now + self.config.request_timeout;
+                    .take_if(|it| it.client.is_none() && matches!(it.stage, Stage::Probe(_)));
+                let deadline = cx.now + self.config.request_timeout;
                 leader.target_request = Some(TargetRequest { id, target, deadline });
                 return;
             }
             // A static quorum has no target to cancel.
             (Ok(()), _) => Changed::DONE,
         };
-        self.answer_change(turn, Some((id, ChangeKind::Target)), outcome);
+        self.respond_to_change(cx, Some((id, ChangeKind::Target)), outcome);
     }
 
     /// Appends the requested target, as soon as a voter change would be allowed.
     ///
     /// A request that changes nothing gets a record too. Only its commit proves that no newer
     /// leader has another target.
-    fn record_target(&mut self, turn: &mut Turn<'_>) {
+    fn record_target(&mut self, cx: &mut Context<'_>) {
         let is_requested = matches!(&self.role, Role::Leader(it) if it.target_request.is_some());
         if !is_requested || self.check_change(true).is_err() {
             return;
@@ -90,34 +90,34 @@ impl Replica {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(TargetRequest { id, target, .. }) = leader.target_request.take() else { return };
         let same = leader.reassignment.take().filter(|it| Some(&it.target) == target.as_ref());
-        leader.reassignment = same.or(target.map(|target| Reassignment::new(target, turn.now)));
+        leader.reassignment = same.or(target.map(|target| Reassignment::new(target, cx.now)));
         let voters = self.voters.voters().clone();
-        self.append_voters(turn, Some((id, ChangeKind::Target)), voters);
+        self.append_voters(cx, Some((id, ChangeKind::Target)), voters);
     }
 
     /// Rejects a request that has waited too long for the previous change.
-    pub(crate) fn expire_target_request(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn expire_target_request(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let Some(request) = leader.target_request.take_if(|it| it.deadline <= turn.now) else {
+        let Some(request) = leader.target_request.take_if(|it| it.deadline <= cx.now) else {
             return;
         };
         let reason = self.check_change(true).err().and_then(|refused| refused.message);
         let reason = reason.as_deref().unwrap_or("the request timed out");
         let message = format!("the target was not changed: {reason}");
         let outcome = Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message);
-        self.answer_change(turn, Some((request.id, ChangeKind::Target)), outcome);
+        self.respond_to_change(cx, Some((request.id, ChangeKind::Target)), outcome);
     }
 
     /// Rejects the waiting request of a replica that no longer leads.
     pub(crate) fn fail_target_request(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         request: Option<TargetRequest>,
     ) {
         let Some(request) = request else { return };
         let message = "this node stopped leading the quorum before it changed the target";
         let outcome = Changed::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER, message);
-        self.answer_change(turn, Some((request.id, ChangeKind::Target)), outcome);
+        self.respond_to_change(cx, Some((request.id, ChangeKind::Target)), outcome);
     }
 
     fn check_target(&self, target: Option<&BTreeSet<NodeId>>) -> Result<(), Changed> {
@@ -142,22 +142,22 @@ impl Replica {
     }
 
     /// Takes the next step towards the target, once the last one is committed.
-    pub(super) fn go_on_reassigning(&mut self, turn: &mut Turn<'_>) {
-        self.record_target(turn);
-        if self.reassignment_deadline().is_none_or(|at| at > turn.now) {
+    pub(super) fn continue_reassignment(&mut self, cx: &mut Context<'_>) {
+        self.record_target(cx);
+        if self.reassignment_deadline().is_none_or(|at| at > cx.now) {
             return;
         }
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(reassignment) = &mut leader.reassignment else { return };
-        reassignment.next_at = turn.now + PAUSE;
+        reassignment.next_at = cx.now + PAUSE;
         let voters: BTreeSet<NodeId> = self.voters.voters().ids().collect();
         let mut steps = plan(&voters, &reassignment.target, Some(self.config.node));
         // An observer that fetches but cannot be reached must not hold up the others.
         if let Some(failed) = reassignment.last_tried.filter(|id| !voters.contains(id)) {
             steps.sort_by_key(|step| !matches!(step, Step::Add(id) if *id > failed));
         }
-        let outcome = self.take_one(turn, &steps).err().unwrap_or(Changed::DONE);
-        self.note_reassignment(turn.now, outcome);
+        let outcome = self.start_next_step(cx, &steps).err().unwrap_or(Changed::DONE);
+        self.note_reassignment(cx.now, outcome);
     }
 
     /// When the next step is due; not as long as one is under way.
@@ -184,10 +184,10 @@ impl Replica {
     }
 
     /// Adds the observer of this id that fetches and has caught up.
-    fn add_by_id(&mut self, turn: &mut Turn<'_>, id: NodeId) -> Result<(), Changed> {
-        let late = self.late(turn.now);
+    fn add_by_id(&mut self, cx: &mut Context<'_>, id: NodeId) -> Result<(), Changed> {
+        let window = self.liveness_window(cx.now);
         let Role::Leader(leader) = &self.role else { return Ok(()) };
-        let known: Vec<_> = leader.candidates(late).filter(|(key, _)| key.id == id).collect();
+        let known: Vec<_> = leader.candidates(window).filter(|(key, _)| key.id == id).collect();
         let waits = |message: String| Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
         let (voter, endpoints) = match known.as_slice() {
             [] => {
@@ -205,11 +205,11 @@ impl Replica {
                 ));
             }
         };
-        if !leader.is_caught_up(&voter, &late) {
+        if !leader.is_caught_up(&voter, &window) {
             return waits(format!("{voter} has not caught up with the log yet"));
         }
         let request = AddVoterRequest { voter, endpoints, ack_when_committed: true };
-        self.begin_add(turn, None, request)?;
+        self.begin_add(cx, None, request)?;
         if let Role::Leader(leader) = &mut self.role
             && let Some(reassignment) = &mut leader.reassignment
         {
@@ -220,16 +220,16 @@ impl Replica {
 
     /// Takes the first of these steps that can be taken: who is to come may be away, and a voter may have to stay until another
     /// one, which is dead, is out. Nobody goes before all have come.
-    fn take_one(&mut self, turn: &mut Turn<'_>, steps: &[Step]) -> Result<(), Changed> {
-        let somebody_comes = steps.iter().any(|step| matches!(step, Step::Add(_)));
+    fn start_next_step(&mut self, cx: &mut Context<'_>, steps: &[Step]) -> Result<(), Changed> {
+        let has_additions = steps.iter().any(|step| matches!(step, Step::Add(_)));
         let mut outcome = Ok(());
         for step in steps {
             let taken = match *step {
-                Step::Add(id) => self.add_by_id(turn, id),
-                Step::Remove(_) if somebody_comes => break,
+                Step::Add(id) => self.add_by_id(cx, id),
+                Step::Remove(_) if has_additions => break,
                 // The leader goes last, so that the reassignment causes at most one election.
                 Step::Remove(id) if id == self.config.node && steps.len() > 1 => continue,
-                Step::Remove(id) => self.remove_by_id(turn, id),
+                Step::Remove(id) => self.remove_by_id(cx, id),
             };
             if taken.is_ok() {
                 return taken;
@@ -240,14 +240,14 @@ impl Replica {
     }
 
     /// Removes a voter if a majority of the others lives.
-    fn remove_by_id(&mut self, turn: &mut Turn<'_>, id: NodeId) -> Result<(), Changed> {
-        let mut late = self.late(turn.now);
+    fn remove_by_id(&mut self, cx: &mut Context<'_>, id: NodeId) -> Result<(), Changed> {
+        let mut window = self.liveness_window(cx.now);
         let Role::Leader(leader) = &self.role else { return Ok(()) };
         if let Some(reassignment) = &leader.reassignment {
-            late.time = late.time.min(turn.now.since(reassignment.since));
+            window.time = window.time.min(cx.now.since(reassignment.since));
         }
         let left = self.voters.voters().without(id);
-        let live = leader.live_voters(&left, &late);
+        let live = leader.live_voters(&left, &window);
         if live < left.majority() {
             let message = format!(
                 "without node {id} only {live} of {} voters are known to be alive",
@@ -256,6 +256,6 @@ impl Replica {
             return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
         }
         let voter = self.voters.voters().key(id).unwrap_or(ReplicaKey::new(id, None));
-        self.begin_remove(turn, None, voter)
+        self.begin_remove(cx, None, voter)
     }
 }

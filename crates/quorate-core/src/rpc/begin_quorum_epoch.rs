@@ -9,31 +9,31 @@ use crate::io::RequestId;
 use crate::message::{
     BeginQuorumEpochRequest, CurrentLeader, ErrorCode, QuorumEpochResponse, Request, Response, Via,
 };
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 
 impl Replica {
     /// Every half fetch timeout, to each voter that has not fetched for as long.
-    pub(super) fn send_begin_quorum_epochs(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn send_begin_quorum_epochs(&mut self, cx: &mut Context<'_>) {
         let period = self.config.fetch_timeout / 2;
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        if leader.begin_quorum_deadline > turn.now {
+        if leader.begin_quorum_deadline > cx.now {
             return;
         }
-        leader.begin_quorum_deadline = turn.now + period;
-        let silent: Vec<NodeId> = leader.silent_voters(turn.now, period).collect();
+        leader.begin_quorum_deadline = cx.now + period;
+        let silent: Vec<NodeId> = leader.silent_voters(cx.now, period).collect();
         for id in silent {
             if self.outbox.is_ready(id) {
-                self.send_begin_quorum_epoch(turn, id);
+                self.send_begin_quorum_epoch(cx, id);
             }
         }
     }
 
     /// Returns false if the voter has no endpoint.
-    pub(crate) fn send_begin_quorum_epoch(&mut self, turn: &mut Turn<'_>, id: NodeId) -> bool {
+    pub(crate) fn send_begin_quorum_epoch(&mut self, cx: &mut Context<'_>, id: NodeId) -> bool {
         let Some(to) = self.voter_destination(id) else {
             return false;
         };
@@ -43,29 +43,29 @@ impl Replica {
             epoch: self.epoch,
             endpoints: self.config.endpoints.clone(),
         });
-        self.outbox.request(turn, to, request, self.config.request_timeout);
+        self.outbox.request(cx, to, request, self.config.request_timeout);
         true
     }
 
     /// Answers a leader that announces itself.
     pub(crate) fn on_begin_quorum_epoch(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         via: &Via,
         request: BeginQuorumEpochRequest,
     ) {
-        self.audit_recipient(turn.now, request.voter);
-        let learnt = self.check_epoch_and_sender(request.leader, request.epoch).and_then(|()| {
+        self.audit_recipient(cx.now, request.voter);
+        let learned = self.check_epoch_and_sender(request.leader, request.epoch).and_then(|()| {
             self.learn_leader(
-                turn,
+                cx,
                 request.epoch,
                 request.leader,
                 &request.endpoints,
                 "the leader announced itself",
             )
         });
-        let error = match learnt {
+        let error = match learned {
             // The leader is known by now, whomever it meant.
             Ok(()) if !self.is_addressed(request.voter) => ErrorCode::INVALID_VOTER_KEY,
             // A replica that forgot its epoch may have helped to depose this leader, and must not
@@ -73,23 +73,25 @@ impl Replica {
             Ok(()) if self.is_election_state_lost() => ErrorCode::BROKER_NOT_AVAILABLE,
             Ok(()) => ErrorCode::NONE,
             Err(Refusal::Partition(error)) => error,
-            Err(Refusal::Odd(what)) => return self.refuse_odd(turn, id, request.leader, what),
+            Err(Refusal::Invalid(what)) => {
+                return self.reject_invalid(cx, id, request.leader, what);
+            }
         };
         let response = QuorumEpochResponse { error, current: self.current_leader(via) };
-        self.outbox.answer(turn, id, Response::BeginQuorumEpoch(response));
+        self.outbox.respond(cx, id, Response::BeginQuorumEpoch(response));
     }
 
     pub(super) fn on_begin_quorum_epoch_response(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         response: &QuorumEpochResponse,
     ) -> Handled {
-        match self.check_response(turn, from, response.error, &response.current) {
-            Handled::GoOn if response.error == ErrorCode::NONE => {
+        match self.check_response(cx, from, response.error, &response.current) {
+            Handled::Continue if response.error == ErrorCode::NONE => {
                 self.on_accepted(from, &response.current)
             }
-            Handled::GoOn => Handled::BackOff,
+            Handled::Continue => Handled::BackOff,
             handled => handled,
         }
     }

@@ -8,14 +8,14 @@ use crate::io::RequestId;
 use crate::message::{
     ErrorCode, QuorumDescription, ReplicaDescription, Response, SnapshotDownload,
 };
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 
 impl Replica {
-    pub(crate) fn on_describe_quorum(&mut self, turn: &mut Turn<'_>, id: RequestId) {
-        let description = self.describe_quorum(turn.now).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        self.outbox.answer_tool(turn, id, Response::DescribeQuorum(description));
+    pub(crate) fn on_describe_quorum(&mut self, cx: &mut Context<'_>, id: RequestId) {
+        let description = self.describe_quorum(cx.now).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        self.outbox.respond_now(cx, id, Response::DescribeQuorum(description));
     }
 
     /// Returns the progress of all replicas, if this one leads. Forgets observers that have been
@@ -34,9 +34,9 @@ impl Replica {
         })
     }
 
-    pub(crate) fn on_describe_replica(&mut self, turn: &mut Turn<'_>, id: RequestId) {
-        let description = self.describe(turn.now);
-        self.outbox.answer_tool(turn, id, Response::DescribeReplica(Box::new(description)));
+    pub(crate) fn on_describe_replica(&mut self, cx: &mut Context<'_>, id: RequestId) {
+        let description = self.describe(cx.now);
+        self.outbox.respond_now(cx, id, Response::DescribeReplica(Box::new(description)));
     }
 
     /// Returns this replica's current local view.

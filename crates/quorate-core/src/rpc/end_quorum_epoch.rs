@@ -9,13 +9,13 @@ use crate::io::RequestId;
 use crate::message::{
     EndQuorumEpochRequest, ErrorCode, QuorumEpochResponse, Request, Response, Via,
 };
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 
 impl Replica {
     /// To every voter, until each has answered.
-    pub(crate) fn send_end_quorum_epochs(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn send_end_quorum_epochs(&mut self, cx: &mut Context<'_>) {
         let Role::Resigned(role) = &self.role else {
             return;
         };
@@ -37,7 +37,7 @@ impl Replica {
                 endpoints: self.config.endpoints.clone(),
             };
             self.outbox.request(
-                turn,
+                cx,
                 to,
                 Request::EndQuorumEpoch(request),
                 self.config.request_timeout,
@@ -48,24 +48,26 @@ impl Replica {
     /// Answers a leader that resigns; its own follower campaigns when its turn comes.
     pub(crate) fn on_end_quorum_epoch(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         via: &Via,
         request: EndQuorumEpochRequest,
     ) {
-        let learnt = self.check_epoch_and_sender(request.leader, request.epoch).and_then(|()| {
+        let learned = self.check_epoch_and_sender(request.leader, request.epoch).and_then(|()| {
             self.learn_leader(
-                turn,
+                cx,
                 request.epoch,
                 request.leader,
                 &request.endpoints,
                 "the leader resigned",
             )
         });
-        let error = match learnt {
+        let error = match learned {
             Ok(()) => ErrorCode::NONE,
             Err(Refusal::Partition(error)) => error,
-            Err(Refusal::Odd(what)) => return self.refuse_odd(turn, id, request.leader, what),
+            Err(Refusal::Invalid(what)) => {
+                return self.reject_invalid(cx, id, request.leader, what);
+            }
         };
         if error == ErrorCode::NONE {
             let wait = succession_delay(
@@ -73,7 +75,7 @@ impl Replica {
                 self.config.key(),
                 self.config.election_backoff_max,
             );
-            let campaign_at = turn.now + wait;
+            let campaign_at = cx.now + wait;
             let fetch_deadline = campaign_at + self.config.fetch_timeout;
             match &mut self.role {
                 Role::Follower(role) if role.leader == request.leader => {
@@ -86,23 +88,23 @@ impl Replica {
             }
         }
         let response = QuorumEpochResponse { error, current: self.current_leader(via) };
-        self.outbox.answer(turn, id, Response::EndQuorumEpoch(response));
+        self.outbox.respond(cx, id, Response::EndQuorumEpoch(response));
     }
 
     pub(super) fn on_end_quorum_epoch_response(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         response: &QuorumEpochResponse,
     ) -> Handled {
-        match self.check_response(turn, from, response.error, &response.current) {
-            Handled::GoOn if response.error == ErrorCode::NONE => {
+        match self.check_response(cx, from, response.error, &response.current) {
+            Handled::Continue if response.error == ErrorCode::NONE => {
                 if let Role::Resigned(role) = &mut self.role {
                     role.unacknowledged.remove(&from);
                 }
                 Handled::Done
             }
-            Handled::GoOn => Handled::BackOff,
+            Handled::Continue => Handled::BackOff,
             handled => handled,
         }
     }

@@ -17,7 +17,7 @@ use crate::alarms::AlarmKind;
 use crate::ids::{Endpoint, Instant, NodeId};
 use crate::io::RequestId;
 use crate::message::{ErrorCode, Unreachable, UpdateVoterRequest, Via};
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 use crate::wording::term;
@@ -51,7 +51,7 @@ pub(super) struct Waiting {
 
 impl Replica {
     /// Probes `endpoint`, unless the voter's previous request is still waiting.
-    pub(super) fn probe_endpoint(&mut self, turn: &mut Turn<'_>, update: Waiting, at: Endpoint) {
+    pub(super) fn probe_endpoint(&mut self, cx: &mut Context<'_>, update: Waiting, at: Endpoint) {
         let voter = update.request.voter;
         // The voter's own id belongs to the connection to its recorded endpoint.
         let position = self.voters.voters().ids().take_while(|id| *id != voter.id).count();
@@ -60,16 +60,16 @@ impl Replica {
             Role::Leader(leader) if self.outbox.is_ready(id) => {
                 leader.endpoint_probes.waiting.insert(id, update);
                 let timeout = self.config.request_timeout.min(self.config.fetch_timeout / 4);
-                self.send_identity_probe(turn, voter, (id, at), timeout);
+                self.send_identity_probe(cx, voter, (id, at), timeout);
             }
-            _ => self.answer_update(turn, &update, ErrorCode::REQUEST_TIMED_OUT),
+            _ => self.respond_to_update(cx, &update, ErrorCode::REQUEST_TIMED_OUT),
         }
     }
 
     /// Handles the outcome of an identity probe that this leader has sent.
     pub(crate) fn on_endpoint_probe(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         outcome: Result<ErrorCode, Unreachable>,
     ) {
@@ -80,14 +80,14 @@ impl Replica {
         // Kafka 3.9 has no pre-vote, but it has responded to ApiVersions.
         if matches!(outcome, Ok(ErrorCode::NONE) | Err(Unreachable::UnsupportedVersion)) {
             failures.remove(&voter);
-            return self.complete_update(turn, &update);
+            return self.complete_update(cx, &update);
         }
         let grace = self.config.fetch_timeout * GRACE_TIMEOUTS;
-        failures.retain(|_, (_, latest)| turn.now.since(*latest) < grace);
-        let (first, latest) = failures.entry(voter).or_insert((turn.now, turn.now));
-        *latest = turn.now;
+        failures.retain(|_, (_, latest)| cx.now.since(*latest) < grace);
+        let (first, latest) = failures.entry(voter).or_insert((cx.now, cx.now));
+        *latest = cx.now;
         // A static quorum does not record endpoints.
-        if turn.now.since(*first) >= grace
+        if cx.now.since(*first) >= grace
             && self.voters.kraft_version().is_reconfigurable()
             && let Some(endpoint) = update.request.endpoints.get(&self.config.default_listener)
         {
@@ -96,15 +96,15 @@ impl Replica {
                  keeps the recorded address. Correct that voter's {}",
                 term("advertised.listeners", "advertised address")
             );
-            self.raise(turn.now, AlarmKind::WrongAddress, voter, message);
+            self.raise(cx.now, AlarmKind::WrongAddress, voter, message);
         }
-        self.answer_update(turn, &update, ErrorCode::REQUEST_TIMED_OUT);
+        self.respond_to_update(cx, &update, ErrorCode::REQUEST_TIMED_OUT);
     }
 
     /// Rejects the waiting requests of a replica that no longer leads.
-    pub(crate) fn fail_endpoint_probes(&mut self, turn: &mut Turn<'_>, probes: EndpointProbes) {
+    pub(crate) fn fail_endpoint_probes(&mut self, cx: &mut Context<'_>, probes: EndpointProbes) {
         for update in probes.waiting.into_values() {
-            self.answer_update(turn, &update, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            self.respond_to_update(cx, &update, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::message::{
     ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark, LogRange, Response,
     Via,
 };
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::reasons::LATE_FETCH;
 use crate::replica::Replica;
 use crate::role::{Parked, Role};
@@ -33,44 +33,44 @@ impl Replica {
     /// Answers a Fetch, at once or when there is news.
     pub(crate) fn on_fetch_request(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         via: Via,
         request: FetchRequest,
     ) {
         let wait = u64::try_from(request.max_wait_ms).unwrap_or(0);
-        let until = turn.now + Duration::from_millis(wait).min(MAX_WAIT);
+        let until = cx.now + Duration::from_millis(wait).min(MAX_WAIT);
         let mut fetch = Parked { id, via, request, until };
         if fetch.request.replica.id == self.config.node {
-            self.audit_own_id(turn.now, fetch.request.replica);
+            self.audit_own_id(cx.now, fetch.request.replica);
         }
         if let Err(error) = self.check_fetch(&fetch.request) {
-            return self.answer_fetch_error(turn, &fetch, error);
+            return self.reject_fetch(cx, &fetch, error);
         }
         if fetch.request.replica.id == self.config.node {
-            return self.answer_fetch_error(turn, &fetch, ErrorCode::UNKNOWN_SERVER_ERROR);
+            return self.reject_fetch(cx, &fetch, ErrorCode::UNKNOWN_SERVER_ERROR);
         }
-        if let Err(error) = self.check_fetcher(turn.now, &fetch.request) {
-            return self.answer_fetch_error(turn, &fetch, error);
+        if let Err(error) = self.check_fetcher(cx.now, &fetch.request) {
+            return self.reject_fetch(cx, &fetch, error);
         }
-        self.drop_older_fetch(turn, &fetch);
+        self.drop_older_fetch(cx, &fetch);
         let outcome = self.position(&fetch.request);
         let has_missed_commit = self.may_have_missed_commit(&fetch.request);
         if let FetchOutcome::Records(_) = outcome {
-            self.acknowledge(turn, &fetch.request);
+            self.acknowledge(cx, &fetch.request);
         } else if let Role::Leader(leader) = &mut self.role {
-            leader.on_misfit(fetch.request.replica, self.voters.voters());
+            leader.on_mismatch(fetch.request.replica, self.voters.voters());
         }
         if has_missed_commit || self.lacks_high_watermark(&fetch) {
             let is_urgent =
                 self.is_idle() && !self.voters.voters().contains(&fetch.request.replica);
             let linger = if is_urgent { Duration::ZERO } else { self.config.high_watermark_linger };
-            fetch.until = fetch.until.min(turn.now + linger);
+            fetch.until = fetch.until.min(cx.now + linger);
         }
-        if has_records(&outcome) || fetch.until <= turn.now {
-            self.answer_fetch(turn, &fetch, outcome);
+        if has_records(&outcome) || fetch.until <= cx.now {
+            self.respond_to_fetch(cx, &fetch, outcome);
         } else {
-            self.park(turn, fetch);
+            self.park(cx, fetch);
         }
     }
 
@@ -138,24 +138,24 @@ impl Replica {
     }
 
     /// A Fetch at an offset promises that all below it is on the fetcher's stable media.
-    fn acknowledge(&mut self, turn: &mut Turn<'_>, request: &FetchRequest) {
-        let deadline = turn.now + self.config.check_quorum_timeout();
+    fn acknowledge(&mut self, cx: &mut Context<'_>, request: &FetchRequest) {
+        let deadline = cx.now + self.config.check_quorum_timeout();
         if let Role::Leader(leader) = &mut self.role
             && request.replica.id.is_replica()
         {
             let voters = self.voters.voters();
             let (replica, offset) = (request.replica, request.offset);
-            let before = leader.on_fetch(turn.now, request, self.log.end(), voters);
+            let before = leader.on_fetch(cx.now, request, self.log.end(), voters);
             leader.on_heard(replica, voters, deadline);
             if let Some(before) = before {
                 let what = format!(
                     "voter {replica} fetches from offset {offset} after acknowledging up to \
                      {before}: either {LATE_FETCH}, or the voter has lost its log"
                 );
-                self.odd(turn, Some(replica.id), what);
-                self.audit_regression(turn.now, replica);
+                self.report_invalid(cx, Some(replica.id), what);
+                self.audit_regression(cx.now, replica);
             }
-            self.advance_high_watermark(turn);
+            self.advance_high_watermark(cx);
         }
     }
 
@@ -186,7 +186,7 @@ impl Replica {
             && self.high_watermark == Some(self.log.end())
     }
 
-    fn park(&mut self, turn: &mut Turn<'_>, fetch: Parked) {
+    fn park(&mut self, cx: &mut Context<'_>, fetch: Parked) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -197,28 +197,28 @@ impl Replica {
             None
         };
         if let Some(oldest) = surplus {
-            self.answer_now(turn, &oldest);
+            self.complete_fetch(cx, &oldest);
         }
     }
 
     /// A replica has one Fetch at a time: a new one says that it no longer waits for the old.
-    fn drop_older_fetch(&mut self, turn: &mut Turn<'_>, fetch: &Parked) {
+    fn drop_older_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked) {
         let replica = fetch.request.replica;
         if replica.id.is_replica() {
-            self.release_parked(turn, |parked| parked.request.replica == replica);
+            self.release_parked(cx, |parked| parked.request.replica == replica);
         }
     }
 
     /// The log has grown: answers whoever waits for records.
-    pub(crate) fn on_log_grown(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn on_log_grown(&mut self, cx: &mut Context<'_>) {
         let end = self.log.end();
-        self.release_parked(turn, |parked| parked.request.offset < end);
+        self.release_parked(cx, |parked| parked.request.offset < end);
     }
 
     /// Answers parked Fetches whose wait is over.
-    pub(crate) fn expire_parked(&mut self, turn: &mut Turn<'_>) {
-        let now = turn.now;
-        self.release_parked(turn, |parked| parked.until <= now);
+    pub(crate) fn expire_parked(&mut self, cx: &mut Context<'_>) {
+        let now = cx.now;
+        self.release_parked(cx, |parked| parked.until <= now);
     }
 
     pub(crate) fn parked_deadline(&self) -> Option<Instant> {
@@ -228,7 +228,7 @@ impl Replica {
         }
     }
 
-    fn release_parked(&mut self, turn: &mut Turn<'_>, is_released: impl Fn(&Parked) -> bool) {
+    fn release_parked(&mut self, cx: &mut Context<'_>, is_released: impl Fn(&Parked) -> bool) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -241,21 +241,21 @@ impl Replica {
                 return;
             };
             match leader.parked.pop_front() {
-                Some(fetch) if is_released(&fetch) => self.answer_now(turn, &fetch),
+                Some(fetch) if is_released(&fetch) => self.complete_fetch(cx, &fetch),
                 Some(fetch) => leader.parked.push_back(fetch),
                 None => return,
             }
         }
     }
 
-    fn answer_now(&mut self, turn: &mut Turn<'_>, fetch: &Parked) {
+    fn complete_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked) {
         let outcome = self.position(&fetch.request);
-        self.answer_fetch(turn, fetch, outcome);
+        self.respond_to_fetch(cx, fetch, outcome);
     }
 
-    fn answer_fetch(
+    fn respond_to_fetch(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         fetch: &Parked,
         outcome: FetchOutcome<LogRange>,
     ) {
@@ -266,15 +266,15 @@ impl Replica {
             log_start: Some(self.log.start()),
             outcome,
         };
-        self.outbox.answer(turn, fetch.id, Response::Fetch(response));
+        self.outbox.respond(cx, fetch.id, Response::Fetch(response));
     }
 
     /// A leader that leads no more: whoever waits hears of it at once.
-    pub(crate) fn refuse_fetch(&mut self, turn: &mut Turn<'_>, fetch: &Parked) {
-        self.answer_fetch_error(turn, fetch, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    pub(crate) fn refuse_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked) {
+        self.reject_fetch(cx, fetch, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
 
-    fn answer_fetch_error(&mut self, turn: &mut Turn<'_>, fetch: &Parked, error: ErrorCode) {
+    fn reject_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked, error: ErrorCode) {
         let from = fetch.request.offset;
         let nothing = LogRange { from, to: from, max_bytes: 0, generation: self.log.generation() };
         let response = FetchResponse {
@@ -284,12 +284,12 @@ impl Replica {
             log_start: Some(self.log.start()),
             outcome: FetchOutcome::Records(nothing),
         };
-        self.outbox.answer(turn, fetch.id, Response::Fetch(response));
+        self.outbox.respond(cx, fetch.id, Response::Fetch(response));
     }
 
     /// Moves the leader's high watermark to what a majority holds, past the first record of its own epoch
     /// (Raft §5.4.2).
-    pub(crate) fn advance_high_watermark(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn advance_high_watermark(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -300,28 +300,28 @@ impl Replica {
         if held <= leader.epoch_start || self.high_watermark.is_some_and(|known| held <= known) {
             return;
         }
-        self.set_high_watermark(turn, held);
-        self.settle_change(turn, held);
+        self.set_high_watermark(cx, held);
+        self.settle_change(cx, held);
         // Differs from Kafka, which responds at once. That uses up a voter's parked Fetch, and costs
         // the next write a round trip. Observers serve clients that read their own changes.
-        let (until, is_idle) = (turn.now + self.config.high_watermark_linger, self.is_idle());
+        let (until, is_idle) = (cx.now + self.config.high_watermark_linger, self.is_idle());
         if let Role::Leader(leader) = &mut self.role {
             leader.on_committed(held);
-            leader.committed_at = turn.now;
+            leader.committed_at = cx.now;
             for parked in &mut leader.parked {
                 let is_urgent = is_idle && !self.voters.voters().contains(&parked.request.replica);
-                parked.until = parked.until.min(if is_urgent { turn.now } else { until });
+                parked.until = parked.until.min(if is_urgent { cx.now } else { until });
             }
         }
-        self.expire_parked(turn);
+        self.expire_parked(cx);
     }
 
-    pub(crate) fn set_high_watermark(&mut self, turn: &mut Turn<'_>, high_watermark: Offset) {
+    pub(crate) fn set_high_watermark(&mut self, cx: &mut Context<'_>, high_watermark: Offset) {
         self.high_watermark = Some(high_watermark);
         if high_watermark > self.committed {
             let before = core::mem::replace(&mut self.committed, high_watermark);
-            turn.output.events.push(Event::HighWatermark(high_watermark));
-            self.learn_membership(turn, before);
+            cx.output.events.push(Event::HighWatermark(high_watermark));
+            self.learn_membership(cx, before);
         }
     }
 }

@@ -7,28 +7,28 @@ use crate::io::RequestId;
 use crate::message::{
     ErrorCode, FetchSnapshotRequest, FetchSnapshotResponse, Response, SnapshotRange, Via,
 };
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 
 /// A slice has so many bytes at the most, whatever is asked for.
 ///
 /// Differs from Kafka, which reads as many as a request names, up to 2 GiB.
-const MAX_SLICE: u32 = 8 << 20;
+const MAX_CHUNK_BYTES: u32 = 8 << 20;
 
 impl Replica {
     /// Answers a FetchSnapshot, at once.
     pub(crate) fn on_fetch_snapshot(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         via: &Via,
         request: &FetchSnapshotRequest,
     ) {
-        let found = self.check_leader(request.epoch).and_then(|()| self.slice(request));
+        let found = self.check_leader(request.epoch).and_then(|()| self.chunk(request));
         if found.is_ok() {
             // The voter is alive, but acknowledges nothing.
-            let deadline = turn.now + self.config.check_quorum_timeout();
+            let deadline = cx.now + self.config.check_quorum_timeout();
             let voters = self.voters.voters();
             if let Role::Leader(leader) = &mut self.role {
                 leader.on_heard(request.replica, voters, deadline);
@@ -40,11 +40,11 @@ impl Replica {
             snapshot: request.snapshot,
             slice: found.ok(),
         };
-        self.outbox.answer(turn, id, Response::FetchSnapshot(response));
+        self.outbox.respond(cx, id, Response::FetchSnapshot(response));
     }
 
     /// What to send of a snapshot. The 0-0 checkpoint is local input and never served.
-    fn slice(&self, request: &FetchSnapshotRequest) -> Result<SnapshotRange, ErrorCode> {
+    fn chunk(&self, request: &FetchSnapshotRequest) -> Result<SnapshotRange, ErrorCode> {
         let id = request.snapshot;
         let size = self.log.snapshot(id).ok_or(ErrorCode::SNAPSHOT_NOT_FOUND)?.size;
         let position = u64::try_from(request.position)
@@ -52,7 +52,7 @@ impl Replica {
             .filter(|position| *position < size)
             .ok_or(ErrorCode::POSITION_OUT_OF_RANGE)?;
         let rest = u32::try_from(size - position).unwrap_or(u32::MAX);
-        let wanted = u32::try_from(request.max_bytes).unwrap_or(0);
-        Ok(SnapshotRange { id, position, len: wanted.min(rest).min(MAX_SLICE), size })
+        let requested = u32::try_from(request.max_bytes).unwrap_or(0);
+        Ok(SnapshotRange { id, position, len: requested.min(rest).min(MAX_CHUNK_BYTES), size })
     }
 }

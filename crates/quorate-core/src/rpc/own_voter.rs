@@ -13,40 +13,44 @@ use crate::message::{
     AddVoterRequest, Changed, ErrorCode, KRaftVersion, Request, UpdateVoterRequest,
     UpdateVoterResponse,
 };
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 
 impl Replica {
     /// Tells the leader, if there is something to tell and it is time.
-    pub(super) fn send_own_voter(&mut self, turn: &mut Turn<'_>) {
-        if self.own_voter_deadline().is_none_or(|at| at > turn.now) {
+    pub(super) fn send_own_voter(&mut self, cx: &mut Context<'_>) {
+        if self.own_voter_deadline().is_none_or(|at| at > cx.now) {
             return;
         }
         let Some(request) = self.own_change() else { return };
-        let again_at = turn.now + self.config.fetch_timeout / 4;
+        let retry_at = cx.now + self.config.fetch_timeout / 4;
         let Role::Follower(role) = &mut self.role else { return };
-        role.tell_at = again_at;
+        role.update_voter_at = retry_at;
         let endpoint = role.fallback.as_ref().or(role.endpoints.get(&self.config.default_listener));
         let Some(endpoint) = endpoint.or_else(|| role.endpoints.values().next()) else { return };
         let to = Destination { id: Destination::LEADER, endpoint: endpoint.clone() };
-        self.outbox.request(turn, to, request, self.config.request_timeout);
+        self.outbox.request(cx, to, request, self.config.request_timeout);
     }
 
     /// When the leader may be told, if there is something to tell and no answer is awaited.
     pub(crate) fn own_voter_deadline(&self) -> Option<Instant> {
         let Role::Follower(role) = &self.role else { return None };
-        if self.voters.has_me_right() {
+        if self.voters.is_own_entry_current() {
             return None;
         }
-        let may_tell = self.takes_part()
+        let may_send = self.takes_part()
             && !self.is_shutting_down()
             && !self.is_under_repair()
             && role.has_fetched()
             && self.outbox.is_ready(Destination::LEADER);
-        let is_introduction = !self.voters.kraft_version().is_reconfigurable();
-        let at = if is_introduction { role.tell_at.max(role.introduce_at) } else { role.tell_at };
-        (may_tell && self.has_own_change()).then_some(at)
+        let is_static = !self.voters.kraft_version().is_reconfigurable();
+        let at = if is_static {
+            role.update_voter_at.max(role.static_update_at)
+        } else {
+            role.update_voter_at
+        };
+        (may_send && self.has_own_change()).then_some(at)
     }
 
     fn has_own_change(&self) -> bool {
@@ -61,7 +65,7 @@ impl Replica {
                 && self.removed_at.is_none();
         }
         // Static voters introduce themselves to each new leader, which needs that to raise kraft.version.
-        is_recorded || !role.has_introduced_itself
+        is_recorded || !role.has_updated_leader
     }
 
     fn own_change(&self) -> Option<Request> {
@@ -84,12 +88,12 @@ impl Replica {
 
     pub(super) fn on_update_voter_response(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         response: &UpdateVoterResponse,
     ) -> Handled {
         let Some(from) = self.other_leader() else { return Handled::Done };
-        match self.check_response(turn, from, response.error, &response.current) {
-            Handled::GoOn => {}
+        match self.check_response(cx, from, response.error, &response.current) {
+            Handled::Continue => {}
             handled => return handled,
         }
         // An old leader knows nothing of it below kraft.version 1, and need not.
@@ -97,13 +101,13 @@ impl Replica {
         if let Role::Follower(role) = &mut self.role
             && is_taken
         {
-            role.has_introduced_itself = true;
+            role.has_updated_leader = true;
         }
         Handled::Done
     }
 
     /// The answer to a wish to join; what has become of it shows in the log.
-    pub(super) fn on_join_response(&mut self, turn: &mut Turn<'_>, outcome: &Changed) -> Handled {
+    pub(super) fn on_join_response(&mut self, cx: &mut Context<'_>, outcome: &Changed) -> Handled {
         let is_usual = matches!(
             outcome.error,
             ErrorCode::NONE
@@ -120,7 +124,7 @@ impl Replica {
                 outcome.error
             );
             let leader = self.leader();
-            self.odd(turn, leader, what);
+            self.report_invalid(cx, leader, what);
         }
         Handled::Done
     }

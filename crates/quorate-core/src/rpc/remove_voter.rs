@@ -7,7 +7,7 @@ use super::voter_errors;
 use crate::ids::ReplicaKey;
 use crate::io::RequestId;
 use crate::message::{Changed, ErrorCode};
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::{ChangeKind, Role};
 
@@ -15,23 +15,22 @@ impl Replica {
     /// Takes up the request of a tool, or of a node that lost the disk of this voter.
     pub(crate) fn on_remove_voter(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         voter: ReplicaKey,
     ) {
-        let asker = Some((id, ChangeKind::Remove));
-        if let Err(refused) =
-            self.check_leads().and_then(|()| self.begin_remove(turn, asker, voter))
+        let client = Some((id, ChangeKind::Remove));
+        if let Err(refused) = self.check_leads().and_then(|()| self.begin_remove(cx, client, voter))
         {
-            self.answer_change(turn, asker, refused);
+            self.respond_to_change(cx, client, refused);
         }
     }
 
     /// Appends the set without this voter, unless something is against it, in Kafka's order. A leader that removes itself leads on until that is committed.
     pub(crate) fn begin_remove(
         &mut self,
-        turn: &mut Turn<'_>,
-        asker: Option<(RequestId, ChangeKind)>,
+        cx: &mut Context<'_>,
+        client: Option<(RequestId, ChangeKind)>,
         voter: ReplicaKey,
     ) -> Result<(), Changed> {
         if !is_valid_voter(&voter) {
@@ -44,10 +43,10 @@ impl Replica {
         }
         let voters = voters.without(voter.id);
         // Differs from Kafka, where a second node with a voter's id and auto-join stops a quorum that needs that voter.
-        let late = self.late(turn.now);
+        let window = self.liveness_window(cx.now);
         if let Role::Leader(leader) = &self.role
-            && leader.has_twin(voter.id, &late)
-            && leader.live_voters(&voters, &late) < voters.majority()
+            && leader.has_duplicate(voter.id, &window)
+            && leader.live_voters(&voters, &window) < voters.majority()
         {
             let message = format!(
                 "{voter} is alive and needed for a majority, but another directory is fetching \
@@ -55,7 +54,7 @@ impl Replica {
             );
             return Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message));
         }
-        self.append_voters(turn, asker, voters);
+        self.append_voters(cx, client, voters);
         Ok(())
     }
 }

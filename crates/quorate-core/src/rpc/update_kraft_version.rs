@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use crate::ids::Instant;
 use crate::io::RequestId;
 use crate::message::{Changed, ControlRecord, ErrorCode, KRaftVersion, UpdateKRaftVersionRequest};
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::{ChangeKind, Role};
 use crate::voters::VoterSet;
@@ -16,22 +16,21 @@ impl Replica {
     /// Takes up the request of a tool.
     pub(crate) fn on_update_kraft_version(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         request: UpdateKRaftVersionRequest,
     ) {
-        let asker = Some((id, ChangeKind::KRaftVersion));
-        let outcome =
-            self.check_leads().and_then(|()| self.first_voters(turn.now, request.version));
+        let client = Some((id, ChangeKind::KRaftVersion));
+        let outcome = self.check_leads().and_then(|()| self.first_voters(cx.now, request.version));
         let records = match outcome {
-            Err(refused) => return self.answer_change(turn, asker, refused),
+            Err(refused) => return self.respond_to_change(cx, client, refused),
             Ok(Some(voters)) if !request.validate_only => {
                 [ControlRecord::KRaftVersion(request.version), ControlRecord::Voters(voters)]
             }
-            Ok(_) => return self.answer_change(turn, asker, Changed::DONE),
+            Ok(_) => return self.respond_to_change(cx, client, Changed::DONE),
         };
-        let at = self.append_control(turn, records.into());
-        self.await_commit(turn.now, asker, at);
+        let at = self.append_control(cx, records.into());
+        self.await_commit(cx.now, client, at);
     }
 
     /// The first voter set of the log, from what the static voters have said of themselves; none if the cluster is at that
@@ -39,12 +38,12 @@ impl Replica {
     fn first_voters(
         &self,
         now: Instant,
-        wanted: KRaftVersion,
+        requested: KRaftVersion,
     ) -> Result<Option<VoterSet>, Changed> {
         let invalid =
             |message: String| Changed::refused(ErrorCode::INVALID_UPDATE_VERSION, message);
         let (present, (least, most)) = (self.voters.kraft_version(), KRaftVersion::SUPPORTED);
-        if wanted == present {
+        if requested == present {
             // Somebody else has asked for it a moment ago: that may still come to nothing.
             let is_committed = self.voters.kraft_version_offset() < self.high_watermark;
             let message =
@@ -54,18 +53,18 @@ impl Replica {
                 false => Err(Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message)),
             };
         }
-        if wanted < least || most < wanted {
+        if requested < least || most < requested {
             return Err(invalid(format!(
                 "this node supports kraft.version {} to {}",
                 least.0, most.0
             )));
         }
-        if wanted < present {
+        if requested < present {
             return Err(invalid(format!("kraft.version is {} and cannot be lowered", present.0)));
         }
         self.check_may_change()?;
         let Role::Leader(leader) = &self.role else { return Ok(None) };
-        let voters = leader.introduced.as_ref().unwrap_or(self.voters.voters());
+        let voters = leader.volatile_voters.as_ref().unwrap_or(self.voters.voters());
         let obstacles: Vec<String> = voters
             .iter()
             .filter_map(|(id, voter)| match (voter.directory, voter.kraft_versions) {
@@ -74,19 +73,21 @@ impl Replica {
                      this leader: check that it is running Quorate, or Kafka 4.1 or later, and \
                      that the leader can reach its advertised address"
                 )),
-                (told, _)
-                    if leader.fetches_with(id).is_some_and(|directory| told != Some(directory)) =>
+                (reported, _)
+                    if leader
+                        .fetches_with(id)
+                        .is_some_and(|directory| reported != Some(directory)) =>
                 {
                     Some(format!(
                         "voter {id} is fetching with a different directory id than it reported \
                          to this leader: try again in a moment"
                     ))
                 }
-                (Some(_), (least, most)) if wanted < least || most < wanted => {
+                (Some(_), (least, most)) if requested < least || most < requested => {
                     Some(format!("voter {id} supports kraft.version {} to {}", least.0, most.0))
                 }
                 // It may have lost that directory.
-                _ if !leader.is_live(id, &self.late(now)) => Some(format!(
+                _ if !leader.is_live(id, &self.liveness_window(now)) => Some(format!(
                     "voter {id} has not fetched records recently: check that it is running"
                 )),
                 _ => None,

@@ -5,7 +5,7 @@ use super::endpoint_probe::Waiting;
 use crate::ids::{Endpoint, Instant};
 use crate::io::RequestId;
 use crate::message::{ErrorCode, Response, UpdateVoterRequest, UpdateVoterResponse, Via};
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 use crate::voters::Voter;
@@ -15,17 +15,17 @@ impl Replica {
     /// no other change begins in any case.
     pub(crate) fn on_update_voter(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         via: &Via,
         request: UpdateVoterRequest,
     ) {
         let update = Waiting { id, via: via.clone(), request };
         match self.new_endpoint(&update.request).cloned() {
-            Some(endpoint) if self.check_update(turn.now, &update.request).is_ok() => {
-                self.probe_endpoint(turn, update, endpoint);
+            Some(endpoint) if self.check_update(cx.now, &update.request).is_ok() => {
+                self.probe_endpoint(cx, update, endpoint);
             }
-            _ => self.complete_update(turn, &update),
+            _ => self.complete_update(cx, &update),
         }
     }
 
@@ -34,7 +34,8 @@ impl Replica {
         let Role::Leader(leader) = &self.role else { return None };
         let listener = &self.config.default_listener;
         let is_static = !self.voters.kraft_version().is_reconfigurable();
-        let known = [Some(self.voters.voters()), leader.introduced.as_ref().filter(|_| is_static)];
+        let known =
+            [Some(self.voters.voters()), leader.volatile_voters.as_ref().filter(|_| is_static)];
         let mut known = known.into_iter().flatten();
         let endpoint = request.endpoints.get(listener)?;
         known
@@ -43,22 +44,22 @@ impl Replica {
     }
 
     /// Applies an update whose endpoint works. The checks are repeated, since a probe takes time.
-    pub(super) fn complete_update(&mut self, turn: &mut Turn<'_>, update: &Waiting) {
-        let checked = self.check_update(turn.now, &update.request);
+    pub(super) fn complete_update(&mut self, cx: &mut Context<'_>, update: &Waiting) {
+        let checked = self.check_update(cx.now, &update.request);
         if checked.is_ok() {
-            self.update_voter(turn, update.request.clone());
+            self.update_voter(cx, update.request.clone());
         }
-        self.answer_update(turn, update, checked.err().unwrap_or(ErrorCode::NONE));
+        self.respond_to_update(cx, update, checked.err().unwrap_or(ErrorCode::NONE));
     }
 
-    pub(super) fn answer_update(
+    pub(super) fn respond_to_update(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         update: &Waiting,
         error: ErrorCode,
     ) {
         let response = UpdateVoterResponse { error, current: self.current_leader(&update.via) };
-        self.outbox.answer(turn, update.id, Response::UpdateVoter(response));
+        self.outbox.respond(cx, update.id, Response::UpdateVoter(response));
     }
 
     /// In Kafka's order.
@@ -97,19 +98,19 @@ impl Replica {
         if must_wait { Err(ErrorCode::REQUEST_TIMED_OUT) } else { Ok(()) }
     }
 
-    fn update_voter(&mut self, turn: &mut Turn<'_>, request: UpdateVoterRequest) {
+    fn update_voter(&mut self, cx: &mut Context<'_>, request: UpdateVoterRequest) {
         let (voter, updated) = (request.voter, entry(request));
         let voters = self.voters.voters();
         if !self.voters.kraft_version().is_reconfigurable() {
             if let Role::Leader(leader) = &mut self.role {
-                let introduced = leader.introduced.as_ref().unwrap_or(voters);
-                leader.introduced = Some(introduced.with_updated(voter.id, updated));
+                let volatile_voters = leader.volatile_voters.as_ref().unwrap_or(voters);
+                leader.volatile_voters = Some(volatile_voters.with_updated(voter.id, updated));
             }
         } else if voters.find(voter.id) != Some(&updated) {
             let voters = voters.with_updated(voter.id, updated);
-            self.append_voters(turn, None, voters);
+            self.append_voters(cx, None, voters);
         }
-        let deadline = turn.now + self.config.check_quorum_timeout();
+        let deadline = cx.now + self.config.check_quorum_timeout();
         if let Role::Leader(leader) = &mut self.role {
             leader.on_heard(voter, self.voters.voters(), deadline);
         }

@@ -9,14 +9,14 @@ use crate::message::{
     ElectionRound, ErrorCode, Request, Response, Unreachable, Via, VoteRequest, VoteResponse,
     VoterAnswer,
 };
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::reasons;
 use crate::replica::Replica;
 use crate::role::Role;
 
 impl Replica {
     /// A nominee asks every voter that has not answered.
-    pub(super) fn send_votes(&mut self, turn: &mut Turn<'_>) {
+    pub(super) fn send_votes(&mut self, cx: &mut Context<'_>) {
         let (tally, pre_vote) = match &self.role {
             Role::Prospective(role) => (&role.tally, true),
             Role::Candidate(role) if role.tally.is_lost() => return,
@@ -24,7 +24,7 @@ impl Replica {
             _ => return,
         };
         let ready: alloc::vec::Vec<NodeId> =
-            tally.unanswered().filter(|id| self.outbox.is_ready(*id)).collect();
+            tally.undecided().filter(|id| self.outbox.is_ready(*id)).collect();
         for id in ready {
             let Some(to) = self.voter_destination(id) else {
                 continue;
@@ -38,14 +38,14 @@ impl Replica {
                 log_end,
                 pre_vote,
             };
-            self.outbox.request(turn, to, Request::Vote(request), self.config.request_timeout);
+            self.outbox.request(cx, to, Request::Vote(request), self.config.request_timeout);
         }
     }
 
     /// Answers a Vote request.
     pub(crate) fn on_vote_request(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         via: &Via,
         request: VoteRequest,
@@ -56,36 +56,36 @@ impl Replica {
                 true => ErrorCode::NONE,
                 false => ErrorCode::INVALID_VOTER_KEY,
             };
-            return self.answer_vote(turn, id, (from, via), error, false);
+            return self.respond_to_vote(cx, id, (from, via), error, false);
         }
-        self.audit_recipient(turn.now, request.voter);
+        self.audit_recipient(cx.now, request.voter);
         match self.check_vote(&request) {
             Ok(()) => {}
             Err(Refusal::Partition(error)) => {
-                return self.answer_vote(turn, id, (from, via), error, false);
+                return self.respond_to_vote(cx, id, (from, via), error, false);
             }
-            Err(Refusal::Odd(what)) => return self.refuse_odd(turn, id, from, what),
+            Err(Refusal::Invalid(what)) => return self.reject_invalid(cx, id, from, what),
         }
         if request.epoch > self.epoch {
-            self.become_unattached(turn, request.epoch, None, "a Vote request has a higher epoch");
+            self.become_unattached(cx, request.epoch, None, "a Vote request has a higher epoch");
         }
         if !self.is_addressed(request.voter) {
-            return self.answer_vote(turn, id, (from, via), ErrorCode::INVALID_VOTER_KEY, false);
+            return self.respond_to_vote(cx, id, (from, via), ErrorCode::INVALID_VOTER_KEY, false);
         }
         self.on_vote_needed();
         let may_vote = !self.is_under_repair() || self.confirms_empty_log(&request);
         let granted = may_vote && self.can_grant(&request);
-        self.audit_vote(turn.now, &request, granted);
+        self.audit_vote(cx.now, &request, granted);
         if request.pre_vote {
-            self.adjust_turn(turn.now, &request, granted);
+            self.adjust_turn(cx.now, &request, granted);
         } else {
-            self.on_rival(turn.now, &request);
+            self.on_rival(cx.now, &request);
         }
         if granted && !request.pre_vote {
-            self.record_vote(turn, &request);
+            self.record_vote(cx, &request);
         }
         // The vote binds us even if we crash, so the answer waits for it to be durable.
-        self.answer_vote(turn, id, (from, via), ErrorCode::NONE, granted);
+        self.respond_to_vote(cx, id, (from, via), ErrorCode::NONE, granted);
     }
 
     fn check_vote(&self, request: &VoteRequest) -> Result<(), Refusal> {
@@ -121,15 +121,15 @@ impl Replica {
         }
     }
 
-    fn record_vote(&mut self, turn: &mut Turn<'_>, request: &VoteRequest) {
+    fn record_vote(&mut self, cx: &mut Context<'_>, request: &VoteRequest) {
         if self.voted.is_some() {
             return;
         }
         self.voted = Some(request.replica);
-        let deadline = self.fresh_election_deadline(turn.now);
-        let may_stand = self.may_stand();
+        let deadline = self.fresh_election_deadline(cx.now);
+        let is_eligible = self.is_eligible();
         match &mut self.role {
-            Role::Unattached(role) => role.election_deadline = may_stand.then_some(deadline),
+            Role::Unattached(role) => role.election_deadline = is_eligible.then_some(deadline),
             Role::Prospective(role) => {
                 role.election_deadline = deadline;
                 role.tally = crate::role::Tally::new(self.config.node, self.voters.voters());
@@ -137,12 +137,12 @@ impl Replica {
             }
             _ => unreachable!("a {} grants no vote", self.role.name()),
         }
-        self.persist_election(turn);
+        self.persist_election(cx);
     }
 
-    fn answer_vote(
+    fn respond_to_vote(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         id: RequestId,
         (from, via): (NodeId, &Via),
         error: ErrorCode,
@@ -150,20 +150,20 @@ impl Replica {
     ) {
         let current = self.current_leader_for(from, via);
         let response = VoteResponse { error, current, granted };
-        self.outbox.answer(turn, id, Response::Vote(response));
+        self.outbox.respond(cx, id, Response::Vote(response));
     }
 
     pub(super) fn on_vote_response(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         response: VoteResponse,
     ) -> Handled {
         if self.is_empty_voter() {
-            return self.on_empty_log_response(turn, from, &response);
+            return self.on_empty_log_response(cx, from, &response);
         }
         if !response.granted {
-            self.note_answer(
+            self.note_response(
                 from,
                 VoterAnswer::Refused {
                     error: response.error,
@@ -172,8 +172,8 @@ impl Replica {
                 },
             );
         }
-        match self.check_response(turn, from, response.error, &response.current) {
-            Handled::GoOn => {}
+        match self.check_response(cx, from, response.error, &response.current) {
+            Handled::Continue => {}
             handled => return handled,
         }
         if response.error != ErrorCode::NONE {
@@ -186,25 +186,25 @@ impl Replica {
             _ => return Handled::Done,
         }
         if response.granted {
-            self.note_answer(from, VoterAnswer::Granted);
+            self.note_response(from, VoterAnswer::Granted);
         }
         match &self.role {
             Role::Prospective(role) if role.is_lost() => {
-                self.give_up_pre_vote(turn, reasons::PRE_VOTE_LOST)
+                self.give_up_pre_vote(cx, reasons::PRE_VOTE_LOST)
             }
             // The death that a hint told of is none.
             Role::Prospective(role)
                 if role.is_hinted() && role.leader == Some(from) && !response.granted =>
             {
-                self.give_up_pre_vote(turn, reasons::LEADER_ALIVE)
+                self.give_up_pre_vote(cx, reasons::LEADER_ALIVE)
             }
-            Role::Candidate(role) if role.tally.is_lost() => self.end_round(turn, Some(false)),
+            Role::Candidate(role) if role.tally.is_lost() => self.end_round(cx, Some(false)),
             _ => {
-                self.try_candidacy(turn);
-                self.try_leadership(turn);
+                self.try_candidacy(cx);
+                self.try_leadership(cx);
             }
         }
-        self.check_split_vote(turn.now);
+        self.check_split_vote(cx.now);
         Handled::Done
     }
 
@@ -212,21 +212,21 @@ impl Replica {
     /// get an answer (KIP-996). Not for a mere hint, since without pre-votes nothing would protect a leader that lives.
     pub(crate) fn on_vote_unreachable(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         why: Unreachable,
     ) {
-        self.note_answer(from, VoterAnswer::Unreachable(why));
-        self.check_split_vote(turn.now);
+        self.note_response(from, VoterAnswer::Unreachable(why));
+        self.check_split_vote(cx.now);
         let has_no_pre_vote = matches!(
             why,
             Unreachable::UnsupportedVersion | Unreachable::TopLevel(ErrorCode::UNSUPPORTED_VERSION)
         );
         if has_no_pre_vote
             && matches!(&self.role, Role::Prospective(role) if !role.is_hinted())
-            && self.can_campaign(turn.now)
+            && self.can_campaign(cx.now)
         {
-            self.become_candidate(turn, reasons::PRE_VOTE_UNSUPPORTED);
+            self.become_candidate(cx, reasons::PRE_VOTE_UNSUPPORTED);
         }
     }
 
@@ -242,22 +242,22 @@ impl Replica {
         });
     }
 
-    fn note_answer(&mut self, from: NodeId, said: VoterAnswer) {
+    fn note_response(&mut self, from: NodeId, outcome: VoterAnswer) {
         if let Some(round) = &mut self.last_round
             && round.won.is_none()
-            && let Some(answer) = round.answers.get_mut(&from)
+            && let Some(entry) = round.answers.get_mut(&from)
         {
-            *answer = said;
+            *entry = outcome;
         }
     }
 
     /// Closes the account of a round, if one is open.
-    pub(crate) fn end_round(&mut self, turn: &mut Turn<'_>, won: Option<bool>) {
+    pub(crate) fn end_round(&mut self, cx: &mut Context<'_>, won: Option<bool>) {
         if let Some(round) = &mut self.last_round
             && round.won.is_none()
         {
             round.won = won;
-            turn.output.events.push(Event::Round(round.clone()));
+            cx.output.events.push(Event::Round(round.clone()));
         }
     }
 }

@@ -11,9 +11,9 @@ use super::voter_errors;
 use crate::ids::{Instant, Offset};
 use crate::io::RequestId;
 use crate::message::{Changed, ControlRecord, ErrorCode, Response, VoterChanges};
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::replica::Replica;
-use crate::role::{Change, ChangeKind, Late, Role, Stage};
+use crate::role::{Change, ChangeKind, Role, Stage, Window};
 use crate::voters::VoterSet;
 
 /// What it means that a leader stopped waiting for a record that is in its log.
@@ -22,8 +22,8 @@ const MAY_STILL_COMMIT: &str = "the new voter set is in this leader's log and ma
 
 impl Replica {
     /// The time within which a live replica has fetched.
-    pub(crate) fn late(&self, now: Instant) -> Late {
-        Late { now, time: self.config.check_quorum_timeout() }
+    pub(crate) fn liveness_window(&self, now: Instant) -> Window {
+        Window { now, time: self.config.check_quorum_timeout() }
     }
 
     /// The leader-only check of requests that tools send too.
@@ -87,42 +87,42 @@ impl Replica {
     /// Appends a new voter set, which counts at once, and waits for its commit.
     pub(crate) fn append_voters(
         &mut self,
-        turn: &mut Turn<'_>,
-        asker: Option<(RequestId, ChangeKind)>,
+        cx: &mut Context<'_>,
+        client: Option<(RequestId, ChangeKind)>,
         voters: VoterSet,
     ) {
-        let at = self.append_control(turn, vec![ControlRecord::Voters(voters)]);
-        self.await_commit(turn.now, asker, at);
+        let at = self.append_control(cx, vec![ControlRecord::Voters(voters)]);
+        self.await_commit(cx.now, client, at);
         // A majority of fewer voters may hold more.
-        self.advance_high_watermark(turn);
+        self.advance_high_watermark(cx);
     }
 
     pub(crate) fn await_commit(
         &mut self,
         now: Instant,
-        asker: Option<(RequestId, ChangeKind)>,
+        client: Option<(RequestId, ChangeKind)>,
         at: Offset,
     ) {
         let deadline = now + self.config.request_timeout;
         if let Role::Leader(leader) = &mut self.role {
-            leader.change = Some(Change { asker, deadline, stage: Stage::Appended(at) });
+            leader.change = Some(Change { client, deadline, stage: Stage::Appended(at) });
         }
     }
 
     /// The high watermark has moved: a change below it is done.
-    pub(crate) fn settle_change(&mut self, turn: &mut Turn<'_>, high_watermark: Offset) {
+    pub(crate) fn settle_change(&mut self, cx: &mut Context<'_>, high_watermark: Offset) {
         let Role::Leader(leader) = &mut self.role else { return };
         let is_done = |change: &mut Change| matches!(change.stage, Stage::Appended(at) if at < high_watermark);
         if let Some(change) = leader.change.take_if(is_done) {
-            self.answer_change(turn, change.asker, Changed::DONE);
+            self.respond_to_change(cx, change.client, Changed::DONE);
         }
     }
 
     /// Waits no longer for a change that takes too long. What is in the log may still be committed, and keeps the next change
     /// waiting until it is.
-    pub(crate) fn expire_change(&mut self, turn: &mut Turn<'_>) {
+    pub(crate) fn expire_change(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let Some(change) = leader.change.take_if(|change| change.deadline <= turn.now) else {
+        let Some(change) = leader.change.take_if(|change| change.deadline <= cx.now) else {
             return;
         };
         let message = match &change.stage {
@@ -137,11 +137,11 @@ impl Replica {
             }
         };
         let outcome = Changed::refused(ErrorCode::REQUEST_TIMED_OUT, message);
-        self.answer_change(turn, change.asker, outcome);
+        self.respond_to_change(cx, change.client, outcome);
     }
 
     /// This replica leads no more.
-    pub(crate) fn fail_change(&mut self, turn: &mut Turn<'_>, change: Option<Change>) {
+    pub(crate) fn fail_change(&mut self, cx: &mut Context<'_>, change: Option<Change>) {
         let Some(change) = change else { return };
         let message = match change.stage {
             Stage::Probe(_) => {
@@ -152,18 +152,18 @@ impl Replica {
             }
         };
         let outcome = Changed::refused(ErrorCode::NOT_LEADER_OR_FOLLOWER, message);
-        self.answer_change(turn, change.asker, outcome);
+        self.respond_to_change(cx, change.client, outcome);
     }
 
     /// Nobody is promised anything beyond what is committed, so that no write is waited for.
-    pub(crate) fn answer_change(
+    pub(crate) fn respond_to_change(
         &mut self,
-        turn: &mut Turn<'_>,
-        asker: Option<(RequestId, ChangeKind)>,
+        cx: &mut Context<'_>,
+        client: Option<(RequestId, ChangeKind)>,
         outcome: Changed,
     ) {
-        let Some((id, kind)) = asker else {
-            return self.note_reassignment(turn.now, outcome);
+        let Some((id, kind)) = client else {
+            return self.note_reassignment(cx.now, outcome);
         };
         let response = match kind {
             ChangeKind::Add => Response::AddVoter(outcome),
@@ -171,7 +171,7 @@ impl Replica {
             ChangeKind::KRaftVersion => Response::UpdateKRaftVersion(outcome),
             ChangeKind::Target => Response::AlterQuorum(outcome),
         };
-        self.outbox.answer_tool(turn, id, response);
+        self.outbox.respond_now(cx, id, response);
     }
 
     /// Whether this leader was removed, and that is committed: nobody needs it any more.
@@ -186,7 +186,7 @@ impl Replica {
     /// until somebody adds it again.
     ///
     /// Differs from Kafka, where a controller with auto-join adds itself again at once (KAFKA-19850).
-    pub(crate) fn learn_membership(&mut self, turn: &mut Turn<'_>, from: Offset) {
+    pub(crate) fn learn_membership(&mut self, cx: &mut Context<'_>, from: Offset) {
         if self.voters.voters_offset().is_none_or(|latest| latest < from) {
             return;
         }
@@ -202,7 +202,7 @@ impl Replica {
         self.was_voter = was_voter;
         if removed_at != self.removed_at {
             self.removed_at = removed_at;
-            self.outbox.write(turn, crate::io::Write::Removed(removed_at));
+            self.outbox.write(cx, crate::io::Write::Removed(removed_at));
         }
     }
 
@@ -228,7 +228,7 @@ impl Replica {
             }
         });
         let reassignment = leader.reassignment.as_ref();
-        let candidates = leader.candidates(self.late(now));
+        let candidates = leader.candidates(self.liveness_window(now));
         Some(VoterChanges {
             under_way,
             target: reassignment.map(|reassignment| reassignment.target.clone()),

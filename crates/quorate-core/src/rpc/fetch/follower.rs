@@ -10,7 +10,7 @@ use crate::io::{Batch, Content, Destination, Event, IntegrityFault, Write};
 use crate::message::{
     ErrorCode, FetchOutcome, FetchRequest, FetchResponse, FetcherHighWatermark, Received, Request,
 };
-use crate::outbox::Turn;
+use crate::outbox::Context;
 use crate::reasons::LOWER_HIGH_WATERMARK;
 use crate::repair::ANONYMOUS;
 use crate::replica::Replica;
@@ -19,7 +19,7 @@ use crate::role::Role;
 impl Replica {
     /// Fetches from the leader, records or the snapshot that it has instead; records from a bootstrap server while there is
     /// no leader, or while it does not answer.
-    pub(in crate::rpc) fn send_fetch(&mut self, turn: &mut Turn<'_>) {
+    pub(in crate::rpc) fn send_fetch(&mut self, cx: &mut Context<'_>) {
         if self.is_shutting_down() || self.outbox.is_fetching() {
             return;
         }
@@ -42,10 +42,10 @@ impl Replica {
         let Some(to) = to else { return };
         if matches!(&self.role, Role::Follower(role) if role.leader == to.id && role.download.is_some())
         {
-            return self.send_fetch_snapshot(turn, to);
+            return self.send_fetch_snapshot(cx, to);
         }
         let max_wait = match &self.role {
-            Role::Follower(role) if !role.lets_fetch_wait() => Duration::ZERO,
+            Role::Follower(role) if !role.allows_long_poll() => Duration::ZERO,
             _ => self.config.fetch_max_wait,
         };
         let (replica, from) = match self.record_to_compare() {
@@ -71,7 +71,7 @@ impl Replica {
             }
             _ => self.config.request_timeout,
         };
-        self.outbox.request(turn, to, Request::Fetch(request), timeout);
+        self.outbox.request(cx, to, Request::Fetch(request), timeout);
     }
 
     /// A random server that may know the leader, if no answer is awaited from anyone.
@@ -107,14 +107,14 @@ impl Replica {
         if servers.is_empty() {
             return None;
         }
-        let first = self.chance.below(servers.len());
+        let first = self.rng.below(servers.len());
         let (before, from) = servers.split_at(first);
         from.iter().chain(before).find(|server| self.outbox.is_ready(server.id)).cloned()
     }
 
     pub(in crate::rpc) fn on_fetch_response(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         response: FetchResponse<Received>,
     ) -> Handled {
@@ -123,10 +123,10 @@ impl Replica {
             self.needs_bootstrap_response = false;
         }
         if response.error == ErrorCode::UNKNOWN_SERVER_ERROR && response.current.leader.is_none() {
-            self.raise_leader_has_own_id(turn.now);
+            self.raise_leader_has_own_id(cx.now);
         }
-        match self.check_response(turn, from, response.error, &response.current) {
-            Handled::GoOn => {}
+        match self.check_response(cx, from, response.error, &response.current) {
+            Handled::Continue => {}
             handled => return handled,
         }
         let Role::Follower(role) = &self.role else {
@@ -138,7 +138,7 @@ impl Replica {
         }
         if self.list_change.is_some() {
             if self.record_to_compare().is_some() {
-                let is_equal = self.compare_logs(turn, &response.outcome);
+                let is_equal = self.compare_logs(cx, &response.outcome);
                 return if is_equal { Handled::Done } else { Handled::BackOff };
             }
             self.on_leader_log_start(response.log_start);
@@ -147,20 +147,20 @@ impl Replica {
             && let Role::Follower(role) = &mut self.role
         {
             // Our log is good enough after all.
-            turn.output.snapshot_writes.extend(role.give_up_download());
+            cx.output.snapshot_writes.extend(role.abandon_download());
         }
         let handled = match response.outcome {
-            FetchOutcome::Diverging(diverging) => self.truncate_to(turn, from, diverging),
-            FetchOutcome::Snapshot(id) => self.begin_download(turn, from, id),
+            FetchOutcome::Diverging(diverging) => self.truncate_to(cx, from, diverging),
+            FetchOutcome::Snapshot(id) => self.begin_download(cx, from, id),
             FetchOutcome::Records(received) => {
-                let handled = self.append_received(turn, from, received);
+                let handled = self.append_received(cx, from, received);
                 if self.integrity_fault.is_none() {
-                    self.learn_high_watermark(turn, from, response.high_watermark);
+                    self.learn_high_watermark(cx, from, response.high_watermark);
                 }
                 handled
             }
         };
-        let fetch_deadline = turn.now + self.config.fetch_timeout;
+        let fetch_deadline = cx.now + self.config.fetch_timeout;
         if let (Handled::Done, Role::Follower(role)) = (&handled, &mut self.role) {
             role.on_fetched(fetch_deadline);
         }
@@ -170,14 +170,14 @@ impl Replica {
     /// The logs part below our end: cuts ours.
     pub(in crate::rpc) fn truncate_to(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         diverging: OffsetAndEpoch,
     ) -> Handled {
         let target = self.truncation_target(diverging);
         if diverging.offset.0 < 0 || diverging.epoch.0 < 0 || target >= self.log.end() {
-            self.odd(
-                turn,
+            self.report_invalid(
+                cx,
                 Some(from),
                 format!(
                     "divergence at {diverging} would not truncate the log, which ends at {}",
@@ -187,19 +187,19 @@ impl Replica {
             return Handled::BackOff;
         }
         // The leader has nothing of our epochs from its offset on: what we hold there is committed, and not there.
-        let parts_at = target.min(diverging.offset);
-        if parts_at < self.committed || target < self.log.start() {
-            self.latch_integrity_fault(turn, diverging);
+        let diverges_at = target.min(diverging.offset);
+        if diverges_at < self.committed || target < self.log.start() {
+            self.enter_integrity_fault(cx, diverging);
             return Handled::BackOff;
         }
-        if self.keeps_log(turn, target, diverging) {
+        if self.keeps_log(cx, target, diverging) {
             return Handled::BackOff;
         }
-        self.outbox.write(turn, Write::Truncate { to: target });
+        self.outbox.write(cx, Write::Truncate { to: target });
         self.log.truncate(target);
         self.voters.truncate(target);
         let event = Event::Truncated { to: target, generation: self.log.generation() };
-        turn.output.events.push(event);
+        cx.output.events.push(event);
         Handled::Done
     }
 
@@ -217,7 +217,11 @@ impl Replica {
         }
     }
 
-    pub(crate) fn latch_integrity_fault(&mut self, turn: &mut Turn<'_>, diverging: OffsetAndEpoch) {
+    pub(crate) fn enter_integrity_fault(
+        &mut self,
+        cx: &mut Context<'_>,
+        diverging: OffsetAndEpoch,
+    ) {
         if self.is_election_state_lost() {
             // The leader may be a deposed one, which this replica can no longer recognize.
             return;
@@ -235,14 +239,14 @@ impl Replica {
         self.integrity_fault = Some(fault.clone());
         // The alarm about a changed voter list has the better explanation.
         if !self.refuses_leader() {
-            turn.output.events.push(Event::IntegrityFault(fault));
+            cx.output.events.push(Event::IntegrityFault(fault));
         }
     }
 
     /// Appends the batches up to the first that does not fit: what is left is fetched again.
     fn append_received(
         &mut self,
-        turn: &mut Turn<'_>,
+        cx: &mut Context<'_>,
         from: NodeId,
         received: Received,
     ) -> Handled {
@@ -267,11 +271,11 @@ impl Replica {
                 break;
             }
             if self.is_from_another_history(&batch) {
-                self.latch_integrity_fault(turn, self.log.end_and_epoch());
+                self.enter_integrity_fault(cx, self.log.end_and_epoch());
                 return Handled::BackOff;
             }
             let write = self.outbox.write(
-                turn,
+                cx,
                 Write::Append(Batch {
                     base: batch.base,
                     end: batch.end,
@@ -282,34 +286,34 @@ impl Replica {
             );
             self.log.append(write, batch.epoch, batch.base, batch.end);
             for (offset, record) in batch.control {
-                self.read_control(turn.now, offset, record);
+                self.read_control(cx.now, offset, record);
             }
         }
         if let Some(what) = rejected {
-            self.odd(turn, Some(from), what);
+            self.report_invalid(cx, Some(from), what);
         }
         // Differs from Kafka, which asks again at once for what it could not use.
         if is_empty || self.log.end() > log_end { Handled::Done } else { Handled::BackOff }
     }
 
     /// A follower's high watermark is its leader's, as far as its own log goes.
-    fn learn_high_watermark(&mut self, turn: &mut Turn<'_>, from: NodeId, theirs: Option<Offset>) {
+    fn learn_high_watermark(&mut self, cx: &mut Context<'_>, from: NodeId, theirs: Option<Offset>) {
         let Some(mut theirs) = theirs.filter(|offset| offset.0 >= 0) else {
             return;
         };
         // By then the leader has the Fetch that says so, which waits for our disk.
-        let told_at = turn.now + self.config.retry_backoff + self.outbox.write_time() * 2;
+        let reported_at = cx.now + self.config.retry_backoff + self.outbox.write_time() * 2;
         if let Role::Follower(role) = &mut self.role {
             theirs = role.read_index.map_or(theirs, |index| index.max(theirs));
             let was_behind = core::mem::replace(&mut role.is_behind, theirs > self.log.end());
             if was_behind && !role.is_behind {
-                role.tell_at = role.tell_at.max(told_at);
+                role.update_voter_at = role.update_voter_at.max(reported_at);
             }
         }
         match self.high_watermark {
             Some(ours) if theirs < ours => {
-                self.odd(
-                    turn,
+                self.report_invalid(
+                    cx,
                     Some(from),
                     format!(
                         "{LOWER_HIGH_WATERMARK} {theirs} is below this node's {ours} and is \
@@ -320,7 +324,7 @@ impl Replica {
             ours => {
                 let known = theirs.min(self.log.end());
                 if ours.is_none_or(|ours| known > ours) {
-                    self.set_high_watermark(turn, known);
+                    self.set_high_watermark(cx, known);
                 }
             }
         }

@@ -8,15 +8,15 @@ use core::time::Duration;
 /// Never hashed: it chooses when a deadline passes, which is not hashed either, and which of several bootstrap
 /// servers is asked first.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Chance(u64);
+pub(crate) struct Rng(u64);
 
-impl Hash for Chance {
+impl Hash for Rng {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-impl Chance {
-    pub(crate) fn new(seed: u64) -> Chance {
-        Chance(seed)
+impl Rng {
+    pub(crate) fn new(seed: u64) -> Rng {
+        Rng(seed)
     }
 
     fn next(&mut self) -> u64 {
