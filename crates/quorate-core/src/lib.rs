@@ -17,6 +17,8 @@ mod append;
 pub mod config;
 mod discovery;
 mod error_code;
+#[doc(hidden)]
+pub mod guard;
 mod hints;
 mod identity;
 pub mod ids;

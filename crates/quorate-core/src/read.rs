@@ -10,6 +10,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use crate::guard::Permission;
 use crate::ids::{Epoch, NodeId, Offset, ReplicaKey};
 use crate::outbox::Context;
 use crate::replica::Replica;
@@ -176,7 +177,7 @@ impl Replica {
         if let Role::Follower(role) = &self.role
             && let Some(index) = role.read_index
             && self.log.last_epoch() == self.epoch
-            && self.takes_part()
+            && self.may(Permission::Replicate)
         {
             let known = index.min(self.log.end());
             if known > self.committed {

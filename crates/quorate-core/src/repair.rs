@@ -18,6 +18,7 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::fmt;
 
+use crate::guard::Permission;
 use crate::ids::{Endpoints, Epoch, Instant, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 use crate::io::Destination;
 use crate::message::{
@@ -79,7 +80,7 @@ pub struct RepairStatus {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Repair {
-    loss: Loss,
+    pub(crate) loss: Loss,
     /// A leader's log end and epoch, learned since the start.
     target: Option<OffsetAndEpoch>,
     /// The replicas that have reported, since the start, an epoch no higher than the local one.
@@ -137,18 +138,12 @@ impl Replica {
     pub fn can_restart(&self) -> bool {
         matches!(&self.role, Role::Follower(role) if role.download.is_none())
             && self.outbox.oldest_unfinished().is_none()
-            && self.takes_part()
+            && self.may(Permission::Replicate)
             && !self.is_shutting_down()
     }
 
     pub(crate) fn is_election_state_lost(&self) -> bool {
         self.repair.as_ref().is_some_and(|repair| repair.loss != Loss::Records)
-    }
-
-    /// The key in this replica's Fetch requests. A replica that forgot its epoch may be following
-    /// a leader that it helped to depose, and must not help that leader to commit.
-    pub(crate) fn fetch_key(&self) -> ReplicaKey {
-        if self.is_election_state_lost() { ANONYMOUS } else { self.config.key() }
     }
 
     /// Ends a complete repair. Timers must run afterwards, since a campaign may be overdue.
@@ -158,7 +153,10 @@ impl Replica {
         if repair.has_skipped_epochs {
             if self.outbox.oldest_unfinished().is_none() {
                 self.repair = None;
-                if self.is_only_voter() && self.takes_part() && !self.is_shutting_down() {
+                if self.is_only_voter()
+                    && self.may(Permission::Replicate)
+                    && !self.is_shutting_down()
+                {
                     self.lead_alone(cx);
                 }
             }
@@ -184,7 +182,7 @@ impl Replica {
         repair.loss == Loss::Votes
             && !expects_leader
             && (self.is_eligible() || repair.is_vote_needed && !self.voters().is_empty())
-            && self.takes_part()
+            && self.may(Permission::Replicate)
             && !self.is_shutting_down()
     }
 

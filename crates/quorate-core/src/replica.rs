@@ -75,7 +75,8 @@ pub struct Replica {
     /// What the quorum-state file holds once all writes are done.
     persisted: Option<ElectionState>,
     announced_leader: Option<(Epoch, Option<NodeId>)>,
-    storage_failed: bool,
+    /// The store is closed. Nothing more is written, so the role and the epoch stay as they are.
+    pub(crate) storage_failed: bool,
     pub(crate) shutdown: Shutdown,
     /// Not before, since answers have raised the epoch.
     pub(crate) may_fetch_at: Option<Instant>,
@@ -689,28 +690,6 @@ impl Replica {
     /// The leader, unless it is or was this replica itself.
     pub(crate) fn other_leader(&self) -> Option<NodeId> {
         self.leader().filter(|leader| *leader != self.config.node)
-    }
-
-    /// Whether this replica takes part: it does not once committed data may be lost, or its disk is broken.
-    pub(crate) fn takes_part(&self) -> bool {
-        self.integrity_fault.is_none() && !self.storage_failed
-    }
-
-    /// Whether the store is closed: nothing more is written, so role and epoch stay as they are.
-    pub(crate) fn storage_failed(&self) -> bool {
-        self.storage_failed
-    }
-
-    /// Whether a voter may campaign now: not with a disk on which a write has been stuck.
-    pub(crate) fn can_campaign(&self, now: Instant) -> bool {
-        self.config.campaigns
-            && self.retirement.rejected_by.is_none()
-            && !self.is_under_repair()
-            && self.takes_part()
-            && self.is_eligible()
-            && self.epoch.next().is_some()
-            && !self.awaits_bootstrap()
-            && self.stuck_deadline().is_none_or(|at| at > now)
     }
 
     /// When the oldest unfinished write will have taken too long.

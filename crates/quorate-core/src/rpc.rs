@@ -21,6 +21,7 @@ use alloc::string::String;
 use core::time::Duration;
 
 pub(crate) use self::endpoint_probe::EndpointProbes;
+use crate::guard::Permission;
 use crate::ids::{Endpoints, Epoch, Instant, NodeId, Offset, ReplicaKey};
 use crate::io::{CorrelationId, Destination, RequestId};
 use crate::message::{CurrentLeader, ErrorCode, Received, Response, Unreachable, Via};
@@ -45,7 +46,7 @@ pub(crate) enum Handled {
 impl Replica {
     /// Sends what the role wants to be sent.
     pub(crate) fn send_requests(&mut self, cx: &mut Context<'_>) {
-        if !self.takes_part() && !matches!(self.role, Role::Resigned(_)) {
+        if !self.may(Permission::Replicate) && !matches!(self.role, Role::Resigned(_)) {
             return;
         }
         self.send_repair_probes(cx);
@@ -90,7 +91,7 @@ impl Replica {
         let may_be_held = !matches!(&self.role, Role::Follower(role) if !role.allows_long_poll());
         let handled = match self.screen_response(cx.now, (from, kind), response) {
             // With a broken disk nothing can be taken over; that it was heard ends a resignation's retries.
-            Ok(_) if self.storage_failed() => {
+            Ok(_) if self.storage_failed => {
                 if let Role::Resigned(role) = &mut self.role {
                     role.unacknowledged.remove(&from);
                 }

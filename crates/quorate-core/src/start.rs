@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use crate::guard::Permission;
 use crate::ids::Endpoints;
 use crate::io::ElectionState;
 use crate::outbox::Context;
@@ -34,8 +35,7 @@ impl Replica {
             None if own_vote
                 && self.is_eligible()
                 && self.config.campaigns
-                && !self.suspects_fork()
-                && !self.is_under_repair() =>
+                && self.may(Permission::Resume) =>
             {
                 Role::Candidate(Candidate {
                     tally: Tally::new(me.id, self.voters.voters()),

@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use crate::guard::Permission;
 use crate::ids::{Instant, Offset};
 use crate::io::{Event, Timeout};
 use crate::message::Unreachable;
@@ -39,7 +40,7 @@ impl Replica {
 
     fn expire_role(&mut self, cx: &mut Context<'_>) -> bool {
         let now = cx.now;
-        if self.storage_failed() {
+        if self.storage_failed {
             return false;
         }
         if matches!(self.role, Role::Leader(_)) && self.stuck_deadline().is_some_and(|at| at <= now)
@@ -196,8 +197,7 @@ impl Replica {
             return;
         };
         let complete = deadline <= cx.now
-            || !self.takes_part()
-            || self.is_under_repair()
+            || !self.may(Permission::Vote)
             || self.is_idle_observer()
             || self.is_only_voter() && !self.has_lagging_observer(cx.now)
             || self.other_leader().is_some();
@@ -227,7 +227,7 @@ impl Replica {
         // A stuck write keeps a voter from campaigning; when it is done, `Durable` wakes it.
         let campaign = |at: Instant, why: Timeout| self.can_campaign(now).then_some((at, why));
         let role = match &self.role {
-            _ if self.storage_failed() => None,
+            _ if self.storage_failed => None,
             Role::Unattached(_) | Role::Candidate(_) if self.is_shutting_down() => None,
             Role::Unattached(role) => {
                 role.election_deadline.and_then(|at| campaign(at, Timeout::Election))

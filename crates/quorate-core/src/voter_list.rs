@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use crate::guard::Permission;
 use crate::ids::{Epoch, NodeId, Offset, OffsetAndEpoch};
 use crate::io::ElectionState;
 use crate::message::{ControlRecord, FetchOutcome, Received, VoteRequest};
@@ -117,11 +118,6 @@ impl Replica {
         if let Some(change) = self.list_change.as_mut().filter(|change| change.can_fork) {
             change.last_batch = read(Offset(change.end.offset.0 - 1));
         }
-    }
-
-    /// Whether other voters may have a log with another history.
-    pub(crate) fn suspects_fork(&self) -> bool {
-        self.list_change.as_ref().is_some_and(|change| change.can_fork)
     }
 
     /// Whether the previous voters agree with an election. With a majority of them, the winner has
@@ -253,7 +249,7 @@ impl Replica {
         let is_confirmed = change.confirmed_at.is_some_and(|at| at < self.committed)
             || self.voters_offset().is_some_and(|at| at < self.committed);
         // A step's election state precedes its appends.
-        if is_confirmed && cx.election_write.is_none() && self.takes_part() {
+        if is_confirmed && cx.election_write.is_none() && self.may(Permission::Replicate) {
             self.list_change = None;
             self.persist_voter_list(cx);
         }

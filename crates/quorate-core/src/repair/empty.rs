@@ -7,6 +7,7 @@
 //! Differs from Kafka, where an empty voter votes at once.
 
 use super::Loss;
+use crate::guard::Permission;
 use crate::ids::{Epoch, NodeId, Offset};
 use crate::message::{ErrorCode, Request, VoteRequest, VoteResponse};
 use crate::outbox::Context;
@@ -29,7 +30,7 @@ impl Replica {
         let has_leader = self.leader().is_some();
         if let Some(repair) = self.repair.as_mut().filter(|_| has_leader) {
             repair.loss = Loss::ElectionState;
-        } else if self.unconfirmed_voters().next().is_none() && self.takes_part() {
+        } else if self.unconfirmed_voters().next().is_none() && self.may(Permission::Replicate) {
             match self.epoch {
                 Epoch(0) => self.end_empty_wait(cx),
                 // A lost directory can have voted in this epoch.

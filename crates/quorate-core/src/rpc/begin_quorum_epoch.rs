@@ -4,6 +4,7 @@
 use alloc::vec::Vec;
 
 use super::{Handled, Refusal};
+use crate::guard::Permission;
 use crate::ids::NodeId;
 use crate::io::RequestId;
 use crate::message::{
@@ -68,9 +69,7 @@ impl Replica {
         let error = match learned {
             // The leader is known by now, whomever it meant.
             Ok(()) if !self.is_addressed(request.voter) => ErrorCode::INVALID_VOTER_KEY,
-            // A replica that forgot its epoch may have helped to depose this leader, and must not
-            // confirm its reads.
-            Ok(()) if self.is_election_state_lost() => ErrorCode::BROKER_NOT_AVAILABLE,
+            Ok(()) if !self.may(Permission::Confirm) => ErrorCode::BROKER_NOT_AVAILABLE,
             Ok(()) => ErrorCode::NONE,
             Err(Refusal::Partition(error)) => error,
             Err(Refusal::Invalid(what)) => {

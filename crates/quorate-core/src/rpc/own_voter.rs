@@ -7,6 +7,7 @@
 use alloc::format;
 
 use super::Handled;
+use crate::guard::Permission;
 use crate::ids::Instant;
 use crate::io::Destination;
 use crate::message::{
@@ -39,9 +40,8 @@ impl Replica {
         if self.voters.is_own_entry_current() {
             return None;
         }
-        let may_send = self.takes_part()
+        let may_send = self.may(Permission::Join)
             && !self.is_shutting_down()
-            && !self.is_under_repair()
             && role.has_fetched()
             && self.outbox.is_ready(Destination::LEADER);
         let is_static = !self.voters.kraft_version().is_reconfigurable();

@@ -73,8 +73,7 @@ impl Replica {
             return self.respond_to_vote(cx, id, (from, via), ErrorCode::INVALID_VOTER_KEY, false);
         }
         self.on_vote_needed();
-        let may_vote = !self.is_under_repair() || self.confirms_empty_log(&request);
-        let granted = may_vote && self.can_grant(&request);
+        let granted = self.may_vote_for(&request) && self.can_grant(&request);
         self.audit_vote(cx.now, &request, granted);
         if request.pre_vote {
             self.adjust_turn(cx.now, &request, granted);
@@ -101,9 +100,6 @@ impl Replica {
 
     /// Decides the vote, by role, for a request in the current epoch.
     fn can_grant(&self, request: &VoteRequest) -> bool {
-        if !self.takes_part() || self.is_premature_candidate(request) {
-            return false;
-        }
         let up_to_date = request.log_end >= self.log.end_and_epoch();
         if request.pre_vote {
             return match &self.role {

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::super::Handled;
+use crate::guard::Permission;
 use crate::ids::{NodeId, Offset, OffsetAndEpoch};
 use crate::io::{Batch, Content, Destination, Event, IntegrityFault, Write};
 use crate::message::{
@@ -48,10 +49,8 @@ impl Replica {
             Role::Follower(role) if !role.allows_long_poll() => Duration::ZERO,
             _ => self.config.fetch_max_wait,
         };
-        let (replica, from) = match self.record_to_compare() {
-            Some(record) => (ANONYMOUS, record),
-            None => (self.fetch_key(), self.log.end_and_epoch()),
-        };
+        let replica = if self.may(Permission::Acknowledge) { self.config.key() } else { ANONYMOUS };
+        let from = self.record_to_compare().unwrap_or_else(|| self.log.end_and_epoch());
         let request = FetchRequest {
             replica,
             epoch: self.epoch,
@@ -154,7 +153,7 @@ impl Replica {
             FetchOutcome::Snapshot(id) => self.begin_download(cx, from, id),
             FetchOutcome::Records(received) => {
                 let handled = self.append_received(cx, from, received);
-                if self.integrity_fault.is_none() {
+                if self.may(Permission::Replicate) {
                     self.learn_high_watermark(cx, from, response.high_watermark);
                 }
                 handled

@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::String;
 
 use super::super::Handled;
+use crate::guard::Permission;
 use crate::ids::{NodeId, Offset, OffsetAndEpoch};
 use crate::io::{Destination, Event, ReceivedSnapshot, Snapshot, SnapshotWrite, Write};
 use crate::message::{
@@ -250,7 +251,7 @@ impl Replica {
         };
         let is_complete = download.map(Download::is_complete);
         let is_needed = is_complete == Some(true)
-            && self.takes_part()
+            && self.may(Permission::Replicate)
             && id.offset > self.committed
             && id > self.log.end_and_epoch();
         match result {

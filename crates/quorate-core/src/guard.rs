@@ -1,0 +1,137 @@
+//! The conditions that keep a replica from taking full part in the quorum, and what each permits.
+//!
+//! Raft assumes that a voter keeps its disk, and that all voters share one history. A *guard* is
+//! active while one of these assumptions is in doubt. Its own module decides when it begins and
+//! ends, and `Guard::permits` decides what the replica may do meanwhile. The rules of KIP-595
+//! still apply to everything that is permitted.
+
+#[cfg(test)]
+mod tests;
+
+use crate::ids::Instant;
+use crate::message::VoteRequest;
+use crate::repair::Loss;
+use crate::replica::Replica;
+
+/// A condition that restricts a replica. Several can be active at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Guard {
+    /// A write failed, so no further vote or record can become durable.
+    StorageFailed,
+    /// The leader's log contradicts committed records, of which this may be the only copy.
+    IntegrityFault,
+    /// Synced data was lost (`repair.rs`), so a vote could elect a leader that lacks committed
+    /// records. A replica that also lost its epoch may be following a leader that it helped to
+    /// depose, and must not help that leader to commit or to serve reads.
+    Repair(Loss),
+    /// A recovered quorum has replaced this replica's quorum (`retired.rs`).
+    Retired,
+    /// The static voter list was edited (`voter_list.rs`). The replica keeps its records, and an
+    /// election in a grown list also needs a majority of the previous voters.
+    ChangedVoterList,
+    /// The edit allows a second history, and the log is not yet compared with this epoch's leader.
+    UnverifiedHistory,
+    /// The log is empty and no bootstrap server has responded (`identity.rs`). A campaign could
+    /// create a second quorum beside theirs.
+    AwaitingBootstrap,
+}
+
+/// An action that a guard can forbid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Permission {
+    /// Send requests, and take records and commits from a leader.
+    Replicate,
+    /// Fetch under its own id, and so count towards the high watermark and check-quorum.
+    Acknowledge,
+    /// Accept BeginQuorumEpoch, which confirms the leader's reads (`read.rs`).
+    Confirm,
+    /// Grant votes and pre-votes.
+    Vote,
+    /// Start an election, with a pre-vote.
+    Campaign,
+    /// Continue a stored candidacy after a restart, without a new pre-vote.
+    Resume,
+    /// Request to become a voter (auto-join), or to update its own voter entry.
+    Join,
+}
+
+impl Guard {
+    /// Every guard, the most restrictive first.
+    pub const ALL: [Guard; 10] = [
+        Guard::StorageFailed,
+        Guard::IntegrityFault,
+        Guard::Repair(Loss::Unknown),
+        Guard::Repair(Loss::ElectionState),
+        Guard::Repair(Loss::Votes),
+        Guard::Repair(Loss::Records),
+        Guard::UnverifiedHistory,
+        Guard::Retired,
+        Guard::AwaitingBootstrap,
+        Guard::ChangedVoterList,
+    ];
+
+    /// The table of guards against permissions.
+    #[rustfmt::skip]
+    #[inline(always)]
+    fn permits(self, permission: Permission) -> bool {
+        let (yes, no) = (true, false);
+        let row = match self {
+            //                               Replicate Acknowledge Confirm Vote Campaign Resume Join
+            Guard::StorageFailed         => [no,       no,         no,     no,  no,      no,    no],
+            Guard::IntegrityFault        => [no,       no,         yes,    no,  no,      no,    no],
+            Guard::Repair(Loss::Records) => [yes,      yes,        yes,    no,  no,      no,    no],
+            Guard::Repair(_)             => [yes,      no,         no,     no,  no,      no,    no],
+            Guard::UnverifiedHistory     => [yes,      no,         yes,    yes, yes,     no,    yes],
+            Guard::Retired               => [yes,      yes,        yes,    yes, no,      yes,   yes],
+            Guard::AwaitingBootstrap     => [yes,      yes,        yes,    yes, no,      yes,   yes],
+            Guard::ChangedVoterList      => [yes,      yes,        yes,    yes, yes,     yes,   yes],
+        };
+        row[permission as usize]
+    }
+}
+
+impl Replica {
+    /// The active guards, which are the reasons for all that this replica may not do.
+    #[doc(hidden)]
+    pub fn guards(&self) -> impl Iterator<Item = Guard> {
+        Guard::ALL.into_iter().filter(|guard| self.is_active(*guard))
+    }
+
+    #[inline(always)]
+    fn is_active(&self, guard: Guard) -> bool {
+        match guard {
+            Guard::StorageFailed => self.storage_failed,
+            Guard::IntegrityFault => self.integrity_fault.is_some(),
+            Guard::Repair(loss) => self.repair.as_ref().is_some_and(|repair| repair.loss == loss),
+            Guard::Retired => self.retirement.rejected_by.is_some(),
+            Guard::ChangedVoterList => self.list_change.is_some(),
+            Guard::UnverifiedHistory => self.record_to_compare().is_some(),
+            Guard::AwaitingBootstrap => self.awaits_bootstrap(),
+        }
+    }
+
+    /// Whether every active guard permits an action. Inlining leaves only the relevant tests.
+    #[inline(always)]
+    pub(crate) fn may(&self, permission: Permission) -> bool {
+        Guard::ALL.iter().all(|guard| guard.permits(permission) || !self.is_active(*guard))
+    }
+
+    /// Applies [`Permission::Vote`] and its two exceptions, which depend on the request. An empty
+    /// voter grants a pre-vote to another empty log, which only says that the cluster may be new.
+    /// After a static list has grown, a previous voter does not help to elect a new one first.
+    pub(crate) fn may_vote_for(&self, request: &VoteRequest) -> bool {
+        let is_confirmation = self.confirms_empty_log(request) && self.may(Permission::Replicate);
+        (self.may(Permission::Vote) || is_confirmation) && !self.is_premature_candidate(request)
+    }
+
+    /// Whether this replica can start an election now. With a stuck write, it would have to resign
+    /// as soon as it had won.
+    pub(crate) fn can_campaign(&self, now: Instant) -> bool {
+        self.config.campaigns
+            && self.may(Permission::Campaign)
+            && self.is_eligible()
+            && self.epoch.next().is_some()
+            && self.stuck_deadline().is_none_or(|at| at > now)
+    }
+}
