@@ -14,6 +14,8 @@ extern crate alloc;
 
 pub mod alarms;
 mod append;
+#[doc(hidden)]
+pub mod command;
 pub mod config;
 mod discovery;
 mod error_code;

@@ -7,12 +7,7 @@ use crate::replica::Replica;
 use crate::role::Role;
 
 impl Replica {
-    /// Reports that more of the response to a Fetch has arrived. This restarts the request timeout
-    /// and, if the leader is the sender, the fetch timeout. It has no output, because deadlines
-    /// only move later.
-    ///
-    /// Differs from Kafka, where a response that takes longer than these timeouts never arrives.
-    pub fn on_fetch_progress(&mut self, now: Instant, id: CorrelationId) {
+    pub(crate) fn extend_fetch(&mut self, now: Instant, id: CorrelationId) {
         if let Some(from) = self.outbox.extend_timeout(id, now + self.config.request_timeout)
             && let Role::Follower(role) = &mut self.role
             && role.leader == from

@@ -10,6 +10,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use crate::command::Reply;
 use crate::guard::Permission;
 use crate::ids::{Epoch, NodeId, Offset, ReplicaKey};
 use crate::outbox::Context;
@@ -18,7 +19,7 @@ use crate::role::Role;
 use crate::voters::VoterSet;
 
 /// Stands for all reads that began before it was issued. See [`Replica::begin_read`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReadTicket {
     epoch: Epoch,
     round: u64,
@@ -107,13 +108,10 @@ impl Rounds {
 }
 
 impl Replica {
-    /// Starts to confirm the reads that have begun so far. Returns `None` unless this replica
-    /// leads. The next step sends the requests, so follow this with a
-    /// [`Tick`](crate::io::Input::Tick).
-    pub fn begin_read(&mut self) -> Option<ReadTicket> {
-        let Role::Leader(leader) = &mut self.role else { return None };
+    pub(crate) fn start_read(&mut self) -> Reply {
+        let Role::Leader(leader) = &mut self.role else { return Reply::Declined };
         let round = leader.rounds.join_next();
-        Some(ReadTicket { epoch: self.epoch, round, index: self.high_watermark })
+        Reply::Read(ReadTicket { epoch: self.epoch, round, index: self.high_watermark })
     }
 
     /// The progress of a ticket. Tickets are confirmed in the order of their issue.
@@ -131,16 +129,13 @@ impl Replica {
         }
     }
 
-    /// Reports a read index from the leader of `epoch`. A follower takes it as a high watermark,
-    /// so that its read does not wait for the next Fetch response. Returns whether to follow this
-    /// with a [`Tick`](crate::io::Input::Tick).
-    pub fn on_read_index(&mut self, epoch: Epoch, index: Offset) -> bool {
+    pub(crate) fn note_read_index(&mut self, epoch: Epoch, index: Offset) -> Reply {
         match &mut self.role {
             Role::Follower(role) if epoch == self.epoch && index > self.committed => {
                 role.read_index = role.read_index.max(Some(index));
-                true
+                Reply::Done
             }
-            _ => false,
+            _ => Reply::Declined,
         }
     }
 

@@ -211,24 +211,7 @@ impl Replica {
         Replica::create(config, recovered, loss, Outbox::default(), now, output)
     }
 
-    /// Starts again on a directory that was reopened. Write ids start over, and responses to
-    /// earlier requests are ignored.
-    ///
-    /// # Errors
-    /// See [`StartError`]. The replica is unchanged.
-    pub fn restart(
-        &mut self,
-        recovered: Recovered,
-        loss: Option<Loss>,
-        now: Instant,
-        output: &mut Output,
-    ) -> Result<(), StartError> {
-        let outbox = self.outbox.restarted();
-        *self = Replica::create(self.config.clone(), recovered, loss, outbox, now, output)?;
-        Ok(())
-    }
-
-    fn create(
+    pub(crate) fn create(
         mut config: Config,
         recovered: Recovered,
         loss: Option<Loss>,
@@ -401,12 +384,6 @@ impl Replica {
         self.log.snapshots()
     }
 
-    /// Stops serving a snapshot, and returns whether its file may be deleted. The earliest and the
-    /// latest snapshot stay, because the protocol depends on them.
-    pub fn forget_snapshot(&mut self, id: OffsetAndEpoch) -> bool {
-        self.log.forget_snapshot(id)
-    }
-
     /// Returns the latest KRaftVersion and Voters records for a snapshot that ends at this offset,
     /// or nothing below kraft.version 1 (KIP-853). The offset must not be below the latest
     /// snapshot, because older history is discarded.
@@ -469,8 +446,7 @@ impl Replica {
         self.voters.kraft_version()
     }
 
-    /// Processes one input and adds the resulting work to `output`. `now` must never decrease.
-    pub fn step(&mut self, now: Instant, input: Input, output: &mut Output) {
+    pub(crate) fn on_input(&mut self, now: Instant, input: Input, output: &mut Output) {
         let mut cx = Context { now, output, election_write: None };
         let cx = &mut cx;
         let is_tick = matches!(input, Input::Tick);

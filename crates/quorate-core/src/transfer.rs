@@ -135,15 +135,7 @@ impl Transfer {
 }
 
 impl Replica {
-    /// Starts to transfer the leadership to another voter, which has `timeout` to catch up. A
-    /// transfer to the same voter continues. Follow this with a [`Tick`](crate::io::Input::Tick).
-    ///
-    /// The transfer is over when the replica stops leading, or reports a
-    /// [failure](Replica::transfer_failure).
-    ///
-    /// # Errors
-    /// The replica does not lead, `to` is not another voter, or the leader is busy.
-    pub fn begin_transfer(
+    pub(crate) fn start_transfer(
         &mut self,
         now: Instant,
         to: NodeId,

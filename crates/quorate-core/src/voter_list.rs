@@ -111,12 +111,9 @@ impl Replica {
         voters.len() == configured.len() && configured.ids().all(|id| voters.contains(&id))
     }
 
-    /// Supplies the log's last batch, which `read` gets from an offset within it. Call it after a
-    /// start and before the first step. It is read only after a change of the static voters.
-    #[doc(hidden)]
-    pub fn load_last_batch(&mut self, read: impl FnOnce(Offset) -> Option<Bytes>) {
+    pub(crate) fn set_last_batch(&mut self, batch: Option<Bytes>) {
         if let Some(change) = self.list_change.as_mut().filter(|change| change.can_fork) {
-            change.last_batch = read(Offset(change.end.offset.0 - 1));
+            change.last_batch = batch;
         }
     }
 

@@ -1,0 +1,159 @@
+//! The one way to change a running replica: [`Replica::handle`] with a [`Command`].
+//!
+//! [`Input`] is a released enum that cannot grow, so a new kind of input is a variant of
+//! [`Command`]. The other methods here are typed wrappers, which document each command.
+
+use alloc::boxed::Box;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+use crate::config::Recovered;
+use crate::ids::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch};
+use crate::io::{CorrelationId, Input, Output};
+use crate::read::ReadTicket;
+use crate::repair::Loss;
+use crate::replica::{Replica, StartError};
+use crate::transfer::TransferError;
+
+/// Any input to a running replica.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Command {
+    Step(Input),
+    BeginRead,
+    ReadIndex { epoch: Epoch, index: Offset },
+    BeginTransfer { to: NodeId, timeout: Duration },
+    FetchProgress(CorrelationId),
+    ForgetSnapshot(OffsetAndEpoch),
+    LastBatch(Option<Bytes>),
+    Restart(Box<Recovered>, Option<Loss>),
+}
+
+/// The immediate result of a [`Command`]. All later effects are in the [`Output`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reply {
+    Done,
+    /// The command does not apply to the replica's role or log.
+    Declined,
+    Read(ReadTicket),
+    TransferRefused(TransferError),
+    RestartFailed(StartError),
+}
+
+impl Replica {
+    /// Processes one command. It is inlined, so that a wrapper costs nothing.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn handle(&mut self, now: Instant, command: Command, output: &mut Output) -> Reply {
+        match command {
+            Command::Step(input) => self.on_input(now, input, output),
+            Command::BeginRead => return self.start_read(),
+            Command::ReadIndex { epoch, index } => return self.note_read_index(epoch, index),
+            Command::BeginTransfer { to, timeout } => {
+                let refusal = self.start_transfer(now, to, timeout).err();
+                return refusal.map_or(Reply::Done, Reply::TransferRefused);
+            }
+            Command::FetchProgress(id) => self.extend_fetch(now, id),
+            Command::ForgetSnapshot(id) => {
+                return if self.log.forget_snapshot(id) { Reply::Done } else { Reply::Declined };
+            }
+            Command::LastBatch(batch) => self.set_last_batch(batch),
+            Command::Restart(recovered, loss) => {
+                let (config, outbox) = (self.config.clone(), self.outbox.restarted());
+                match Replica::create(config, *recovered, loss, outbox, now, output) {
+                    Ok(replica) => *self = replica,
+                    Err(error) => return Reply::RestartFailed(error),
+                }
+            }
+        }
+        Reply::Done
+    }
+
+    /// Processes a command that neither reads the time nor produces output.
+    fn handle_untimed(&mut self, command: Command) -> Reply {
+        self.handle(Instant::default(), command, &mut Output::default())
+    }
+
+    /// Processes one input and adds the resulting work to `output`. `now` must never decrease.
+    pub fn step(&mut self, now: Instant, input: Input, output: &mut Output) {
+        self.handle(now, Command::Step(input), output);
+    }
+
+    /// Starts to confirm the reads that have begun so far. Returns `None` unless this replica
+    /// leads. The next step sends the requests, so follow this with a
+    /// [`Tick`](Input::Tick).
+    pub fn begin_read(&mut self) -> Option<ReadTicket> {
+        let Reply::Read(ticket) = self.handle_untimed(Command::BeginRead) else { return None };
+        Some(ticket)
+    }
+
+    /// Reports a read index from the leader of `epoch`. A follower takes it as a high watermark,
+    /// so that its read does not wait for the next Fetch response. Returns whether to follow this
+    /// with a [`Tick`](Input::Tick).
+    pub fn on_read_index(&mut self, epoch: Epoch, index: Offset) -> bool {
+        self.handle_untimed(Command::ReadIndex { epoch, index }) == Reply::Done
+    }
+
+    /// Starts to transfer the leadership to another voter, which has `timeout` to catch up. A
+    /// transfer to the same voter continues. Follow this with a [`Tick`](Input::Tick).
+    ///
+    /// The transfer is over when the replica stops leading, or reports a
+    /// [failure](Replica::transfer_failure).
+    ///
+    /// # Errors
+    /// The replica does not lead, `to` is not another voter, or the leader is busy.
+    pub fn begin_transfer(
+        &mut self,
+        now: Instant,
+        to: NodeId,
+        timeout: Duration,
+    ) -> Result<(), TransferError> {
+        match self.handle(now, Command::BeginTransfer { to, timeout }, &mut Output::default()) {
+            Reply::TransferRefused(error) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reports that more of the response to a Fetch has arrived. This restarts the request timeout
+    /// and, if the leader is the sender, the fetch timeout. It has no output, because deadlines
+    /// only move later.
+    ///
+    /// Differs from Kafka, where a response that takes longer than these timeouts never arrives.
+    pub fn on_fetch_progress(&mut self, now: Instant, id: CorrelationId) {
+        self.handle(now, Command::FetchProgress(id), &mut Output::default());
+    }
+
+    /// Stops serving a snapshot, and returns whether its file may be deleted. The earliest and the
+    /// latest snapshot stay, because the protocol depends on them.
+    pub fn forget_snapshot(&mut self, id: OffsetAndEpoch) -> bool {
+        self.handle_untimed(Command::ForgetSnapshot(id)) == Reply::Done
+    }
+
+    /// Supplies the log's last batch, which `read` gets from an offset within it. Call it after a
+    /// start and before the first step. It is read only after a change of the static voters.
+    #[doc(hidden)]
+    pub fn load_last_batch(&mut self, read: impl FnOnce(Offset) -> Option<Bytes>) {
+        let batch = self.record_to_compare().and_then(|record| read(record.offset));
+        self.handle_untimed(Command::LastBatch(batch));
+    }
+
+    /// Starts again on a directory that was reopened. Write ids start over, and responses to
+    /// earlier requests are ignored.
+    ///
+    /// # Errors
+    /// See [`StartError`]. The replica is unchanged.
+    pub fn restart(
+        &mut self,
+        recovered: Recovered,
+        loss: Option<Loss>,
+        now: Instant,
+        output: &mut Output,
+    ) -> Result<(), StartError> {
+        match self.handle(now, Command::Restart(Box::new(recovered), loss), output) {
+            Reply::RestartFailed(error) => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
