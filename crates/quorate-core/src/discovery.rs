@@ -1,15 +1,15 @@
 //! The search for voters that no longer listen at their recorded addresses.
 //!
 //! Only a leader can change the voter set, so a quorum whose majority has moved cannot repair it
-//! without first electing one. After a failed pre-vote, a voter therefore asks each bootstrap server
-//! whether it is one of the voters that did not respond. It then requests votes at the addresses
-//! that it has found, and UpdateRaftVoter repairs the voter set as after any other move.
+//! without first electing one. After a failed pre-vote, a voter therefore probes whether each
+//! bootstrap server is one of the voters that did not respond. It then requests votes at the
+//! addresses that it has found, and UpdateRaftVoter repairs the voter set as after any other move.
 //!
-//! The question is a pre-vote request, which every KRaft node checks against its cluster id, node id
-//! and directory id. The request omits the sender's directory id, which marks it as a probe, and its
-//! result never counts as a vote. A found address cannot affect safety, because the receiver of
-//! each later request checks the same three ids. A server's name may resolve to several nodes, so
-//! one server can be the address of several voters.
+//! An *identity probe* is a pre-vote request, which every KRaft node checks against its cluster id,
+//! node id and directory id. It is marked by omitting the sender's directory id, and its result
+//! never counts as a vote. A found address cannot affect safety, because the receiver of each later
+//! request checks the same three ids. A server's name may resolve to several nodes, so one server
+//! can be the address of several voters.
 //!
 //! Differs from Kafka, which requests votes only at the recorded addresses.
 
@@ -26,7 +26,7 @@ use crate::replica::Replica;
 /// The state of the search. Servers are indexes into the configured bootstrap servers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Discovery {
-    /// The questions that remain. The first one for a server is the one in flight, if any is.
+    /// The remaining probes, as (server, voter). Only a server's first probe can be in flight.
     probes: BTreeSet<(usize, ReplicaKey)>,
     found: BTreeMap<NodeId, Found>,
 }
@@ -36,11 +36,11 @@ pub(crate) struct Discovery {
 struct Found {
     voter: ReplicaKey,
     server: usize,
-    /// The recorded address at that time. A newer record replaces the result of the search.
+    /// The voter set's address when the voter was found. A change to it invalidates this entry.
     recorded: Option<Endpoint>,
 }
 
-/// Whether a Vote request only asks for the receiver's identity.
+/// Whether a Vote request is an identity probe.
 pub(crate) fn is_probe(request: &VoteRequest) -> bool {
     let names_directory = request.voter.is_some_and(|voter| voter.directory.is_some());
     request.pre_vote && names_directory && request.replica.directory.is_none()
@@ -56,7 +56,6 @@ impl Replica {
         self.config.bootstrap_servers.get(found.server).filter(|_| is_current)
     }
 
-    /// Returns the address for requests to a voter.
     pub(crate) fn voter_endpoint(&self, id: NodeId) -> Option<&Endpoint> {
         self.discovered_endpoint(id).or_else(|| self.recorded_endpoint(id))
     }
@@ -89,7 +88,7 @@ impl Replica {
         self.discovery.probes = probes;
     }
 
-    /// Asks each idle server its next question.
+    /// Sends the next probe to each bootstrap server that has none in flight.
     #[inline]
     pub(crate) fn send_identity_probes(&mut self, cx: &mut Context<'_>) {
         if !self.discovery.probes.is_empty() {
@@ -164,8 +163,8 @@ impl Replica {
         probes.find(|(probed, _)| *probed == server).map(|(_, voter)| *voter)
     }
 
-    /// Probes use the ids after those of the bootstrap servers, so that a silent server does not
-    /// delay the search for a leader. Higher indexes are for a leader's probes of new endpoints.
+    /// A probe's destination id. It differs from the bootstrap server's own, so that a silent
+    /// server does not delay leader discovery. Higher indexes are for `rpc/endpoint_probe.rs`.
     pub(crate) fn probe_id(&self, server: usize) -> NodeId {
         let index = self.config.bootstrap_servers.len() + server;
         NodeId(i32::try_from(index).map_or(i32::MIN, |index| (-2i32).saturating_sub(index)))

@@ -19,24 +19,25 @@ use crate::replica::Replica;
 use crate::role::Role;
 use crate::wording::term;
 
-/// A delayed Fetch from a stopped process causes one alternation. This many prove a copy.
+/// The number of alternations between two processes' Fetches that proves a copied directory. A
+/// delayed Fetch from a stopped process causes only one.
 const ALTERNATIONS_OF_A_COPY: u32 = 3;
 
-/// A delayed Fetch or a repair lowers a voter's offset once. This many times in quick succession
-/// indicate a copy, also of a static or Java voter, which lists no endpoints.
+/// The number of fetch offset decreases in quick succession that indicates a copied directory, even
+/// of a static or Java voter, which lists no endpoints. A delayed Fetch or a repair causes one.
 const REGRESSIONS_OF_A_COPY: u32 = 8;
 
 /// A leader's evidence about its voters' identities.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) struct Identities {
     claims: BTreeMap<NodeId, Claim>,
-    /// When each voter's offset last went back, and how often it has recently.
+    /// The time of each voter's last fetch offset decrease, and the number of recent decreases.
     regressions: BTreeMap<NodeId, (Instant, u32)>,
     /// When an observer with a live voter's id was first and last seen.
     duplicates: BTreeMap<NodeId, (Instant, Instant)>,
 }
 
-/// Only claims influence the protocol.
+/// Hashes only `claims`. The other fields only raise alarms and do not affect the protocol.
 impl core::hash::Hash for Identities {
     fn hash<H: core::hash::Hasher>(&self, state: &mut H) {
         self.claims.hash(state);
@@ -60,7 +61,7 @@ pub(crate) fn bootstraps_from_others(config: &Config) -> bool {
 }
 
 impl Replica {
-    /// Whether a campaign could found a second quorum beside that of the bootstrap servers.
+    /// Whether a campaign could create a second quorum beside that of the bootstrap servers.
     pub(crate) fn awaits_bootstrap(&self) -> bool {
         self.needs_bootstrap_response && self.log.end() == Offset::ZERO && !self.is_only_voter()
     }
@@ -88,7 +89,7 @@ impl Replica {
         is_replicated && !voters.is_empty() && differences > 1
     }
 
-    /// Rejects the Fetch of a copy of a live voter, so that it acknowledges nothing.
+    /// Rejects a Fetch from a copy of a live voter's directory, so that it cannot help to commit.
     #[inline]
     pub(crate) fn check_fetcher(
         &mut self,
@@ -147,7 +148,7 @@ impl Replica {
         Err(ErrorCode::DUPLICATE_VOTER)
     }
 
-    /// Whether a voter's endpoints must stay, because the process there may still be alive.
+    /// Whether a voter's endpoint update must wait, because a process may be alive at the old ones.
     pub(crate) fn is_endpoint_in_use(&self, now: Instant, voter: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let claim = leader.identities.claims.get(&voter);
@@ -187,7 +188,7 @@ impl Replica {
         self.raise(now, AlarmKind::DuplicateNodeId, other.id, message);
     }
 
-    /// Handles the response that a leader sends to a Fetch with its own id.
+    /// Raises an alarm because the leader seems to reject Fetches for using its own node id.
     pub(crate) fn raise_leader_has_own_id(&mut self, now: Instant) {
         let me = self.config.node;
         let message = format!(

@@ -1,16 +1,16 @@
-//! What waits for which write, and the requests in flight.
+//! Holds each message until the writes that it depends on are durable, and tracks requests.
 //!
-//! The table, each row with the one place where it is decided:
+//! What must be durable first, and where that is enforced:
 //!
-//! | What leaves | Waits for | Where |
+//! | Output | Waits for | Where |
 //! |---|---|---|
-//! | whatever bears an epoch: a Vote, its answer, every other message | the latest election state | [`Outbox::respond`], [`Outbox::request`] |
-//! | a Fetch at offset `o` | the log below `o` as well, that is, every write so far | `Outbox::request` |
-//! | records in a Fetch answer | leader=self of this epoch; **not** the leader's own flush | `Outbox::respond` |
-//! | the leader's own part in the high watermark | its own log | `Log::durable_end`, used in `role/leader.rs` |
+//! | Any message with an epoch | The election state | [`Outbox::respond`], [`Outbox::request`] |
+//! | A Fetch request | All writes so far, since it acknowledges the log | `Outbox::request` |
+//! | Records in a Fetch response | The election state, **not** the log | `Outbox::respond` |
+//! | The leader's own count towards the high watermark | Its log | `Log::durable_end` |
 //!
-//! One request at a time goes to each destination (KIP-595), and one Fetch or FetchSnapshot at a time to anyone: two could
-//! append the same offsets twice.
+//! Each destination has at most one request in flight (KIP-595). At most one Fetch or FetchSnapshot
+//! is in flight overall, because two responses could append the same offsets twice.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -22,11 +22,11 @@ use crate::io::{CorrelationId, Destination, Message, Output, RequestId, Timeout,
 use crate::message::{LogRange, Request, Response};
 use crate::repair::PROBE_OFFSET;
 
-/// A step in progress: the time, and what is asked of the world so far.
+/// The current time and the accumulated output of one `Replica::step`.
 pub(crate) struct Context<'a> {
     pub(crate) now: Instant,
     pub(crate) output: &'a mut Output,
-    /// Where in the output this step's election state stands.
+    /// The index in `output.writes` of this step's election state write, if any.
     pub(crate) election_write: Option<usize>,
 }
 
@@ -35,24 +35,24 @@ pub(crate) struct Outbox {
     last_write: WriteId,
     last_election: WriteId,
     durable: WriteId,
-    /// Writes that are not durable, with the time at which they were asked for.
+    /// Writes that are not durable yet, each with the time at which it was issued.
     unfinished: VecDeque<(WriteId, Instant)>,
     /// Messages with the write that they wait for, in the order of the writes.
     held: VecDeque<(WriteId, Message)>,
     last_correlation: u64,
     slots: BTreeMap<NodeId, Slot>,
-    /// How long a write has taken of late.
+    /// The moving average of the write latency.
     write_time: Duration,
-    /// The shortest time in which a request was answered since the role changed; none was yet.
+    /// The shortest round trip time measured in the current role, if any.
     shortest: Option<Duration>,
-    /// The same of the role before.
+    /// The round trip estimate from the previous role, used until `shortest` is known.
     shortest_before: Duration,
 }
 
 /// The state of a destination. One that has no entry is ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Slot {
-    /// The timeout counts from the moment at which the request leaves.
+    /// A request is pending. Its timeout starts at `sent`, which is `None` while it is held.
     Awaiting {
         id: CorrelationId,
         kind: RequestKind,
@@ -62,21 +62,21 @@ enum Slot {
     BackingOff {
         until: Instant,
     },
-    /// It is well, and not asked again for a moment.
+    /// The destination is healthy, but the next request is delayed for throttling.
     Pausing {
         until: Instant,
     },
 }
 
-/// A request whose answer came.
+/// A request that has received its response or has failed.
 pub(crate) struct Completed {
     pub(crate) by: NodeId,
     pub(crate) kind: RequestKind,
-    /// When it was sent; absent for one that had not left yet.
+    /// When the request was sent. `None` if it was still held for a write.
     pub(crate) sent: Option<Instant>,
 }
 
-/// What was asked of a peer.
+/// The kind of an outgoing request, which selects the handler for its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum RequestKind {
     Vote,
@@ -90,19 +90,19 @@ pub(crate) enum RequestKind {
     UpdateVoter,
     RepairProbe,
     IdentityProbe,
-    /// AddRaftVoter or RemoveRaftVoter, of a replica that joins by itself.
+    /// AddRaftVoter or RemoveRaftVoter, sent to auto-join.
     Join,
 }
 
 impl RequestKind {
-    /// Whether it asks for records or for a snapshot: one of the two at a time.
+    /// Whether this is a Fetch or FetchSnapshot, of which only one may be in flight.
     pub(crate) fn is_fetch(self) -> bool {
         matches!(self, RequestKind::Fetch | RequestKind::StaleFetch | RequestKind::FetchSnapshot)
     }
 }
 
-/// Write numbers count from the durable one, and correlation ids not at all: a destination has one request at
-/// the most, so that who is asked what names it.
+/// Gives equivalent states the same hash. Write ids are relative to the last durable write.
+/// Correlation ids are omitted, because the destination already identifies a request.
 impl Hash for Outbox {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Outbox {
@@ -158,7 +158,7 @@ impl Outbox {
         id
     }
 
-    /// Answers a request, once the election state that the answer tells of is durable.
+    /// Sends a response once the latest election state, which it may reveal, is durable.
     pub(crate) fn respond(
         &mut self,
         cx: &mut Context<'_>,
@@ -168,7 +168,7 @@ impl Outbox {
         self.send_after(cx, self.last_election, Message::Response { id, response });
     }
 
-    /// Answers a tool, to which nothing is promised: at once, even while the disk is stuck.
+    /// Sends a response that depends on no write, so admin clients get it despite a stuck disk.
     pub(crate) fn respond_now(
         &mut self,
         cx: &mut Context<'_>,
@@ -178,7 +178,7 @@ impl Outbox {
         cx.output.messages.push(Message::Response { id, response });
     }
 
-    /// Sends a request to a destination that is [ready](Outbox::is_ready), once what it promises is durable.
+    /// Sends a request to a [ready](Outbox::is_ready) destination, held as the module describes.
     pub(crate) fn request(
         &mut self,
         cx: &mut Context<'_>,
@@ -197,7 +197,7 @@ impl Outbox {
             Request::BeginQuorumEpoch(_) => (RequestKind::BeginQuorumEpoch, self.last_election),
             Request::EndQuorumEpoch(_) => (RequestKind::EndQuorumEpoch, self.last_election),
             Request::Fetch(_) => (RequestKind::Fetch, self.last_write),
-            // It promises nothing of the log.
+            // Unlike Fetch, FetchSnapshot acknowledges no records, so it need not wait for the log.
             Request::FetchSnapshot(_) => (RequestKind::FetchSnapshot, self.last_election),
             Request::ApiVersions => (RequestKind::ApiVersions, self.last_election),
             Request::UpdateVoter(_) => (RequestKind::UpdateVoter, self.last_election),
@@ -235,7 +235,8 @@ impl Outbox {
         cx.output.messages.push(message);
     }
 
-    /// Lets go what waited for these writes. A prompt report tells how long they took.
+    /// Sends the messages that waited for writes up to `through`. `is_prompt` means that the report
+    /// was not delayed, and so is a valid sample of the write latency.
     pub(crate) fn on_durable(&mut self, cx: &mut Context<'_>, through: WriteId, is_prompt: bool) {
         assert!(through <= self.last_write, "{through:?} was never asked for");
         self.durable = self.durable.max(through);
@@ -256,33 +257,32 @@ impl Outbox {
         }
     }
 
-    /// How long a write has taken of late, from when it was asked for until it was reported, where that was prompt.
+    /// The moving average of the time from issuing a write until it is reported durable.
     pub(crate) fn write_time(&self) -> Duration {
         self.write_time
     }
 
-    /// Takes note of how long an answer took that nobody held back on purpose.
+    /// Records the round trip time of a response that the peer did not delay on purpose.
     pub(crate) fn note_round_trip(&mut self, time: Duration) {
         self.shortest = Some(self.shortest.map_or(time, |shortest| shortest.min(time)));
     }
 
-    /// How long a round trip takes: the shortest of late, since answers may be held, or wait for a disk.
+    /// Estimates the network round trip as the shortest sample, since samples can include waiting.
     pub(crate) fn round_trip(&self) -> Duration {
         self.shortest.unwrap_or(self.shortest_before)
     }
 
-    /// Whether a message waits for a write.
     pub(crate) fn holds_messages(&self) -> bool {
         !self.held.is_empty()
     }
 
-    /// When the oldest unfinished write was asked for.
+    /// When the oldest write that is not durable yet was issued.
     pub(crate) fn oldest_unfinished(&self) -> Option<Instant> {
         self.unfinished.front().map(|(_, since)| *since)
     }
 
-    /// Forgets every request in flight, sent or waiting: their answers, if they come, mean nothing to
-    /// another role (KIP-595).
+    /// Drops all sent and held requests and all backoffs. A new role must ignore the responses to
+    /// the previous role's requests (KIP-595).
     pub(crate) fn forget_requests(&mut self) {
         self.slots.clear();
         self.shortest_before = self.round_trip();
@@ -290,12 +290,12 @@ impl Outbox {
         self.held.retain(|(_, message)| matches!(message, Message::Response { .. }));
     }
 
-    /// Ignores the response to the request in flight, so that the destination is asked again.
+    /// Ignores the response to the request in flight, and frees the destination for a new request.
     pub(crate) fn forget_request(&mut self, to: NodeId) {
         self.slots.remove(&to);
     }
 
-    /// Takes the request that this answer belongs to, if it still counts.
+    /// Removes and returns the request with this id, unless it has timed out or was dropped.
     pub(crate) fn take(&mut self, completed: CorrelationId) -> Option<Completed> {
         let completed = self.slots.iter().find_map(|(to, slot)| match slot {
             Slot::Awaiting { id, kind, sent, .. } if *id == completed => {
@@ -307,7 +307,6 @@ impl Outbox {
         Some(completed)
     }
 
-    /// Whether the answer to this request still counts.
     pub(crate) fn awaits(&self, id: CorrelationId) -> bool {
         self.slots
             .values()
@@ -325,7 +324,7 @@ impl Outbox {
         })
     }
 
-    /// Makes the response to the Fetch in flight, if there is one, count for nothing.
+    /// Marks any Fetch in flight as stale, so that its response is ignored.
     pub(crate) fn invalidate_fetch(&mut self) {
         for slot in self.slots.values_mut() {
             if let Slot::Awaiting { kind: kind @ RequestKind::Fetch, .. } = slot {
@@ -348,7 +347,7 @@ impl Outbox {
         self.slots.insert(to, Slot::Pausing { until });
     }
 
-    /// A destination that only pauses may be asked again.
+    /// Ends a destination's pause, but not a backoff.
     pub(crate) fn end_pause(&mut self, to: NodeId) {
         if matches!(self.slots.get(&to), Some(Slot::Pausing { .. })) {
             self.slots.remove(&to);
@@ -363,7 +362,7 @@ impl Outbox {
         matches!(self.slots.get(&to), Some(Slot::BackingOff { .. }))
     }
 
-    /// Whether a response is awaited, other than to a probe or to a request beside the Fetches.
+    /// Whether a request is pending, other than an identity probe or one from `rpc/own_voter.rs`.
     pub(crate) fn is_awaiting(&self) -> bool {
         let awaited = |(to, slot): (&NodeId, &Slot)| {
             *to != Destination::LEADER
@@ -372,15 +371,13 @@ impl Outbox {
         self.slots.iter().any(awaited)
     }
 
-    /// Whether a Fetch or FetchSnapshot is on its way, to anyone.
     pub(crate) fn is_fetching(&self) -> bool {
         self.slots
             .values()
             .any(|slot| matches!(slot, Slot::Awaiting { kind, .. } if kind.is_fetch()))
     }
 
-    /// Frees the destinations whose backoff is over, and those that did not answer in time: these are
-    /// returned.
+    /// Ends expired backoffs and pauses, and removes and returns the requests that timed out.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<(NodeId, RequestKind)> {
         let mut timed_out = Vec::new();
         self.slots.retain(|to, slot| match slot {
@@ -394,7 +391,7 @@ impl Outbox {
         timed_out
     }
 
-    /// When the next destination becomes free by itself.
+    /// The earliest time at which a request times out, or a backoff or pause ends.
     pub(crate) fn deadline(&self) -> Option<(Instant, Timeout)> {
         self.slots
             .values()

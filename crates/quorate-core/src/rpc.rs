@@ -1,4 +1,4 @@
-//! One file an RPC: when it is sent, how it is answered, what is done with the answer. Here: what they share.
+//! Dispatch and checks that all RPCs share. Each submodule sends, serves and completes one RPC.
 
 mod add_voter;
 mod alter_quorum;
@@ -30,21 +30,21 @@ use crate::reasons::NAMED_AS_LEADER;
 use crate::replica::Replica;
 use crate::role::Role;
 
-/// What an answer to Fetch may bring: epoch, leader, log end, generation and high watermark.
+/// What a Fetch response can change: epoch, leader, log end, log generation and high watermark.
 type Progress = (Epoch, Option<NodeId>, Offset, u64, Option<Offset>);
 
-/// What the common handling of an answer leaves to the RPC's own.
+/// The result of handling a response, or of the checks that all responses share.
 pub(crate) enum Handled {
-    /// The answer is dealt with; the peer may be asked again at once.
+    /// The response is handled. The next request to the peer needs no backoff.
     Done,
-    /// The answer helps nobody: ask the peer again after a backoff.
+    /// The response made no progress. The next request to the peer waits for a backoff.
     BackOff,
-    /// Go on with the error and payload.
+    /// The shared checks passed. The RPC's own handler processes the error code and payload.
     Continue,
 }
 
 impl Replica {
-    /// Sends what the role wants to be sent.
+    /// Sends the requests that are due in the current role.
     pub(crate) fn send_requests(&mut self, cx: &mut Context<'_>) {
         if !self.may(Permission::Replicate) && !matches!(self.role, Role::Resigned(_)) {
             return;
@@ -76,21 +76,21 @@ impl Replica {
         }
     }
 
-    /// A peer answered, or never will.
+    /// Handles the response to an outgoing request, or the request's failure.
     pub(crate) fn on_response(
         &mut self,
         cx: &mut Context<'_>,
         id: CorrelationId,
         response: Result<Response<Received>, Unreachable>,
     ) {
-        // An answer to a request of an earlier role, or one that timed out, means nothing any more.
+        // Ignore the response if its request timed out or was sent in an earlier role.
         let Some(Completed { by: from, kind, sent }) = self.outbox.take(id) else {
             return;
         };
         let before = self.progress();
         let may_be_held = !matches!(&self.role, Role::Follower(role) if !role.allows_long_poll());
         let handled = match self.screen_response(cx.now, (from, kind), response) {
-            // With a broken disk nothing can be taken over; that it was heard ends a resignation's retries.
+            // Failed storage cannot persist new state, so only stop retrying EndQuorumEpoch.
             Ok(_) if self.storage_failed => {
                 if let Role::Resigned(role) = &mut self.role {
                     role.unacknowledged.remove(&from);
@@ -140,8 +140,8 @@ impl Replica {
             }
             Err(unreachable) => return self.on_unreachable(cx, from, kind, unreachable),
         };
-        // A leader holds a Fetch, if it may, until it has something to say, or leads no more. How long a piece of a snapshot
-        // takes says more of its size.
+        // Sample the round trip time, except where the leader may have delayed the response on
+        // purpose, as for a long-polling Fetch. A snapshot chunk's time mostly reflects its size.
         let is_prompt = match kind {
             RequestKind::Fetch => !may_be_held || self.has_progressed(&before),
             RequestKind::FetchSnapshot | RequestKind::Join => false,
@@ -156,7 +156,7 @@ impl Replica {
             self.throttle_epochs(cx.now);
         }
         if matches!(handled, Handled::BackOff) {
-            // The search for a leader is paced: servers that know none have no better answer soon.
+            // Back off longer during leader discovery: an election takes time to produce a leader.
             let is_search = kind.is_fetch() && self.leader() != Some(from);
             let search_backoff =
                 if is_search { self.config.election_timeout / 10 } else { Duration::ZERO };
@@ -168,8 +168,8 @@ impl Replica {
         }
     }
 
-    /// An answer has raised the epoch, which forgets every backoff: whoever is told so again and again asks once in a
-    /// retry backoff.
+    /// Limits Fetches to one per retry backoff while responses keep raising the epoch. The usual
+    /// backoff cannot do this, because an epoch change clears it.
     fn throttle_epochs(&mut self, now: Instant) {
         let backoff = self.config.retry_backoff;
         self.may_fetch_at = Some(match self.may_fetch_at {
@@ -182,16 +182,16 @@ impl Replica {
         (self.epoch, self.leader(), self.log.end(), self.log.generation(), self.high_watermark)
     }
 
-    /// Whether an answer brought something of the leader that was known before it.
+    /// Whether the log or high watermark has changed since `before`, under the same leader.
     fn has_progressed(&self, before: &Progress) -> bool {
         let now = self.progress();
         (now.0, now.1) == (before.0, before.1) && now != *before
     }
 
-    /// A leader holds a Fetch until there is something to say. One that says nothing again and again is asked once in
-    /// a retry backoff.
+    /// Limits Fetches to one per retry backoff if the leader keeps responding at once with nothing
+    /// new (`is_idle`), instead of waiting for records.
     ///
-    /// Differs from Kafka, which asks thousands of times a second.
+    /// Differs from Kafka, which then fetches thousands of times a second.
     fn throttle_fetches(&mut self, from: NodeId, retry_at: Instant, is_idle: bool) {
         let Role::Follower(role) = &mut self.role else {
             return;
@@ -200,13 +200,13 @@ impl Replica {
             return;
         }
         let was_idle = core::mem::replace(&mut role.was_idle, is_idle);
-        // Once may be chance: a leader that has just learnt something, or has no more room for parked Fetches.
+        // One such response is normal: the leader's state changed, or its Fetch queue was full.
         if was_idle && is_idle {
             self.outbox.pause(from, retry_at);
         }
     }
 
-    /// The answering node's view, as every answer shows it.
+    /// The epoch, leader and leader endpoint to report in a response on the listener `via`.
     fn current_leader(&self, via: &Via) -> CurrentLeader {
         let leader = self.leader();
         let endpoint = leader.and_then(|leader| {
@@ -216,19 +216,19 @@ impl Replica {
                 Role::Prospective(role) => role.endpoints.get(&via.0),
                 Role::Unattached(_) | Role::Candidate(_) => None,
             };
-            // What is learnt from answers is known under the default listener alone.
+            // A response teaches only the default listener's endpoint, so also try the voter set.
             known.or_else(|| self.voters.voters().endpoint(leader, &via.0)).cloned()
         });
-        // Differs from Kafka: a Java replica stops at a leader for whom neither the answer nor its own voter set has an
-        // endpoint, so nobody is told of one that only hearsay knows.
+        // Differs from Kafka: omit a leader that has no known endpoint and is not a voter. A Java
+        // replica exits if neither the response nor its voter set has the leader's endpoint.
         let is_voter = |leader: &NodeId| self.voters.voters().find(*leader).is_some();
         let leader = leader.filter(|leader| endpoint.is_some() || is_voter(leader));
         CurrentLeader { epoch: self.epoch, leader, endpoint }
     }
 
-    /// The same for whoever asks as only one can that does not lead.
+    /// Like `current_leader`, but never names `sender`, whose request shows that it is not leading.
     ///
-    /// Differs from Kafka: a Java replica that lost its disk, and hears that it leads, stops.
+    /// Differs from Kafka: a Java replica that lost its disk exits if it is named as the leader.
     fn current_leader_for(&self, sender: NodeId, via: &Via) -> CurrentLeader {
         let current = self.current_leader(via);
         match current.leader == Some(sender) {
@@ -237,8 +237,7 @@ impl Replica {
         }
     }
 
-    /// Checks of Vote, BeginQuorumEpoch and EndQuorumEpoch that do not depend on the role: a refusal for the
-    /// partition, or for the whole request.
+    /// Runs the role-independent checks of Vote, BeginQuorumEpoch and EndQuorumEpoch requests.
     fn check_epoch_and_sender(&self, sender: NodeId, epoch: Epoch) -> Result<(), Refusal> {
         if epoch < self.epoch {
             return Err(Refusal::Partition(ErrorCode::FENCED_LEADER_EPOCH));
@@ -246,8 +245,8 @@ impl Replica {
         if !sender.is_replica() {
             return Err(Refusal::Partition(ErrorCode::INVALID_REQUEST));
         }
-        // Differs from Kafka: our own id in another's mouth, or an epoch near the end of int32, stops a Java
-        // replica or its whole quorum. Nothing of such a request is taken over.
+        // Differs from Kafka, where a request with the receiver's own id, or an epoch near the
+        // int32 maximum, stops the replica or its whole quorum. Here it changes no state.
         if sender == self.config.node {
             return Err(Refusal::Invalid(format!(
                 "a request in epoch {epoch} uses this node's own id"
@@ -267,7 +266,7 @@ impl Replica {
         self.outbox.respond(cx, id, Response::TopLevel(ErrorCode::INVALID_REQUEST));
     }
 
-    /// Whether this replica is the one that the sender means (KIP-853).
+    /// Whether the voter key in a request, if it has one, matches this replica (KIP-853).
     fn is_addressed(&self, voter: Option<ReplicaKey>) -> bool {
         voter.is_none_or(|voter| {
             voter.id == self.config.node
@@ -275,7 +274,7 @@ impl Replica {
         })
     }
 
-    /// A leader made itself known by a request: follow it if that is news.
+    /// Follows the sender of BeginQuorumEpoch or EndQuorumEpoch, unless another node leads.
     fn learn_leader(
         &mut self,
         cx: &mut Context<'_>,
@@ -302,7 +301,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Moves to a higher epoch, or to the leader of this one if it was not known, or not so well.
+    /// Changes role on learning a higher epoch, this epoch's leader, or more of that leader's
+    /// endpoints. Returns whether it did.
     fn maybe_follow(
         &mut self,
         cx: &mut Context<'_>,
@@ -338,8 +338,8 @@ impl Replica {
 
     /// Handles the error, epoch and leader of a response, in any role.
     ///
-    /// Differs from Kafka, which stops at contradictions and at INVALID_REQUEST, and asks again at once when an
-    /// answer brings nothing new: here all of these are followed by a backoff.
+    /// Differs from Kafka, which exits on a contradictory leader or INVALID_REQUEST, and retries at
+    /// once after a response that makes no progress. Here all of these cause a backoff.
     pub(crate) fn check_response(
         &mut self,
         cx: &mut Context<'_>,
@@ -370,7 +370,7 @@ impl Replica {
         }
         let is_mine = current.leader == Some(self.config.node);
         if is_mine && self.is_election_state_lost() {
-            // This replica led that epoch before the loss. The others will elect a successor.
+            // This replica led that epoch before it lost its state. The others elect a successor.
             return Handled::BackOff;
         }
         let contradicts = current.epoch == self.epoch
@@ -395,8 +395,8 @@ impl Replica {
             );
             return Handled::BackOff;
         }
-        // Differs from Kafka: a candidate does not follow on hearsay. Who really leads its epoch announces itself at once, and
-        // goes on doing so; a voter that lies, or errs, could else end every election.
+        // Differs from Kafka: a candidate ignores a response's claim that its epoch has a leader,
+        // or a faulty voter could abort every election. A real leader repeats BeginQuorumEpoch.
         let is_second_hand = matches!(self.role, Role::Candidate(_))
             && current.epoch == self.epoch
             && current.leader.is_some();
@@ -440,7 +440,7 @@ impl Replica {
         Handled::Continue
     }
 
-    /// Where the leader listens that an answer names, as far as the answer or the voter set tells.
+    /// The endpoints of the leader that a response names, from the response or the voter set.
     fn endpoints_of(&self, current: &CurrentLeader) -> Endpoints {
         match (current.leader, &current.endpoint) {
             (Some(_), Some(endpoint)) => {
@@ -457,10 +457,9 @@ impl Replica {
     }
 }
 
-/// A request that is not served.
 enum Refusal {
     /// An ordinary error for the partition.
     Partition(ErrorCode),
-    /// Something that no correct peer sends: the whole request is refused, and a line is logged.
+    /// No correct peer sends this request. It gets a top-level error, and the text is logged.
     Invalid(alloc::string::String),
 }

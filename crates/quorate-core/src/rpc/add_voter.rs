@@ -1,4 +1,5 @@
-//! AddRaftVoter: an observer becomes a voter (KIP-853; v1 KIP-1186), and ApiVersions, by which the leader asks it before.
+//! AddRaftVoter: an observer becomes a voter (KIP-853; v1 KIP-1186). The leader first *probes* the
+//! observer with ApiVersions, to learn which levels of kraft.version it supports.
 
 use alloc::format;
 
@@ -12,7 +13,7 @@ use crate::role::{Change, ChangeKind, Role, Stage};
 use crate::voters::Voter;
 
 impl Replica {
-    /// Takes up the request of a tool, or of the observer itself.
+    /// Handles AddRaftVoter from an admin client, or from an observer that auto-joins.
     pub(crate) fn on_add_voter(
         &mut self,
         cx: &mut Context<'_>,
@@ -26,7 +27,7 @@ impl Replica {
         }
     }
 
-    /// Asks the new voter what it supports, unless something is against it. The order of the checks is Kafka's.
+    /// Validates an addition, in Kafka's order of checks, and sends ApiVersions to the new voter.
     pub(crate) fn begin_add(
         &mut self,
         cx: &mut Context<'_>,
@@ -63,7 +64,7 @@ impl Replica {
         Ok(())
     }
 
-    /// The new voter has said which levels of kraft.version it supports.
+    /// Appends the new voter set if the new voter supports the kraft.version and has caught up.
     pub(super) fn on_api_versions_response(
         &mut self,
         cx: &mut Context<'_>,
@@ -90,7 +91,8 @@ impl Replica {
             self.respond_to_change(cx, change.client, refused);
             return Handled::Done;
         }
-        // Differs from Kafka, which takes an observer that last fetched an hour ago: such a voter could stop the quorum.
+        // Differs from Kafka, which accepts an observer that last fetched an hour ago. Adding a
+        // dead voter could leave the quorum without a majority.
         let window = self.liveness_window(cx.now);
         if !matches!(&self.role, Role::Leader(leader) if leader.is_caught_up(&voter, &window)) {
             let message = format!(
@@ -107,7 +109,7 @@ impl Replica {
             kraft_versions: supported.unwrap_or_default(),
         };
         let voters = self.voters.voters().with(voter.id, added);
-        // Whoever joins by itself must be free to fetch the record: the commit needs it.
+        // An auto-joining replica gets its response before the commit, which may need its Fetch.
         let client = change.client.filter(|_| request.ack_when_committed);
         self.append_voters(cx, client, voters);
         if change.client.is_some() && client.is_none() {
@@ -116,7 +118,7 @@ impl Replica {
         Handled::Done
     }
 
-    /// The new voter did not answer.
+    /// Fails the addition because the ApiVersions request to the new voter failed.
     pub(crate) fn on_probe_unreachable(
         &mut self,
         cx: &mut Context<'_>,
@@ -134,7 +136,7 @@ impl Replica {
         }
     }
 
-    /// The change that waits for this replica's word. An answer that comes too late finds none.
+    /// Takes the addition that awaits an ApiVersions response from `from`, if it is still pending.
     fn take_probe(&mut self, from: NodeId) -> Option<(Change, AddVoterRequest)> {
         let Role::Leader(leader) = &mut self.role else { return None };
         let is_probed = |change: &mut Change| matches!(&change.stage, Stage::Probe(request) if request.voter.id == from);
@@ -146,7 +148,7 @@ impl Replica {
     }
 }
 
-/// A voter has an id and a directory.
+/// Whether the key has a non-negative node id and a directory id.
 pub(super) fn is_valid_voter(voter: &ReplicaKey) -> bool {
     voter.id.is_replica() && voter.directory.is_some()
 }

@@ -19,7 +19,7 @@ use crate::replica::Replica;
 use crate::role::{ChangeKind, Reassignment, Role, Stage, TargetRequest};
 use crate::voters::VoterSet;
 
-/// How long a step waits that cannot be done yet.
+/// The delay before a blocked reassignment step is retried.
 const PAUSE: Duration = Duration::from_millis(100);
 
 impl Replica {
@@ -160,7 +160,7 @@ impl Replica {
         self.note_reassignment(cx.now, outcome);
     }
 
-    /// When the next step is due; not as long as one is under way.
+    /// When the next step is due. `None` during a voter change, a target request or a shutdown.
     pub(crate) fn reassignment_deadline(&self) -> Option<Instant> {
         let Role::Leader(leader) = &self.role else { return None };
         let is_free =
@@ -168,7 +168,7 @@ impl Replica {
         leader.reassignment.as_ref().filter(|_| is_free).map(|reassignment| reassignment.next_at)
     }
 
-    /// How a step went that nobody else waits for.
+    /// Records the outcome of a voter change that has no client, such as a reassignment step.
     pub(super) fn note_reassignment(&mut self, now: Instant, outcome: Changed) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(reassignment) = &mut leader.reassignment
@@ -183,7 +183,7 @@ impl Replica {
         }
     }
 
-    /// Adds the observer of this id that fetches and has caught up.
+    /// Starts to add the observer with this node id, if exactly one is fetching and has caught up.
     fn add_by_id(&mut self, cx: &mut Context<'_>, id: NodeId) -> Result<(), Changed> {
         let window = self.liveness_window(cx.now);
         let Role::Leader(leader) = &self.role else { return Ok(()) };
@@ -218,8 +218,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes the first of these steps that can be taken: who is to come may be away, and a voter may have to stay until another
-    /// one, which is dead, is out. Nobody goes before all have come.
+    /// Starts the first step that is not blocked: a new voter may be down, and a live voter may be
+    /// needed until a dead one is removed. Removals wait until all additions are done.
     fn start_next_step(&mut self, cx: &mut Context<'_>, steps: &[Step]) -> Result<(), Changed> {
         let has_additions = steps.iter().any(|step| matches!(step, Step::Add(_)));
         let mut outcome = Ok(());
@@ -239,7 +239,7 @@ impl Replica {
         outcome
     }
 
-    /// Removes a voter if a majority of the others lives.
+    /// Starts to remove a voter, if a majority of the remaining voters is alive.
     fn remove_by_id(&mut self, cx: &mut Context<'_>, id: NodeId) -> Result<(), Changed> {
         let mut window = self.liveness_window(cx.now);
         let Role::Leader(leader) = &self.role else { return Ok(()) };

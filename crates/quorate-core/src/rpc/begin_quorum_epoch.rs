@@ -15,7 +15,7 @@ use crate::replica::Replica;
 use crate::role::Role;
 
 impl Replica {
-    /// Every half fetch timeout, to each voter that has not fetched for as long.
+    /// Every half fetch timeout, sends BeginQuorumEpoch to voters that did not fetch in that time.
     pub(super) fn send_begin_quorum_epochs(&mut self, cx: &mut Context<'_>) {
         let period = self.config.fetch_timeout / 2;
         let Role::Leader(leader) = &mut self.role else {
@@ -48,7 +48,6 @@ impl Replica {
         true
     }
 
-    /// Answers a leader that announces itself.
     pub(crate) fn on_begin_quorum_epoch(
         &mut self,
         cx: &mut Context<'_>,
@@ -67,7 +66,7 @@ impl Replica {
             )
         });
         let error = match learned {
-            // The leader is known by now, whomever it meant.
+            // This replica has learned the leader even if the request was meant for another voter.
             Ok(()) if !self.is_addressed(request.voter) => ErrorCode::INVALID_VOTER_KEY,
             Ok(()) if !self.may(Permission::Confirm) => ErrorCode::BROKER_NOT_AVAILABLE,
             Ok(()) => ErrorCode::NONE,
@@ -95,7 +94,7 @@ impl Replica {
         }
     }
 
-    /// Counts a response without an error towards the rounds that confirm reads.
+    /// Counts a voter's acceptance of this leader towards confirming pending reads (`read.rs`).
     fn on_accepted(&mut self, from: NodeId, current: &CurrentLeader) -> Handled {
         if (current.epoch, current.leader) != (self.epoch, Some(self.config.node)) {
             return Handled::BackOff;

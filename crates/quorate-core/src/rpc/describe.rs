@@ -1,5 +1,5 @@
-//! DescribeQuorum, which only a leader answers (KIP-595, KIP-836), and DescribeReplica, which every replica
-//! answers for itself.
+//! DescribeQuorum, which only the leader serves (KIP-595, KIP-836), and DescribeReplica, which
+//! returns any replica's local state.
 
 use alloc::boxed::Box;
 use alloc::format;

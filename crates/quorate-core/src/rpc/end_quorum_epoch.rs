@@ -14,7 +14,7 @@ use crate::replica::Replica;
 use crate::role::Role;
 
 impl Replica {
-    /// To every voter, until each has answered.
+    /// Sends EndQuorumEpoch to the voters that have not acknowledged the resignation yet.
     pub(crate) fn send_end_quorum_epochs(&mut self, cx: &mut Context<'_>) {
         let Role::Resigned(role) = &self.role else {
             return;
@@ -33,7 +33,7 @@ impl Replica {
                 leader: self.config.node,
                 epoch: self.epoch,
                 preferred_candidates: preferred_candidates.clone(),
-                // Differs from Kafka, which leaves them empty: a receiver that does not know the leader needs them.
+                // Differs from Kafka, which sends none. A receiver may not know the leader yet.
                 endpoints: self.config.endpoints.clone(),
             };
             self.outbox.request(
@@ -45,7 +45,7 @@ impl Replica {
         }
     }
 
-    /// Answers a leader that resigns; its own follower campaigns when its turn comes.
+    /// Handles a leader's resignation. A follower campaigns after its `succession_delay`.
     pub(crate) fn on_end_quorum_epoch(
         &mut self,
         cx: &mut Context<'_>,
@@ -110,8 +110,8 @@ impl Replica {
     }
 }
 
-/// How long a voter waits before it campaigns: nothing for the first, ever longer for those after it, the
-/// maximum for a voter that a non-empty list omits.
+/// How long a voter waits before it campaigns: zero for the first preferred candidate, doubling
+/// with each later position, and `max` for a voter that a non-empty list omits.
 fn succession_delay(preferred: &[ReplicaKey], me: ReplicaKey, max: Duration) -> Duration {
     if preferred.is_empty() {
         return Duration::ZERO;
@@ -121,7 +121,7 @@ fn succession_delay(preferred: &[ReplicaKey], me: ReplicaKey, max: Duration) -> 
         Some(position) => {
             let halvings = u32::try_from(preferred.len() - position).unwrap_or(u32::MAX);
             let shrink = 1u32.checked_shl(halvings.min(31)).unwrap_or(u32::MAX);
-            // Whole milliseconds, as Kafka shifts integers.
+            // Round down to whole milliseconds, to match Kafka's integer shift.
             Duration::from_millis(u64::try_from((max / shrink).as_millis()).unwrap_or(u64::MAX))
                 .min(max)
         }

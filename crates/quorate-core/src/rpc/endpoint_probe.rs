@@ -34,7 +34,7 @@ pub(crate) struct EndpointProbes {
     failures: BTreeMap<NodeId, (Instant, Instant)>,
 }
 
-/// Failures only raise alarms.
+/// Omits `failures`, which only raise alarms and do not affect the protocol.
 impl core::hash::Hash for EndpointProbes {
     fn hash<H: core::hash::Hasher>(&self, state: &mut H) {
         self.waiting.hash(state);
@@ -50,10 +50,10 @@ pub(super) struct Waiting {
 }
 
 impl Replica {
-    /// Probes `endpoint`, unless the voter's previous request is still waiting.
+    /// Probes the endpoint `at`, unless the voter's previous request is still waiting.
     pub(super) fn probe_endpoint(&mut self, cx: &mut Context<'_>, update: Waiting, at: Endpoint) {
         let voter = update.request.voter;
-        // The voter's own id belongs to the connection to its recorded endpoint.
+        // Use a separate destination id: the voter's node id stands for its recorded endpoint.
         let position = self.voters.voters().ids().take_while(|id| *id != voter.id).count();
         let id = self.probe_id(self.config.bootstrap_servers.len() + position);
         match &mut self.role {
@@ -77,7 +77,7 @@ impl Replica {
         let Some(update) = leader.endpoint_probes.waiting.remove(&from) else { return };
         let voter = update.request.voter.id;
         let failures = &mut leader.endpoint_probes.failures;
-        // Kafka 3.9 has no pre-vote, but it has responded to ApiVersions.
+        // Kafka 3.9 has no pre-vote, but its ApiVersions response shows that it is reachable.
         if matches!(outcome, Ok(ErrorCode::NONE) | Err(Unreachable::UnsupportedVersion)) {
             failures.remove(&voter);
             return self.complete_update(cx, &update);

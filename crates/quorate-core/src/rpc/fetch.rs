@@ -1,5 +1,6 @@
-//! Fetch, the leader's side: replication, acknowledgement and heartbeat in one (KIP-595, KIP-1166). The
-//! fetcher's side is in `fetch/follower.rs`.
+//! The leader's side of Fetch, which replicates, acknowledges and acts as a heartbeat (KIP-595,
+//! KIP-1166). A Fetch with nothing to return is *parked*, as in Kafka's purgatory, until the log
+//! grows, the high watermark advances or its wait ends. `fetch/follower.rs` has the other side.
 
 mod follower;
 
@@ -17,20 +18,20 @@ use crate::reasons::LATE_FETCH;
 use crate::replica::Replica;
 use crate::role::{Parked, Role};
 
-/// A Fetch is held no longer, whatever it asks for: its client may be gone, and each step looks at all that are held.
-/// Controllers and brokers ask for half a second, and Kafka's clients give up a request after 30 s.
+/// The longest time for which a Fetch is parked: its client may be gone, and each step scans all
+/// parked Fetches. Controllers and brokers request 500 ms, and Kafka's clients time out after 30 s.
 ///
-/// Differs from Kafka, which holds it for as long as it asks, up to 24 days.
+/// Differs from Kafka, which honours any requested wait, up to 24 days.
 const MAX_WAIT: Duration = Duration::from_secs(30);
 
-/// No answer has more bytes of records, whatever is asked for, unless its first batch alone has.
+/// The limit on record bytes in a response. Only the first batch may exceed it.
 ///
-/// Differs from Kafka, whose answers end with a segment: a Java fetcher stops when it gets more at once than one of its segments
-/// may have, and the least that this can be configured to is 8 MiB.
+/// Differs from Kafka, where a response stops at the end of a segment. A Java fetcher exits if a
+/// response exceeds its own segment size, whose minimum is 8 MiB.
 const MAX_RECORD_BYTES: u32 = 8 << 20;
 
 impl Replica {
-    /// Answers a Fetch, at once or when there is news.
+    /// Responds to a Fetch, or parks it if there is nothing to return yet.
     pub(crate) fn on_fetch_request(
         &mut self,
         cx: &mut Context<'_>,
@@ -85,7 +86,7 @@ impl Replica {
         self.check_leader(request.epoch)
     }
 
-    /// The check of all requests that only the leader of their epoch serves.
+    /// Checks that this replica is the leader of `epoch` and still serves requests.
     pub(crate) fn check_leader(&self, epoch: Epoch) -> Result<(), ErrorCode> {
         if epoch < self.epoch {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
@@ -101,15 +102,15 @@ impl Replica {
         }
     }
 
-    /// Whether the fetcher's log is a prefix of ours, and what to send it.
+    /// Compares the fetcher's log with ours, and chooses records, a diverging epoch or a snapshot.
     fn position(&self, request: &FetchRequest) -> FetchOutcome<LogRange> {
         let (from, epoch) = (request.offset, request.last_fetched_epoch);
         if let Some(earliest) = self.log.earliest_snapshot()
             && let Some(latest) = self.log.latest_snapshot()
         {
             let is_below = from < self.log.start() || epoch < earliest.id.epoch;
-            // Differs from Kafka, here and below, which answers this too with the latest snapshot. A log of a higher epoch cannot
-            // be replaced by that, and a Java fetcher stops; it has to be cut first.
+            // Differs from Kafka, which offers the latest snapshot here and at the log start below.
+            // A log with a higher last epoch must be truncated first, or a Java fetcher exits.
             if is_below && epoch > latest.id.epoch {
                 return FetchOutcome::Diverging(latest.id);
             }
@@ -137,7 +138,7 @@ impl Replica {
         })
     }
 
-    /// A Fetch at an offset promises that all below it is on the fetcher's stable media.
+    /// Records the fetcher's progress: all records below its fetch offset are durable there.
     fn acknowledge(&mut self, cx: &mut Context<'_>, request: &FetchRequest) {
         let deadline = cx.now + self.config.check_quorum_timeout();
         if let Role::Leader(leader) = &mut self.role
@@ -201,7 +202,7 @@ impl Replica {
         }
     }
 
-    /// A replica has one Fetch at a time: a new one says that it no longer waits for the old.
+    /// Completes the sender's previous parked Fetch. A replica waits only for its latest Fetch.
     fn drop_older_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked) {
         let replica = fetch.request.replica;
         if replica.id.is_replica() {
@@ -209,13 +210,12 @@ impl Replica {
         }
     }
 
-    /// The log has grown: answers whoever waits for records.
+    /// Completes the parked Fetches for which the log now has records.
     pub(crate) fn on_log_grown(&mut self, cx: &mut Context<'_>) {
         let end = self.log.end();
         self.release_parked(cx, |parked| parked.request.offset < end);
     }
 
-    /// Answers parked Fetches whose wait is over.
     pub(crate) fn expire_parked(&mut self, cx: &mut Context<'_>) {
         let now = cx.now;
         self.release_parked(cx, |parked| parked.until <= now);
@@ -235,7 +235,7 @@ impl Replica {
         if !leader.parked.iter().any(&is_released) {
             return;
         }
-        // Whoever stays goes to the end of the queue, and so all of them keep their order.
+        // Rotate the queue once, so that the Fetches that stay parked keep their order.
         for _ in 0..leader.parked.len() {
             let Role::Leader(leader) = &mut self.role else {
                 return;
@@ -269,7 +269,7 @@ impl Replica {
         self.outbox.respond(cx, fetch.id, Response::Fetch(response));
     }
 
-    /// A leader that leads no more: whoever waits hears of it at once.
+    /// Rejects a parked Fetch because this replica is no longer the leader.
     pub(crate) fn refuse_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked) {
         self.reject_fetch(cx, fetch, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
@@ -287,8 +287,8 @@ impl Replica {
         self.outbox.respond(cx, fetch.id, Response::Fetch(response));
     }
 
-    /// Moves the leader's high watermark to what a majority holds, past the first record of its own epoch
-    /// (Raft §5.4.2).
+    /// Advances the leader's high watermark to the offset that a majority has stored, provided that
+    /// this commits a record of the leader's own epoch (Raft §5.4.2).
     pub(crate) fn advance_high_watermark(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -302,8 +302,9 @@ impl Replica {
         }
         self.set_high_watermark(cx, held);
         self.settle_change(cx, held);
-        // Differs from Kafka, which responds at once. That uses up a voter's parked Fetch, and costs
-        // the next write a round trip. Observers serve clients that read their own changes.
+        // Differs from Kafka, which completes parked Fetches at once, so that the next write must
+        // wait a round trip for new ones. Here they linger. An idle leader still responds to
+        // observers at once, because their clients wait to read their own changes.
         let (until, is_idle) = (cx.now + self.config.high_watermark_linger, self.is_idle());
         if let Role::Leader(leader) = &mut self.role {
             leader.on_committed(held);
@@ -326,7 +327,7 @@ impl Replica {
     }
 }
 
-/// Whether the answer brings more than a high watermark.
+/// Whether the outcome has records, a diverging epoch or a snapshot id, and so is sent at once.
 fn has_records(outcome: &FetchOutcome<LogRange>) -> bool {
     match outcome {
         FetchOutcome::Records(range) => range.from < range.to,

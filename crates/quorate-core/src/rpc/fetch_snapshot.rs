@@ -1,5 +1,5 @@
-//! FetchSnapshot, the leader's side: a slice of a snapshot (KIP-630). The fetcher's side is in
-//! `fetch_snapshot/follower.rs`.
+//! The leader's side of FetchSnapshot, which serves a snapshot in chunks (KIP-630). The fetcher's
+//! side is in `fetch_snapshot/follower.rs`.
 
 mod follower;
 
@@ -11,13 +11,12 @@ use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::Role;
 
-/// A slice has so many bytes at the most, whatever is asked for.
+/// The maximum chunk size, regardless of the size requested.
 ///
-/// Differs from Kafka, which reads as many as a request names, up to 2 GiB.
+/// Differs from Kafka, which reads as many bytes as requested, up to 2 GiB.
 const MAX_CHUNK_BYTES: u32 = 8 << 20;
 
 impl Replica {
-    /// Answers a FetchSnapshot, at once.
     pub(crate) fn on_fetch_snapshot(
         &mut self,
         cx: &mut Context<'_>,
@@ -27,7 +26,7 @@ impl Replica {
     ) {
         let found = self.check_leader(request.epoch).and_then(|()| self.chunk(request));
         if found.is_ok() {
-            // The voter is alive, but acknowledges nothing.
+            // The request counts towards check-quorum, but not towards the high watermark.
             let deadline = cx.now + self.config.check_quorum_timeout();
             let voters = self.voters.voters();
             if let Role::Leader(leader) = &mut self.role {
@@ -43,7 +42,7 @@ impl Replica {
         self.outbox.respond(cx, id, Response::FetchSnapshot(response));
     }
 
-    /// What to send of a snapshot. The 0-0 checkpoint is local input and never served.
+    /// The byte range to send. The bootstrap checkpoint (offset 0, epoch 0) is never served.
     fn chunk(&self, request: &FetchSnapshotRequest) -> Result<SnapshotRange, ErrorCode> {
         let id = request.snapshot;
         let size = self.log.snapshot(id).ok_or(ErrorCode::SNAPSHOT_NOT_FOUND)?.size;

@@ -1,8 +1,9 @@
-//! What a follower wants the voter set to say of itself: that it listens elsewhere now, or that it is a voter at all
-//! (KIP-853, KIP-1186).
+//! A follower's requests about its own entry in the voter set: UpdateRaftVoter, and AddRaftVoter or
+//! RemoveRaftVoter to auto-join (KIP-853, KIP-1186).
 //!
-//! It goes to the leader as [`Destination::LEADER`], beside the Fetches. Differs from Kafka, where a follower does not fetch
-//! until it is answered, and a joining one is told nothing before its fetch timeout has passed.
+//! They go to [`Destination::LEADER`], concurrently with Fetch. Differs from Kafka, where a
+//! follower does not fetch until it has the response, and a joining replica learns nothing until
+//! its fetch timeout has passed.
 
 use alloc::format;
 
@@ -19,7 +20,7 @@ use crate::replica::Replica;
 use crate::role::Role;
 
 impl Replica {
-    /// Tells the leader, if there is something to tell and it is time.
+    /// Sends the request that updates or adds this replica's voter entry, if one is due.
     pub(super) fn send_own_voter(&mut self, cx: &mut Context<'_>) {
         if self.own_voter_deadline().is_none_or(|at| at > cx.now) {
             return;
@@ -34,7 +35,7 @@ impl Replica {
         self.outbox.request(cx, to, request, self.config.request_timeout);
     }
 
-    /// When the leader may be told, if there is something to tell and no answer is awaited.
+    /// When the next such request is due. `None` if no change is needed or none can be sent now.
     pub(crate) fn own_voter_deadline(&self) -> Option<Instant> {
         let Role::Follower(role) = &self.role else { return None };
         if self.voters.is_own_entry_current() {
@@ -57,14 +58,14 @@ impl Replica {
         let Role::Follower(role) = &self.role else { return false };
         let is_recorded = self.voters.kraft_version().is_reconfigurable();
         if !self.is_voter() {
-            // Whoever was removed on purpose waits until somebody adds it, and one whose removal is not committed may be a voter.
+            // A removed voter does not auto-join, and an uncommitted removal may be undone.
             return self.config.auto_join
                 && is_recorded
                 && !role.is_behind
                 && !self.was_voter
                 && self.removed_at.is_none();
         }
-        // Static voters introduce themselves to each new leader, which needs that to raise kraft.version.
+        // Each new leader needs a static voter's directory id and versions to raise kraft.version.
         is_recorded || !role.has_updated_leader
     }
 
@@ -78,7 +79,7 @@ impl Replica {
             return Some(Request::UpdateVoter(request));
         }
         Some(match self.voters.voters().key(voter.id) {
-            // This node had another disk.
+            // First remove the entry with this node's previous directory id.
             Some(before) => Request::RemoveVoter(before),
             None => {
                 Request::AddVoter(AddVoterRequest { voter, endpoints, ack_when_committed: false })
@@ -96,7 +97,7 @@ impl Replica {
             Handled::Continue => {}
             handled => return handled,
         }
-        // An old leader knows nothing of it below kraft.version 1, and need not.
+        // An older leader does not support the request at kraft.version 0, and does not need it.
         let is_taken = matches!(response.error, ErrorCode::NONE | ErrorCode::UNSUPPORTED_VERSION);
         if let Role::Follower(role) = &mut self.role
             && is_taken
@@ -106,7 +107,7 @@ impl Replica {
         Handled::Done
     }
 
-    /// The answer to a wish to join; what has become of it shows in the log.
+    /// Reports unexpected auto-join errors. The replica learns of success from the Voters record.
     pub(super) fn on_join_response(&mut self, cx: &mut Context<'_>, outcome: &Changed) -> Handled {
         let is_usual = matches!(
             outcome.error,

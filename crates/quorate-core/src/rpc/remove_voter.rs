@@ -12,7 +12,7 @@ use crate::replica::Replica;
 use crate::role::{ChangeKind, Role};
 
 impl Replica {
-    /// Takes up the request of a tool, or of a node that lost the disk of this voter.
+    /// Handles RemoveRaftVoter from an admin client, or a node that auto-joins with a new disk.
     pub(crate) fn on_remove_voter(
         &mut self,
         cx: &mut Context<'_>,
@@ -26,7 +26,8 @@ impl Replica {
         }
     }
 
-    /// Appends the set without this voter, unless something is against it, in Kafka's order. A leader that removes itself leads on until that is committed.
+    /// Validates a removal, in Kafka's order of checks, and appends the new voter set. A leader
+    /// that removes itself keeps leading until the record is committed.
     pub(crate) fn begin_remove(
         &mut self,
         cx: &mut Context<'_>,
@@ -42,7 +43,8 @@ impl Replica {
             return Err(voter_errors::voter_not_found(voter, voters));
         }
         let voters = voters.without(voter.id);
-        // Differs from Kafka, where a second node with a voter's id and auto-join stops a quorum that needs that voter.
+        // Differs from Kafka, where an auto-joining node with a duplicate node id removes the live
+        // voter with that id, even if the quorum then has no majority.
         let window = self.liveness_window(cx.now);
         if let Role::Leader(leader) = &self.role
             && leader.has_duplicate(voter.id, &window)

@@ -1,4 +1,4 @@
-//! UpdateFeatures for kraft.version: from configured voters to recorded ones, while the quorum runs (KIP-853).
+//! UpdateFeatures for kraft.version: upgrades a running quorum from static to dynamic (KIP-853).
 
 use alloc::format;
 use alloc::string::String;
@@ -13,7 +13,6 @@ use crate::role::{ChangeKind, Role};
 use crate::voters::VoterSet;
 
 impl Replica {
-    /// Takes up the request of a tool.
     pub(crate) fn on_update_kraft_version(
         &mut self,
         cx: &mut Context<'_>,
@@ -33,8 +32,8 @@ impl Replica {
         self.await_commit(cx.now, client, at);
     }
 
-    /// The first voter set of the log, from what the static voters have said of themselves; none if the cluster is at that
-    /// level.
+    /// Validates the upgrade, and builds the log's first voter set from the static voters'
+    /// UpdateRaftVoter requests. Returns `None` if the cluster is already at the requested level.
     fn first_voters(
         &self,
         now: Instant,
@@ -44,7 +43,7 @@ impl Replica {
             |message: String| Changed::refused(ErrorCode::INVALID_UPDATE_VERSION, message);
         let (present, (least, most)) = (self.voters.kraft_version(), KRaftVersion::SUPPORTED);
         if requested == present {
-            // Somebody else has asked for it a moment ago: that may still come to nothing.
+            // An earlier upgrade can still be truncated, so report success only after its commit.
             let is_committed = self.voters.kraft_version_offset() < self.high_watermark;
             let message =
                 "kraft.version is already being raised to that level: try again in a moment";
@@ -86,7 +85,7 @@ impl Replica {
                 (Some(_), (least, most)) if requested < least || most < requested => {
                     Some(format!("voter {id} supports kraft.version {} to {}", least.0, most.0))
                 }
-                // It may have lost that directory.
+                // A silent voter may have lost the directory that it reported.
                 _ if !leader.is_live(id, &self.liveness_window(now)) => Some(format!(
                     "voter {id} has not fetched records recently: check that it is running"
                 )),

@@ -11,8 +11,8 @@ use crate::role::Role;
 use crate::voters::Voter;
 
 impl Replica {
-    /// Responds after the probe of a new endpoint, but without waiting for the commit: until then
-    /// no other change begins in any case.
+    /// Handles UpdateRaftVoter. The response waits for the probe of a new endpoint, but not for the
+    /// commit, because no other voter change can begin before the commit anyway.
     pub(crate) fn on_update_voter(
         &mut self,
         cx: &mut Context<'_>,
@@ -62,7 +62,7 @@ impl Replica {
         self.outbox.respond(cx, update.id, Response::UpdateVoter(response));
     }
 
-    /// In Kafka's order.
+    /// Validates an update, in Kafka's order of checks.
     fn check_update(&self, now: Instant, request: &UpdateVoterRequest) -> Result<(), ErrorCode> {
         self.check_leader(request.epoch)?;
         let (voter, (least, most)) = (request.voter, request.kraft_versions);
@@ -81,12 +81,12 @@ impl Replica {
         if version < least || most < version {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        // Differs from Kafka, which stops where somebody speaks in the leader's own name.
+        // Differs from Kafka, where the leader exits on a request with its own node id.
         if voter.id == self.config.node || !self.voters.voters().contains(&voter) {
             return Err(ErrorCode::VOTER_NOT_FOUND);
         }
         let must_wait = match &self.role {
-            // Differs from Kafka, which believes anybody, and then records voters that nobody is.
+            // Differs from Kafka, which trusts any directory id and may record a nonexistent voter.
             Role::Leader(leader) if !version.is_reconfigurable() => {
                 leader.fetches_with(voter.id).is_some_and(|known| voter.directory != Some(known))
             }

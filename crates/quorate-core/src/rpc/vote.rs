@@ -15,7 +15,7 @@ use crate::replica::Replica;
 use crate::role::Role;
 
 impl Replica {
-    /// A nominee asks every voter that has not answered.
+    /// As a prospective or candidate, sends Vote to each voter that has not granted or rejected it.
     pub(super) fn send_votes(&mut self, cx: &mut Context<'_>) {
         let (tally, pre_vote) = match &self.role {
             Role::Prospective(role) => (&role.tally, true),
@@ -42,7 +42,6 @@ impl Replica {
         }
     }
 
-    /// Answers a Vote request.
     pub(crate) fn on_vote_request(
         &mut self,
         cx: &mut Context<'_>,
@@ -83,7 +82,7 @@ impl Replica {
         if granted && !request.pre_vote {
             self.record_vote(cx, &request);
         }
-        // The vote binds us even if we crash, so the answer waits for it to be durable.
+        // A vote must survive a crash, so the outbox holds the response until the vote is durable.
         self.respond_to_vote(cx, id, (from, via), ErrorCode::NONE, granted);
     }
 
@@ -178,7 +177,7 @@ impl Replica {
         match &mut self.role {
             Role::Prospective(role) => role.tally.record(from, response.granted),
             Role::Candidate(role) => role.tally.record(from, response.granted),
-            // The answer itself moved us to the leader of this epoch.
+            // `check_response` has just made this replica a follower of the epoch's leader.
             _ => return Handled::Done,
         }
         if response.granted {
@@ -188,7 +187,7 @@ impl Replica {
             Role::Prospective(role) if role.is_lost() => {
                 self.give_up_pre_vote(cx, reasons::PRE_VOTE_LOST)
             }
-            // The death that a hint told of is none.
+            // A connection failure started this pre-vote (`hints.rs`), but the leader is alive.
             Role::Prospective(role)
                 if role.is_hinted() && role.leader == Some(from) && !response.granted =>
             {
@@ -204,8 +203,9 @@ impl Replica {
         Handled::Done
     }
 
-    /// A voter could not be asked. One that has no PreVote makes the nominee a candidate at once: it would never
-    /// get an answer (KIP-996). Not for a mere hint, since without pre-votes nothing would protect a leader that lives.
+    /// Handles a failed Vote request. If the voter does not support pre-vote, a prospective becomes
+    /// a candidate at once (KIP-996). The exception is a pre-vote started only by a connection
+    /// failure (`hints.rs`): the leader may be alive, and a new epoch would depose it.
     pub(crate) fn on_vote_unreachable(
         &mut self,
         cx: &mut Context<'_>,
@@ -226,7 +226,7 @@ impl Replica {
         }
     }
 
-    /// Starts the account of a round: why is there no leader?
+    /// Starts to record the responses of an election round, for diagnostics and `discovery.rs`.
     pub(crate) fn begin_round(&mut self, pre_vote: bool) {
         let others = self.voters.voters().ids().filter(|id| *id != self.config.node);
         self.last_round = Some(ElectionRound {
@@ -247,7 +247,7 @@ impl Replica {
         }
     }
 
-    /// Closes the account of a round, if one is open.
+    /// Records and reports the result of the election round, unless it already has one.
     pub(crate) fn end_round(&mut self, cx: &mut Context<'_>, won: Option<bool>) {
         if let Some(round) = &mut self.last_round
             && round.won.is_none()

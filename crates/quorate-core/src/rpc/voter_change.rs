@@ -1,7 +1,8 @@
-//! Changes of the voters, as a leader makes them: one at a time, and one voter at a time (KIP-853).
+//! The leader's handling of voter changes: one change at a time, of one voter each (KIP-853).
 //!
-//! A new set counts from the moment on at which its record is in the log, and is committed by a majority of its own. Decision,
-//! append and history are one step. Why no two majorities part: `docs/protocol/membership.md`.
+//! A new voter set takes effect when its record is appended, and a majority of the new set commits
+//! it. Validation, the append and the update of the voter history happen in one step.
+//! `docs/protocol/membership.md` explains why any two majorities overlap.
 
 use alloc::format;
 use alloc::string::String;
@@ -16,17 +17,17 @@ use crate::replica::Replica;
 use crate::role::{Change, ChangeKind, Role, Stage, Window};
 use crate::voters::VoterSet;
 
-/// What it means that a leader stopped waiting for a record that is in its log.
+/// The error text for a change that was appended, but whose outcome is unknown.
 const MAY_STILL_COMMIT: &str = "the new voter set is in this leader's log and may still be committed: check with \
  DescribeQuorum before retrying";
 
 impl Replica {
-    /// The time within which a live replica has fetched.
+    /// The period in which a replica must have fetched to count as alive.
     pub(crate) fn liveness_window(&self, now: Instant) -> Window {
         Window { now, time: self.config.check_quorum_timeout() }
     }
 
-    /// The leader-only check of requests that tools send too.
+    /// Like `check_leader`, for admin requests, which carry no epoch and need an error message.
     pub(crate) fn check_leads(&self) -> Result<(), Changed> {
         self.check_leader(self.epoch).map_err(|error| {
             let message = match self.other_leader() {
@@ -42,8 +43,9 @@ impl Replica {
         })
     }
 
-    /// No other change is under way. Gives the high watermark: that it is known means that a record of this epoch is committed,
-    /// and with it, or never, what older leaders have begun.
+    /// Checks that no voter change or leadership transfer is in progress, and returns the high
+    /// watermark. That is known only once a record of this epoch is committed, after which every
+    /// change by an earlier leader is either committed or can never be.
     pub(crate) fn check_may_change(&self) -> Result<Offset, Changed> {
         let Role::Leader(leader) = &self.role else {
             return self.check_leads().map(|()| Offset(0));
@@ -72,7 +74,7 @@ impl Replica {
         self.check_voters_committed(high_watermark)
     }
 
-    /// The latest set is committed, and so the next one differs by one voter from what a majority has.
+    /// Checks that the latest voter set is committed, so that at most one change is uncommitted.
     pub(crate) fn check_voters_committed(&self, high_watermark: Offset) -> Result<(), Changed> {
         match self.voters.voters_offset() {
             Some(at) if at < high_watermark => Ok(()),
@@ -84,7 +86,7 @@ impl Replica {
         }
     }
 
-    /// Appends a new voter set, which counts at once, and waits for its commit.
+    /// Appends a new voter set, which takes effect at once. The response awaits the commit.
     pub(crate) fn append_voters(
         &mut self,
         cx: &mut Context<'_>,
@@ -93,7 +95,7 @@ impl Replica {
     ) {
         let at = self.append_control(cx, vec![ControlRecord::Voters(voters)]);
         self.await_commit(cx.now, client, at);
-        // A majority of fewer voters may hold more.
+        // After a removal, the smaller majority may already have stored a higher offset.
         self.advance_high_watermark(cx);
     }
 
@@ -109,7 +111,7 @@ impl Replica {
         }
     }
 
-    /// The high watermark has moved: a change below it is done.
+    /// Completes the pending voter change if its record is below the new high watermark.
     pub(crate) fn settle_change(&mut self, cx: &mut Context<'_>, high_watermark: Offset) {
         let Role::Leader(leader) = &mut self.role else { return };
         let is_done = |change: &mut Change| matches!(change.stage, Stage::Appended(at) if at < high_watermark);
@@ -118,8 +120,8 @@ impl Replica {
         }
     }
 
-    /// Waits no longer for a change that takes too long. What is in the log may still be committed, and keeps the next change
-    /// waiting until it is.
+    /// Times out the pending voter change. If its record was appended, it may still be committed,
+    /// and it blocks the next change until then.
     pub(crate) fn expire_change(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(change) = leader.change.take_if(|change| change.deadline <= cx.now) else {
@@ -140,7 +142,7 @@ impl Replica {
         self.respond_to_change(cx, change.client, outcome);
     }
 
-    /// This replica leads no more.
+    /// Fails the pending voter change because this replica is no longer the leader.
     pub(crate) fn fail_change(&mut self, cx: &mut Context<'_>, change: Option<Change>) {
         let Some(change) = change else { return };
         let message = match change.stage {
@@ -155,7 +157,8 @@ impl Replica {
         self.respond_to_change(cx, change.client, outcome);
     }
 
-    /// Nobody is promised anything beyond what is committed, so that no write is waited for.
+    /// Reports a change's outcome to its client, or else to the reassignment. The response waits
+    /// for no write, because it promises nothing beyond what is committed.
     pub(crate) fn respond_to_change(
         &mut self,
         cx: &mut Context<'_>,
@@ -174,18 +177,18 @@ impl Replica {
         self.outbox.respond_now(cx, id, response);
     }
 
-    /// Whether this leader was removed, and that is committed: nobody needs it any more.
+    /// Whether this leader's removal from the voters is committed, so that it must resign.
     ///
-    /// Differs from Kafka, where a leader whose removal took too long to commit leads on.
+    /// Differs from Kafka, where the leader keeps leading if its removal commits after the timeout.
     pub(crate) fn is_removed(&self) -> bool {
         !self.is_voter()
             && matches!((self.voters.voters_offset(), self.high_watermark), (Some(at), Some(committed)) if at < committed)
     }
 
-    /// Records below the high watermark may have made this directory a voter, or removed it: whoever was removed stays out
-    /// until somebody adds it again.
+    /// Scans the newly committed voter sets, from offset `from`, for this replica's addition or
+    /// removal. A removal is persisted, so that the replica does not rejoin automatically.
     ///
-    /// Differs from Kafka, where a controller with auto-join adds itself again at once (KAFKA-19850).
+    /// Differs from Kafka, where a controller with auto-join rejoins at once (KAFKA-19850).
     pub(crate) fn learn_membership(&mut self, cx: &mut Context<'_>, from: Offset) {
         if self.voters.voters_offset().is_none_or(|latest| latest < from) {
             return;
@@ -206,7 +209,7 @@ impl Replica {
         }
     }
 
-    /// The voters that a majority has, where later ones are not committed yet; unknown as long as the high watermark is.
+    /// The committed voter set, if the high watermark is known and the latest set differs from it.
     pub(crate) fn committed_voters(&self) -> Option<VoterSet> {
         let (at, committed) = (self.voters.voters_offset()?, self.high_watermark?);
         let before = self.voters.voters_at(committed);
@@ -214,7 +217,7 @@ impl Replica {
         (at >= committed && before.iter().ne(self.voters.voters().iter())).then(|| before.clone())
     }
 
-    /// What this leader knows of changes.
+    /// Describes the leader's pending change, its target and the observers that it could add.
     pub(crate) fn voter_changes(&self, now: Instant) -> Option<VoterChanges> {
         let Role::Leader(leader) = &self.role else { return None };
         let under_way = leader.change.as_ref().map(|change| -> String {

@@ -1,4 +1,4 @@
-//! Fetch, the fetcher's side: whom to ask, and what to do with the answer (KIP-595).
+//! The fetcher's side of Fetch: choosing a destination and applying the response (KIP-595).
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -18,8 +18,8 @@ use crate::replica::Replica;
 use crate::role::Role;
 
 impl Replica {
-    /// Fetches from the leader, records or the snapshot that it has instead; records from a bootstrap server while there is
-    /// no leader, or while it does not answer.
+    /// Sends Fetch to the leader, or FetchSnapshot during a download. Fetches from a bootstrap
+    /// server instead while no leader is known or requests to the leader are backing off.
     pub(in crate::rpc) fn send_fetch(&mut self, cx: &mut Context<'_>) {
         if self.is_shutting_down() || self.outbox.is_fetching() {
             return;
@@ -63,7 +63,7 @@ impl Replica {
                 .map_or(FetcherHighWatermark::Unknown, FetcherHighWatermark::Known),
             endpoints: self.unrecorded_endpoints(),
         };
-        // One Fetch is out at a time: one to a server that is silent too must leave time to ask the leader again.
+        // Only one Fetch is in flight, so a silent server must leave time to retry the leader.
         let timeout = match &self.role {
             Role::Follower(role) if role.leader != to.id => {
                 self.config.request_timeout.min(self.config.fetch_timeout / 2)
@@ -73,9 +73,9 @@ impl Replica {
         self.outbox.request(cx, to, Request::Fetch(request), timeout);
     }
 
-    /// A random server that may know the leader, if no answer is awaited from anyone.
+    /// Picks a random bootstrap server or voter for leader discovery, if no request is pending.
     fn bootstrap_server(&mut self) -> Option<Destination> {
-        // An empty voter's requests to silent voters must not delay its search for a leader.
+        // An empty voter (`repair/empty.rs`) searches even while its pre-votes are in flight.
         if self.outbox.is_awaiting() && !self.is_empty_voter() {
             return None;
         }
@@ -96,7 +96,7 @@ impl Replica {
                 .map(|(id, endpoint)| Destination { id, endpoint: endpoint.clone() })
                 .collect()
         };
-        // Differs from Kafka, which knows the configured ones alone: the voters may all be others by now.
+        // Differs from Kafka, which tries only configured servers. They may all have been replaced.
         for id in self.voters.voters().ids().filter(|id| *id != self.config.node) {
             let Some(voter) = self.voter_destination(id) else { continue };
             if servers.iter().all(|server| server.endpoint != voter.endpoint) {
@@ -131,7 +131,7 @@ impl Replica {
         let Role::Follower(role) = &self.role else {
             return Handled::BackOff;
         };
-        // Records come from the leader of our own epoch, or not at all.
+        // Accept records only from the leader of the current epoch.
         if response.error != ErrorCode::NONE || response.current.leader != Some(role.leader) {
             return Handled::BackOff;
         }
@@ -145,7 +145,7 @@ impl Replica {
         if !matches!(response.outcome, FetchOutcome::Snapshot(_))
             && let Role::Follower(role) = &mut self.role
         {
-            // Our log is good enough after all.
+            // The leader no longer offers a snapshot, so any download is unnecessary.
             cx.output.snapshot_writes.extend(role.abandon_download());
         }
         let handled = match response.outcome {
@@ -166,7 +166,7 @@ impl Replica {
         handled
     }
 
-    /// The logs part below our end: cuts ours.
+    /// Truncates the log to where it diverges from the leader's, unless that loses committed data.
     pub(in crate::rpc) fn truncate_to(
         &mut self,
         cx: &mut Context<'_>,
@@ -185,7 +185,8 @@ impl Replica {
             );
             return Handled::BackOff;
         }
-        // The leader has nothing of our epochs from its offset on: what we hold there is committed, and not there.
+        // Our records from `diverging.offset` on are not in the leader's log, even those below
+        // `target`. If any of them is committed, the leader lacks committed data.
         let diverges_at = target.min(diverging.offset);
         if diverges_at < self.committed || target < self.log.start() {
             self.enter_integrity_fault(cx, diverging);
@@ -242,7 +243,7 @@ impl Replica {
         }
     }
 
-    /// Appends the batches up to the first that does not fit: what is left is fetched again.
+    /// Appends batches until one is invalid or does not continue the log. The rest is refetched.
     fn append_received(
         &mut self,
         cx: &mut Context<'_>,
@@ -253,7 +254,7 @@ impl Replica {
         let log_end = self.log.end();
         let mut rejected = received.rejected;
         for batch in received.batches {
-            // A former leader may serve data of a newer epoch in a slow answer (KAFKA-18723).
+            // A former leader's delayed response may hold batches of a newer epoch (KAFKA-18723).
             if batch.epoch > self.epoch {
                 break;
             }
@@ -291,16 +292,17 @@ impl Replica {
         if let Some(what) = rejected {
             self.report_invalid(cx, Some(from), what);
         }
-        // Differs from Kafka, which asks again at once for what it could not use.
+        // Differs from Kafka, which refetches unusable batches without a backoff.
         if is_empty || self.log.end() > log_end { Handled::Done } else { Handled::BackOff }
     }
 
-    /// A follower's high watermark is its leader's, as far as its own log goes.
+    /// Adopts the leader's high watermark, capped at the local log end. It never decreases.
     fn learn_high_watermark(&mut self, cx: &mut Context<'_>, from: NodeId, theirs: Option<Offset>) {
         let Some(mut theirs) = theirs.filter(|offset| offset.0 >= 0) else {
             return;
         };
-        // By then the leader has the Fetch that says so, which waits for our disk.
+        // After catching up, delay auto-join and UpdateRaftVoter until the leader should have the
+        // next Fetch, which reports the progress but first waits for the local sync.
         let reported_at = cx.now + self.config.retry_backoff + self.outbox.write_time() * 2;
         if let Role::Follower(role) = &mut self.role {
             theirs = role.read_index.map_or(theirs, |index| index.max(theirs));

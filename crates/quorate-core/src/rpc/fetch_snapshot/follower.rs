@@ -1,4 +1,4 @@
-//! FetchSnapshot, the fetcher's side: slice after slice, until the snapshot replaces the log (KIP-630).
+//! The fetcher's side of FetchSnapshot: downloads a snapshot, which replaces the log (KIP-630).
 
 use alloc::format;
 use alloc::string::String;
@@ -14,11 +14,11 @@ use crate::outbox::Context;
 use crate::replica::Replica;
 use crate::role::{Download, DownloadBackoff, Mismatch, Role};
 
-/// Slices become no smaller, in bytes.
+/// Timeouts do not shrink the chunk size below this limit.
 const MIN_CHUNK_BYTES: u32 = 16 << 10;
 
 impl Replica {
-    /// The leader has a snapshot for us instead of records.
+    /// Validates the snapshot id in a Fetch response, and starts the download.
     pub(in crate::rpc) fn begin_download(
         &mut self,
         cx: &mut Context<'_>,
@@ -30,7 +30,7 @@ impl Replica {
             && id.offset <= Offset::MAX_START
             && id.epoch.0 > 0
             && id.epoch <= self.epoch;
-        // Differs from Kafka, which downloads whatever it is told to, and stops if that is not ahead of its log.
+        // Differs from Kafka, which downloads any snapshot and exits if it is not ahead of the log.
         if !is_possible || id.offset <= self.committed {
             let committed = self.committed;
             let what = format!(
@@ -41,7 +41,7 @@ impl Replica {
             return Handled::BackOff;
         }
         if id < log_end && log_end.offset <= id.offset {
-            // The record before our end has a higher epoch than the snapshot, which reaches beyond it: it is not committed.
+            // Our last record is uncommitted: the snapshot covers its offset with a lower epoch.
             return self.truncate_to(cx, from, id);
         }
         if id <= log_end {
@@ -52,7 +52,7 @@ impl Replica {
             );
             return Handled::BackOff;
         }
-        // Storage has one at a time.
+        // Storage handles one download at a time, and is still finishing the previous one.
         if self.finishing.is_some() {
             return Handled::Done;
         }
@@ -63,16 +63,16 @@ impl Replica {
         {
             return Handled::Done;
         }
-        // One that is under way goes on, also where the leader has a later one by now: if it no longer has the earlier one, it says
-        // so. Begun anew after each hiccup of the link, a large one might never be complete.
+        // Continue a running download even if a newer snapshot is offered, or a large download over
+        // a flaky link might never finish. The leader reports if the older snapshot is gone.
         if let Role::Follower(role) = &mut self.role {
             role.download.get_or_insert_with(|| Download::new(id, now));
         }
         Handled::Done
     }
 
-    /// Asks the leader for the next slice. While storage has yet to write or to verify what came, a request for no bytes
-    /// goes out from time to time: the leader counts it, and its answer tells that the leader lives.
+    /// Requests the next chunk. While storage is still writing or verifying, requests zero bytes as
+    /// a heartbeat, which counts towards check-quorum and whose response resets the fetch timeout.
     pub(in crate::rpc) fn send_fetch_snapshot(&mut self, cx: &mut Context<'_>, to: Destination) {
         let Role::Follower(role) = &mut self.role else {
             return;
@@ -116,7 +116,7 @@ impl Replica {
         if response.current.leader != Some(role.leader) {
             return Handled::BackOff;
         }
-        // Storage has refused it meanwhile.
+        // The download ended while the request was in flight, for example by a storage error.
         let Some(download) = &mut role.download else {
             return Handled::Done;
         };
@@ -125,7 +125,7 @@ impl Replica {
             || id.offset < Offset::ZERO
             || id.epoch.0 < 0;
         if is_gone {
-            // What is complete needs no leader any more.
+            // A complete download stays usable after the leader has deleted the snapshot.
             if !download.is_complete() {
                 cx.output.snapshot_writes.extend(role.abandon_download());
             }
@@ -142,7 +142,7 @@ impl Replica {
                 self.report_invalid(cx, Some(from), what);
                 return Handled::BackOff;
             }
-            // Twice as much would have come in half the time that there is.
+            // Double the chunk size if that should still take less than half the request timeout.
             if took < self.config.request_timeout / 4 {
                 let doubled = self.chunk_bytes.saturating_mul(2);
                 self.chunk_bytes = doubled.min(self.config.fetch_snapshot_max_bytes);
@@ -155,7 +155,7 @@ impl Replica {
         Handled::Done
     }
 
-    /// Hands a slice to storage, or says what is wrong with it.
+    /// Validates a chunk and passes it to storage.
     fn accept_chunk(
         &mut self,
         cx: &mut Context<'_>,
@@ -194,7 +194,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Leaves the leader alone for a while, unless something can be asked for at once.
+    /// Delays the next FetchSnapshot request while the download waits for storage.
     fn wait_for_storage(&mut self, cx: &mut Context<'_>, leader: NodeId) {
         if let Role::Follower(role) = &self.role
             && role.download.as_ref().is_some_and(Download::waits_for_storage)
@@ -203,9 +203,9 @@ impl Replica {
         }
     }
 
-    /// A leader that cannot send a slice, or not so much in time: over a slow link a smaller one may come, so that no pace is too
-    /// slow for a download to end (KIP-1219 has the size configured alone). A Java one has this error for all that is wrong, also
-    /// for a snapshot that it has no more.
+    /// Handles a failed FetchSnapshot. A timeout halves the chunk size, so that downloads finish on
+    /// slow links (KIP-1219 only makes the size configurable). UNKNOWN_SERVER_ERROR abandons an
+    /// incomplete download: a Java leader returns it for any failure, including a deleted snapshot.
     pub(crate) fn on_fetch_snapshot_unreachable(&mut self, cx: &mut Context<'_>, why: Unreachable) {
         let Role::Follower(role) = &mut self.role else {
             return;
@@ -222,7 +222,7 @@ impl Replica {
         }
     }
 
-    /// So much of what came is written.
+    /// Records that storage has accepted the download up to byte `through`, and resumes requests.
     pub(crate) fn on_snapshot_stored(&mut self, id: OffsetAndEpoch, through: u64) {
         let Role::Follower(role) = &mut self.role else {
             return;
@@ -235,7 +235,7 @@ impl Replica {
         }
     }
 
-    /// Storage has finished a snapshot, or could not.
+    /// Handles storage's final report on a download, and installs the snapshot if still needed.
     pub(crate) fn on_snapshot_received(
         &mut self,
         cx: &mut Context<'_>,
@@ -256,7 +256,7 @@ impl Replica {
             && id > self.log.end_and_epoch();
         match result {
             Ok(received) if is_needed => return self.install(cx, id, received),
-            // Of a snapshot that begins again nothing is finished.
+            // The report is about an earlier download of the snapshot, which has since restarted.
             Ok(_) if is_complete == Some(false) => return,
             Ok(_) => {
                 if self.log.snapshot(id).is_none() {
@@ -282,7 +282,7 @@ impl Replica {
         }
     }
 
-    /// Fetches go on as usual.
+    /// Ends the download, so that the follower returns to Fetch.
     fn forget_download(&mut self) {
         if let Role::Follower(role) = &mut self.role {
             role.download = None;
@@ -292,14 +292,15 @@ impl Replica {
 
     /// Replaces the log by a snapshot that is ahead of it.
     fn install(&mut self, cx: &mut Context<'_>, id: OffsetAndEpoch, received: ReceivedSnapshot) {
-        // What the log said beyond the known high watermark may have been committed: rather wait for somebody than join again
-        // after a removal that is seen by this snapshot alone.
+        // Voter sets above the known high watermark may have been committed, so count them as past
+        // membership. Otherwise a removal that only this snapshot shows would lead to an auto-join.
         let me = self.config.key();
         self.was_voter |= self
             .voters
             .recorded_in(self.committed, self.log.end())
             .any(|(_, set)| set.contains(&me));
-        // Static voters have no directories: one with a log is taken for the one that was recorded, one without has a new disk.
+        // Static voters have no directory ids. Assume that a static voter with records was in the
+        // first recorded voter set, and that one with an empty log has a new disk.
         let was_static = self.voters.voters_offset().is_none()
             && self.is_voter()
             && self.log.end() > Offset::ZERO;
@@ -313,7 +314,7 @@ impl Replica {
         let before = core::mem::replace(&mut self.committed, id.offset);
         self.high_watermark = Some(id.offset);
         self.download_backoff = None;
-        // First: the snapshot does not tell that this directory was a voter before.
+        // Persist a removal before the install, which erases the evidence of past membership.
         self.learn_membership(cx, before);
         let write = self.outbox.write(cx, Write::Install { id });
         self.log.install(write, Snapshot { id, size: received.size });
