@@ -252,18 +252,17 @@ impl Replica {
         })
     }
 
-    /// Returns the message of an incident that has not expired.
     pub(crate) fn incident(&self, now: Instant, kind: AlarmKind, node: NodeId) -> Option<&str> {
         let (until, message) = self.incidents.0.get(&(kind, node))?;
         (now < *until).then_some(message)
     }
 
-    /// Records an incident.
+    /// Records an incident, which stays an alarm until it expires.
     pub(crate) fn raise(&mut self, now: Instant, kind: AlarmKind, node: NodeId, message: String) {
         let lifetime = match kind {
             // These can mean lost records, and may happen only once.
             AlarmKind::ConflictingLeader | AlarmKind::EmptyLogVote => Duration::from_secs(600),
-            // Longer than the time between two campaigns.
+            // Longer than the time between two campaigns, so that a lasting cause keeps its alarm.
             _ => (self.config.fetch_timeout + self.config.election_timeout) * 2,
         };
         let incidents = &mut self.incidents.0;
@@ -273,7 +272,8 @@ impl Replica {
         }
     }
 
-    /// Raises the alarms that the decision on a Vote request calls for.
+    /// Raises an alarm if this replica voted with an empty log, or blocks an election because it
+    /// has the longer log and never campaigns.
     pub(crate) fn audit_vote(&mut self, now: Instant, request: &VoteRequest, granted: bool) {
         let (me, ours) = (self.config.node, self.log.end_and_epoch());
         let (candidate, theirs) = (request.replica.id, request.log_end);

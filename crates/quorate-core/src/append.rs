@@ -1,9 +1,11 @@
-//! Proposals: accumulate, cut, append.
+//! The leader's append path, which corresponds to Kafka's `BatchAccumulator`.
 //!
-//! All records of a proposal stand in one batch, so that they commit or vanish together; several proposals may
-//! share it. The linger is an upper bound: an open batch is cut when no append of this node is unflushed, when
-//! a voter's Fetch is parked, at the size limit, or when the linger has passed. The cut itself happens at a
-//! [`Tick`](crate::io::Input::Tick) that is due at once, so that all proposals which the driver had at hand share a batch.
+//! Proposals collect in the *open batch* until the leader *seals* it: assigns offsets and appends
+//! it to the log. A proposal never spans batches, so its records commit atomically.
+//!
+//! The linger is an upper bound (ADR 5). The batch is sealed earlier if all local appends are
+//! durable, if a voter's Fetch is waiting, or at the size limit. Except at that limit, sealing
+//! waits for an immediate [`Tick`](crate::io::Input::Tick), so that queued proposals share a batch.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -18,37 +20,36 @@ use crate::replica::Replica;
 use crate::role::Role;
 use crate::voters::{BOOTSTRAP_OFFSET, Voter};
 
-/// The batch that a leader is filling.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub(crate) struct OpenBatch {
     records: Vec<Bytes>,
-    /// Which proposals the records belong to, and how many of them each has.
+    /// Each proposal with its record count, in the order of `records`.
     pub(crate) proposals: Vec<(ProposalId, usize)>,
     records_len: usize,
     opened: Option<Instant>,
 }
 
-/// Room for so many records and proposals is kept from one batch to the next, at the most.
+/// The largest vector capacity, in records or proposals, that carries over to the next batch.
 const RETAINED_CAPACITY: usize = 1024;
 
 /// The length of a record batch's header (record batch v2).
 const BATCH_HEADER_LEN: usize = 61;
 
 fn varint_len(value: usize) -> usize {
-    // ZigZag doubles a number that is not negative.
+    // Zigzag encoding doubles a non-negative number.
     let bits = usize::BITS - (value << 1).leading_zeros();
     usize::try_from(bits.div_ceil(7)).unwrap_or(usize::MAX).max(1)
 }
 
-/// What a data record takes in a batch: attributes, timestamp delta, offset delta, no key, value, no headers.
+/// The encoded size of a data record: attributes, timestamp delta, offset delta, null key, value
+/// and header count.
 fn record_len(offset_delta: usize, value_len: usize) -> usize {
     let body = 1 + 1 + varint_len(offset_delta) + 1 + varint_len(value_len) + value_len + 1;
     varint_len(body) + body
 }
 
-/// The encoded size of a control record in a batch.
 fn control_record_len(offset_delta: usize, record: &ControlRecord) -> usize {
-    // Compact lengths are one larger, and not zigzag.
+    // A compact length is the unsigned varint of `len + 1`. Halving undoes the zigzag doubling.
     let compact = |len: usize| varint_len((len + 1).div_ceil(2));
     let value_len = match record {
         ControlRecord::LeaderChange { voters, granting, .. } => {
@@ -72,7 +73,7 @@ fn control_record_len(offset_delta: usize, record: &ControlRecord) -> usize {
                     .sum();
                 4 + 16 + compact(voter.endpoints.len()) + endpoints + 2 + 2 + 1 + 1
             };
-            // A tag of three bytes, the size, the epoch and the ids.
+            // The target is a tagged field: a three-byte tag, the size, the epoch and the ids.
             let target_len = voters.target().map_or(0, |target| {
                 let len = 4 + 4 * target.voters().len();
                 3 + compact(len - 1) + len
@@ -106,7 +107,7 @@ impl OpenBatch {
 }
 
 impl Replica {
-    /// Takes a proposal of the local state machine, or says why not.
+    /// Adds a proposal to the open batch, or rejects it with `Event::NotAppended`.
     pub(crate) fn on_propose(
         &mut self,
         cx: &mut Context<'_>,
@@ -153,7 +154,7 @@ impl Replica {
         }
     }
 
-    /// When the open batch is to be cut, if there is one.
+    /// The time to seal the open batch. `None` if it is empty or appends are paused.
     pub(crate) fn linger_deadline(&self, now: Instant) -> Option<Instant> {
         let Role::Leader(leader) = &self.role else {
             return None;
@@ -164,7 +165,7 @@ impl Replica {
         Some(if seal_now { now } else { opened + self.config.linger })
     }
 
-    /// Appends the open batch.
+    /// Appends the open batch to the log, and reports the offsets of each proposal.
     pub(crate) fn seal_open_batch(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -172,7 +173,7 @@ impl Replica {
         if leader.open.is_empty() {
             return;
         }
-        // The records go to the driver. The next batch will be about as large.
+        // The driver takes the vector, so allocate another for a batch of similar size.
         let capacity = leader.open.records.len().min(RETAINED_CAPACITY);
         let next = OpenBatch { records: Vec::with_capacity(capacity), ..OpenBatch::default() };
         let mut open = core::mem::replace(&mut leader.open, next);
@@ -194,8 +195,8 @@ impl Replica {
         self.on_log_grown(cx);
     }
 
-    /// The first batch of an epoch: the leader change and, where the log does not say it yet, who votes
-    /// (KIP-595, KIP-853). The batch also restates a reassignment target, which would otherwise end.
+    /// Appends the LeaderChange record (KIP-595). The voter set follows (KIP-853) if the log lacks
+    /// it, the leader's entry is outdated, or a reassignment must continue in this epoch.
     pub(crate) fn append_start_of_epoch(&mut self, cx: &mut Context<'_>, granting: Vec<NodeId>) {
         let voters = self.voters.voters().clone();
         let mut records = vec![ControlRecord::LeaderChange {
@@ -214,7 +215,7 @@ impl Replica {
         self.append_control(cx, records);
     }
 
-    /// Appends control records in a batch of their own; they count from now on. Gives the offset of the last one.
+    /// Appends and applies a batch of control records. Returns the offset of the last record.
     pub(crate) fn append_control(
         &mut self,
         cx: &mut Context<'_>,
@@ -259,7 +260,7 @@ impl Replica {
         (base, end)
     }
 
-    /// A control record is in the log: voters and kraft.version count at once, committed or not (KIP-853).
+    /// Applies a control record. Voters and kraft.version take effect before they commit (KIP-853).
     pub(crate) fn read_control(&mut self, now: Instant, offset: Offset, record: ControlRecord) {
         match record {
             ControlRecord::KRaftVersion(version) => self.voters.add_kraft_version(offset, version),
@@ -286,7 +287,7 @@ mod tests {
     fn lengths_are_those_of_the_worked_encodings() {
         // A NoOpRecord of 4 bytes takes 72 bytes as a batch.
         assert_eq!(BATCH_HEADER_LEN + record_len(0, 4), 72);
-        // 17.3: a LeaderChange of one voter takes 91.
+        // A LeaderChange record with one voter takes 91 bytes as a batch.
         let change = ControlRecord::LeaderChange {
             leader: NodeId(1),
             voters: vec![NodeId(1)],

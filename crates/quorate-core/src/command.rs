@@ -131,8 +131,8 @@ impl Replica {
         self.handle_untimed(Command::ForgetSnapshot(id)) == Reply::Done
     }
 
-    /// Supplies the log's last batch, which `read` gets from an offset within it. Call it after a
-    /// start and before the first step. It is read only after a change of the static voters.
+    /// Supplies the log's last batch. `read` returns the batch that contains an offset, and runs
+    /// only if the static voter list has changed. Call this between a start and the first step.
     #[doc(hidden)]
     pub fn load_last_batch(&mut self, read: impl FnOnce(Offset) -> Option<Bytes>) {
         let batch = self.record_to_compare().and_then(|record| read(record.offset));

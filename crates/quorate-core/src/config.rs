@@ -60,7 +60,8 @@ pub struct Config {
     pub max_batch_bytes: usize,
     /// The limit on a leader's appended but uncommitted bytes.
     pub max_uncommitted_bytes: usize,
-    /// The limit on parked Fetch requests. Beyond it, the leader responds to the oldest early.
+    /// The limit on parked Fetch requests, which wait at the leader for new data. Beyond the limit,
+    /// the leader responds to the oldest early.
     pub max_parked_fetches: usize,
     /// The minimum spacing of the voters' campaigns after a leader failure is detected on the
     /// connection. It should cover a few round trips and a sync. Zero disables this detection.
@@ -113,7 +114,7 @@ impl Config {
         ReplicaKey::new(self.node, Some(self.directory))
     }
 
-    /// What the voter set is to say of this replica.
+    /// The entry that the voter set should have for this replica.
     pub(crate) fn voter(&self) -> Voter {
         Voter {
             directory: Some(self.directory),
@@ -137,7 +138,7 @@ pub struct Recovered {
     pub log_end: Offset,
     /// Each epoch in the log with its first offset, ascending.
     pub epochs: Vec<(Epoch, Offset)>,
-    /// The control records of the 0-0 checkpoint.
+    /// The control records of the bootstrap (0-0) checkpoint.
     pub bootstrap: Vec<ControlRecord>,
     /// The control records of the log with their offsets, ascending.
     pub control: Vec<(Offset, ControlRecord)>,

@@ -25,15 +25,16 @@ pub enum Guard {
     /// records. A replica that also lost its epoch may be following a leader that it helped to
     /// depose, and must not help that leader to commit or to serve reads.
     Repair(Loss),
-    /// A recovered quorum has replaced this replica's quorum (`retired.rs`).
+    /// Disaster recovery has replaced this replica's quorum with a new one (`retired.rs`).
     Retired,
     /// The static voter list was edited (`voter_list.rs`). The replica keeps its records, and an
     /// election in a grown list also needs a majority of the previous voters.
     ChangedVoterList,
-    /// The edit allows a second history, and the log is not yet compared with this epoch's leader.
+    /// The edited voter list lets the new voters write a separate log, and this replica has not yet
+    /// compared its log with the current leader's.
     UnverifiedHistory,
     /// The log is empty and no bootstrap server has responded (`identity.rs`). A campaign could
-    /// create a second quorum beside theirs.
+    /// create a second quorum beside an existing one.
     AwaitingBootstrap,
 }
 
@@ -117,9 +118,9 @@ impl Replica {
         Guard::ALL.iter().all(|guard| guard.permits(permission) || !self.is_active(*guard))
     }
 
-    /// Applies [`Permission::Vote`] and its two exceptions, which depend on the request. An empty
-    /// voter grants a pre-vote to another empty log, which only says that the cluster may be new.
-    /// After a static list has grown, a previous voter does not help to elect a new one first.
+    /// Applies [`Permission::Vote`], with two exceptions. A voter with an empty directory grants
+    /// pre-votes to empty logs, to report that it has no records (`repair/empty.rs`). After a
+    /// static list has grown, a previous voter rejects an added voter as the first leader.
     pub(crate) fn may_vote_for(&self, request: &VoteRequest) -> bool {
         let is_confirmation = self.confirms_empty_log(request) && self.may(Permission::Replicate);
         (self.may(Permission::Vote) || is_confirmation) && !self.is_premature_candidate(request)

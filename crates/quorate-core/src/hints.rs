@@ -1,19 +1,23 @@
-//! What the network knows early, and what is made of it: a peer refused, reset, timed out, or cannot be sent a
-//! message.
+//! Failed requests, and fast failover when the connection shows that the leader died (ADR 9).
 //!
-//! A death that shows on the socket is a hint, if the leader has answered before or is stored
-//! in `quorum-state`: any other endpoint may be wrong. When the connection to the leader is reset, a new one is
-//! tried at once; when that is refused, nothing listens where the leader was. Then this voter no longer vouches for the leader
-//! (it would grant a PreVote), and campaigns after `δ / 4 + rank × δ` and some jitter, rank counted among the other
-//! voters by id. A round that is not won within a few δ, or that the leader itself refuses, leads back to Follower with the
-//! old fetch deadline. Another refused connection leads to one more, which waits twice as long. A live leader is safe: the
-//! voters that fetch from it refuse, and one that knows no PreVote is not asked for its vote instead before the fetch
-//! timeout.
+//! A *hint* is a refused connection to a leader that has responded before or is stored in
+//! `quorum-state`; any other endpoint may just be wrong. After a reset, a follower reconnects at
+//! once to get the hint. An *early round* is a pre-vote round that begins before the fetch timeout.
+//! The *delay unit* δ estimates the time that one voter needs to campaign.
 //!
-//! A successor to whom the leader has handed over may lose its round too: the others have not heard of it yet, or the old
-//! leader has the longer log. It tries again after δ, and waits twice as long each time.
+//! After a hint, a follower grants pre-votes. It begins an early round after `δ / 4 + rank × δ`
+//! plus jitter, where the rank orders the voters other than the leader by id. If the round is not
+//! won within a few δ, or the leader rejects it, the voter returns to Follower with its old fetch
+//! deadline. Each further hint begins another round, with exponential backoff.
 //!
-//! Differs from Kafka, where every death takes the fetch timeout to be noticed.
+//! A false hint cannot depose a live leader: the voters that fetch from it reject the pre-vote, and
+//! a hinted round never falls back to a real election for a peer that lacks pre-vote support.
+//!
+//! A *handover*, the leader's EndQuorumEpoch, also begins an early round. The successor can lose it
+//! if the other voters have not received that request yet, or the old leader has the longer log.
+//! The successor then retries after δ, and doubles the wait each time.
+//!
+//! Differs from Kafka, which detects a dead leader only at the fetch timeout.
 
 use core::time::Duration;
 
@@ -25,20 +29,20 @@ use crate::outbox::{Context, RequestKind};
 use crate::replica::Replica;
 use crate::role::{EarlyRound, Role};
 
-/// So many round trips are in a δ: two for a connection and its versions, one for the pre-vote, half a one for the vote.
+/// Round trips per δ, rounded up: connect, ApiVersions, the pre-vote, and half for the Vote.
 const ROUND_TRIPS: u32 = 4;
 
-/// An early round may take so many δ: the other voters' answers are a round trip away.
+/// The timeout of an early round, in δ. It is short because responses need only one round trip.
 const ROUND_DELAYS: u32 = 5;
 
-/// So many unreachable peers are remembered.
+/// The limit on the unreachable peers that are tracked for DescribeReplica.
 const MAX_UNREACHABLE: usize = 32;
 
-/// From then on the wait between early rounds stays the same.
+/// Caps the exponential backoff between early rounds.
 const MAX_DOUBLINGS: u32 = 5;
 
 impl Replica {
-    /// A request has no usable answer: the peer is left alone for a while.
+    /// Handles a request that got no usable response: records the failure and backs off.
     pub(crate) fn on_unreachable(
         &mut self,
         cx: &mut Context<'_>,
@@ -54,11 +58,11 @@ impl Replica {
             self.raise_cluster_id_mismatch(cx.now, peer);
         }
         match self.unreachable.get_mut(&peer) {
-            // The Fetches tell more of the leader.
+            // Fetch requests already track the leader's reachability, under its node id.
             _ if peer == Destination::LEADER => {}
             Some((last, _)) => *last = why,
             None => {
-                // Leaders come from the network, so their number needs a bound.
+                // Leader ids come from the network, so the map needs a bound.
                 let oldest = self.unreachable.iter().min_by_key(|(_, (_, since))| *since);
                 if let Some(oldest) = oldest.map(|(id, _)| *id)
                     && self.unreachable.len() >= MAX_UNREACHABLE
@@ -82,9 +86,11 @@ impl Replica {
         }
     }
 
-    /// Takes the hint, if it is about the leader. Returns whether to ask the peer again at once.
+    /// Schedules an early round if the leader refused the connection. Returns whether to retry the
+    /// fetch without backoff.
     fn on_fetch_unreachable(&mut self, now: Instant, peer: NodeId, why: Unreachable) -> bool {
-        // An observer too, though it does not campaign: the others may have made it a voter, and need its vote at once.
+        // Observers use hints too: the log may lag behind a voter change that added this replica,
+        // and the other voters then need its pre-vote.
         let takes_hints = !self.config.hint_delay.is_zero();
         let rounds = match &mut self.role {
             Role::Follower(role) if takes_hints && role.leader == peer => match why {
@@ -102,7 +108,6 @@ impl Replica {
         false
     }
 
-    /// What a campaign that begins now returns to, if it begins before the fetch timeout.
     pub(crate) fn early(&self, now: Instant) -> Option<EarlyRound> {
         match &self.role {
             Role::Follower(role) => role.early(now),
@@ -110,8 +115,9 @@ impl Replica {
         }
     }
 
-    /// When an early round ends that begins now. Who asks for pre-votes does not fetch: after a hint it stays short, and leaves
-    /// a leader that lives half of the time until the fetch timeout. After a hand-over nobody is there to fetch from.
+    /// The deadline of an early round that begins now. A Prospective does not fetch, so after a
+    /// hint the round takes at most half of the remaining fetch timeout, in case the leader is
+    /// alive. After a handover there is no leader to fetch from, and the round may take all of it.
     pub(crate) fn early_round_deadline(&self, now: Instant, early: EarlyRound) -> Instant {
         let time = self.delay_unit() * ROUND_DELAYS;
         let left = early.fetch_deadline.since(now);
@@ -122,7 +128,7 @@ impl Replica {
         }
     }
 
-    /// An early round was not won: as before it, but for the next one.
+    /// Restores the follower's state after a lost early round. After a handover, schedules a retry.
     pub(crate) fn return_from_early_round(&mut self, now: Instant, early: EarlyRound) {
         let campaign_at = early.handed_over.then(|| {
             let unit = self.delay_unit();
@@ -133,9 +139,9 @@ impl Replica {
         }
     }
 
-    /// δ: the configured one, or what a nominee needs until the others have its vote request, where that takes longer: a
-    /// new connection, a round of pre-votes, a write; and the same write again for good measure. Where hints are turned off
-    /// hand-overs need one still.
+    /// The delay unit δ: the measured time to connect, win the pre-vote, persist the candidacy and
+    /// deliver the Vote requests, plus one write as a margin. The minimum is `hint_delay` or, since
+    /// handovers need δ even with hints disabled, `retry_backoff`.
     pub(crate) fn delay_unit(&self) -> Duration {
         let Config { hint_delay, retry_backoff, .. } = &self.config;
         let least = if hint_delay.is_zero() { retry_backoff } else { hint_delay };
@@ -143,7 +149,7 @@ impl Replica {
         measured.max(*least)
     }
 
-    /// How long this voter waits after a hint, so that the voters try one after another.
+    /// The delay from a hint to the campaign. It is staggered by id to avoid a split vote.
     fn hinted_wait(&mut self, rounds: u32, leader: NodeId) -> Duration {
         let unit = self.delay_unit();
         let others = self.voters.voters().ids().filter(|id| *id != leader);
@@ -157,7 +163,6 @@ impl Replica {
     }
 }
 
-/// 1, 2, 4 and so on.
 fn doubled(times: u32) -> u32 {
     1 << times.min(MAX_DOUBLINGS)
 }

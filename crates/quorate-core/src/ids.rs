@@ -63,8 +63,8 @@ pub type Endpoints = BTreeMap<ListenerName, Endpoint>;
 
 /// A time on the replica's monotonic clock, in microseconds since it started.
 ///
-/// Instants are excluded from hashes, so the explorer treats replicas that differ only in time as
-/// the same state.
+/// Instants are excluded from hashes, so the model checker treats replicas that differ only in time
+/// as the same state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Instant(u64);
 
@@ -94,7 +94,7 @@ impl Epoch {
     /// A response comes from a peer that the replica chose, so any real epoch must be reachable.
     /// One response still uses at most half of the remaining epochs; further ones close the gap.
     pub(crate) fn step_towards(self, other: Epoch, has_leader: bool) -> Option<Epoch> {
-        // A Java peer adopts any epoch from one request, so the last ones need an elected leader.
+        // A Java peer adopts any epoch from one request, so epochs near the maximum need a leader.
         let limit = if has_leader { Epoch::MAX } else { Epoch(Epoch::MAX.0 - (1 << 20)) };
         if self.may_jump_to(other) {
             return Some(other);

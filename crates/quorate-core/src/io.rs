@@ -162,7 +162,7 @@ pub enum Write {
 }
 
 /// A snapshot in the directory (KIP-630): the state that results from all records below its end
-/// offset. The 0-0 checkpoint does not count as a snapshot.
+/// offset. The bootstrap (0-0) checkpoint does not count as a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Snapshot {
     /// The end offset, and the epoch of the record before it.
@@ -328,7 +328,7 @@ pub enum Event {
     Truncated {
         /// The new log end.
         to: Offset,
-        /// The log's new generation, see [`LogRange`].
+        /// The number of truncations and replacements of the log so far; see [`LogRange`].
         generation: u64,
     },
     /// A snapshot of committed records replaced the log, and the state machine must load it. The
@@ -336,7 +336,7 @@ pub enum Event {
     Installed {
         /// The snapshot; the log begins and ends at its offset.
         id: OffsetAndEpoch,
-        /// The log's new generation, see [`LogRange`].
+        /// The number of truncations and replacements of the log so far; see [`LogRange`].
         generation: u64,
     },
     /// The log start advanced to this offset.
@@ -410,7 +410,7 @@ pub struct IntegrityFault {
 /// The purpose of a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Timeout {
-    /// The open batch must be sealed as soon as the driver has no more inputs.
+    /// The leader must append its accumulated proposals once the driver has no more inputs.
     Linger,
     /// A voter without a leader campaigns.
     Election,
@@ -420,9 +420,9 @@ pub enum Timeout {
     CheckQuorum,
     /// A leader announces itself to voters that are not fetching.
     BeginQuorumEpoch,
-    /// A parked Fetch is due for its response.
+    /// A Fetch that waits at the leader for new data is due for its response.
     ParkedFetch,
-    /// A voter change or a leadership transfer times out, or the next step of a reassignment can be tried.
+    /// A voter change or a leadership transfer times out, or a reassignment tries its next step.
     VoterChange,
     /// A follower asks the leader to update its voter entry, or to add it as a voter.
     OwnVoter,

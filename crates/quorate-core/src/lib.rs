@@ -6,6 +6,15 @@
 //!
 //! The crate implements KIP-595 (the protocol), KIP-630 (snapshots), KIP-853 (dynamic voters),
 //! KIP-996 (pre-vote) and KIP-1166 (the high watermark in Fetch).
+//!
+//! # Reading the source
+//!
+//! 1. `command.rs`: `Replica::handle`, the one entry point that changes a running replica.
+//! 2. `replica.rs`: the state, the dispatch of each input, and the work that ends a step.
+//! 3. `role.rs`: the six roles and the transitions between them.
+//! 4. `guard.rs`: the conditions that restrict a replica, and the table of what each permits.
+//! 5. `rpc/`: the request and response handlers. Begin with `vote.rs` and `fetch.rs`.
+//! 6. `outbox.rs`: requests in flight, and messages that wait for a durable write.
 
 #![no_std]
 #![forbid(unsafe_code)]

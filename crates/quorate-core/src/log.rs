@@ -1,4 +1,6 @@
-//! What the core knows of the log: start, end, durable end, where each epoch begins, and which snapshots there are.
+//! The log's metadata: its offsets, leader epoch cache and snapshots. Storage holds the records.
+//!
+//! The *generation* counts truncations and snapshot installs, so that a stale read is detectable.
 
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -10,20 +12,20 @@ use crate::io::{Snapshot, WriteId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Log {
-    /// The first offset with the epoch of the record before it: 0 where there is none, or no snapshot tells.
+    /// The log start offset, with the epoch of the snapshot that ends there, or else epoch 0.
     start: OffsetAndEpoch,
     end: Offset,
     /// Each epoch of the log with its first offset, ascending in both.
     epochs: Vec<(Epoch, Offset)>,
     durable_end: Offset,
-    /// Appends that are not durable yet, and up to where the log is durable once they are.
+    /// The writes that are not durable yet, each with the `durable_end` that it will establish.
     unflushed: VecDeque<(WriteId, Offset)>,
     generation: u64,
-    /// Ascending; each ends at the log start or above, and none above the log end.
+    /// In ascending order. Every end offset lies in `start..=end`.
     snapshots: Vec<Snapshot>,
 }
 
-/// Without the numbers of the unflushed appends, which stand in the order in which they were written.
+/// Omits the write ids, because only the order of the unflushed writes affects behaviour.
 impl Hash for Log {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Log { start, end, epochs, durable_end, unflushed, generation, snapshots } = self;
@@ -67,7 +69,7 @@ impl Log {
         self.start.offset
     }
 
-    /// The log start as the snapshot that ends there names it, if it is known.
+    /// The id of the snapshot that ends at the log start, if there is one.
     pub(crate) fn known_start(&self) -> Option<OffsetAndEpoch> {
         Some(self.start).filter(|start| start.epoch > Epoch(0))
     }
@@ -104,7 +106,7 @@ impl Log {
         !self.unflushed.is_empty()
     }
 
-    /// The epoch of the last record, which may be in the snapshot at the log start; 0 if there is none.
+    /// The epoch of the last record, or of the snapshot before an empty log, or else 0.
     pub(crate) fn last_epoch(&self) -> Epoch {
         self.epochs.last().map_or(self.start.epoch, |(epoch, _)| *epoch)
     }
@@ -113,8 +115,9 @@ impl Log {
         OffsetAndEpoch::new(self.end, self.last_epoch())
     }
 
-    /// The largest epoch not above the asked one, and where it ends. An epoch below all that are known
-    /// ends where the first known one begins, but before the log start if that is known; one above all ends at the log end.
+    /// The largest epoch not above `requested`, with its end offset (Kafka's `endOffsetForEpoch`).
+    /// An epoch older than the snapshot at the log start ends just below the log start. Without
+    /// that snapshot, an epoch older than the log ends where the first known epoch begins.
     pub(crate) fn end_of_epoch(&self, requested: Epoch) -> OffsetAndEpoch {
         let after = self.epochs.partition_point(|(epoch, _)| *epoch <= requested);
         let end = self.epochs.get(after).map_or(self.end, |(_, first)| *first);
@@ -130,7 +133,7 @@ impl Log {
         }
     }
 
-    /// The epoch of the record before an offset of the log, as far as it is known.
+    /// The epoch of the record before `offset`, or 0 if it is unknown.
     fn epoch_before(&self, offset: Offset) -> Epoch {
         let after = self.epochs.partition_point(|(_, first)| *first < offset);
         let before = after.checked_sub(1).and_then(|i| self.epochs.get(i));
@@ -161,14 +164,14 @@ impl Log {
         self.end = to;
         self.epochs.retain(|(_, first)| *first < to);
         self.durable_end = self.durable_end.min(to);
-        // What is written but not durable counts only as far as it stays in the log.
+        // A pending append must not mark truncated offsets as durable when it completes.
         for (_, end) in &mut self.unflushed {
             *end = (*end).min(to);
         }
         self.generation += 1;
     }
 
-    /// A snapshot of this log, newer than the others.
+    /// Adds a local snapshot, which must be newer than all others.
     pub(crate) fn add_snapshot(&mut self, snapshot: Snapshot) {
         let OffsetAndEpoch { offset, epoch } = snapshot.id;
         assert!(
@@ -191,7 +194,7 @@ impl Log {
         inner.map(|index| self.snapshots.remove(index)).is_some()
     }
 
-    /// The log begins at the end of this snapshot from now on.
+    /// Advances the log start to the end of the snapshot `to`, and drops older snapshots.
     pub(crate) fn move_start(&mut self, to: OffsetAndEpoch) {
         assert!(
             self.start.offset < to.offset && self.snapshot(to).is_some(),
@@ -200,7 +203,7 @@ impl Log {
         );
         let after = self.epochs.partition_point(|(_, first)| *first <= to.offset);
         let covering = self.epochs.drain(..after).next_back();
-        // Its first records go, and the others stay.
+        // The epoch that contains the new log start now begins there.
         if let Some((epoch, _)) = covering
             && to.offset < self.end
         {
@@ -210,7 +213,7 @@ impl Log {
         self.snapshots.retain(|snapshot| snapshot.id.offset >= to.offset);
     }
 
-    /// The log is replaced by a snapshot that is ahead of it: it is empty, and its last record is the snapshot's.
+    /// Replaces the log with an empty one that starts at the end of a more up-to-date snapshot.
     pub(crate) fn install(&mut self, write: WriteId, snapshot: Snapshot) {
         let id = snapshot.id;
         assert!(
@@ -227,7 +230,6 @@ impl Log {
         self.generation += 1;
     }
 
-    /// All writes up to this one are on stable media.
     pub(crate) fn on_durable(&mut self, through: WriteId) {
         while let Some((write, end)) = self.unflushed.front().copied() {
             if write > through {
@@ -281,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_moved_start_keeps_the_epochs_that_are_left() {
-        // Within an epoch: what is left of it begins at the start.
+        // A log start within an epoch becomes the first offset of that epoch.
         let mut within = log();
         within.add_snapshot(snapshot(7, 3));
         within.move_start(place(7, 3));
@@ -293,7 +295,7 @@ mod tests {
         within.truncate(Offset(7));
         assert_eq!(within.end_and_epoch(), place(7, 3));
 
-        // Between two: the snapshot alone knows the epoch before.
+        // With a log start between two epochs, only the snapshot records the earlier epoch.
         let mut between = log();
         between.add_snapshot(snapshot(5, 1));
         between.add_snapshot(snapshot(12, 3));
@@ -304,7 +306,7 @@ mod tests {
         between.truncate(Offset(12));
         assert_eq!(between.end_and_epoch(), place(12, 3));
 
-        // All of it: the log is empty, and appended to in the same epoch or a later one.
+        // A log start at the log end empties the log. Appends use the same epoch or a later one.
         let mut all = log();
         all.add_snapshot(snapshot(20, 4));
         all.move_start(place(20, 4));

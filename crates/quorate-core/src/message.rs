@@ -218,8 +218,7 @@ pub struct FetchRequest {
 /// The high watermark that a fetcher reports (KIP-1166).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FetcherHighWatermark {
-    /// Not reported (Fetch below version 18). A new high watermark does not complete a parked
-    /// Fetch.
+    /// Not reported (Fetch below version 18). A new high watermark does not end the Fetch's wait.
     Unsaid,
     /// The fetcher does not know the high watermark.
     Unknown,

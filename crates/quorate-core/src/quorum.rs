@@ -1,8 +1,8 @@
-//! Majorities: pure arithmetic.
+//! The majority calculation behind the high watermark.
 
 use crate::ids::Offset;
 
-/// The largest offset that a majority of voters holds; none if a majority's offsets are not known.
+/// The largest offset that a majority has replicated, or `None` if too few log ends are known.
 ///
 /// Takes one entry for each voter, in any order, and sorts them (KIP-595; Raft §5.3).
 pub(crate) fn held_by_majority(ends: &mut [Option<Offset>]) -> Option<Offset> {

@@ -6,7 +6,7 @@ use core::time::Duration;
 use crate::Instant;
 
 /// Allows one log line per subject in `SECONDS`, and at most `LINES` for all subjects together.
-/// Peers choose the subjects, so those beyond the limit share the last line.
+/// Peers can create any number of subjects, so all subjects beyond the limit count as one.
 #[derive(Debug)]
 pub struct RateLimit<K = (), const SECONDS: u64 = 60, const LINES: usize = 64> {
     subjects: BTreeMap<K, Repeats>,

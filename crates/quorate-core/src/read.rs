@@ -39,10 +39,10 @@ pub enum ReadState {
     Lost,
 }
 
-/// A leader's rounds. They count from 1.
+/// A leader's read confirmation rounds, numbered from 1.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Rounds {
-    /// The latest round that something waits for.
+    /// The latest round that a read or a leadership transfer waits for.
     requested: u64,
     /// The latest round for which a request was created.
     sent: u64,
@@ -54,13 +54,13 @@ pub(crate) struct Rounds {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct VoterRounds {
     key: ReplicaKey,
-    /// A voter has one request in flight, which was created no earlier than this round.
+    /// The round that this voter confirms by accepting its one request in flight.
     sent: u64,
     accepted: u64,
 }
 
 impl Rounds {
-    /// Returns a round for which no request exists yet.
+    /// Requests and returns the next round, for which no BeginQuorumEpoch has been created yet.
     pub(crate) fn join_next(&mut self) -> u64 {
         // A sole voter confirms a round without sending it.
         self.requested = self.sent.max(self.confirmed) + 1;
@@ -75,7 +75,6 @@ impl Rounds {
         self.confirmed >= round
     }
 
-    /// The latest round that this voter has accepted.
     pub(crate) fn accepted_by(&self, key: ReplicaKey) -> u64 {
         self.voters.get(&key.id).filter(|voter| voter.key == key).map_or(0, |voter| voter.accepted)
     }
@@ -93,7 +92,8 @@ impl Rounds {
         self.voters.insert(key.id, VoterRounds { key, sent: self.sent, accepted });
     }
 
-    /// Counts as for a commit: over the latest voter set, which may exclude the leader.
+    /// Advances `confirmed`. Like a commit, this needs a majority of the latest voter set, which
+    /// may exclude the leader.
     fn count(&mut self, me: ReplicaKey, voters: &VoterSet) {
         self.voters.retain(|id, _| voters.find(*id).is_some());
         let others = voters.ids().filter(|id| *id != me.id).filter_map(|id| voters.key(id));
@@ -139,7 +139,7 @@ impl Replica {
         }
     }
 
-    /// The current epoch, and its leader if that is known and has not resigned here.
+    /// The current epoch and its leader. The leader is `None` if unknown or this replica resigned.
     pub fn epoch_and_leader(&self) -> (Epoch, Option<NodeId>) {
         (self.epoch, self.leader().filter(|_| !matches!(self.role, Role::Resigned(_))))
     }

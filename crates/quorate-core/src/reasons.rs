@@ -1,4 +1,4 @@
-//! The texts of events that the simulator tells apart.
+//! Event texts that the simulator matches on.
 
 // The reasons of `Event::Role`.
 pub const STARTED: &str = "started";

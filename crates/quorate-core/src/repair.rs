@@ -49,7 +49,7 @@ pub enum Loss {
     ElectionState,
     /// The stored epoch and vote, but no record. The stored epoch is a lower bound.
     Votes,
-    /// Nothing or everything: the directory is empty, and may replace a lost one.
+    /// The directory is empty. It may be new, or may replace a disk whose data was all lost.
     Unknown,
 }
 
@@ -81,11 +81,11 @@ pub struct RepairStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Repair {
     pub(crate) loss: Loss,
-    /// A leader's log end and epoch, learned since the start.
+    /// The leader's log end and epoch, from a probe. The local log must reach it.
     target: Option<OffsetAndEpoch>,
     /// The replicas that have reported, since the start, an epoch no higher than the local one.
     confirmed: BTreeSet<NodeId>,
-    /// The voters that refused to confirm that they have no records.
+    /// The voters that rejected an empty voter's pre-vote, and so may have records (`empty.rs`).
     refused: BTreeSet<NodeId>,
     /// A candidate has requested this replica's vote since it last had a leader.
     is_vote_needed: bool,
@@ -165,15 +165,15 @@ impl Replica {
         } else if self.repair_target().is_some_and(|target| self.is_repaired(target)) {
             self.repair = None;
         } else if self.recovers_votes_alone(cx.now) && self.unconfirmed_voters().next().is_none()
-            // A Fetch that waited for the local disk says nothing about the leader.
+            // The leader may be alive: a Fetch can wait for the local disk past the fetch timeout.
             && !(matches!(self.role, Role::Follower(_)) && self.outbox.is_fetching())
         {
             self.skip_epochs(cx, EPOCH_MARGIN);
         }
     }
 
-    /// Whether this replica lacks only its votes, and has no leader that could confirm its epoch.
-    /// An observer waits for one, because it cannot take the quorum along to a higher epoch.
+    /// Whether to repair lost votes without a leader, by skipping epochs. An observer waits for a
+    /// leader unless a candidate needs its vote, because the voters would not adopt its epoch.
     fn recovers_votes_alone(&self, now: Instant) -> bool {
         let Some(repair) = &self.repair else { return false };
         let expects_leader = matches!(
@@ -258,7 +258,7 @@ impl Replica {
         response: &FetchResponse<Received>,
     ) {
         let mut current = response.current.clone();
-        // This replica can have led that epoch.
+        // The voter may name this replica, which has forgotten that it led and must not resume.
         current.leader.take_if(|leader| *leader == self.config.node);
         self.check_response(cx, from, response.error, &current);
         if let Role::Follower(role) = &mut self.role
@@ -319,7 +319,7 @@ impl Replica {
 
     fn send_repair_probe(&mut self, cx: &mut Context<'_>, id: NodeId) {
         let endpoint = match &self.role {
-            // The fallback can lead to another node, whose epoch must not count as the leader's.
+            // The fallback address may reach another node, so it needs a successful Fetch first.
             Role::Follower(role) if role.leader == id && role.has_fetched() => {
                 role.fallback.as_ref().or(self.leader_endpoint())
             }

@@ -1,4 +1,4 @@
-//! The replica and its step: one arm an input, the table of contents.
+//! The replica's state, its construction, and the dispatch of each input (`on_input`).
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -32,9 +32,9 @@ use crate::wording::term;
 
 /// One replica of the quorum.
 ///
-/// Its hash covers the protocol state, for use by the explorer. It excludes instants, the random
-/// number generator, absolute write and request ids, and diagnostics. Replicas that differ only in
-/// those behave alike.
+/// Its hash covers the protocol state, for use by the model checker. It excludes instants, the
+/// random number generator, absolute write and request ids, and diagnostics. Replicas that differ
+/// only in those behave alike.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
     pub(crate) config: Config,
@@ -43,19 +43,18 @@ pub struct Replica {
     pub(crate) role: Role,
     pub(crate) log: Log,
     pub(crate) voters: VoterHistory,
-    /// As the protocol counts it: unknown to a new leader and after resignation.
+    /// `None` after a start or a resignation, and until a new leader commits in its own epoch.
     pub(crate) high_watermark: Option<Offset>,
-    /// The largest high watermark that this replica ever knew, and no less than the end of its latest snapshot: nothing below
-    /// it may be truncated.
+    /// The largest high watermark since the start, and at least the end of the latest snapshot. It
+    /// never decreases, and the log is never truncated below it.
     pub(crate) committed: Offset,
-    /// Whether the latest committed set of the log has this replica, and where it was removed if it was.
+    /// Whether the latest committed voter set has this replica. A removal sets `removed_at`.
     pub(crate) was_voter: bool,
     pub(crate) removed_at: Option<Offset>,
-    /// The snapshot that storage was told to finish, and has not reported on.
+    /// The downloaded snapshot whose `SnapshotWrite::Finish` awaits `Input::SnapshotReceived`.
     pub(crate) finishing: Option<OffsetAndEpoch>,
-    /// How large a slice is asked for, in bytes: less after each that did not come in time, more after each that came early.
+    /// The FetchSnapshot chunk size. It shrinks after a timeout, and grows after a fast response.
     pub(crate) chunk_bytes: u32,
-    /// The last snapshot that came in vain.
     pub(crate) download_backoff: Option<DownloadBackoff>,
     pub(crate) repair: Option<Repair>,
     pub(crate) list_change: Option<Box<ListChange>>,
@@ -67,25 +66,24 @@ pub struct Replica {
     pub(crate) incidents: Incidents,
     /// The earliest time to request pre-votes; see `turns.rs`.
     pub(crate) pre_votes_at: Instant,
-    /// The bootstrap servers are all other nodes, and none has responded yet.
+    /// This node is not among its bootstrap servers, and none of them has responded yet.
     pub(crate) needs_bootstrap_response: bool,
     pub(crate) unreachable: BTreeMap<NodeId, (Unreachable, Instant)>,
     pub(crate) leaderless_since: Option<Instant>,
     pub(crate) discovery: Discovery,
-    /// What the quorum-state file holds once all writes are done.
+    /// The content of the quorum-state file once all pending writes are durable.
     persisted: Option<ElectionState>,
     announced_leader: Option<(Epoch, Option<NodeId>)>,
     /// The store is closed. Nothing more is written, so the role and the epoch stay as they are.
     pub(crate) storage_failed: bool,
     pub(crate) shutdown: Shutdown,
-    /// Not before, since answers have raised the epoch.
+    /// The earliest time for the next Fetch. It throttles responses that keep raising the epoch.
     pub(crate) may_fetch_at: Option<Instant>,
 }
 
-/// What a time of the configuration is at the least.
+/// The lower bound on the configured timeouts and the retry backoff.
 const SHORTEST_TIME: Duration = Duration::from_millis(1);
 
-/// How far a shutdown has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Shutdown {
     NotRequested,
@@ -172,7 +170,7 @@ impl Hash for Replica {
             shutdown,
             may_fetch_at: _,
         } = self;
-        // The configuration never changes: it is enough to say whose it is.
+        // The configuration never changes, so the node id identifies it.
         (config.node, epoch, voted, role, log, voters, repair).hash(state);
         (self.awaits_bootstrap(), discovery, list_change, retirement).hash(state);
         (high_watermark, committed, outbox, rng, integrity_fault).hash(state);
@@ -219,7 +217,7 @@ impl Replica {
         now: Instant,
         output: &mut Output,
     ) -> Result<Replica, StartError> {
-        // Kafka's keys may be zero, and such a timer would be due for ever.
+        // Kafka allows zero for these settings, but a zero timer would always be due.
         for time in [
             &mut config.election_timeout,
             &mut config.fetch_timeout,
@@ -260,12 +258,12 @@ impl Replica {
                 _ => {}
             }
         }
-        // An observer that came after the quorum was raised may have got no further than a snapshot of before. It has never
-        // known voters; those who are configured stand in the quorum-state file.
+        // An observer that joined after the upgrade to kraft.version 1 may hold only a snapshot
+        // from before it. Its quorum-state file, unlike a static voter's, lists no voters.
         let is_newcomer = recovered.election.as_ref().is_some_and(|state| {
             state.kraft_version.is_reconfigurable() || state.voters.is_empty()
         });
-        // The voter set can be among the lost records.
+        // The checks below need an intact log, because the voter set may be among lost records.
         let is_log_intact = loss.is_none_or(|loss| loss == Loss::Votes);
         if is_used
             && is_log_intact
@@ -406,9 +404,9 @@ impl Replica {
         })
     }
 
-    /// Whether anything waits for this replica's own writes. A leader whose followers have yet to
-    /// acknowledge what it appended need not be stepped with [`Durable`](crate::io::Input::Durable)
-    /// before the next input.
+    /// Whether progress depends on this replica's own writes. If not, the replica is a leader that
+    /// still waits for its followers, and the driver may defer
+    /// [`Durable`](crate::io::Input::Durable) until the next input.
     pub fn waits_for_disk(&mut self) -> bool {
         let (durable_end, log_end) = (self.log.durable_end(), self.log.end());
         match &mut self.role {
@@ -435,8 +433,7 @@ impl Replica {
         self.voters.voters()
     }
 
-    /// The offset of the current Voters record: -1 for the 0-0 checkpoint, `None` for static
-    /// voters.
+    /// The current Voters record's offset: -1 in the bootstrap checkpoint, `None` if static.
     pub fn voters_offset(&self) -> Option<Offset> {
         self.voters.voters_offset()
     }
@@ -475,7 +472,7 @@ impl Replica {
                     self.on_update_kraft_version(cx, id, request)
                 }
                 Request::AlterQuorum(target) => self.on_alter_quorum(cx, id, target),
-                // The edge answers it: what a node supports is no matter of its state.
+                // The RPC layer normally responds, since the versions do not depend on any state.
                 Request::ApiVersions => {
                     let supported = Some(KRaftVersion::SUPPORTED);
                     self.outbox.respond_now(cx, id, Response::ApiVersions(supported));
@@ -502,8 +499,7 @@ impl Replica {
         self.finish(cx, is_tick);
     }
 
-    /// What every step ends with: timers that are due, what the role wants to send, the leader for listeners,
-    /// and the next deadline.
+    /// Ends a step: runs due timers, sends requests, announces the leader and sets the deadline.
     fn finish(&mut self, cx: &mut Context<'_>, is_tick: bool) {
         if self.repair.is_some() {
             self.check_repair(cx);
@@ -525,8 +521,8 @@ impl Replica {
     }
 
     fn on_durable(&mut self, cx: &mut Context<'_>, through: crate::io::WriteId) {
-        // A leader that does not wait for its disk hears of it late.
-        // A write that spans a pause of the process says nothing about the disk either.
+        // Exclude misleading samples from the write latency: a leader may get `Durable` late (see
+        // `waits_for_disk`), and a very slow write may span a pause of the process.
         let is_stalled = |since| cx.now.since(since) > self.config.fetch_timeout;
         let is_prompt = !matches!(self.role, Role::Leader(_))
             && !self.outbox.oldest_unfinished().is_some_and(is_stalled);
@@ -535,10 +531,10 @@ impl Replica {
         self.advance_high_watermark(cx);
     }
 
-    /// The state machine's snapshot stands for the records below its end from now on.
+    /// Registers a durable local snapshot, and prunes the voter history that it covers.
     fn on_snapshot_frozen(&mut self, snapshot: Snapshot) {
         let end = snapshot.id.offset;
-        // The log was replaced by a newer one meanwhile.
+        // A newer snapshot from the leader may have been installed while this one was written.
         if self.log.latest_snapshot().is_some_and(|latest| latest.id.offset >= end) {
             return;
         }
@@ -576,7 +572,8 @@ impl Replica {
         }
     }
 
-    /// Asks for the election state to be written if epoch, leader or vote changed; at most once a step.
+    /// Writes the election state if the epoch, leader, vote or kraft.version changed. All changes
+    /// within a step share one write.
     pub(crate) fn persist_election(&mut self, cx: &mut Context<'_>) {
         let state = ElectionState {
             epoch: self.epoch,
@@ -619,8 +616,8 @@ impl Replica {
         self.persist_election(cx);
     }
 
-    /// Tells listeners who leads. This node itself counts from the moment on at which its first record is
-    /// committed, so that its state machine has seen every record of older epochs.
+    /// Reports a new leader or epoch to listeners. This replica is reported as leader only once its
+    /// first record is committed, so that its state machine has seen all records of older epochs.
     fn announce_leader(&mut self, cx: &mut Context<'_>) {
         let leader = match &self.role {
             Role::Leader(_) => self.high_watermark.map(|_| self.config.node),
@@ -633,7 +630,6 @@ impl Replica {
         }
     }
 
-    /// Keeps account of how long there has been no leader to follow.
     pub(crate) fn note_leader(&mut self, now: Instant) {
         self.leaderless_since = match &self.role {
             Role::Leader(_) | Role::Follower(_) => None,
@@ -645,12 +641,14 @@ impl Replica {
         self.voters.voters().contains(&self.config.key())
     }
 
-    /// Whether this replica may stand for election: it is a voter, or its removal is not known to be committed. That may be in its
-    /// log alone, and then the others cannot elect anybody without its vote, which it refuses to shorter logs (Ongaro 4.2.2).
+    /// Whether this replica may be a candidate: it is a voter, or its removal is not known to be
+    /// committed. If only its log has the removal, the other voters may still need its vote, which
+    /// it denies to their shorter logs (Raft dissertation §4.2.2).
     ///
-    /// Differs from Kafka, where the last two voters stop for good when one removes itself and dies before that is committed.
+    /// Differs from Kafka, where a quorum of two stays leaderless if one voter removes itself and
+    /// crashes before the removal commits.
     pub(crate) fn is_eligible(&self) -> bool {
-        // A start forgets what was committed, but for the removal that the directory remembers.
+        // A restart loses the high watermark, but a stored removal is known to be committed.
         let removal_end = self.removed_at.map_or(Offset::ZERO, |at| Offset(at.0.saturating_add(1)));
         self.is_voter() || self.voters.may_need(&self.config.key(), self.committed.max(removal_end))
     }
@@ -668,7 +666,7 @@ impl Replica {
         self.leader().filter(|leader| *leader != self.config.node)
     }
 
-    /// When the oldest unfinished write will have taken too long.
+    /// The time at which the oldest pending write counts as stuck, which makes a leader resign.
     pub(crate) fn stuck_deadline(&self) -> Option<Instant> {
         self.outbox.oldest_unfinished().map(|since| since + self.config.check_quorum_timeout())
     }

@@ -1,11 +1,11 @@
-//! Keeps the nodes from before a recovery apart from the recovered quorum.
+//! Fences *retired* nodes, whose logs predate a disaster recovery, from the recovered quorum.
 //!
-//! `quorate recover` advances the offset by more than any log can grow. The gap identifies an
-//! older log without any stored list, so the knowledge survives restarts, snapshots, Java leaders
-//! and voter changes. ADR 19 has the reasons.
+//! `quorate recover` advances the offset by more than any log can grow. The gap identifies an older
+//! log without any stored list, so the knowledge survives restarts, snapshots, Java leaders and
+//! voter changes. ADR 19 has the reasons.
 //!
-//! The rejection is a top-level error. It carries no epoch, so the retired voters do not learn one
-//! with which they could outbid the new leader.
+//! The rejection is a top-level error. It carries no epoch, so the retired voters cannot learn the
+//! new epoch and depose the leader with a higher one.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -34,12 +34,13 @@ pub(crate) struct Retirement {
     /// The node of a recovered quorum that has rejected this replica. The replica does not
     /// campaign until that node responds normally, or a leader serves it.
     pub(crate) rejected_by: Option<NodeId>,
-    /// Voters at whose address another directory responds. A retired Java voter adopts the epoch
-    /// of any request, and can later report a higher one.
+    /// Voters at whose address another directory responds. Their responses are discarded, because a
+    /// retired Java voter adopts the epoch of any request, and can later report a higher one.
     displaced: BTreeSet<NodeId>,
 }
 
-/// The retired voters may have gone on for half of the margin. An empty log has no history.
+/// Whether a recovery lies between two log ends. Half of the margin suffices, because the retired
+/// voters may have kept appending. An empty log is never retired.
 fn is_offset_gap(old: Offset, new: Offset) -> bool {
     old > Offset::ZERO && new.0.saturating_sub(old.0) >= RECOVERY_OFFSET_MARGIN / 2
 }
@@ -53,7 +54,7 @@ impl Replica {
         self.log.end().0 >= RECOVERY_OFFSET_MARGIN
     }
 
-    /// Whether a request comes from the other side of a recovery. If so, raises an alarm.
+    /// Whether a recovery separates the sender's log from this replica's. If so, raises an alarm.
     #[inline]
     pub(crate) fn crosses_recovery(&mut self, now: Instant, request: &Request) -> bool {
         if self.is_from_recovered_quorum(request) {
@@ -66,7 +67,8 @@ impl Replica {
     fn audit_sender(&mut self, now: Instant, request: &Request) -> bool {
         let is_old_log = |end| is_offset_gap(end, self.log.end());
         let is_old_epoch = |epoch| is_epoch_gap(epoch, self.log.last_epoch());
-        // Foreign directories alone do not tell which side is right: the sender may have another plan.
+        // Unknown directory ids do not prove that the sender is the retired node: it may have been
+        // recovered from a different plan.
         let mut is_foreign = false;
         let (sender, is_older) = match request {
             Request::Vote(vote) => (vote.replica, is_old_log(vote.log_end.offset)),
@@ -87,7 +89,7 @@ impl Replica {
         };
         let is_rejected = is_older || is_foreign;
         if is_rejected {
-            // A sender that knows the new epoch has been reached at a new voter's address.
+            // A retired sender that knows the new epoch must be listening at a new voter's address.
             let knows_epoch = match request {
                 Request::Vote(vote) => !is_old_epoch(vote.epoch),
                 Request::BeginQuorumEpoch(begin) => !is_old_epoch(begin.epoch),
@@ -107,7 +109,7 @@ impl Replica {
         is_rejected
     }
 
-    /// The sender may be a broker or a combined node, so its directories may hold partitions.
+    /// The alarm text for a retired sender, which may be a broker with partitions to preserve.
     fn older_log(&self, sender: ReplicaKey) -> String {
         let (me, id) = (self.config.node, sender.id);
         let which = match self.voters.voters().find(id) {
@@ -129,8 +131,7 @@ impl Replica {
         )
     }
 
-    /// Whether a peer takes `key` for a voter, although this voter has another directory, or no
-    /// entry, for it.
+    /// Whether a peer names a voter `key` that is missing from this voter's dynamic voter set.
     fn is_foreign(&self, key: Option<ReplicaKey>) -> bool {
         let is_dynamic = self.voters.kraft_version_offset().is_some_and(|at| at < self.committed);
         is_dynamic && self.is_voter() && key.is_some_and(|key| !self.voters.voters().contains(&key))
@@ -185,12 +186,13 @@ impl Replica {
             }
             _ => {}
         }
-        // Following a leader overrides the suspicion, because its announcement was verified.
+        // The current leader is exempt, because the message that announced it passed these checks.
         let is_displaced = displaced.contains(&from) && self.leader() != Some(from);
         if is_displaced { Err(rejection) } else { response }
     }
 
-    /// Either side of a recovery rejects the other's elections, but only the newer one its fetches.
+    /// Handles a peer's `REJECTION`. Retired and recovered nodes reject each other's election
+    /// requests, but a rejected fetch proves that this replica is the retired node.
     fn on_rejected(&mut self, now: Instant, from: NodeId, kind: RequestKind) {
         if self.log.end() == Offset::ZERO {
             return;

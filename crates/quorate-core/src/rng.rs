@@ -1,12 +1,10 @@
-//! Chance with a seed: SplitMix64 (Steele, Lea, Flood 2014).
+//! A seeded random number generator: SplitMix64 (Steele, Lea, Flood 2014).
 
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
-/// A stream of numbers that depends on its seed alone.
-///
-/// Never hashed: it chooses when a deadline passes, which is not hashed either, and which of several bootstrap
-/// servers is asked first.
+/// The generator is excluded from the replica's hash. It only picks deadlines, which are not hashed
+/// either, and the bootstrap server to contact first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rng(u64);
 
@@ -27,18 +25,18 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, which is not zero.
+    /// A random number in `0..bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         let bound = u64::try_from(bound).unwrap_or(u64::MAX).max(1);
         usize::try_from(self.next() % bound).unwrap_or(0)
     }
 
-    /// A time in [0, `bound`), in microseconds.
+    /// A random duration in `0..bound`, with microsecond resolution.
     pub(crate) fn up_to(&mut self, bound: Duration) -> Duration {
         self.spread(bound).saturating_sub(bound)
     }
 
-    /// A time in [`base`, 2 `base`), in microseconds.
+    /// A random duration in `base..2 * base`, with microsecond resolution.
     pub(crate) fn spread(&mut self, base: Duration) -> Duration {
         let micros = u64::try_from(base.as_micros()).unwrap_or(u64::MAX);
         if micros == 0 {

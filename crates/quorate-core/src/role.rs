@@ -1,16 +1,19 @@
-//! The six roles, and the only functions that move a replica from one to another.
+//! The six roles (KIP-595, KIP-996), and the only functions that move a replica between them.
 //!
 //! | From | To | When |
 //! |---|---|---|
-//! | any | Unattached | a higher epoch without a leader; a lost pre-vote without one; a Resigned whose time is over (epoch + 1) |
-//! | any but Leader of the same epoch | Follower | the leader of the epoch is learnt, or learnt with more endpoints; a lost pre-vote with a leader |
-//! | Unattached, Follower, Candidate | Prospective | the election or fetch timeout, for voters (KIP-996); a hand-over, or a hint of the leader's death |
-//! | Prospective | Candidate | a majority would grant, or a peer cannot say (epoch + 1) |
-//! | Candidate | Leader | a majority granted |
-//! | Leader | Resigned | check-quorum, a wish, a stuck or broken disk, shutdown, a transfer |
+//! | any | Unattached | a higher epoch without a known leader |
+//! | Resigned | Unattached | the election timeout (epoch + 1) |
+//! | any but the epoch's Leader | Follower | the leader, or more of its endpoints, become known |
+//! | Unattached, Candidate | Prospective | a voter's election timeout |
+//! | Follower | Prospective | a voter's fetch timeout, or an early round (`hints.rs`) |
+//! | Prospective | Follower, or Unattached without a leader | the pre-vote is lost or times out |
+//! | Prospective | Candidate | the pre-vote is won, or a voter does not support it (epoch + 1) |
+//! | Candidate | Leader | a majority granted its votes |
+//! | Leader | Resigned | check-quorum, `Input::Resign`, a disk fault, shutdown, removal, transfer |
 //!
-//! Each move forgets the requests in flight, and what was received of a snapshot. The election state is written if epoch, leader or vote changed;
-//! moves to Prospective and Resigned change none of them.
+//! Every transition cancels the requests in flight and any snapshot download. The election state is
+//! written if the epoch, leader or vote changed, which is never so for Prospective and Resigned.
 
 mod candidate;
 mod download;
@@ -61,7 +64,7 @@ impl Role {
         }
     }
 
-    /// The leader of the epoch, as far as this role knows it; `me` for the roles that are it.
+    /// The epoch's leader, if known. It is `me` for Leader and Resigned.
     pub(crate) fn leader(&self, me: NodeId) -> Option<NodeId> {
         match self {
             Role::Unattached(role) => role.leader,
@@ -74,7 +77,7 @@ impl Role {
 }
 
 impl Replica {
-    /// Moves to an epoch whose leader is unknown, or known by id alone.
+    /// Moves to an epoch whose leader, or the leader's endpoint, is unknown.
     pub(crate) fn become_unattached(
         &mut self,
         cx: &mut Context<'_>,
@@ -88,7 +91,8 @@ impl Replica {
         self.enter(cx, Role::Unattached(role), reason);
     }
 
-    /// When an Unattached replica campaigns: as long as before if it waited already, else a fresh time.
+    /// The election deadline on becoming Unattached. A running timer is kept, so that repeated
+    /// epoch bumps cannot postpone this voter's campaign.
     fn unattached_deadline(&mut self, now: Instant) -> Option<Instant> {
         if !self.is_eligible() {
             return None;
@@ -97,7 +101,7 @@ impl Replica {
             Role::Unattached(role) => role.election_deadline,
             Role::Candidate(role) => Some(role.election_deadline),
             Role::Resigned(role) => Some(role.election_deadline),
-            // An early round is much shorter than an election timeout.
+            // Do not keep the deadline of an early round (`hints.rs`), which is much too short.
             Role::Prospective(role) => {
                 (!role.is_lost() && role.early.is_none()).then_some(role.election_deadline)
             }
@@ -110,7 +114,6 @@ impl Replica {
         now + self.rng.spread(self.config.election_timeout)
     }
 
-    /// Follows the leader of an epoch, which is not this replica.
     pub(crate) fn become_follower(
         &mut self,
         cx: &mut Context<'_>,
@@ -131,7 +134,7 @@ impl Replica {
         self.enter(cx, Role::Follower(role), reason);
     }
 
-    /// Asks whether an election could be won, before the epoch is raised (KIP-996).
+    /// Starts a pre-vote round, which tests for a majority without raising the epoch (KIP-996).
     pub(crate) fn become_prospective(&mut self, cx: &mut Context<'_>, reason: &'static str) {
         assert!(self.is_eligible(), "only voters campaign");
         let (leader, endpoints) = match &self.role {
@@ -155,7 +158,6 @@ impl Replica {
         self.try_candidacy(cx);
     }
 
-    /// A Prospective whose pre-vote is won raises the epoch and votes for itself.
     pub(crate) fn try_candidacy(&mut self, cx: &mut Context<'_>) {
         if let Role::Prospective(role) = &self.role
             && role.tally.is_won()
@@ -180,7 +182,6 @@ impl Replica {
         self.try_leadership(cx);
     }
 
-    /// A Candidate with a majority of votes leads.
     pub(crate) fn try_leadership(&mut self, cx: &mut Context<'_>) {
         let Role::Candidate(role) = &self.role else {
             return;
@@ -209,7 +210,6 @@ impl Replica {
         self.append_start_of_epoch(cx, granting);
     }
 
-    /// A leader gives up its epoch; nobody leads the rest of it.
     pub(crate) fn become_resigned(&mut self, cx: &mut Context<'_>, reason: &'static str) {
         let Role::Leader(leader) = &self.role else {
             unreachable!("{} does not resign", self.role.name())
@@ -220,7 +220,7 @@ impl Replica {
         self.enter(cx, Role::Resigned(role), reason);
     }
 
-    /// A Resigned that tells every other voter, and lets these succeed it, best first.
+    /// Creates the Resigned state, with the preferred successors ordered best first.
     pub(crate) fn resigned(&mut self, now: Instant, preferred: Vec<ReplicaKey>) -> Resigned {
         let me = self.config.node;
         Resigned {
@@ -231,7 +231,6 @@ impl Replica {
         }
     }
 
-    /// A vote belongs to its epoch.
     fn enter_epoch(&mut self, epoch: Epoch) {
         assert!(epoch >= self.epoch, "epochs never go back");
         if epoch > self.epoch {
@@ -249,7 +248,7 @@ impl Replica {
         self.outbox.forget_requests();
         cx.output.events.push(Event::Role { role: self.role.name(), epoch: self.epoch, reason });
         self.note_leader(cx.now);
-        // Before any answer that tells of the new epoch: it waits for this write.
+        // Persist first, so that the responses below, which carry the new epoch, wait for it.
         if !matches!(self.role, Role::Prospective(_) | Role::Resigned(_)) {
             self.persist_election(cx);
         }
@@ -262,9 +261,9 @@ impl Replica {
         }
     }
 
-    /// Whoever leaves Leader answers everybody at once.
+    /// Fails all requests and proposals that were waiting at the former leader.
     ///
-    /// Differs from Kafka, where a leader that becomes Unattached leaves Fetches hanging.
+    /// Differs from Kafka, where a leader that becomes Unattached leaves Fetch requests waiting.
     fn leave_leader(&mut self, cx: &mut Context<'_>, leader: Leader) {
         for parked in leader.parked {
             self.refuse_fetch(cx, &parked);

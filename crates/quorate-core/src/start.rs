@@ -1,4 +1,4 @@
-//! Which role a replica resumes, from what it had written.
+//! Chooses a replica's initial role from its stored election state.
 
 use alloc::vec::Vec;
 
@@ -11,7 +11,7 @@ use crate::replica::Replica;
 use crate::role::{Candidate, Follower, Role, Tally, Unattached};
 
 impl Replica {
-    /// Takes up the stored epoch, vote and leader. The first row that fits counts.
+    /// Restores the epoch, vote and leader, unless the log has a later epoch than the stored one.
     pub(crate) fn resume(&mut self, cx: &mut Context<'_>, stored: Option<ElectionState>) {
         let now = cx.now;
         let me = self.config.key();
@@ -24,14 +24,15 @@ impl Replica {
         self.voted = voted;
         let own_vote = voted.is_some_and(|voted| me.is_named_by(&voted));
         self.role = match leader {
-            // It led this epoch, and what it wrote last may be lost: it must not lead it again.
+            // A restarted leader may have lost unsynced records, so it must not resume its epoch.
             Some(leader) if leader == me.id => Role::Resigned(self.resigned(now, Vec::new())),
-            // It led this epoch and wrote in it, although its leader state was lost. The barriers exclude it.
+            // This replica may have led the epoch without storing that. The order of writes should
+            // make this state impossible.
             None if own_vote && epoch > crate::Epoch(0) && log_epoch == epoch => {
                 self.voted = None;
                 Role::Resigned(self.resigned(now, Vec::new()))
             }
-            // Differs from Kafka: with a leader known, the lost election is over.
+            // Differs from Kafka: a candidacy resumes only if the epoch has no known leader.
             None if own_vote
                 && self.is_eligible()
                 && self.config.campaigns
@@ -74,7 +75,7 @@ impl Replica {
         }
     }
 
-    /// The only voter needs nobody's vote.
+    /// Elects the only voter at once, without waiting for an election timeout.
     pub(crate) fn lead_alone(&mut self, cx: &mut Context<'_>) {
         match &self.role {
             Role::Candidate(_) => return self.try_leadership(cx),
@@ -90,7 +91,6 @@ impl Replica {
         }
     }
 
-    /// The endpoints of a replica in the voter set, if it is there.
     pub(crate) fn known_endpoints(&self, id: crate::NodeId) -> Endpoints {
         self.voters.voters().find(id).map(|voter| voter.endpoints.clone()).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! What each role does when its deadline passes, and which deadline is next.
+//! Timers: each role's action at its deadline, graceful shutdown, and the next deadline.
 
 use core::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::role::{Role, Window};
 const OBSERVER_DRAIN: Duration = Duration::from_secs(1);
 
 impl Replica {
-    /// Acts on all that is due. A tick also cuts the open batch.
+    /// Runs all expired timers. Only a tick seals the open batch (`append.rs`).
     pub(crate) fn expire(&mut self, cx: &mut Context<'_>, is_tick: bool) {
         for (peer, kind) in self.outbox.expire(cx.now) {
             self.on_unreachable(cx, peer, kind, Unreachable::TimedOut);
@@ -30,7 +30,7 @@ impl Replica {
             self.expire_change(cx);
             self.expire_target_request(cx);
         }
-        // One timeout may lead to another that is due at once: Resigned, Unattached, Prospective.
+        // The next role's timer may be due at once, as in Resigned to Unattached to Prospective.
         for _ in 0..4 {
             if !self.expire_role(cx) {
                 break;
@@ -72,7 +72,8 @@ impl Replica {
                     return true;
                 }
                 let is_silent = role.silent_at().is_some_and(|at| at <= now);
-                // An observer too: the others may have made it a voter, and need its vote before it reads of that.
+                // Observers must start to grant pre-votes too: a Voters record that this replica
+                // has not fetched yet may have made it a voter.
                 let cannot_campaign = is_silent && !self.can_campaign(now);
                 if let Role::Follower(role) = &mut self.role
                     && cannot_campaign
@@ -86,7 +87,7 @@ impl Replica {
                     return true;
                 }
             }
-            // One that shuts down goes on asking for votes: if it wins it can end its epoch in good order.
+            // A stopping candidate keeps requesting votes. If it wins, it resigns gracefully.
             Role::Candidate(role) => {
                 if !is_shutting_down && role.election_deadline <= now {
                     let can_campaign = self.can_campaign(now);
@@ -121,7 +122,7 @@ impl Replica {
         false
     }
 
-    /// A pre-vote without success: back to the leader that is known, or on without one.
+    /// Ends a failed pre-vote: follows the last known leader again, or becomes Unattached.
     pub(crate) fn give_up_pre_vote(&mut self, cx: &mut Context<'_>, reason: &'static str) {
         if matches!(&self.role, Role::Prospective(role) if role.early.is_none()) {
             self.search_for_voters();
@@ -149,15 +150,15 @@ impl Replica {
         if can_campaign {
             self.become_prospective(cx, "election timeout");
         } else if let Role::Candidate(role) = &mut self.role {
-            // Looks again later, and goes on as a voter meanwhile.
+            // Stay Candidate, and check again after another election timeout.
             role.election_deadline = cx.now + self.config.election_timeout;
         }
     }
 
-    /// Whether the leader must hear from others to go on leading.
+    /// Whether check-quorum applies to this leader.
     ///
-    /// Differs from Kafka, which looks at the size of the voter set alone: a leader that is not in it must hear
-    /// from its voters, however few they are.
+    /// Differs from Kafka, which skips the check for any voter set of size one, even if the leader
+    /// has been removed and is not that voter.
     fn checks_quorum(&self) -> bool {
         !self.is_only_voter()
     }
@@ -172,8 +173,8 @@ impl Replica {
         }
         let mut timeout = self.config.shutdown_timeout;
         let window = Window { now: cx.now, time: OBSERVER_DRAIN };
-        // A sole static voter commits alone, and its observers can be the voters of a changed list
-        // that elect its successor. It stops appending, and serves them its whole log.
+        // A sole static voter commits alone, and an edited voter list may let its observers elect
+        // the next leader. So it stops appending, and first lets them fetch its whole log.
         if self.is_only_voter()
             && self.voters_offset().is_none()
             && let Role::Leader(leader) = &mut self.role
@@ -191,7 +192,7 @@ impl Replica {
         leader.is_draining && leader.has_observer_below(self.log.end(), &window)
     }
 
-    /// A shutdown is complete once nobody waits for this node: another leads, or it was never needed.
+    /// Completes a shutdown once another node leads, no peer needs this node, or it times out.
     pub(crate) fn check_shutdown(&mut self, cx: &mut Context<'_>) {
         let Shutdown::Requested { deadline } = self.shutdown else {
             return;
@@ -211,7 +212,7 @@ impl Replica {
         }
     }
 
-    /// Whether nobody needs this replica's word: it does not vote, and its voters know if it led them.
+    /// Whether this replica is not a voter, and owes no EndQuorumEpoch as a removed leader.
     fn is_idle_observer(&self) -> bool {
         let must_notify = match &self.role {
             Role::Leader(_) => true,
@@ -221,10 +222,10 @@ impl Replica {
         !self.is_voter() && !must_notify
     }
 
-    /// The next time at which something is due, and what.
+    /// The earliest deadline of all timers, and its purpose.
     pub(crate) fn deadline(&self, now: Instant) -> Option<(Instant, Timeout)> {
         let is_leader = matches!(self.role, Role::Leader(_));
-        // A stuck write keeps a voter from campaigning; when it is done, `Durable` wakes it.
+        // A stuck write prevents a campaign. That needs no timer, because `Durable` causes a step.
         let campaign = |at: Instant, why: Timeout| self.can_campaign(now).then_some((at, why));
         let role = match &self.role {
             _ if self.storage_failed => None,

@@ -112,16 +112,15 @@ impl fmt::Display for TransferError {
 
 impl core::error::Error for TransferError {}
 
-/// A leader's transfer in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Transfer {
     target: ReplicaKey,
     began: Instant,
     /// The log end when the transfer began.
     began_at: Offset,
-    /// The round that proves that the leader can reach the target and a majority.
+    /// The BeginQuorumEpoch round (`read.rs`) that proves the target and a majority reachable.
     round: u64,
-    /// The end of the whole transfer, and of its current step.
+    /// The deadline of the whole transfer. `deadline` is that of the current step.
     limit: Instant,
     pub(crate) deadline: Instant,
     pub(crate) is_paused: bool,
@@ -153,7 +152,7 @@ impl Replica {
             Some(_) => return Err(TransferError::Busy),
             None => {}
         }
-        // Only a new Fetch shows what the target holds now.
+        // Complete the target's waiting Fetch: only a new one shows its current log end.
         for parked in leader.parked.iter_mut().filter(|it| it.request.replica.id == to) {
             parked.until = now;
         }
@@ -178,7 +177,6 @@ impl Replica {
         }
     }
 
-    /// Takes the next step of the transfer, if there is one.
     pub(crate) fn run_transfer(&mut self, cx: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(mut transfer) = leader.transfer.take() else { return };

@@ -1,20 +1,21 @@
-//! Voters campaign in turns, so that an election takes one round (ADR 9).
+//! Staggers campaigns, so that an election takes one round (ADR 9). A *turn* is the time slot in
+//! which one voter campaigns, and a *rival* is another voter that is campaigning.
 //!
 //! The followers of a silent leader time out together. If all campaigned at once, they would grant
 //! each other's pre-votes and then split the vote. Three rules prevent that:
 //!
 //! 1. At the fetch timeout a follower starts to grant pre-votes, but it campaigns only after one
-//!    delay for each voter with a lower id.
+//!    turn for each voter with a lower id.
 //! 2. A voter that grants a pre-vote gives the sender time to win. If both are campaigning, the
 //!    longer log goes first, and then the lower id.
-//! 3. A voter that rejects a pre-vote for its short log repeats its own failed campaign. The sender
-//!    has given up the leader by now, and may be unable to win itself. If its response is still
-//!    on the way, the voter asks it again.
+//! 3. A voter that rejects a pre-vote for the sender's shorter log retries its own failed campaign.
+//!    The sender now grants pre-votes, and may be unable to win itself. A request to the sender
+//!    that is still in flight is sent again.
 //!
-//! Two campaigns can still begin at the same moment. If neither candidate can win with the voters
-//! that are reachable, the better one waits for a round of turns instead of the election timeout.
+//! Two campaigns can still begin together. If neither candidate can win with the reachable voters,
+//! the first by rule 2 retries after every voter's turn, instead of after the election timeout.
 //!
-//! The rules only move pre-votes and timeouts, by a bounded amount, so safety does not depend on them.
+//! Safety does not depend on these rules: they only move pre-votes and timeouts by a bounded time.
 //!
 //! Differs from Kafka, which resolves a split vote after the election timeout.
 
@@ -36,7 +37,7 @@ impl Replica {
         }
     }
 
-    /// Moves this voter's campaign after it has decided on another voter's pre-vote.
+    /// Reschedules this voter's campaign after it grants or rejects a pre-vote (rules 2 and 3).
     pub(crate) fn adjust_turn(&mut self, now: Instant, rival: &VoteRequest, granted: bool) {
         if !self.voters.voters().contains(&rival.replica) || !self.can_campaign(now) {
             return;
@@ -84,8 +85,8 @@ impl Replica {
         self.check_split_vote(now);
     }
 
-    /// Shortens an election that nobody can win. While a slow voter may still decide it, a new
-    /// campaign could depose the winner.
+    /// Shortens the election timeout after a split vote, but only if all undecided voters are
+    /// unreachable. A slow voter could still elect the rival, which a new campaign would depose.
     pub(crate) fn check_split_vote(&mut self, now: Instant) {
         let (Role::Candidate(role), Some(round)) = (&self.role, &self.last_round) else { return };
         let is_unreachable =

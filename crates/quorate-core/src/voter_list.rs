@@ -27,20 +27,21 @@ use crate::wording::term;
 /// The number of failed pre-votes after which the change raises an alarm.
 const FAILED_ROUNDS: u8 = 2;
 
-/// A change of the list that the log does not confirm yet.
+/// An edit of the static voter list, until an epoch under the new list is committed in this log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ListChange {
     /// The voters under which the log was written. They stay in the stored election state.
     pub(crate) previous: Vec<NodeId>,
-    /// Whether the new voters are a majority by themselves, and so can have another history.
+    /// Whether the added voters are a majority by themselves, and so can write a separate log.
     can_fork: bool,
     /// Whether voters were only added, so that the previous ones can still decide elections.
     is_growth: bool,
-    /// The log end at the start.
+    /// The log end when this replica started.
     end: OffsetAndEpoch,
-    /// The batch that ends there. Its timestamps tell two histories apart.
+    /// The batch before `end`. Its timestamps distinguish logs with equal offsets and epochs.
     last_batch: Option<Bytes>,
-    /// The records below this offset may be committed without the new leader's knowledge.
+    /// Records below this offset are protected from truncation: the previous voters may have
+    /// committed them without the new leader.
     kept: Offset,
     /// The epoch whose leader is known to have `last_batch`.
     verified: Option<Epoch>,
@@ -63,7 +64,8 @@ impl Replica {
         let (me, end) = (self.config.node, self.log.end_and_epoch());
         let stored = stored.map_or(Vec::new(), |state| state.voters.clone());
         let (mut previous, led_from) = match last_change {
-            // This replica can have been elected under the new list, and committed nothing.
+            // This replica may have won under the new list but committed nothing, so the record
+            // does not confirm that list.
             Some((at, ControlRecord::LeaderChange { leader, voters, .. }))
                 if leader == me && self.is_configured_list(&voters) =>
             {
@@ -72,7 +74,7 @@ impl Replica {
             Some((at, ControlRecord::LeaderChange { leader, voters, .. })) => {
                 (voters, (leader == me).then_some(at))
             }
-            // It may have led the last epoch.
+            // Without a LeaderChange record, assume that this replica led the last epoch.
             _ => (stored, Some(self.log.end_of_epoch(Epoch(end.epoch.0 - 1)).offset)),
         };
         previous.sort_unstable();
@@ -81,15 +83,15 @@ impl Replica {
         if self.voters_offset().is_some() || end.offset == Offset::ZERO || !previous.contains(&me) {
             return None;
         }
-        // How many of the voters in both lists each majority needs.
+        // The edit is safe if an old and a new majority must share one of the common voters.
         let common = previous.iter().filter(|id| current.find(**id).is_some()).count();
         let needed = |len: usize| (len / 2 + 1).saturating_sub(len - common);
         if current.is_empty() || needed(previous.len()) + needed(current.len()) > common {
             return None;
         }
         let can_fork = needed(current.len()) == 0;
-        // A stopped leader often has an uncommitted tail. If the tail is committed after all,
-        // another voter keeps it.
+        // A former leader's tail is often uncommitted. It may be truncated if the previous voters
+        // still decide elections, because another of them has any committed part.
         let is_growth = common == previous.len();
         let has_witness = is_growth && !can_fork;
         Some(Box::new(ListChange {
@@ -117,8 +119,8 @@ impl Replica {
         }
     }
 
-    /// Whether the previous voters agree with an election. With a majority of them, the winner has
-    /// all that they have committed.
+    /// After voters were added, requires votes from a majority of the previous voters too. That
+    /// ensures that the winner has every record that they committed.
     pub(crate) fn has_previous_majority(&self, tally: &Tally) -> bool {
         self.list_change.as_ref().filter(|change| change.is_growth).is_none_or(|change| {
             let granted = tally.granted().filter(|id| change.previous.contains(id));
@@ -126,8 +128,8 @@ impl Replica {
         })
     }
 
-    /// Whether a candidate is a new voter, which would not ask for that majority. New voters that
-    /// are a majority by themselves cannot be stopped.
+    /// Whether to reject an added voter, which is unaware of the edit and would skip
+    /// `has_previous_majority`. That is futile if the added voters are a majority by themselves.
     pub(crate) fn is_premature_candidate(&self, request: &VoteRequest) -> bool {
         self.list_change.as_ref().is_some_and(|change| {
             change.is_growth
@@ -148,7 +150,7 @@ impl Replica {
         }
     }
 
-    /// The offset and epoch of the record to fetch for comparison, until the leader is verified.
+    /// The last local record, while it must be fetched again to compare it with the leader's copy.
     #[inline]
     pub(crate) fn record_to_compare(&self) -> Option<OffsetAndEpoch> {
         let change = self.list_change.as_ref()?;
@@ -191,7 +193,7 @@ impl Replica {
         diverging: OffsetAndEpoch,
     ) -> bool {
         let keeps = self.list_change.as_ref().is_some_and(|change| {
-            // Such a leader was elected by a majority of the previous voters.
+            // A leader from the previous list passed `has_previous_majority`, so it may truncate.
             let is_previous = self.leader().is_some_and(|id| change.previous.contains(&id));
             target < change.kept && !(is_previous && change.is_growth && !change.can_fork)
         });
@@ -208,7 +210,6 @@ impl Replica {
         self.enter_integrity_fault(cx, at);
     }
 
-    /// Notes the voters of a LeaderChange record that was appended.
     pub(crate) fn on_leader_change_record(&mut self, offset: Offset, voters: &[NodeId]) {
         let is_confirmation = self.is_configured_list(voters);
         if let Some(change) = &mut self.list_change {
@@ -216,8 +217,8 @@ impl Replica {
         }
     }
 
-    /// Notes the log start of a verified leader. Once its log no longer has the last batch, a
-    /// successor could not be verified.
+    /// Notes the log start of a verified leader. If retention has deleted its copy of `last_batch`,
+    /// no later leader could be verified, so the new list counts as confirmed.
     pub(crate) fn on_leader_log_start(&mut self, start: Option<Offset>) {
         let Some(change) = &mut self.list_change else { return };
         change.failed_rounds = 0;
@@ -245,7 +246,7 @@ impl Replica {
         let Some(change) = &self.list_change else { return };
         let is_confirmed = change.confirmed_at.is_some_and(|at| at < self.committed)
             || self.voters_offset().is_some_and(|at| at < self.committed);
-        // A step's election state precedes its appends.
+        // If this step already wrote the election state, appends may follow it, so wait a step.
         if is_confirmed && cx.election_write.is_none() && self.may(Permission::Replicate) {
             self.list_change = None;
             self.persist_voter_list(cx);

@@ -139,21 +139,21 @@ impl fmt::Display for VoterSet {
     }
 }
 
-/// Where the voter set and kraft.version come from: control records by offset, or static voters.
+/// The voter sets and kraft.version levels by offset. Static voters apply if no set is recorded.
 ///
-/// Records of the 0-0 checkpoint stand at offset -1, those of another snapshot at the last offset that it contains.
+/// A snapshot's records have the last offset that it covers, which is -1 for the bootstrap one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct VoterHistory {
     static_voters: VoterSet,
     voters: Vec<(Offset, VoterSet)>,
     kraft_versions: Vec<(Offset, KRaftVersion)>,
-    /// What the set is to say of this replica.
+    /// The entry that the voter set should have for this replica.
     me: (NodeId, Voter),
-    /// Whether the latest one says so: asked in each step, and a comparison of endpoints is long.
+    /// Whether the latest set has `me`. Cached to avoid comparing endpoints in every step.
     is_own_entry_current: bool,
 }
 
-/// The offset at which the records of the 0-0 checkpoint count.
+/// The offset assigned to the records of the bootstrap (0-0) checkpoint.
 pub(crate) const BOOTSTRAP_OFFSET: Offset = Offset(-1);
 
 impl VoterHistory {
@@ -163,7 +163,6 @@ impl VoterHistory {
         VoterHistory { static_voters, voters, kraft_versions, me, is_own_entry_current: false }
     }
 
-    /// Whether the recorded set that counts says of this replica what it is to say.
     pub(crate) fn is_own_entry_current(&self) -> bool {
         self.is_own_entry_current
     }
@@ -182,13 +181,13 @@ impl VoterHistory {
         self.voters.last().map(|(offset, _)| *offset)
     }
 
-    /// The set that counted for what is below this end.
+    /// The voter set in effect for a log that ends at `end`.
     pub(crate) fn voters_at(&self, end: Offset) -> &VoterSet {
         let below = self.voters.iter().rfind(|(offset, _)| *offset < end);
         below.map_or(&self.static_voters, |(_, set)| set)
     }
 
-    /// Whether the latest set, which lacks this replica, may come to nothing, and one before it that has it count after all.
+    /// Whether this replica's removal is uncommitted, so a truncation could make it a voter again.
     pub(crate) fn may_need(&self, replica: &ReplicaKey, committed: Offset) -> bool {
         let Some((latest, set)) = self.voters.last() else { return false };
         *latest >= committed
@@ -197,7 +196,7 @@ impl VoterHistory {
                 || self.recorded_in(committed, *latest).any(|(_, set)| set.contains(replica)))
     }
 
-    /// The sets that are recorded in this part of the log.
+    /// The voter sets recorded at the offsets `from..to`.
     pub(crate) fn recorded_in(
         &self,
         from: Offset,
@@ -212,12 +211,11 @@ impl VoterHistory {
         self.kraft_versions.last().map_or(KRaftVersion(0), |(_, version)| *version)
     }
 
-    /// The offset of the record that it comes from.
     pub(crate) fn kraft_version_offset(&self) -> Option<Offset> {
         self.kraft_versions.last().map(|(offset, _)| *offset)
     }
 
-    /// Whether a VotersRecord makes configured static voters meaningless.
+    /// Whether a Voters record overrides configured static voters.
     pub(crate) fn ignores_static_voters(&self) -> bool {
         !self.voters.is_empty() && !self.static_voters.is_empty()
     }
@@ -231,7 +229,7 @@ impl VoterHistory {
         self.kraft_versions.push((offset, version));
     }
 
-    /// The records that counted for what is below this end, as a snapshot has them: none below kraft.version 1.
+    /// The control records for a snapshot that ends at `end`. Empty at kraft.version 0.
     pub(crate) fn control_at(&self, end: Offset) -> Vec<ControlRecord> {
         fn at<T>(history: &[(Offset, T)], end: Offset) -> Option<&T> {
             let below = history.partition_point(|(offset, _)| *offset < end);
@@ -243,7 +241,7 @@ impl VoterHistory {
         core::iter::once(ControlRecord::KRaftVersion(*version)).chain(voters).collect()
     }
 
-    /// A snapshot up to this end is there: of what it contains the latest entries alone are needed (KIP-853).
+    /// Drops the history below a snapshot's end, except the entries in effect there (KIP-853).
     pub(crate) fn prune(&mut self, end: Offset) {
         fn prune<T>(history: &mut Vec<(Offset, T)>, end: Offset) {
             let contained = history.partition_point(|(offset, _)| *offset < end);
@@ -253,14 +251,13 @@ impl VoterHistory {
         prune(&mut self.kraft_versions, end);
     }
 
-    /// Forgets all records: a snapshot replaces them.
+    /// Drops the whole history, before a snapshot from the leader is installed.
     pub(crate) fn clear(&mut self) {
         self.voters.clear();
         self.kraft_versions.clear();
         self.check_own_entry();
     }
 
-    /// Forgets what stands at or above the new log end.
     pub(crate) fn truncate(&mut self, to: Offset) {
         self.voters.retain(|(offset, _)| *offset < to);
         self.kraft_versions.retain(|(offset, _)| *offset < to);

@@ -57,7 +57,7 @@ fn start(config: Config, recovered: Recovered) -> Replica {
     replica
 }
 
-/// A static voter whose list has grown to five.
+/// A static voter whose voter list has grown from `count` voters to five.
 fn grown_from(count: u8) -> Replica {
     let recovered = Recovered {
         election: election(voters(count).ids().collect(), None),
@@ -98,7 +98,7 @@ fn guarded(id: u8, guards: &[Guard]) -> Replica {
     replica
 }
 
-/// Gives a replica the occasion for an action, and returns whether the replica takes it.
+/// Triggers the action that needs `permission`, and returns whether the replica performs it.
 fn is_observed(permission: Permission, guards: &[Guard]) -> bool {
     let mut replica = guarded(if permission == Join { 4 } else { 1 }, guards);
     let (now, later) = (Instant::default(), Instant::default() + Duration::from_secs(60));
@@ -155,7 +155,7 @@ fn is_observed(permission: Permission, guards: &[Guard]) -> bool {
 fn a_replica_does_exactly_what_no_active_guard_forbids() {
     let pairs = Guard::ALL.iter().flat_map(|a| Guard::ALL.map(|b| vec![*a, b]));
     for guards in pairs.chain([vec![]]) {
-        // One kind of repair or list change replaces another.
+        // Two kinds of repair, or of list change, exclude each other: only the last stays active.
         let active: Vec<Guard> = guarded(1, &guards).guards().collect();
         assert_eq!(active.is_empty(), guards.is_empty());
         for permission in PERMISSIONS {

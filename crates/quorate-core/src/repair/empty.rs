@@ -16,12 +16,12 @@ use crate::role::Role;
 use crate::rpc::Handled;
 
 impl Replica {
-    /// Whether this replica does not know yet if it joins a cluster or helps to create one.
+    /// Whether this replica started empty, and does not know yet if the cluster already exists.
     pub(crate) fn is_empty_voter(&self) -> bool {
         self.repair.as_ref().is_some_and(|repair| repair.loss == Loss::Unknown)
     }
 
-    /// Whether to tell another empty voter that this one has no records either.
+    /// Whether to grant this pre-vote, to tell another empty voter that this log is empty too.
     pub(crate) fn confirms_empty_log(&self, request: &VoteRequest) -> bool {
         self.is_empty_voter() && request.pre_vote && request.log_end.offset == Offset::ZERO
     }
@@ -33,13 +33,14 @@ impl Replica {
         } else if self.unconfirmed_voters().next().is_none() && self.may(Permission::Replicate) {
             match self.epoch {
                 Epoch(0) => self.end_empty_wait(cx),
-                // A lost directory can have voted in this epoch.
+                // If this directory replaces a lost one, the node may have voted in this epoch.
                 _ => self.skip_epochs(cx, 1),
             }
         }
     }
 
-    /// The other voters get an election timeout to finish, or a leader would send them into repair.
+    /// Ends the repair in a new cluster. The campaign waits an election timeout, because a voter
+    /// that learns of a leader before finishing its own check would need a full repair.
     fn end_empty_wait(&mut self, cx: &mut Context<'_>) {
         self.repair = None;
         let deadline = self.is_eligible().then(|| self.fresh_election_deadline(cx.now));

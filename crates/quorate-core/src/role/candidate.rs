@@ -1,14 +1,14 @@
-//! Candidate: has voted for itself in a new epoch and asks for votes.
+//! Candidate: has voted for itself in a new epoch, and requests votes.
 
 use super::Tally;
 use crate::ids::Instant;
 
-/// Asks for votes until it leads, or until its time is over: a lost election is waited out, so that
-/// losers do not collide again (KAFKA-18345).
+/// A candidate that has lost still waits for its random election timeout, so that the losers do not
+/// split the vote again (KAFKA-18345). `turns.rs` can shorten the wait.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Candidate {
     pub(crate) tally: Tally,
     pub(crate) election_deadline: Instant,
-    /// Whether a candidate with a shorter log, or an equal log and a higher id, has asked for votes.
+    /// Another candidate of this epoch has a less up-to-date log, or an equal log and a higher id.
     pub(crate) has_worse_rival: bool,
 }

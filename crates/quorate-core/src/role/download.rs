@@ -1,6 +1,6 @@
-//! A snapshot on its way from the leader (KIP-630): it belongs to the follower that asked for it, and ends with that role.
+//! A follower's snapshot download (KIP-630), which any role change cancels.
 //!
-//! One slice at a time is asked for, and the next one when storage is at the last, so that no more than two are in memory.
+//! The next chunk is requested once storage is writing the last, so at most two are in memory.
 
 use alloc::format;
 use alloc::string::String;
@@ -13,22 +13,22 @@ use crate::message::SnapshotSlice;
 pub(crate) struct Download {
     pub(crate) id: OffsetAndEpoch,
     pub(crate) began: Instant,
-    /// So many bytes have come.
+    /// The number of bytes received.
     pub(crate) position: u64,
-    /// Of so many; known from the first slice on.
+    /// The snapshot's size in bytes, known from the first chunk on.
     pub(crate) size: Option<u64>,
-    /// So many of them are written.
+    /// The number of bytes that storage has accepted. Never above `position`.
     stored: u64,
-    /// A slice was asked for last, and not a mere sign of life.
+    /// The latest FetchSnapshot requested a chunk, and was not a zero-byte keep-alive.
     pub(crate) awaits_chunk: bool,
-    /// When that was.
     pub(crate) requested_at: Instant,
 }
 
-/// A snapshot that came and could not be stored, or was damaged: it is not asked for again at once, all of it each time.
+/// Delays the next download after a snapshot was corrupt or could not be stored, because each retry
+/// transfers the whole snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct DownloadBackoff {
-    /// Which, as long as it was always the same: then that one may be damaged, and another is worth a try at once.
+    /// Set while all failures concern one snapshot. It may be corrupt, so others are not delayed.
     only: Option<OffsetAndEpoch>,
     times: u32,
     until: Instant,
@@ -38,7 +38,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 impl DownloadBackoff {
-    /// It failed now, and it or an earlier one may have before: the pause doubles each time until one is installed.
+    /// Records a failed download. The backoff doubles each time, until a snapshot is installed.
     pub(crate) fn again(
         before: Option<DownloadBackoff>,
         id: OffsetAndEpoch,
@@ -54,17 +54,16 @@ impl DownloadBackoff {
         }
     }
 
-    /// Whether it is too early to ask for this one.
+    /// Whether the download of snapshot `id` must still wait.
     pub(crate) fn holds_back(&self, id: OffsetAndEpoch, now: Instant) -> bool {
         now < self.until && self.only.is_none_or(|only| only == id)
     }
 }
 
-/// Why a slice is not taken.
 pub(crate) enum Mismatch {
-    /// The answer is odd; another may be right.
+    /// The chunk's position or length is invalid. The request can be retried.
     Chunk(String),
-    /// What has come so far is not of this snapshot.
+    /// The snapshot's size changed, so the bytes received so far must be discarded.
     Size(String),
 }
 
@@ -81,7 +80,7 @@ impl Download {
         }
     }
 
-    /// Whether something of it was handed to storage.
+    /// Whether storage has been given a chunk.
     pub(crate) fn has_begun(&self) -> bool {
         self.size.is_some()
     }
@@ -90,7 +89,7 @@ impl Download {
         self.size == Some(self.position)
     }
 
-    /// Whether nothing can be asked for until storage has done its part.
+    /// Whether storage has yet to accept the last chunk, or to verify the complete snapshot.
     pub(crate) fn waits_for_storage(&self) -> bool {
         self.is_complete() || self.stored < self.position
     }
@@ -99,7 +98,7 @@ impl Download {
         self.stored = self.stored.max(through.min(self.position));
     }
 
-    /// Takes the next slice, if it is that.
+    /// Checks that a chunk continues the download, and advances the position.
     pub(crate) fn accept(&mut self, chunk: &SnapshotSlice) -> Result<(), Mismatch> {
         let SnapshotSlice { position, size, bytes } = chunk;
         if let Some(known) = self.size
@@ -107,7 +106,7 @@ impl Download {
         {
             return Err(Mismatch::Size(format!("the size changed from {known} to {size} bytes")));
         }
-        // The wire has signed numbers.
+        // FetchSnapshot encodes sizes and positions as int64.
         let is_possible = i64::try_from(*size).is_ok_and(|size| size > 0);
         let end = u64::try_from(bytes.len()).ok().and_then(|len| position.checked_add(len));
         match end.filter(|end| is_possible && *position == self.position && end <= size) {

@@ -1,30 +1,29 @@
-//! Follower: fetches from the leader of its epoch.
+//! Follower: fetches from its epoch's leader. `hints.rs` defines hint, handover and early round.
 
 use super::{Download, EarlyRound};
 use crate::ids::{Endpoint, Endpoints, Instant, NodeId, Offset};
 use crate::io::SnapshotWrite;
 
-/// So many new connections are tried at once.
+/// The number of consecutive connection resets that are retried without backoff.
 const MAX_RECONNECTS: u32 = 2;
 
-/// Fetches from `leader` until it stays silent for the fetch timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Follower {
     pub(crate) leader: NodeId,
-    /// Never empty.
+    /// The leader's endpoints. Never empty.
     pub(crate) endpoints: Endpoints,
     /// The address to use while the advertised one is unreachable.
     pub(crate) fallback: Option<Endpoint>,
     pub(crate) fetch_deadline: Instant,
-    /// A leader that we have fetched from is alive: we refuse PreVotes against it (KIP-996).
+    /// The leader has served a fetch and counts as alive, so pre-votes are rejected (KIP-996).
     has_fetched: bool,
-    /// The leader said that its epoch is over.
+    /// The leader has sent EndQuorumEpoch.
     handed_over: bool,
-    /// How often the leader's connection was reset since it last answered.
+    /// The number of connection resets since the leader last responded.
     resets: u32,
-    /// When to campaign before the fetch deadline: the leader has handed over, or its host refuses connections.
+    /// When to begin an early round, after EndQuorumEpoch or a refused connection to the leader.
     early_at: Option<Instant>,
-    /// How many rounds of pre-votes that has led to in vain.
+    /// The number of early rounds lost since the leader last responded or resigned.
     early_rounds: u32,
     /// The leader comes from `quorum-state` and has not responded since the start.
     pub(crate) is_resumed: bool,
@@ -32,7 +31,7 @@ pub(crate) struct Follower {
     pub(crate) has_timed_out: bool,
     /// When to campaign after the fetch timeout; see `turns.rs`.
     pub(crate) turn_at: Option<Instant>,
-    /// Its last answer came at once and brought nothing.
+    /// The last Fetch returned at once without progress. A second such Fetch causes a backoff.
     pub(crate) was_idle: bool,
     /// The snapshot that is fetched instead of records.
     pub(crate) download: Option<Download>,
@@ -40,10 +39,10 @@ pub(crate) struct Follower {
     pub(crate) is_behind: bool,
     /// The latest read index from this leader. It can overtake the high watermark of a Fetch.
     pub(crate) read_index: Option<Offset>,
-    /// When the leader may be told what the voter set is to say of this replica.
+    /// The earliest time to send the next request that adds or updates this replica's voter entry.
     pub(crate) update_voter_at: Instant,
-    /// Below kraft.version 1: this leader knows this replica's directory and what it supports; and when it may be told, since
-    /// nothing waits for it.
+    /// At kraft.version 0: this leader accepted, or does not support, this voter's UpdateRaftVoter.
+    /// The request is not urgent, so it waits until `static_update_at`.
     pub(crate) has_updated_leader: bool,
     pub(crate) static_update_at: Instant,
 }
@@ -81,13 +80,13 @@ impl Follower {
         }
     }
 
-    /// Gives up the snapshot that is fetched, if there is one: what storage is to be told.
+    /// Cancels any snapshot download, and returns the write that deletes its partial file.
     pub(crate) fn abandon_download(&mut self) -> Option<SnapshotWrite> {
         let download = self.download.take().filter(Download::has_begun)?;
         Some(SnapshotWrite::Abandon { id: download.id })
     }
 
-    /// The leader answered a Fetch. An answer that was on its way when it resigned changes nothing.
+    /// Restarts the fetch timeout after a successful fetch, unless the leader has since resigned.
     pub(crate) fn on_fetched(&mut self, fetch_deadline: Instant) {
         if !self.handed_over {
             self.has_fetched = true;
@@ -101,13 +100,13 @@ impl Follower {
         }
     }
 
-    /// When to campaign, unless the leader answers before.
+    /// When to campaign, unless the leader responds first.
     pub(crate) fn campaign_at(&self) -> Instant {
         let regular = self.turn_at.unwrap_or(self.fetch_deadline);
         self.early_at.map_or(regular, |at| at.min(regular))
     }
 
-    /// What a campaign that begins now returns to, if it begins before the fetch timeout.
+    /// The early round that is due now, if the fetch timeout has not passed yet.
     pub(crate) fn early(&self, now: Instant) -> Option<EarlyRound> {
         let is_early = self.early_at.is_some_and(|at| at <= now) && now < self.fetch_deadline;
         is_early.then(|| EarlyRound {
@@ -117,36 +116,37 @@ impl Follower {
         })
     }
 
-    /// The connection to a leader that had answered on it was reset: whether to try a new one at once. That one may still
-    /// reach a listener that is about to be closed, and is then reset too.
+    /// Counts a connection reset, and returns whether to reconnect without backoff. The first retry
+    /// can reach a dying leader's listener just before it closes, and be reset too.
     pub(crate) fn on_reset(&mut self) -> bool {
         self.resets = self.resets.saturating_add(1);
         (self.has_fetched || self.is_resumed) && self.resets <= MAX_RECONNECTS
     }
 
-    /// Whether a refused connection is a hint, and after how many rounds in vain: the leader has answered before, and no
-    /// campaign is due already.
+    /// The number of lost early rounds, if a refused connection is a hint: the leader has responded
+    /// before or comes from `quorum-state`, and no early round is scheduled yet.
     pub(crate) fn refusal_hint(&self) -> Option<u32> {
         let is_first = self.is_resumed && self.early_at.is_none();
         let is_next = self.early_rounds > 0 && self.early_at.is_none();
         (self.has_fetched || is_first || is_next).then_some(self.early_rounds)
     }
 
-    /// The leader's host refuses connections: the leader is dead, as far as can be seen from here.
+    /// Presumes the leader dead after a refused connection, and schedules an early round.
     pub(crate) fn on_refused(&mut self, campaign_at: Instant) {
         self.has_fetched = false;
         self.early_at = Some(self.early_at.map_or(campaign_at, |at| at.min(campaign_at)));
     }
 
-    /// Whether the leader may hold our Fetch. Not the first: until it is answered, nobody hears from us that this leader lives.
+    /// Whether the leader may delay its Fetch response. The first Fetch must return at once,
+    /// because this follower grants pre-votes until it has a response.
     ///
-    /// Differs from Kafka, whose followers grant pre-votes against an idle leader for as long as it holds their first Fetch.
+    /// Differs from Kafka, whose followers grant pre-votes while an idle leader holds that Fetch.
     pub(crate) fn allows_long_poll(&self) -> bool {
         self.has_fetched
     }
 
-    /// Back from an early round that was not won, as if it had not been. One more begins at this time; without it, when the
-    /// leader's host refuses a connection again, or at the fetch timeout.
+    /// Restores the state from before a lost early round. The next round begins at `campaign_at`
+    /// or, if that is `None`, after another refused connection or the fetch timeout.
     pub(crate) fn on_early_round_lost(&mut self, early: EarlyRound, campaign_at: Option<Instant>) {
         self.fetch_deadline = early.fetch_deadline;
         self.handed_over = early.handed_over;
@@ -154,24 +154,23 @@ impl Follower {
         self.early_at = campaign_at;
     }
 
-    /// Whether the leader has answered, and is not silent since.
     pub(crate) fn has_fetched(&self) -> bool {
         self.has_fetched
     }
 
-    /// When a leader that answered before counts as silent; none once it does.
+    /// When the leader will stop counting as alive, or `None` if it does not count as alive now.
     pub(crate) fn silent_at(&self) -> Option<Instant> {
         self.has_fetched.then_some(self.fetch_deadline)
     }
 
-    /// The leader did not answer for the fetch timeout, and this replica cannot campaign itself: it lets others. Without
-    /// this a quorum whose other voters are too few would never elect anybody.
+    /// Starts to grant pre-votes after the fetch timeout. Otherwise a follower that does not
+    /// campaign would block every election that needs its vote.
     pub(crate) fn on_silent(&mut self) {
         self.has_fetched = false;
     }
 
-    /// The leader resigned, and lets us campaign at this time; and again, if that is in vain, until the fetch deadline.
-    /// Rounds that hints led to before count no more, but those of a hand-over that is told again do.
+    /// Handles EndQuorumEpoch: campaigns at `campaign_at`, and retries until `fetch_deadline`. Only
+    /// the first such request resets the backoff between early rounds.
     pub(crate) fn on_handed_over(&mut self, campaign_at: Instant, fetch_deadline: Instant) {
         if !self.handed_over {
             self.early_rounds = 0;
@@ -182,10 +181,10 @@ impl Follower {
         self.fetch_deadline = fetch_deadline;
     }
 
-    /// Whether a PreVote may be granted: the leader was never fetched from, is silent, or has resigned.
+    /// Whether the leader has not served a fetch yet, is presumed dead, or has resigned.
     ///
-    /// Differs from Kafka, whose followers refuse after EndQuorumEpoch too, and so lose the first round of a
-    /// hand-over (KAFKA-20895).
+    /// Differs from Kafka, whose followers reject pre-votes even after EndQuorumEpoch, so that the
+    /// successor loses its first round (KAFKA-20895).
     pub(crate) fn can_grant_pre_vote(&self) -> bool {
         !self.has_fetched || self.handed_over
     }

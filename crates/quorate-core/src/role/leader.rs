@@ -1,4 +1,6 @@
-//! Leader: appends, counts who holds what, and proves to itself that a majority still follows.
+//! Leader: tracks the replicas' progress, check-quorum, and pending requests.
+//!
+//! A *parked* Fetch is a long poll that waits for new data, as in Kafka's fetch purgatory.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
@@ -16,39 +18,40 @@ use crate::rpc::EndpointProbes;
 use crate::transfer::{Transfer, TransferError};
 use crate::voters::VoterSet;
 
-/// Observers that have not fetched for so long are forgotten.
+/// An observer is forgotten after this time without a Fetch.
 const OBSERVER_SESSION: Duration = Duration::from_secs(300);
 
-/// So many observers are remembered at the most.
+/// The limit on tracked observers. Beyond it, the one with the oldest Fetch is evicted.
 const MAX_OBSERVERS: usize = 4096;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Leader {
-    /// The offset of this epoch's first record. The high watermark is known once it lies above (Raft §5.4.2).
+    /// The offset of this epoch's first record. Nothing commits until it does (Raft §5.4.2).
     pub(crate) epoch_start: Offset,
     me: ReplicaKey,
     voters: BTreeMap<NodeId, Progress>,
     observers: BTreeMap<ReplicaKey, Progress>,
     /// A sole static voter is stopping, and only serves its observers.
     pub(crate) is_draining: bool,
-    /// Voters other than this one that were heard from since the last majority, ascending.
+    /// The other voters that have fetched since check-quorum last saw a majority, sorted by id.
     fetched_voters: Vec<NodeId>,
     pub(crate) check_quorum_deadline: Instant,
     pub(crate) begin_quorum_deadline: Instant,
     pub(crate) parked: VecDeque<Parked>,
     pub(crate) open: OpenBatch,
-    /// The ends of this epoch's batches that are not committed, with their lengths.
+    /// The end offset and size in bytes of each uncommitted batch of this epoch.
     uncommitted: VecDeque<(Offset, usize)>,
     uncommitted_bytes: usize,
-    /// Where the voters' ends are sorted; empty but for its memory.
+    /// A scratch buffer that saves `held_by_majority` an allocation. Empty between calls.
     ends: Vec<Option<Offset>>,
-    /// The change of the voters that is under way: one at a time.
+    /// The voter change in progress. KIP-853 allows one at a time.
     pub(crate) change: Option<Change>,
     /// The progress towards the target in the latest Voters record; see ADR 12.
     pub(crate) reassignment: Option<Reassignment>,
     /// An AlterQuorum request that waits for the previous voter change.
     pub(crate) target_request: Option<TargetRequest>,
-    /// Below kraft.version 1, what static voters have said of themselves: their entries in the first set of the log.
+    /// At kraft.version 0: the static voters, with the details from their UpdateRaftVoter requests.
+    /// The upgrade to kraft.version 1 writes this set as the first Voters record.
     pub(crate) volatile_voters: Option<VoterSet>,
     pub(crate) identities: Identities,
     pub(crate) endpoint_probes: EndpointProbes,
@@ -59,16 +62,15 @@ pub(crate) struct Leader {
     pub(crate) transfer_failure: Option<TransferError>,
 }
 
-/// A change of the voters (KIP-853).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Change {
-    /// Who waits for the outcome, and of what; nobody once the answer was given, or where the leader itself wants it.
+    /// The request to respond to. `None` after the response, or if the leader began the change.
     pub(crate) client: Option<(RequestId, ChangeKind)>,
     pub(crate) deadline: Instant,
     pub(crate) stage: Stage,
 }
 
-/// What was asked for.
+/// The RPC that requested a change, which selects the response type. `Target` is AlterQuorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ChangeKind {
     Add,
@@ -79,22 +81,22 @@ pub(crate) enum ChangeKind {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Stage {
-    /// The new voter is asked what it supports.
+    /// The leader checks the new voter's kraft.version range with ApiVersions.
     Probe(AddVoterRequest),
-    /// The new set is in the log at this offset, and not committed.
+    /// The new voter set is in the log at this offset, and is not committed yet.
     Appended(Offset),
 }
 
-/// A way to other voters, step by step.
+/// An AlterQuorum in progress, which adds or removes one voter per step to reach `target`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Reassignment {
     pub(crate) target: BTreeSet<NodeId>,
-    /// When it was asked for, or its last step began: who has not fetched since may have just died.
+    /// When the reassignment or its last step began. Only later fetches show that a voter is alive.
     pub(crate) since: Instant,
-    /// When the next step is tried, and what it waited for last time.
+    /// When to try the next step. `waits_for` is the reason why the last attempt was blocked.
     pub(crate) next_at: Instant,
     pub(crate) waits_for: Option<String>,
-    /// The observer whose addition began last. If that failed, the others go first.
+    /// The observer that the leader last tried to add. After a failure, others are tried first.
     pub(crate) last_tried: Option<NodeId>,
 }
 
@@ -113,23 +115,22 @@ pub(crate) struct TargetRequest {
     pub(crate) deadline: Instant,
 }
 
-/// How far a replica has come.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 struct Progress {
     end: Option<Offset>,
     last_fetch: Option<Instant>,
     last_caught_up: Option<Instant>,
     leader_end_at_fetch: Offset,
-    /// When it first repeated a Fetch that should have brought records; zero if it is advancing.
-    /// An `Option` would enter the hash of the protocol state.
+    /// When the replica first repeated a fetch offset although records were available; zero if it
+    /// is advancing. An `Option` would make this diagnostic affect the replica's hash.
     stuck_since: Instant,
-    /// Where an observer listens, if it says so.
+    /// The endpoints from an observer's Fetch, if it sent any.
     endpoints: Endpoints,
-    /// With which directory it fetched last: a static voter has any.
+    /// The directory id in the latest Fetch. It can change for a static voter.
     directory: Option<DirectoryId>,
 }
 
-/// A stretch of time that ends now.
+/// The period of length `time` that ends at `now`, in which a Fetch counts as recent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
     pub(crate) now: Instant,
@@ -142,7 +143,7 @@ impl Window {
     }
 }
 
-/// A Fetch that waits for news.
+/// A Fetch that waits for new records, a new high watermark, or the time `until`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Parked {
     pub(crate) id: RequestId,
@@ -186,8 +187,8 @@ impl Leader {
         }
     }
 
-    /// Notes a Fetch of another replica, which acknowledges all below its offset.
-    /// Returns what a voter had acknowledged before, if it now acknowledges less.
+    /// Records a Fetch, which acknowledges all records below its offset. Returns the previous
+    /// offset if a voter's fetch offset has decreased.
     pub(crate) fn on_fetch(
         &mut self,
         now: Instant,
@@ -235,7 +236,8 @@ impl Leader {
         self.observers.get(observer)?.end
     }
 
-    /// Notes a Fetch that acknowledges nothing. A static voter may come with a new disk, which has nothing of the old one.
+    /// Handles a Fetch that does not match the leader's log. If a static voter has a new directory,
+    /// its progress is reset, because the new disk lacks what the old one acknowledged.
     pub(crate) fn on_mismatch(&mut self, replica: ReplicaKey, voters: &VoterSet) {
         if let Some(progress) = self.voters.get_mut(&replica.id)
             && voters.contains(&replica)
@@ -245,7 +247,7 @@ impl Leader {
         }
     }
 
-    /// Notes that a voter is alive; a majority of them restarts the check-quorum timer (KIP-595).
+    /// Counts a voter's fetch for check-quorum. A majority restarts the timer (KIP-595).
     pub(crate) fn on_heard(&mut self, replica: ReplicaKey, voters: &VoterSet, deadline: Instant) {
         if replica.id == self.me.id || !voters.contains(&replica) {
             return;
@@ -260,7 +262,7 @@ impl Leader {
         }
     }
 
-    /// The largest offset that a majority holds, this leader's own part counted up to where it is durable.
+    /// The largest offset that a majority has replicated. The leader counts only its durable log.
     pub(crate) fn held_by_majority(
         &mut self,
         voters: &VoterSet,
@@ -279,7 +281,7 @@ impl Leader {
         held
     }
 
-    /// Voters that have not fetched of late, to whom the leader announces itself.
+    /// The voters that have not fetched within `silence`, and so need a BeginQuorumEpoch.
     pub(crate) fn silent_voters(
         &self,
         now: Instant,
@@ -294,7 +296,7 @@ impl Leader {
             .map(|(id, _)| *id)
     }
 
-    /// The other voters, those that have come furthest first.
+    /// The preferred successors for EndQuorumEpoch: the other voters, highest fetch offset first.
     pub(crate) fn successors(&self, me: NodeId, voters: &VoterSet) -> Vec<ReplicaKey> {
         let mut successors: Vec<(Option<Offset>, ReplicaKey)> = voters
             .ids()
@@ -308,8 +310,8 @@ impl Leader {
         successors.into_iter().map(|(_, key)| key).collect()
     }
 
-    /// Another voter set counts from here on: progress is kept, whichever side a replica is on now, and a majority of the new
-    /// set has all its time to be heard from.
+    /// Switches to a new voter set. Replicas keep their progress when they move between voters and
+    /// observers. The check-quorum timer restarts, to give the new majority a full timeout.
     pub(crate) fn on_voters(
         &mut self,
         before: &VoterSet,
@@ -337,12 +339,12 @@ impl Leader {
         self.voters.get(&voter)?.end
     }
 
-    /// Whether a transfer or a shutdown holds back the open batch.
+    /// Whether a leadership transfer or a shutdown has paused appends.
     pub(crate) fn is_paused(&self) -> bool {
         self.is_draining || self.transfer.as_ref().is_some_and(|transfer| transfer.is_paused)
     }
 
-    /// The live voters that have repeated one Fetch for `limit`, with its offset and first repeat.
+    /// The live voters stuck at one fetch offset for `limit`, with that offset and the start time.
     pub(crate) fn stuck_voters(
         &self,
         window: Window,
@@ -356,7 +358,7 @@ impl Leader {
         })
     }
 
-    /// The directory with which a voter fetched last, if it said so.
+    /// The directory id in a voter's latest Fetch, if it had one.
     pub(crate) fn fetches_with(&self, voter: NodeId) -> Option<DirectoryId> {
         self.voters.get(&voter).and_then(|progress| progress.directory)
     }
@@ -367,14 +369,14 @@ impl Leader {
         observers.any(|it| window.includes(it.last_fetch) && it.end.is_some_and(|at| at < end))
     }
 
-    /// Whether this observer has fetched of late, and had all that the leader had.
+    /// Whether this observer has fetched, and was caught up with the leader, within the window.
     pub(crate) fn is_caught_up(&self, observer: &ReplicaKey, window: &Window) -> bool {
         self.observers.get(observer).is_some_and(|progress| {
             window.includes(progress.last_fetch) && window.includes(progress.last_caught_up)
         })
     }
 
-    /// Observers that have fetched of late and say where they listen.
+    /// The observers that can be added by id: they recently sent a directory id and endpoints.
     pub(crate) fn candidates(
         &self,
         window: Window,
@@ -387,18 +389,17 @@ impl Leader {
         observers.map(|(key, progress)| (*key, &progress.endpoints))
     }
 
-    /// Whether a voter lives: it has fetched of late, or is the leader.
+    /// Whether a voter is the leader, or has fetched within the window.
     pub(crate) fn is_live(&self, voter: NodeId, window: &Window) -> bool {
         voter == self.me.id
             || self.voters.get(&voter).is_some_and(|progress| window.includes(progress.last_fetch))
     }
 
-    /// How many of these voters live.
     pub(crate) fn live_voters(&self, voters: &VoterSet, window: &Window) -> usize {
         voters.ids().filter(|id| self.is_live(*id, window)).count()
     }
 
-    /// Whether a voter lives, and an observer with its id does too.
+    /// Whether a live voter and a live observer share this node id.
     pub(crate) fn has_duplicate(&self, voter: NodeId, window: &Window) -> bool {
         let mut observers = self.observers.iter();
         self.is_live(voter, window)
@@ -425,12 +426,11 @@ impl Leader {
         self.uncommitted_bytes
     }
 
-    /// Whether a voter waits for records.
     pub(crate) fn has_parked_voter(&self, voters: &VoterSet) -> bool {
         self.parked.iter().any(|parked| voters.contains(&parked.request.replica))
     }
 
-    /// Voters and observers with their progress; forgets observers that are long gone.
+    /// Returns the progress of the voters and of the observers, after dropping expired observers.
     pub(crate) fn describe(
         &mut self,
         now: Instant,

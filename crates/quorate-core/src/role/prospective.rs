@@ -1,45 +1,43 @@
-//! Prospective: asks for pre-votes (KIP-996). Shares the tally with Candidate.
+//! Prospective: requests pre-votes (KIP-996). Candidate uses the same `Tally`.
 
 use alloc::collections::BTreeMap;
 
 use crate::ids::{Endpoints, Instant, NodeId};
 use crate::voters::VoterSet;
 
-/// Asks who would vote for it, and keeps what it knows of the leader meanwhile.
+/// Keeps the last known leader, in order to follow it again if the pre-vote is lost.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Prospective {
-    /// The last known leader of the epoch.
     pub(crate) leader: Option<NodeId>,
-    /// That leader's endpoints, if they are known.
+    /// The endpoints of `leader`, or empty if they are unknown.
     pub(crate) endpoints: Endpoints,
     pub(crate) tally: Tally,
     pub(crate) election_deadline: Instant,
-    /// What this round returns to, if it began before the fetch timeout.
     pub(crate) early: Option<EarlyRound>,
     /// How often the round has restarted for another voter's pre-vote; see `turns.rs`.
     pub(crate) restarts: u32,
 }
 
-/// What a round of pre-votes returns to that a hint or a hand-over has led to, and not the fetch timeout.
+/// A pre-vote round that EndQuorumEpoch or a refused connection started before the fetch timeout
+/// (`hints.rs`). Holds the follower state to restore if the round is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct EarlyRound {
-    /// When the leader would have counted as silent.
     pub(crate) fetch_deadline: Instant,
-    /// How many such rounds there have been, this one included.
+    /// The number of consecutive early rounds, including this one.
     pub(crate) rounds: u32,
-    /// The leader said that its epoch is over; else it refused connections, and may live.
+    /// The leader sent EndQuorumEpoch. If false, it only refused a connection, and may be alive.
     pub(crate) handed_over: bool,
 }
 
 impl Prospective {
-    /// The leader resigned while we ask for pre-votes: if they are not won, another round comes soon, however many a hint
-    /// has led to before.
+    /// Handles EndQuorumEpoch during a pre-vote. If the round is lost, the retry comes soon,
+    /// because the backoff from earlier refused connections is reset.
     pub(crate) fn on_handed_over(&mut self, fetch_deadline: Instant) {
         let rounds = self.early.filter(|early| early.handed_over).map_or(1, |early| early.rounds);
         self.early = Some(EarlyRound { fetch_deadline, rounds, handed_over: true });
     }
 
-    /// Whether a hint alone has led to this round: the leader may live.
+    /// Whether only a refused connection started this round, so that the leader may be alive.
     pub(crate) fn is_hinted(&self) -> bool {
         self.early.is_some_and(|early| !early.handed_over)
     }
@@ -49,17 +47,17 @@ impl Prospective {
     }
 }
 
-/// The votes of one round, over the voters at its begin.
+/// The votes of one round, over the voter set at its start. `None` means no response yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Tally(BTreeMap<NodeId, Option<bool>>);
 
 impl Tally {
-    /// A fresh round, in which this nominee votes for itself.
+    /// Starts a round in which `me`, if it is a voter, votes for itself.
     pub(crate) fn new(me: NodeId, voters: &VoterSet) -> Tally {
         Tally(voters.ids().map(|id| (id, (id == me).then_some(true))).collect())
     }
 
-    /// Counts an answer. One from a node that is no voter of this round is nobody's vote.
+    /// Records a response. Nodes outside this round's voter set are ignored.
     pub(crate) fn record(&mut self, voter: NodeId, granted: bool) {
         if let Some(vote) = self.0.get_mut(&voter) {
             *vote = Some(granted);
@@ -80,7 +78,7 @@ impl Tally {
         possible < self.majority()
     }
 
-    /// Whether the voters that have rejected this nominee could elect another.
+    /// Whether the voters that rejected this replica are enough to elect another candidate.
     pub(crate) fn is_rejected_by_majority(&self) -> bool {
         self.0.values().filter(|vote| **vote == Some(false)).count() >= self.majority()
     }

@@ -1,14 +1,14 @@
-//! Resigned: led this epoch, and nobody will lead the rest of it.
+//! Resigned: has given up the leadership. The rest of the epoch has no leader.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::ids::{Instant, NodeId, ReplicaKey};
 
-/// Sends EndQuorumEpoch to every voter until each has answered, or its time is over.
+/// Sends EndQuorumEpoch to each other voter until it responds or the election timeout passes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Resigned {
-    /// Who should succeed, best first; empty after a restart.
+    /// The preferred successors, best first. Empty after a restart.
     pub(crate) preferred: Vec<ReplicaKey>,
     /// The target of a leadership transfer.
     pub(crate) target: Option<NodeId>,

@@ -2,10 +2,10 @@
 
 use crate::ids::{Instant, NodeId};
 
-/// Looks for a leader at the bootstrap servers; a voter campaigns when its time is over.
+/// Looks for the leader at the bootstrap servers. A voter campaigns at its election timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Unattached {
-    /// The leader, where its endpoints are not known.
+    /// The leader, if its id is known but its endpoints are not.
     pub(crate) leader: Option<NodeId>,
     /// When to campaign; never for observers.
     pub(crate) election_deadline: Option<Instant>,
