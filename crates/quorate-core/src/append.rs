@@ -237,7 +237,7 @@ impl Replica {
         let mut last = base;
         for (i, record) in records.into_iter().enumerate() {
             last = base.plus(i);
-            self.read_control(cx.now, last, record);
+            self.apply_control(cx.now, last, record);
         }
         self.on_log_grown(cx);
         last
@@ -261,7 +261,7 @@ impl Replica {
     }
 
     /// Applies a control record. Voters and kraft.version take effect before they commit (KIP-853).
-    pub(crate) fn read_control(&mut self, now: Instant, offset: Offset, record: ControlRecord) {
+    pub(crate) fn apply_control(&mut self, now: Instant, offset: Offset, record: ControlRecord) {
         match record {
             ControlRecord::KRaftVersion(version) => self.voters.add_kraft_version(offset, version),
             ControlRecord::Voters(set) => {

@@ -43,7 +43,7 @@ pub enum Guard {
 pub(crate) enum Permission {
     /// Send requests, and take records and commits from a leader.
     Replicate,
-    /// Fetch under its own id, and so count towards the high watermark and check-quorum.
+    /// Fetch under its own id, so that its offset counts towards the high watermark.
     Acknowledge,
     /// Accept BeginQuorumEpoch, which confirms the leader's reads (`read.rs`).
     Confirm,

@@ -81,7 +81,7 @@ impl Replica {
         }
         match kind {
             RequestKind::Vote => self.on_vote_unreachable(cx, peer, why),
-            RequestKind::ApiVersions => self.on_probe_unreachable(cx, peer, why),
+            RequestKind::ApiVersions => self.on_api_versions_failed(cx, peer, why),
             _ => {}
         }
     }
@@ -122,7 +122,7 @@ impl Replica {
         let time = self.delay_unit() * ROUND_DELAYS;
         let left = early.fetch_deadline.since(now);
         now + if early.handed_over {
-            left.min(time * doubled(early.rounds - 1))
+            left.min(time * backoff_factor(early.rounds - 1))
         } else {
             time.min(left / 2)
         }
@@ -132,7 +132,7 @@ impl Replica {
     pub(crate) fn return_from_early_round(&mut self, now: Instant, early: EarlyRound) {
         let campaign_at = early.handed_over.then(|| {
             let unit = self.delay_unit();
-            now + unit * doubled(early.rounds - 1) + self.rng.up_to(unit / 2)
+            now + unit * backoff_factor(early.rounds - 1) + self.rng.up_to(unit / 2)
         });
         if let Role::Follower(role) = &mut self.role {
             role.on_early_round_lost(early, campaign_at);
@@ -156,13 +156,13 @@ impl Replica {
         let rank = others.take_while(|id| *id < self.config.node).count();
         let backoff = match rounds {
             0 => Duration::ZERO,
-            rounds => unit * doubled(rounds),
+            rounds => unit * backoff_factor(rounds),
         };
         let in_turn = unit * u32::try_from(rank).unwrap_or(u32::MAX);
         backoff + unit / 4 + in_turn + self.rng.up_to(unit / 4)
     }
 }
 
-fn doubled(times: u32) -> u32 {
+fn backoff_factor(times: u32) -> u32 {
     1 << times.min(MAX_DOUBLINGS)
 }

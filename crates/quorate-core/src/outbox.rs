@@ -44,9 +44,9 @@ pub(crate) struct Outbox {
     /// The moving average of the write latency.
     write_time: Duration,
     /// The shortest round trip time measured in the current role, if any.
-    shortest: Option<Duration>,
-    /// The round trip estimate from the previous role, used until `shortest` is known.
-    shortest_before: Duration,
+    min_round_trip: Option<Duration>,
+    /// The round trip estimate from the previous role, used until `min_round_trip` is known.
+    previous_round_trip: Duration,
 }
 
 /// The state of a destination. One that has no entry is ready.
@@ -114,8 +114,8 @@ impl Hash for Outbox {
             last_correlation: _,
             slots,
             write_time: _,
-            shortest: _,
-            shortest_before: _,
+            min_round_trip: _,
+            previous_round_trip: _,
         } = self;
         let ahead = |write: &WriteId| write.0.saturating_sub(durable.0);
         (ahead(last_write), ahead(last_election), unfinished.len(), held.len()).hash(state);
@@ -235,16 +235,16 @@ impl Outbox {
         cx.output.messages.push(message);
     }
 
-    /// Sends the messages that waited for writes up to `through`. `is_prompt` means that the report
+    /// Sends the messages that waited for writes up to `through`. `is_sample` means that the report
     /// was not delayed, and so is a valid sample of the write latency.
-    pub(crate) fn on_durable(&mut self, cx: &mut Context<'_>, through: WriteId, is_prompt: bool) {
-        assert!(through <= self.last_write, "{through:?} was never asked for");
+    pub(crate) fn on_durable(&mut self, cx: &mut Context<'_>, through: WriteId, is_sample: bool) {
+        assert!(through <= self.last_write, "{through:?} was never requested");
         self.durable = self.durable.max(through);
         while let Some((id, since)) = self.unfinished.front().copied() {
             if id > through {
                 break;
             }
-            if is_prompt {
+            if is_sample {
                 // A moving average over eight writes or so.
                 self.write_time = (self.write_time * 7 + cx.now.since(since)) / 8;
             }
@@ -264,12 +264,13 @@ impl Outbox {
 
     /// Records the round trip time of a response that the peer did not delay on purpose.
     pub(crate) fn note_round_trip(&mut self, time: Duration) {
-        self.shortest = Some(self.shortest.map_or(time, |shortest| shortest.min(time)));
+        self.min_round_trip =
+            Some(self.min_round_trip.map_or(time, |min_round_trip| min_round_trip.min(time)));
     }
 
     /// Estimates the network round trip as the shortest sample, since samples can include waiting.
     pub(crate) fn round_trip(&self) -> Duration {
-        self.shortest.unwrap_or(self.shortest_before)
+        self.min_round_trip.unwrap_or(self.previous_round_trip)
     }
 
     pub(crate) fn holds_messages(&self) -> bool {
@@ -285,8 +286,8 @@ impl Outbox {
     /// the previous role's requests (KIP-595).
     pub(crate) fn forget_requests(&mut self) {
         self.slots.clear();
-        self.shortest_before = self.round_trip();
-        self.shortest = None;
+        self.previous_round_trip = self.round_trip();
+        self.min_round_trip = None;
         self.held.retain(|(_, message)| matches!(message, Message::Response { .. }));
     }
 

@@ -82,7 +82,7 @@ pub struct Replica {
 }
 
 /// The lower bound on the configured timeouts and the retry backoff.
-const SHORTEST_TIME: Duration = Duration::from_millis(1);
+const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Shutdown {
@@ -224,7 +224,7 @@ impl Replica {
             &mut config.request_timeout,
             &mut config.retry_backoff,
         ] {
-            *time = (*time).max(SHORTEST_TIME);
+            *time = (*time).max(MIN_TIMEOUT);
         }
         if config.static_voters.is_empty() && config.bootstrap_servers.is_empty() {
             return Err(StartError::NoPeers);
@@ -524,9 +524,9 @@ impl Replica {
         // Exclude misleading samples from the write latency: a leader may get `Durable` late (see
         // `waits_for_disk`), and a very slow write may span a pause of the process.
         let is_stalled = |since| cx.now.since(since) > self.config.fetch_timeout;
-        let is_prompt = !matches!(self.role, Role::Leader(_))
+        let is_sample = !matches!(self.role, Role::Leader(_))
             && !self.outbox.oldest_unfinished().is_some_and(is_stalled);
-        self.outbox.on_durable(cx, through, is_prompt);
+        self.outbox.on_durable(cx, through, is_sample);
         self.log.on_durable(through);
         self.advance_high_watermark(cx);
     }

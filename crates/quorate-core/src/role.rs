@@ -266,7 +266,7 @@ impl Replica {
     /// Differs from Kafka, where a leader that becomes Unattached leaves Fetch requests waiting.
     fn leave_leader(&mut self, cx: &mut Context<'_>, leader: Leader) {
         for parked in leader.parked {
-            self.refuse_fetch(cx, &parked);
+            self.fail_parked_fetch(cx, &parked);
         }
         self.fail_change(cx, leader.change);
         self.fail_target_request(cx, leader.target_request);

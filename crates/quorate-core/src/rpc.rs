@@ -142,13 +142,13 @@ impl Replica {
         };
         // Sample the round trip time, except where the leader may have delayed the response on
         // purpose, as for a long-polling Fetch. A snapshot chunk's time mostly reflects its size.
-        let is_prompt = match kind {
+        let is_sample = match kind {
             RequestKind::Fetch => !may_be_held || self.has_progressed(&before),
             RequestKind::FetchSnapshot | RequestKind::Join => false,
             _ => true,
         };
         if let Some(sent) = sent
-            && is_prompt
+            && is_sample
         {
             self.outbox.note_round_trip(cx.now.since(sent));
         }
@@ -368,8 +368,8 @@ impl Replica {
                 return Handled::Done;
             }
         }
-        let is_mine = current.leader == Some(self.config.node);
-        if is_mine && self.is_election_state_lost() {
+        let names_self = current.leader == Some(self.config.node);
+        if names_self && self.is_election_state_lost() {
             // This replica led that epoch before it lost its state. The others elect a successor.
             return Handled::BackOff;
         }
@@ -380,14 +380,15 @@ impl Replica {
         if contradicts && let Some(other) = current.leader {
             self.raise_conflicting_leader(cx.now, current.epoch, other);
         }
-        if contradicts || (is_mine && !matches!(self.role, Role::Leader(_) | Role::Resigned(_))) {
+        if contradicts || (names_self && !matches!(self.role, Role::Leader(_) | Role::Resigned(_)))
+        {
             let (epoch, leader) = (current.epoch, current.leader.unwrap_or(self.config.node));
             let what =
                 format!("the response wrongly names node {leader} {NAMED_AS_LEADER} {epoch}");
             self.report_invalid(cx, Some(from), what);
             return Handled::BackOff;
         }
-        if is_mine && current.epoch > self.epoch {
+        if names_self && current.epoch > self.epoch {
             self.report_invalid(
                 cx,
                 Some(from),

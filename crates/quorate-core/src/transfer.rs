@@ -117,7 +117,7 @@ pub(crate) struct Transfer {
     target: ReplicaKey,
     began: Instant,
     /// The log end when the transfer began.
-    began_at: Offset,
+    initial_end: Offset,
     /// The BeginQuorumEpoch round (`read.rs`) that proves the target and a majority reachable.
     round: u64,
     /// The deadline of the whole transfer. `deadline` is that of the current step.
@@ -160,7 +160,7 @@ impl Replica {
         leader.transfer = Some(Transfer {
             target,
             began: now,
-            began_at: self.log.end(),
+            initial_end: self.log.end(),
             round: leader.rounds.join_next(),
             limit: now + timeout,
             deadline: now + timeout.min(self.config.request_timeout),
@@ -188,7 +188,7 @@ impl Replica {
         let (held, end) = (leader.acknowledged(target.id), self.log.end());
         if responds && !transfer.is_paused {
             transfer.deadline = transfer.limit;
-            if has_fetched && held >= Some(transfer.began_at) && leader.change.is_none() {
+            if has_fetched && held >= Some(transfer.initial_end) && leader.change.is_none() {
                 transfer.is_paused = true;
                 transfer.deadline = transfer.limit.min(cx.now + self.config.fetch_timeout);
             }

@@ -186,7 +186,7 @@ impl Replica {
 
     /// Whether a truncation to `target` would remove records that the previous voters may have
     /// committed. If so, the leader is refused.
-    pub(crate) fn keeps_log(
+    pub(crate) fn refuse_truncation(
         &mut self,
         cx: &mut Context<'_>,
         target: Offset,

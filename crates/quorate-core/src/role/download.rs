@@ -39,7 +39,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 impl DownloadBackoff {
     /// Records a failed download. The backoff doubles each time, until a snapshot is installed.
-    pub(crate) fn again(
+    pub(crate) fn after_failure(
         before: Option<DownloadBackoff>,
         id: OffsetAndEpoch,
         now: Instant,

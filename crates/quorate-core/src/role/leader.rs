@@ -248,7 +248,12 @@ impl Leader {
     }
 
     /// Counts a voter's fetch for check-quorum. A majority restarts the timer (KIP-595).
-    pub(crate) fn on_heard(&mut self, replica: ReplicaKey, voters: &VoterSet, deadline: Instant) {
+    pub(crate) fn note_contact(
+        &mut self,
+        replica: ReplicaKey,
+        voters: &VoterSet,
+        deadline: Instant,
+    ) {
         if replica.id == self.me.id || !voters.contains(&replica) {
             return;
         }
@@ -359,7 +364,7 @@ impl Leader {
     }
 
     /// The directory id in a voter's latest Fetch, if it had one.
-    pub(crate) fn fetches_with(&self, voter: NodeId) -> Option<DirectoryId> {
+    pub(crate) fn fetch_directory(&self, voter: NodeId) -> Option<DirectoryId> {
         self.voters.get(&voter).and_then(|progress| progress.directory)
     }
 

@@ -119,7 +119,7 @@ impl Replica {
     }
 
     /// Fails the addition because the ApiVersions request to the new voter failed.
-    pub(crate) fn on_probe_unreachable(
+    pub(crate) fn on_api_versions_failed(
         &mut self,
         cx: &mut Context<'_>,
         from: NodeId,

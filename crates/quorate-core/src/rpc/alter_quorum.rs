@@ -20,7 +20,7 @@ use crate::role::{ChangeKind, Reassignment, Role, Stage, TargetRequest};
 use crate::voters::VoterSet;
 
 /// The delay before a blocked reassignment step is retried.
-const PAUSE: Duration = Duration::from_millis(100);
+const STEP_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Replica {
     /// The target of the reassignment in progress, according to this replica's log. Like the voter
@@ -149,7 +149,7 @@ impl Replica {
         }
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(reassignment) = &mut leader.reassignment else { return };
-        reassignment.next_at = cx.now + PAUSE;
+        reassignment.next_at = cx.now + STEP_RETRY_DELAY;
         let voters: BTreeSet<NodeId> = self.voters.voters().ids().collect();
         let mut steps = plan(&voters, &reassignment.target, Some(self.config.node));
         // An observer that fetches but cannot be reached must not hold up the others.

@@ -29,7 +29,7 @@ const GRACE_TIMEOUTS: u32 = 5;
 /// A leader's probes, by the destination id of each.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(crate) struct EndpointProbes {
-    waiting: BTreeMap<NodeId, Waiting>,
+    waiting: BTreeMap<NodeId, PendingUpdate>,
     /// The first and the latest of each voter's consecutive failures.
     failures: BTreeMap<NodeId, (Instant, Instant)>,
 }
@@ -43,7 +43,7 @@ impl core::hash::Hash for EndpointProbes {
 
 /// An UpdateRaftVoter request whose probe is in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Waiting {
+pub(super) struct PendingUpdate {
     pub(super) id: RequestId,
     pub(super) via: Via,
     pub(super) request: UpdateVoterRequest,
@@ -51,7 +51,12 @@ pub(super) struct Waiting {
 
 impl Replica {
     /// Probes the endpoint `at`, unless the voter's previous request is still waiting.
-    pub(super) fn probe_endpoint(&mut self, cx: &mut Context<'_>, update: Waiting, at: Endpoint) {
+    pub(super) fn probe_endpoint(
+        &mut self,
+        cx: &mut Context<'_>,
+        update: PendingUpdate,
+        at: Endpoint,
+    ) {
         let voter = update.request.voter;
         // Use a separate destination id: the voter's node id stands for its recorded endpoint.
         let position = self.voters.voters().ids().take_while(|id| *id != voter.id).count();

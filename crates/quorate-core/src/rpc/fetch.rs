@@ -54,7 +54,7 @@ impl Replica {
         if let Err(error) = self.check_fetcher(cx.now, &fetch.request) {
             return self.reject_fetch(cx, &fetch, error);
         }
-        self.drop_older_fetch(cx, &fetch);
+        self.complete_previous_fetch(cx, &fetch);
         let outcome = self.position(&fetch.request);
         let has_missed_commit = self.may_have_missed_commit(&fetch.request);
         if let FetchOutcome::Records(_) = outcome {
@@ -68,7 +68,7 @@ impl Replica {
             let linger = if is_urgent { Duration::ZERO } else { self.config.high_watermark_linger };
             fetch.until = fetch.until.min(cx.now + linger);
         }
-        if has_records(&outcome) || fetch.until <= cx.now {
+        if must_respond_now(&outcome) || fetch.until <= cx.now {
             self.respond_to_fetch(cx, &fetch, outcome);
         } else {
             self.park(cx, fetch);
@@ -147,7 +147,7 @@ impl Replica {
             let voters = self.voters.voters();
             let (replica, offset) = (request.replica, request.offset);
             let before = leader.on_fetch(cx.now, request, self.log.end(), voters);
-            leader.on_heard(replica, voters, deadline);
+            leader.note_contact(replica, voters, deadline);
             if let Some(before) = before {
                 let what = format!(
                     "voter {replica} fetches from offset {offset} after acknowledging up to \
@@ -203,7 +203,7 @@ impl Replica {
     }
 
     /// Completes the sender's previous parked Fetch. A replica waits only for its latest Fetch.
-    fn drop_older_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked) {
+    fn complete_previous_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked) {
         let replica = fetch.request.replica;
         if replica.id.is_replica() {
             self.release_parked(cx, |parked| parked.request.replica == replica);
@@ -270,7 +270,7 @@ impl Replica {
     }
 
     /// Rejects a parked Fetch because this replica is no longer the leader.
-    pub(crate) fn refuse_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked) {
+    pub(crate) fn fail_parked_fetch(&mut self, cx: &mut Context<'_>, fetch: &Parked) {
         self.reject_fetch(cx, fetch, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
 
@@ -328,7 +328,7 @@ impl Replica {
 }
 
 /// Whether the outcome has records, a diverging epoch or a snapshot id, and so is sent at once.
-fn has_records(outcome: &FetchOutcome<LogRange>) -> bool {
+fn must_respond_now(outcome: &FetchOutcome<LogRange>) -> bool {
     match outcome {
         FetchOutcome::Records(range) => range.from < range.to,
         FetchOutcome::Diverging(_) | FetchOutcome::Snapshot(_) => true,

@@ -30,7 +30,7 @@ impl Replica {
             let deadline = cx.now + self.config.check_quorum_timeout();
             let voters = self.voters.voters();
             if let Role::Leader(leader) = &mut self.role {
-                leader.on_heard(request.replica, voters, deadline);
+                leader.note_contact(request.replica, voters, deadline);
             }
         }
         let response = FetchSnapshotResponse {

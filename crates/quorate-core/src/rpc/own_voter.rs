@@ -98,9 +98,10 @@ impl Replica {
             handled => return handled,
         }
         // An older leader does not support the request at kraft.version 0, and does not need it.
-        let is_taken = matches!(response.error, ErrorCode::NONE | ErrorCode::UNSUPPORTED_VERSION);
+        let is_accepted =
+            matches!(response.error, ErrorCode::NONE | ErrorCode::UNSUPPORTED_VERSION);
         if let Role::Follower(role) = &mut self.role
-            && is_taken
+            && is_accepted
         {
             role.has_updated_leader = true;
         }

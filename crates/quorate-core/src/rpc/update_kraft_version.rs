@@ -74,7 +74,7 @@ impl Replica {
                 )),
                 (reported, _)
                     if leader
-                        .fetches_with(id)
+                        .fetch_directory(id)
                         .is_some_and(|directory| reported != Some(directory)) =>
                 {
                     Some(format!(

@@ -1,7 +1,7 @@
 //! UpdateRaftVoter: a voter tells its leader where it listens and what it supports (KIP-853).
 
 use super::add_voter::is_valid_voter;
-use super::endpoint_probe::Waiting;
+use super::endpoint_probe::PendingUpdate;
 use crate::ids::{Endpoint, Instant};
 use crate::io::RequestId;
 use crate::message::{ErrorCode, Response, UpdateVoterRequest, UpdateVoterResponse, Via};
@@ -20,7 +20,7 @@ impl Replica {
         via: &Via,
         request: UpdateVoterRequest,
     ) {
-        let update = Waiting { id, via: via.clone(), request };
+        let update = PendingUpdate { id, via: via.clone(), request };
         match self.new_endpoint(&update.request).cloned() {
             Some(endpoint) if self.check_update(cx.now, &update.request).is_ok() => {
                 self.probe_endpoint(cx, update, endpoint);
@@ -44,7 +44,7 @@ impl Replica {
     }
 
     /// Applies an update whose endpoint works. The checks are repeated, since a probe takes time.
-    pub(super) fn complete_update(&mut self, cx: &mut Context<'_>, update: &Waiting) {
+    pub(super) fn complete_update(&mut self, cx: &mut Context<'_>, update: &PendingUpdate) {
         let checked = self.check_update(cx.now, &update.request);
         if checked.is_ok() {
             self.update_voter(cx, update.request.clone());
@@ -55,7 +55,7 @@ impl Replica {
     pub(super) fn respond_to_update(
         &mut self,
         cx: &mut Context<'_>,
-        update: &Waiting,
+        update: &PendingUpdate,
         error: ErrorCode,
     ) {
         let response = UpdateVoterResponse { error, current: self.current_leader(&update.via) };
@@ -88,7 +88,7 @@ impl Replica {
         let must_wait = match &self.role {
             // Differs from Kafka, which trusts any directory id and may record a nonexistent voter.
             Role::Leader(leader) if !version.is_reconfigurable() => {
-                leader.fetches_with(voter.id).is_some_and(|known| voter.directory != Some(known))
+                leader.fetch_directory(voter.id).is_some_and(|known| voter.directory != Some(known))
             }
             _ => {
                 self.voters.voters().find(voter.id) != Some(&entry(request.clone()))
@@ -112,7 +112,7 @@ impl Replica {
         }
         let deadline = cx.now + self.config.check_quorum_timeout();
         if let Role::Leader(leader) = &mut self.role {
-            leader.on_heard(voter, self.voters.voters(), deadline);
+            leader.note_contact(voter, self.voters.voters(), deadline);
         }
     }
 }

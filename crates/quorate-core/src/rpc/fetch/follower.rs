@@ -192,7 +192,7 @@ impl Replica {
             self.enter_integrity_fault(cx, diverging);
             return Handled::BackOff;
         }
-        if self.keeps_log(cx, target, diverging) {
+        if self.refuse_truncation(cx, target, diverging) {
             return Handled::BackOff;
         }
         self.outbox.write(cx, Write::Truncate { to: target });
@@ -286,7 +286,7 @@ impl Replica {
             );
             self.log.append(write, batch.epoch, batch.base, batch.end);
             for (offset, record) in batch.control {
-                self.read_control(cx.now, offset, record);
+                self.apply_control(cx.now, offset, record);
             }
         }
         if let Some(what) = rejected {

@@ -144,8 +144,8 @@ impl Replica {
             }
             // Double the chunk size if that should still take less than half the request timeout.
             if took < self.config.request_timeout / 4 {
-                let doubled = self.chunk_bytes.saturating_mul(2);
-                self.chunk_bytes = doubled.min(self.config.fetch_snapshot_max_bytes);
+                let backoff_factor = self.chunk_bytes.saturating_mul(2);
+                self.chunk_bytes = backoff_factor.min(self.config.fetch_snapshot_max_bytes);
             }
         }
         if let Role::Follower(role) = &mut self.role {
@@ -269,7 +269,7 @@ impl Replica {
                 self.report_invalid(cx, leader, format!("snapshot {id}: {what}"));
                 cx.output.snapshot_writes.push(SnapshotWrite::Abandon { id });
                 self.download_backoff =
-                    Some(DownloadBackoff::again(self.download_backoff, id, cx.now));
+                    Some(DownloadBackoff::after_failure(self.download_backoff, id, cx.now));
                 if let Some(leader) = leader
                     && !self.outbox.is_fetching()
                 {
@@ -307,7 +307,7 @@ impl Replica {
         self.voters.clear();
         let last = Offset(id.offset.0.saturating_sub(1));
         for record in received.control {
-            self.read_control(cx.now, last, record);
+            self.apply_control(cx.now, last, record);
         }
         self.voters.prune(id.offset);
         self.was_voter |= was_static && self.voters.voters_offset().is_some();
