@@ -90,9 +90,9 @@ kinds! {
     WrongAddress = "wrong-address",
     /// A node runs with a different directory than the voter set records.
     ReplacedDirectory = "replaced-directory",
-    /// A node has lost data and does not vote until a leader has restored it.
+    /// A node has lost synced data, and does not vote until its [repair](crate::repair) ends.
     UnderRepair = "under-repair",
-    /// A voter fetches and is behind, but does not advance.
+    /// A running voter does not fetch, or is behind and its fetch offset does not advance.
     StuckVoter = "stuck-voter",
     /// A voter that never campaigns rejects candidates because its log is longer.
     ElectionBlocked = "election-blocked",
@@ -128,7 +128,7 @@ kinds! {
     NoLeader = "no-leader",
     /// No controller responds to a tool.
     NoController = "no-controller",
-    /// A tool cannot examine a node or an address.
+    /// A tool gets no response from some nodes or addresses, so its diagnosis is incomplete.
     NotExamined = "not-examined",
     /// The registration of a node that is not running prevents a feature upgrade.
     StaleRegistration = "stale-registration",
@@ -136,9 +136,10 @@ kinds! {
     RetiredVoter = "retired-voter",
     /// The thread that runs a node's state machine makes no progress.
     StalledApply = "stalled-apply",
-    /// A node's service cannot replay the log.
+    /// A controller cannot replay a metadata record, so it cannot be the active controller.
     MetadataError = "metadata-error",
-    /// A node keeps its log from the voters of a changed `controller.quorum.voters`.
+    /// After an edit of `controller.quorum.voters`, a node refuses to follow the leader, or cannot
+    /// be elected, because committed records could otherwise be lost.
     ChangedVoterList = "changed-voter-list",
     /// A node has auto-join enabled, but does not join because it was removed from the voters.
     RemovedVoter = "removed-voter",
@@ -146,7 +147,7 @@ kinds! {
     InvalidConfig = "invalid-config",
     /// A broker was repeatedly fenced early although it was alive.
     FalseFencing = "false-fencing",
-    /// A node admits or trusts more than a Java controller with the same settings.
+    /// A node skips a security check that a Java controller with the same settings applies.
     WeakSecurity = "weak-security",
     /// The voters of a static quorum have different ids in `controller.quorum.voters`.
     VoterListsDiffer = "voter-lists-differ",

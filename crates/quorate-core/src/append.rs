@@ -73,7 +73,7 @@ fn control_record_len(offset_delta: usize, record: &ControlRecord) -> usize {
                     .sum();
                 4 + 16 + compact(voter.endpoints.len()) + endpoints + 2 + 2 + 1 + 1
             };
-            // The target is a tagged field: a three-byte tag, the size, the epoch and the ids.
+            // A reassignment's target is a tagged field: three-byte tag, size, epoch and voter ids.
             let target_len = voters.target().map_or(0, |target| {
                 let len = 4 + 4 * target.voters().len();
                 3 + compact(len - 1) + len

@@ -132,7 +132,7 @@ impl Replica {
     }
 
     /// Supplies the log's last batch. `read` returns the batch that contains an offset, and runs
-    /// only if the static voter list has changed. Call this between a start and the first step.
+    /// only if `controller.quorum.voters` has changed. Call this before the first step.
     #[doc(hidden)]
     pub fn load_last_batch(&mut self, read: impl FnOnce(Offset) -> Option<Bytes>) {
         let batch = self.record_to_compare().and_then(|record| read(record.offset));

@@ -27,11 +27,11 @@ pub enum Guard {
     Repair(Loss),
     /// Disaster recovery has replaced this replica's quorum with a new one (`retired.rs`).
     Retired,
-    /// The static voter list was edited (`voter_list.rs`). The replica keeps its records, and an
-    /// election in a grown list also needs a majority of the previous voters.
+    /// `controller.quorum.voters` was edited (`voter_list.rs`). The replica protects its log from
+    /// truncation. If the list only grew, an election also needs a majority of the previous voters.
     ChangedVoterList,
-    /// The edited voter list lets the new voters write a separate log, and this replica has not yet
-    /// compared its log with the current leader's.
+    /// An edit of `controller.quorum.voters` lets the added voters write a separate log, and this
+    /// replica has not yet compared its log with the current leader's.
     UnverifiedHistory,
     /// The log is empty and no bootstrap server has responded (`identity.rs`). A campaign could
     /// create a second quorum beside an existing one.
@@ -41,7 +41,8 @@ pub enum Guard {
 /// An action that a guard can forbid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permission {
-    /// Send requests, and take records and commits from a leader.
+    /// Send requests, and accept records and the high watermark from a leader. A resigned leader
+    /// sends EndQuorumEpoch even without this permission.
     Replicate,
     /// Fetch under its own id, so that its offset counts towards the high watermark.
     Acknowledge,

@@ -35,7 +35,7 @@ const ROUND_TRIPS: u32 = 4;
 /// The timeout of an early round, in δ. It is short because responses need only one round trip.
 const ROUND_DELAYS: u32 = 5;
 
-/// The limit on the unreachable peers that are tracked for DescribeReplica.
+/// The limit on the unreachable peers that are tracked, for `link.rs` and DescribeReplica.
 const MAX_UNREACHABLE: usize = 32;
 
 /// Caps the exponential backoff between early rounds.

@@ -222,9 +222,10 @@ pub struct ElectionState {
     pub leader: Option<NodeId>,
     /// The candidate that this replica voted for.
     pub voted: Option<ReplicaKey>,
-    /// Selects the file's version: 0, or 1 from kraft.version 1 on.
+    /// Selects the file's format version: 0 at kraft.version 0, and otherwise 1.
     pub kraft_version: KRaftVersion,
-    /// The voters' ids, which version 0 lists for information.
+    /// The voters' ids, which only format version 0 stores. A starting replica uses them to
+    /// recognize a static quorum, and to detect an edit of `controller.quorum.voters`.
     pub voters: Vec<NodeId>,
 }
 
@@ -422,7 +423,7 @@ pub enum Timeout {
     BeginQuorumEpoch,
     /// A Fetch that waits at the leader for new data is due for its response.
     ParkedFetch,
-    /// A voter change or a leadership transfer times out, or a reassignment tries its next step.
+    /// A voter change or a leadership transfer times out, or a reassignment tries its next change.
     VoterChange,
     /// A follower asks the leader to update its voter entry, or to add it as a voter.
     OwnVoter,

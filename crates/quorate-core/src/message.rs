@@ -39,8 +39,8 @@ pub enum Request {
     RemoveVoter(ReplicaKey),
     /// UpdateRaftVoter, key 82.
     UpdateVoter(UpdateVoterRequest),
-    /// ApiVersions, key 18, to check the versions that a new voter supports. The RPC layer
-    /// responds.
+    /// ApiVersions, key 18, to check the kraft.version levels that a new voter supports. The RPC
+    /// layer responds.
     ApiVersions,
     /// UpdateFeatures, key 57, for kraft.version only.
     UpdateKRaftVersion(UpdateKRaftVersionRequest),
@@ -77,8 +77,8 @@ pub enum Response<R: Payload> {
     ApiVersions(Option<(KRaftVersion, KRaftVersion)>),
     /// An UpdateFeatures response.
     UpdateKRaftVersion(Changed),
-    /// An AlterQuorum response: whether the target is committed. The leader's description
-    /// reports the progress.
+    /// An AlterQuorum response: whether the record with the target voter ids is committed. The
+    /// leader's DescribeReplica response reports the progress.
     AlterQuorum(Changed),
     /// A DescribeQuorum response: the replicas' progress, or an error.
     DescribeQuorum(Result<QuorumDescription, ErrorCode>),
@@ -135,7 +135,7 @@ pub struct CurrentLeader {
 /// A request for a vote or pre-vote (KIP-996).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct VoteRequest {
-    /// The intended recipient. Absent below version 1.
+    /// The intended recipient. Absent in version 0 of the Vote RPC.
     pub voter: Option<ReplicaKey>,
     /// The candidate. Its id is not validated.
     pub replica: ReplicaKey,
@@ -161,13 +161,13 @@ pub struct VoteResponse {
 /// A leader's announcement to a voter that is not fetching.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BeginQuorumEpochRequest {
-    /// The intended recipient. Absent below version 1.
+    /// The intended recipient. Absent in version 0 of the BeginQuorumEpoch RPC.
     pub voter: Option<ReplicaKey>,
     /// The leader's id, not validated.
     pub leader: NodeId,
     /// Its epoch.
     pub epoch: Epoch,
-    /// Its endpoints; empty below version 1.
+    /// The leader's endpoints. Empty in version 0 of the BeginQuorumEpoch RPC.
     pub endpoints: Endpoints,
 }
 
@@ -180,7 +180,7 @@ pub struct EndQuorumEpochRequest {
     pub epoch: Epoch,
     /// The preferred successors, best first.
     pub preferred_candidates: Vec<ReplicaKey>,
-    /// The resigning leader's endpoints; empty below version 1 and from Java.
+    /// The resigning leader's endpoints. Empty in version 0 of this RPC, and from a Java leader.
     pub endpoints: Endpoints,
 }
 
@@ -302,7 +302,7 @@ pub enum ControlRecord {
         /// The voters that granted their votes.
         granting: Vec<NodeId>,
     },
-    /// The feature level of the quorum itself.
+    /// The finalized level of the feature `kraft.version` (KIP-853).
     KRaftVersion(KRaftVersion),
     /// The voter set.
     Voters(VoterSet),
@@ -395,7 +395,7 @@ pub struct AddVoterRequest {
     pub ack_when_committed: bool,
 }
 
-/// A voter's request to update its endpoints and supported versions (KIP-853).
+/// A voter's request to update its endpoints and supported kraft.version levels (KIP-853).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct UpdateVoterRequest {
     /// The sender's epoch.
@@ -536,7 +536,7 @@ pub struct VoterChanges {
     pub under_way: Option<String>,
     /// The target voters of an AlterQuorum request.
     pub target: Option<BTreeSet<NodeId>>,
-    /// A human-readable reason why the next step towards the target is blocked.
+    /// A human-readable reason why the reassignment's next voter change is blocked.
     pub waits_for: Option<String>,
     /// The endpoints of observers that may become voters.
     pub observers: BTreeMap<ReplicaKey, Endpoints>,
@@ -566,7 +566,8 @@ pub struct DownloadPace {
     pub left: Option<Duration>,
 }
 
-/// A candidate's view of an election round, for diagnosing a missing leader.
+/// A candidate's view of an election round. The replica uses it to detect a split vote and to
+/// search for moved voters, and tools use it to diagnose a missing leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ElectionRound {
     /// The epoch for which votes were requested.

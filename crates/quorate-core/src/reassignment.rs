@@ -9,11 +9,11 @@ use alloc::vec::Vec;
 
 use crate::ids::{Epoch, NodeId};
 
-/// The maximum size of a target. Each attempt at a step looks for every new voter among all
-/// observers.
+/// The maximum number of voters in a reassignment's target set. It bounds the leader's work: each
+/// attempt to add a voter searches all observers for every voter that is still missing.
 pub(crate) const MAX_TARGET: usize = 64;
 
-/// The target of a reassignment, as a Voters record stores it.
+/// The voter ids that a reassignment is to reach, as a Voters record stores them.
 ///
 /// The target is in effect only while the log ends in the epoch that recorded it. A leader that
 /// does not restate it therefore cancels it, even in a log that a snapshot has replaced.
@@ -51,7 +51,7 @@ pub enum Step {
     Remove(NodeId),
 }
 
-/// All steps from these voters to the target.
+/// The additions and removals, in order, that turn `voters` into `target`.
 pub fn plan(
     voters: &BTreeSet<NodeId>,
     target: &BTreeSet<NodeId>,

@@ -32,9 +32,11 @@ use crate::wording::term;
 
 /// One replica of the quorum.
 ///
-/// Its hash covers the protocol state, for use by the model checker. It excludes instants, the
-/// random number generator, absolute write and request ids, and diagnostics. Replicas that differ
-/// only in those behave alike.
+/// Its hash, for the model checker, omits instants, measured latencies, the random number
+/// generator, absolute write and request ids, and alarms. It also omits two fields that affect
+/// behaviour. `last_round`, the responses in the last election round, decides the early retry after
+/// a split vote and the search for moved voters. `unreachable`, the peers whose last request
+/// failed, decides whether a follower keeps using a bootstrap address for its leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
     pub(crate) config: Config,
@@ -472,7 +474,7 @@ impl Replica {
                     self.on_update_kraft_version(cx, id, request)
                 }
                 Request::AlterQuorum(target) => self.on_alter_quorum(cx, id, target),
-                // The RPC layer normally responds, since the versions do not depend on any state.
+                // The RPC layer normally responds: the supported kraft.version range is a constant.
                 Request::ApiVersions => {
                     let supported = Some(KRaftVersion::SUPPORTED);
                     self.outbox.respond_now(cx, id, Response::ApiVersions(supported));

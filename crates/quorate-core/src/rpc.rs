@@ -301,8 +301,9 @@ impl Replica {
         Ok(())
     }
 
-    /// Changes role on learning a higher epoch, this epoch's leader, or more of that leader's
-    /// endpoints. Returns whether it did.
+    /// Changes role on learning a higher epoch or, unless this replica has led the current one,
+    /// more endpoints of its leader. A leader without an endpoint changes nothing in the same
+    /// epoch. Returns whether there was a transition.
     fn maybe_follow(
         &mut self,
         cx: &mut Context<'_>,

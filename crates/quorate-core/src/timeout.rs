@@ -173,8 +173,8 @@ impl Replica {
         }
         let mut timeout = self.config.shutdown_timeout;
         let window = Window { now: cx.now, time: OBSERVER_DRAIN };
-        // A sole static voter commits alone, and an edited voter list may let its observers elect
-        // the next leader. So it stops appending, and first lets them fetch its whole log.
+        // A sole static voter commits alone, and an edited `controller.quorum.voters` may let its
+        // observers elect the next leader. So it stops appending and lets them fetch its whole log.
         if self.is_only_voter()
             && self.voters_offset().is_none()
             && let Role::Leader(leader) = &mut self.role

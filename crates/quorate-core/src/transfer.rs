@@ -1,4 +1,4 @@
-//! Leadership transfer to a chosen voter (Raft §3.10), with Kafka's own messages.
+//! Leadership transfer (Raft §3.10) to a chosen voter, the *target*, with Kafka's own messages.
 //!
 //! 1. Appends continue until the target has shown that it runs, and holds the records that existed
 //!    when the transfer began.
@@ -6,7 +6,7 @@
 //! 3. Once the whole log is committed and the target holds it, the leader resigns, and names only
 //!    the target as its successor. The other voters then wait for the longest election backoff.
 //!
-//! If a step times out, the leader stays and appends the waiting proposals.
+//! If a phase times out, the leader keeps leading and appends the waiting proposals.
 //!
 //! Differs from Kafka, whose leader resigns only at shutdown, in favour of the longest log.
 
@@ -120,14 +120,14 @@ pub(crate) struct Transfer {
     initial_end: Offset,
     /// The BeginQuorumEpoch round (`read.rs`) that proves the target and a majority reachable.
     round: u64,
-    /// The deadline of the whole transfer. `deadline` is that of the current step.
+    /// The deadline of the whole transfer. `deadline` is that of the current phase.
     limit: Instant,
     pub(crate) deadline: Instant,
     pub(crate) is_paused: bool,
 }
 
 impl Transfer {
-    /// Whether this voter is the target, and has yet to accept the round.
+    /// Whether this voter is the chosen successor, and has yet to accept BeginQuorumEpoch `round`.
     pub(crate) fn awaits(&self, voter: ReplicaKey, rounds: &Rounds) -> bool {
         voter == self.target && rounds.accepted_by(voter) < self.round
     }

@@ -1,4 +1,4 @@
-//! Protects a log against a change of the static voter list.
+//! Protects a log against an edit of the *static voter list*, `controller.quorum.voters`.
 //!
 //! Raft needs every two majorities to overlap, which an edited `controller.quorum.voters` does not
 //! ensure. The new voters can elect a leader that lacks committed records, or even create a second
@@ -27,7 +27,7 @@ use crate::wording::term;
 /// The number of failed pre-votes after which the change raises an alarm.
 const FAILED_ROUNDS: u8 = 2;
 
-/// An edit of the static voter list, until an epoch under the new list is committed in this log.
+/// An edit of `controller.quorum.voters`, until this log commits an epoch under the new list.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ListChange {
     /// The voters under which the log was written. They stay in the stored election state.
@@ -240,25 +240,25 @@ impl Replica {
         }
     }
 
-    /// Stores the new list once the log confirms it.
+    /// Stores the edited `controller.quorum.voters` once the committed log confirms it.
     #[cold]
     pub(crate) fn check_list_change(&mut self, cx: &mut Context<'_>) {
         let Some(change) = &self.list_change else { return };
         let is_confirmed = change.confirmed_at.is_some_and(|at| at < self.committed)
             || self.voters_offset().is_some_and(|at| at < self.committed);
-        // If this step already wrote the election state, appends may follow it, so wait a step.
+        // If this `Replica::step` wrote the election state, appends may follow, so await the next.
         if is_confirmed && cx.election_write.is_none() && self.may(Permission::Replicate) {
             self.list_change = None;
             self.persist_voter_list(cx);
         }
     }
 
-    /// Whether the changed list is the reason why this replica does not follow the leader.
+    /// Whether this replica refuses to follow the leader after a `controller.quorum.voters` edit.
     pub(crate) fn refuses_leader(&self) -> bool {
         self.list_change.as_ref().is_some_and(|change| change.refusal.is_some())
     }
 
-    /// The message of the alarm, if the change keeps this replica out of the quorum.
+    /// The alarm text, if a `controller.quorum.voters` edit blocks following or being elected.
     pub(crate) fn list_change_alarm(&self) -> Option<String> {
         let change = self.list_change.as_ref()?;
         let me = self.config.node;

@@ -46,7 +46,7 @@ pub(crate) struct Leader {
     ends: Vec<Option<Offset>>,
     /// The voter change in progress. KIP-853 allows one at a time.
     pub(crate) change: Option<Change>,
-    /// The progress towards the target in the latest Voters record; see ADR 12.
+    /// The progress towards the target voter set in the latest Voters record; see ADR 12.
     pub(crate) reassignment: Option<Reassignment>,
     /// An AlterQuorum request that waits for the previous voter change.
     pub(crate) target_request: Option<TargetRequest>,
@@ -87,13 +87,13 @@ pub(crate) enum Stage {
     Appended(Offset),
 }
 
-/// An AlterQuorum in progress, which adds or removes one voter per step to reach `target`.
+/// An AlterQuorum in progress, which adds or removes one voter at a time to reach `target`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Reassignment {
     pub(crate) target: BTreeSet<NodeId>,
-    /// When the reassignment or its last step began. Only later fetches show that a voter is alive.
+    /// When the reassignment or its last voter change began. Only later fetches prove liveness.
     pub(crate) since: Instant,
-    /// When to try the next step. `waits_for` is the reason why the last attempt was blocked.
+    /// When to try the next voter change. `waits_for` says why the last attempt was blocked.
     pub(crate) next_at: Instant,
     pub(crate) waits_for: Option<String>,
     /// The observer that the leader last tried to add. After a failure, others are tried first.

@@ -10,7 +10,7 @@ use crate::ids::{Instant, NodeId, ReplicaKey};
 pub(crate) struct Resigned {
     /// The preferred successors, best first. Empty after a restart.
     pub(crate) preferred: Vec<ReplicaKey>,
-    /// The target of a leadership transfer.
+    /// The successor that a leadership transfer has chosen.
     pub(crate) target: Option<NodeId>,
     pub(crate) unacknowledged: BTreeSet<NodeId>,
     pub(crate) election_deadline: Instant,

@@ -19,7 +19,7 @@ use crate::replica::Replica;
 use crate::role::{ChangeKind, Reassignment, Role, Stage, TargetRequest};
 use crate::voters::VoterSet;
 
-/// The delay before a blocked reassignment step is retried.
+/// The delay before a reassignment retries a blocked voter change.
 const STEP_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Replica {
@@ -49,7 +49,7 @@ impl Replica {
         voters.with_target(target.and_then(|target| Target::new(self.epoch, target)))
     }
 
-    /// Sets, replaces or cancels the target. The response follows the commit of its record.
+    /// Sets, replaces or cancels the target voter set. Responds once its record is committed.
     pub(crate) fn on_alter_quorum(
         &mut self,
         cx: &mut Context<'_>,
@@ -64,7 +64,7 @@ impl Replica {
                 "another request to change the target is in progress: retry after it",
             ),
             (Ok(()), Role::Leader(leader)) if self.voters.kraft_version().is_reconfigurable() => {
-                // Abandon a step of the old target that has not reached the log.
+                // Abandon the old reassignment's voter change if it is not in the log yet.
                 leader
                     .change
                     .take_if(|it| it.client.is_none() && matches!(it.stage, Stage::Probe(_)));
@@ -72,13 +72,13 @@ impl Replica {
                 leader.target_request = Some(TargetRequest { id, target, deadline });
                 return;
             }
-            // A static quorum has no target to cancel.
+            // A static quorum has no reassignment to cancel.
             (Ok(()), _) => Changed::DONE,
         };
         self.respond_to_change(cx, Some((id, ChangeKind::Target)), outcome);
     }
 
-    /// Appends the requested target, as soon as a voter change would be allowed.
+    /// Appends the requested target voter ids, as soon as a voter change would be allowed.
     ///
     /// A request that changes nothing gets a record too. Only its commit proves that no newer
     /// leader has another target.
@@ -141,7 +141,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes the next step towards the target, once the last one is committed.
+    /// Starts the reassignment's next voter change, once the last one is committed.
     pub(super) fn continue_reassignment(&mut self, cx: &mut Context<'_>) {
         self.record_target(cx);
         if self.reassignment_deadline().is_none_or(|at| at > cx.now) {
@@ -160,7 +160,7 @@ impl Replica {
         self.note_reassignment(cx.now, outcome);
     }
 
-    /// When the next step is due. `None` during a voter change, a target request or a shutdown.
+    /// When to continue the reassignment. `None` during a voter change, AlterQuorum or shutdown.
     pub(crate) fn reassignment_deadline(&self) -> Option<Instant> {
         let Role::Leader(leader) = &self.role else { return None };
         let is_free =
@@ -218,8 +218,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Starts the first step that is not blocked: a new voter may be down, and a live voter may be
-    /// needed until a dead one is removed. Removals wait until all additions are done.
+    /// Starts the first voter change that is not blocked: a new voter may be down, and a live voter
+    /// may be needed until a dead one is removed. Removals wait until all additions are done.
     fn start_next_step(&mut self, cx: &mut Context<'_>, steps: &[Step]) -> Result<(), Changed> {
         let has_additions = steps.iter().any(|step| matches!(step, Step::Add(_)));
         let mut outcome = Ok(());

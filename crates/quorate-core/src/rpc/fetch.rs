@@ -18,8 +18,8 @@ use crate::reasons::LATE_FETCH;
 use crate::replica::Replica;
 use crate::role::{Parked, Role};
 
-/// The longest time for which a Fetch is parked: its client may be gone, and each step scans all
-/// parked Fetches. Controllers and brokers request 500 ms, and Kafka's clients time out after 30 s.
+/// The longest time for which a Fetch is parked: its client may be gone, and each `Replica::step`
+/// scans all parked Fetches. Replicas request 500 ms, and Kafka's clients time out after 30 s.
 ///
 /// Differs from Kafka, which honours any requested wait, up to 24 days.
 const MAX_WAIT: Duration = Duration::from_secs(30);

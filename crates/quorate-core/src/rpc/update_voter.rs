@@ -1,4 +1,4 @@
-//! UpdateRaftVoter: a voter tells its leader where it listens and what it supports (KIP-853).
+//! UpdateRaftVoter: a voter reports its endpoints and kraft.version range to its leader (KIP-853).
 
 use super::add_voter::is_valid_voter;
 use super::endpoint_probe::PendingUpdate;

@@ -226,7 +226,8 @@ impl Replica {
         }
     }
 
-    /// Starts to record the responses of an election round, for diagnostics and `discovery.rs`.
+    /// Starts to record the responses of an election round. They decide the search for moved voters
+    /// (`discovery.rs`) and the retry after a split vote (`turns.rs`), and appear in diagnostics.
     pub(crate) fn begin_round(&mut self, pre_vote: bool) {
         let others = self.voters.voters().ids().filter(|id| *id != self.config.node);
         self.last_round = Some(ElectionRound {

@@ -213,11 +213,11 @@ impl Replica {
     pub(crate) fn committed_voters(&self) -> Option<VoterSet> {
         let (at, committed) = (self.voters.voters_offset()?, self.high_watermark?);
         let before = self.voters.voters_at(committed);
-        // A record that only sets, restates or cancels a target changes no voter.
+        // A Voters record may change only the target of a reassignment, so compare the voters.
         (at >= committed && before.iter().ne(self.voters.voters().iter())).then(|| before.clone())
     }
 
-    /// Describes the leader's pending change, its target and the observers that it could add.
+    /// Describes the leader's pending voter change, its reassignment and the observers it can add.
     pub(crate) fn voter_changes(&self, now: Instant) -> Option<VoterChanges> {
         let Role::Leader(leader) = &self.role else { return None };
         let under_way = leader.change.as_ref().map(|change| -> String {

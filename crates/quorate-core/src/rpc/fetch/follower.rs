@@ -204,7 +204,7 @@ impl Replica {
     }
 
     /// Returns the offset to truncate to if the leader reports this diverging epoch. The driver
-    /// rejects a response whose target is inside a batch, because logs with a common history
+    /// rejects the response if that offset is inside a batch, because logs with a common history
     /// diverge only at batch boundaries.
     pub fn truncation_target(&self, diverging: OffsetAndEpoch) -> Offset {
         let ours = self.log.end_of_epoch(diverging.epoch);
@@ -237,7 +237,7 @@ impl Replica {
             log_end: self.log.end_and_epoch(),
         };
         self.integrity_fault = Some(fault.clone());
-        // The alarm about a changed voter list has the better explanation.
+        // Omit the event if an edit of `controller.quorum.voters` is the cause: it has an alarm.
         if !self.refuses_leader() {
             cx.output.events.push(Event::IntegrityFault(fault));
         }
