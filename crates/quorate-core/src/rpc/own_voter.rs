@@ -65,7 +65,7 @@ impl Replica {
                 && !self.was_voter
                 && self.removed_at.is_none();
         }
-        // To raise kraft.version, each leader needs a static voter's directory id and level range.
+        // Each new leader needs a static voter's directory id and versions to raise kraft.version.
         is_recorded || !role.has_updated_leader
     }
 
