@@ -70,7 +70,7 @@ pub(super) fn judge(report: &mut Report) {
     for (row, table, figures, least, event) in [
         (Row::Kill, WAITS, &CLIENTS[..], 5.0, Some("Default brokers")),
         (Row::Tuned, WAITS, &CLIENTS, 20.0, Some("Tuned brokers")),
-        (Row::Both, WAITS, &CLIENTS[..2], 5.0, None),
+        (Row::Both, WAITS, &CLIENTS[..2], 10.0, None),
         (Row::Term, WAITS, &CLIENTS[..2], 1.0, None),
         (Row::Silent, TIMELINE, &[KNOWN], 4.0, None),
     ] {
