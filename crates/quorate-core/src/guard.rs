@@ -97,26 +97,25 @@ impl Replica {
     /// The active guards, which are the reasons for all that this replica may not do.
     #[doc(hidden)]
     pub fn guards(&self) -> impl Iterator<Item = Guard> {
-        Guard::ALL.into_iter().filter(|guard| self.is_active(*guard))
+        Guard::ALL.into_iter().filter(|guard| self.has_guard(|active| active == *guard))
     }
 
+    /// Whether an active guard passes `test`.
     #[inline(always)]
-    fn is_active(&self, guard: Guard) -> bool {
-        match guard {
-            Guard::StorageFailed => self.storage_failed,
-            Guard::IntegrityFault => self.integrity_fault.is_some(),
-            Guard::Repair(loss) => self.repair.as_ref().is_some_and(|repair| repair.loss == loss),
-            Guard::Retired => self.retirement.rejected_by.is_some(),
-            Guard::ChangedVoterList => self.list_change.is_some(),
-            Guard::UnverifiedHistory => self.record_to_compare().is_some(),
-            Guard::AwaitingBootstrap => self.awaits_bootstrap(),
-        }
+    fn has_guard(&self, test: impl Fn(Guard) -> bool) -> bool {
+        test(Guard::StorageFailed) && self.storage_failed
+            || test(Guard::IntegrityFault) && self.integrity_fault.is_some()
+            || self.repair.as_ref().is_some_and(|repair| test(Guard::Repair(repair.loss)))
+            || test(Guard::Retired) && self.retirement.rejected_by.is_some()
+            || test(Guard::ChangedVoterList) && self.list_change.is_some()
+            || test(Guard::UnverifiedHistory) && self.record_to_compare().is_some()
+            || test(Guard::AwaitingBootstrap) && self.awaits_bootstrap()
     }
 
     /// Whether every active guard permits an action. Inlining leaves only the relevant tests.
     #[inline(always)]
     pub(crate) fn may(&self, permission: Permission) -> bool {
-        Guard::ALL.iter().all(|guard| guard.permits(permission) || !self.is_active(*guard))
+        !self.has_guard(|guard| !guard.permits(permission))
     }
 
     /// Applies [`Permission::Vote`], with two exceptions. A voter with an empty directory grants
