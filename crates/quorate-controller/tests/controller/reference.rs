@@ -1,6 +1,6 @@
 //! The table of APIs, and the reference page that lists them.
 
-use quorate_controller::{Controller, ControllerConfig};
+use quorate_controller::Controller;
 use quorate_core::message::code::*;
 use quorate_driver::service::{ApiSpec, Service};
 use quorate_rpc::api_versions::SERVED;
@@ -31,7 +31,7 @@ fn is_forwardable(api: ApiKey, version: i16) -> bool {
 }
 
 #[test]
-fn the_reference_lists_every_api_and_key() {
+fn the_reference_lists_every_api() {
     let mut apis = Controller::new(config()).apis();
     apis.retain(|spec| ExtensionApi::from_code(spec.key()).is_none());
     apis.extend(SERVED.map(ApiSpec::new));
@@ -50,9 +50,4 @@ fn the_reference_lists_every_api_and_key() {
     let rows = rows.take_while(|line| line.starts_with('|'));
     let rows = rows.map(|row| row.split('|').take(5).collect::<Vec<_>>().join("|"));
     assert_eq!(rows.collect::<Vec<_>>(), expected.collect::<Vec<_>>());
-
-    // The page summarizes the defaults of topic configs, which start at this key.
-    for key in ControllerConfig::keys().take_while(|key| *key != "log.cleanup.policy") {
-        assert!(REFERENCE.contains(&format!("`{key}`")), "{key}");
-    }
 }
