@@ -1,4 +1,4 @@
-//! The one way to change a running replica: [`Replica::handle`] with a [`Command`].
+//! The entry point for every kind of input: [`Replica::handle`] with a [`Command`].
 //!
 //! [`Input`] is a released enum that cannot grow, so a new kind of input is a variant of
 //! [`Command`]. The other methods here are typed wrappers, which document each command.
@@ -43,12 +43,11 @@ pub enum Reply {
 }
 
 impl Replica {
-    /// Processes one command. It is inlined, so that a wrapper costs nothing.
+    /// Processes one command.
     #[doc(hidden)]
-    #[inline(always)]
     pub fn handle(&mut self, now: Instant, command: Command, output: &mut Output) -> Reply {
         match command {
-            Command::Step(input) => self.on_input(now, input, output),
+            Command::Step(input) => self.step(now, input, output),
             Command::BeginRead => return self.start_read(),
             Command::ReadIndex { epoch, index } => return self.note_read_index(epoch, index),
             Command::BeginTransfer { to, timeout } => {
@@ -74,11 +73,6 @@ impl Replica {
     /// Processes a command that neither reads the time nor produces output.
     fn handle_untimed(&mut self, command: Command) -> Reply {
         self.handle(Instant::default(), command, &mut Output::default())
-    }
-
-    /// Processes one input and adds the resulting work to `output`. `now` must never decrease.
-    pub fn step(&mut self, now: Instant, input: Input, output: &mut Output) {
-        self.handle(now, Command::Step(input), output);
     }
 
     /// Starts to confirm the reads that have begun so far. Returns `None` unless this replica

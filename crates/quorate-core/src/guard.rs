@@ -115,7 +115,10 @@ impl Replica {
     /// Whether every active guard permits an action. Inlining leaves only the relevant tests.
     #[inline(always)]
     pub(crate) fn may(&self, permission: Permission) -> bool {
-        !self.has_guard(|guard| !guard.permits(permission))
+        !self.has_guard(
+            #[inline(always)]
+            |guard| !guard.permits(permission),
+        )
     }
 
     /// Applies [`Permission::Vote`], with two exceptions. A voter with an empty directory grants

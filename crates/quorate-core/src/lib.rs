@@ -9,7 +9,7 @@
 //!
 //! # Reading the source
 //!
-//! 1. `command.rs`: `Replica::handle`, the one entry point that changes a running replica.
+//! 1. `command.rs`: `Replica::handle`, which takes every kind of input.
 //! 2. `replica.rs`: the state, the dispatch of each input, and the work that ends a step.
 //! 3. `role.rs`: the six roles and the transitions between them.
 //! 4. `guard.rs`: the conditions that restrict a replica, and the table of what each permits.

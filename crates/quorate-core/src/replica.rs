@@ -1,4 +1,4 @@
-//! The replica's state, its construction, and the dispatch of each input (`on_input`).
+//! The replica's state, its construction, and the dispatch of each input (`step`).
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -445,7 +445,8 @@ impl Replica {
         self.voters.kraft_version()
     }
 
-    pub(crate) fn on_input(&mut self, now: Instant, input: Input, output: &mut Output) {
+    /// Processes one input and adds the resulting work to `output`. `now` must never decrease.
+    pub fn step(&mut self, now: Instant, input: Input, output: &mut Output) {
         let mut cx = Context { now, output, election_write: None };
         let cx = &mut cx;
         let is_tick = matches!(input, Input::Tick);
