@@ -38,7 +38,7 @@ pub enum Guard {
     AwaitingBootstrap,
 }
 
-/// An action that a guard can forbid.
+/// An action that a [`Guard`], such as failed storage or lost data, can forbid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Permission {
     /// Send requests, and accept records and the high watermark from a leader. A resigned leader

@@ -429,7 +429,7 @@ pub enum Timeout {
     OwnVoter,
     /// A request times out.
     Request,
-    /// The retry backoff for a peer ends.
+    /// Requests may resume: a peer's retry backoff ends, or a throttled Fetch is due.
     Backoff,
     /// A leader's oldest unfinished write is too old.
     StuckWrite,

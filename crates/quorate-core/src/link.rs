@@ -39,7 +39,7 @@ impl Replica {
         }
     }
 
-    /// Returns to the advertised address after a request to the fallback has failed.
+    /// Returns to the leader's advertised address after a request to its bootstrap address failed.
     pub(crate) fn forget_failed_fallback(&mut self) {
         if let Role::Follower(role) = &mut self.role {
             role.fallback.take_if(|_| self.outbox.is_backing_off(role.leader));

@@ -60,7 +60,7 @@ struct VoterRounds {
 }
 
 impl Rounds {
-    /// Requests and returns the next round, for which no BeginQuorumEpoch has been created yet.
+    /// Requests and returns a round that is not sent yet, and so can confirm a read that begins now.
     pub(crate) fn join_next(&mut self) -> u64 {
         // A sole voter confirms a round without sending it.
         self.requested = self.sent.max(self.confirmed) + 1;

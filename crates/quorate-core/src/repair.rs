@@ -29,7 +29,7 @@ use crate::replica::Replica;
 use crate::role::Role;
 use crate::wording::term;
 
-/// The fetch offset of a probe.
+/// A fetch offset beyond any log, to which a leader responds with its log end as the divergence.
 pub const PROBE_OFFSET: Offset = Offset(i64::MAX);
 
 /// A leader serves this replica id, but does not count its fetch offset.
@@ -81,7 +81,7 @@ pub struct RepairStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Repair {
     pub(crate) loss: Loss,
-    /// The leader's log end and epoch, from a probe. The local log must reach it.
+    /// The leader's log end and epoch, from a Fetch at `PROBE_OFFSET`. The local log must reach it.
     target: Option<OffsetAndEpoch>,
     /// The replicas that have reported, since the start, an epoch no higher than the local one.
     confirmed: BTreeSet<NodeId>,
@@ -319,7 +319,7 @@ impl Replica {
 
     fn send_repair_probe(&mut self, cx: &mut Context<'_>, id: NodeId) {
         let endpoint = match &self.role {
-            // The fallback address may reach another node, so it needs a successful Fetch first.
+            // A bootstrap address may reach another node, so it needs a successful Fetch first.
             Role::Follower(role) if role.leader == id && role.has_fetched() => {
                 role.fallback.as_ref().or(self.leader_endpoint())
             }

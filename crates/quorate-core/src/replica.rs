@@ -284,8 +284,9 @@ impl Replica {
         }
         let committed = latest.map_or(Offset::ZERO, |snapshot| snapshot.id.offset);
         let membership = match voters.recorded_in(BOOTSTRAP_OFFSET, committed).last() {
-            // `--standalone` makes any new disk a sole voter. Only the log tells whether this disk
-            // has created the cluster. A disk that has lost only records is not new.
+            // `--standalone` lists any new disk as the sole voter. Take `was_voter` from the log
+            // instead, or a replacement disk would count as removed and never auto-join. A disk
+            // that has lost only records is not new.
             Some((BOOTSTRAP_OFFSET, set)) if set.len() == 1 && loss != Some(Loss::Records) => {
                 voters.recorded_in(Offset::ZERO, recovered.log_end).next()
             }

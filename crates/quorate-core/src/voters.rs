@@ -176,7 +176,8 @@ impl VoterHistory {
         self.voters.last().map_or(&self.static_voters, |(_, set)| set)
     }
 
-    /// The offset of the record that the voter set comes from; absent for static voters.
+    /// The offset of the record that the voter set comes from; absent for static voters. For a set
+    /// from a snapshot, it is the snapshot's end minus one.
     pub(crate) fn voters_offset(&self) -> Option<Offset> {
         self.voters.last().map(|(offset, _)| *offset)
     }

@@ -39,8 +39,8 @@ impl Replica {
         }
     }
 
-    /// Ends the repair in a new cluster. The campaign waits an election timeout, because a voter
-    /// that learns of a leader before finishing its own check would need a full repair.
+    /// Ends the repair in a new cluster. The campaign waits an election timeout, so that the other
+    /// voters can finish too: one that learns of a leader first must assume that it lost its disk.
     fn end_empty_wait(&mut self, cx: &mut Context<'_>) {
         self.repair = None;
         let deadline = self.is_eligible().then(|| self.fresh_election_deadline(cx.now));

@@ -12,7 +12,7 @@ pub(crate) struct Follower {
     pub(crate) leader: NodeId,
     /// The leader's endpoints. Never empty.
     pub(crate) endpoints: Endpoints,
-    /// The address to use while the advertised one is unreachable.
+    /// A bootstrap address of the leader, used while its advertised address is unreachable.
     pub(crate) fallback: Option<Endpoint>,
     pub(crate) fetch_deadline: Instant,
     /// The leader has served a fetch and counts as alive, so pre-votes are rejected (KIP-996).

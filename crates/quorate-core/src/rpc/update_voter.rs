@@ -43,7 +43,7 @@ impl Replica {
             .then_some(endpoint)
     }
 
-    /// Applies an update whose endpoint works. The checks are repeated, since a probe takes time.
+    /// Applies an update after its endpoint was tested. It is validated again, as time has passed.
     pub(super) fn complete_update(&mut self, cx: &mut Context<'_>, update: &PendingUpdate) {
         let checked = self.check_update(cx.now, &update.request);
         if checked.is_ok() {

@@ -213,7 +213,7 @@ impl Replica {
     pub(crate) fn committed_voters(&self) -> Option<VoterSet> {
         let (at, committed) = (self.voters.voters_offset()?, self.high_watermark?);
         let before = self.voters.voters_at(committed);
-        // A Voters record may change only the target of a reassignment, so compare the voters.
+        // Compare only the voters: a `VoterSet` also holds the ids that a reassignment is to reach.
         (at >= committed && before.iter().ne(self.voters.voters().iter())).then(|| before.clone())
     }
 

@@ -144,8 +144,8 @@ impl Replica {
             }
             // Double the chunk size if that should still take less than half the request timeout.
             if took < self.config.request_timeout / 4 {
-                let backoff_factor = self.chunk_bytes.saturating_mul(2);
-                self.chunk_bytes = backoff_factor.min(self.config.fetch_snapshot_max_bytes);
+                let doubled = self.chunk_bytes.saturating_mul(2);
+                self.chunk_bytes = doubled.min(self.config.fetch_snapshot_max_bytes);
             }
         }
         if let Role::Follower(role) = &mut self.role {
