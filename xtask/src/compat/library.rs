@@ -32,10 +32,12 @@ pub(super) fn check(source: &Path) -> Result<String> {
     let copy = Scratch::open()?;
     copy.restore()?;
     let new = build(&copy.source(), source, &copy.target(), "ledger/formats")?;
+    // The exact codecs came with format 2. They refuse unknown fields, and keep every float.
+    let is_lossy = !source.join("crates/quorate-driver/src/app/codec/exact.rs").exists();
     let work = move |stage: &Stage| {
         let run = |name| {
             let run = Run::start(name, &old.join(name), &stage.dir.join(name), &stage.binary);
-            run.and_then(|run| run.check(&new.join(name))).context(name)
+            run.and_then(|run| run.check(&new.join(name), is_lossy)).context(name)
         };
         Ok(format!("{}; {}", run("kv")?, run("ledger")?))
     };
@@ -127,12 +129,13 @@ impl Run {
         let nodes =
             members.iter().map(|it| layout.start(it.id, None, &[])).collect::<Result<_>>()?;
         let clients = members.iter().map(|member| member.client).collect();
-        let load = Arc::new(Mutex::new(Load { clients, has_fee: true, ..Load::default() }));
+        let load = Arc::new(Mutex::new(Load { clients, ..Load::default() }));
         let (dir, quorate) = (dir.to_owned(), quorate.to_owned());
         Ok(Run { name, dir, quorate, layout, members, nodes, load, task: None })
     }
 
-    fn check(mut self, new: &Path) -> Result<String> {
+    fn check(mut self, new: &Path, is_lossy: bool) -> Result<String> {
+        self.load().has_fee = is_lossy;
         let is_ledger = self.name == "ledger";
         if is_ledger {
             let session = self.ask(0, "SESSION")?.parse()?;
@@ -155,7 +158,7 @@ impl Run {
             self.ask(index, "GET n")?;
             self.wait_for_commands().with_context(|| format!("after {} upgrades", index + 1))?;
         }
-        let floats = if is_ledger { self.check_format_2()? } else { String::new() };
+        let floats = if is_ledger { self.check_format_2(is_lossy)? } else { String::new() };
         let upgraded = self.load().replies.len();
         let restored = self.restore().context("the restore")?;
         self.nodes.drain(..).try_for_each(|node| node.end(End::Terminate).map(drop))?;
@@ -165,8 +168,8 @@ impl Run {
         ))
     }
 
-    /// The old log must have had floats that its decoder altered, and the new one has none.
-    fn check_format_2(&mut self) -> Result<String> {
+    /// Only a lossy baseline alters floats, and it must have done so.
+    fn check_format_2(&mut self, is_lossy: bool) -> Result<String> {
         for index in 0..self.nodes.len() {
             wait_for(
                 "format 2",
@@ -177,7 +180,8 @@ impl Run {
         let before = field(&self.ask(0, "GET n")?, 1)?;
         self.wait_for_commands()?;
         let after = field(&self.ask(0, "GET n")?, 1)?;
-        ensure!(before > 0 && after == before, "{before} floats were inexact, and then {after}");
+        let is_expected = (before > 0) == is_lossy && after == before;
+        ensure!(is_expected, "{before} floats were inexact, and then {after}");
         Ok(format!(" to format 2 ({before} with inexact floats)"))
     }
 
