@@ -6,19 +6,28 @@ mod lengths;
 use std::time::Instant;
 
 use anyhow::Result;
-use clap::Args;
+use clap::{Args, ValueEnum};
 
+use crate::case::name_of;
 use crate::step::{cargo, step, succeed, target};
 
 /// Flags of `cargo xtask ci`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Skip building the documentation.
-    #[arg(long)]
-    quick: bool,
-    /// Skip the tests.
-    #[arg(long)]
-    no_tests: bool,
+    /// The steps to run [default: all].
+    steps: Vec<Step>,
+}
+
+/// The fastest steps come first.
+#[derive(Clone, Copy, ValueEnum)]
+enum Step {
+    Format,
+    Lengths,
+    Licences,
+    Duplicates,
+    Clippy,
+    Tests,
+    Docs,
 }
 
 /// The manifest of the fuzz targets.
@@ -28,29 +37,22 @@ const FLOOR: &str = "bench/floor/Cargo.toml";
 /// The manifest of the store on openraft. Only `bench kv` compiles it, and runs its clippy.
 pub(crate) const OPENRAFT: &str = "bench/openraft/Cargo.toml";
 
-type Step = (&'static str, fn() -> Result<String>);
-
 /// Runs the steps in order, up to the first that fails.
 pub(crate) fn run(options: &Options) -> Result<String> {
     let start = Instant::now();
-    // The quick ones first.
-    let all: [Step; 7] = [
-        ("format", format),
-        ("file lengths", lengths::check),
-        ("licences", dependencies::check_licences),
-        ("duplicate dependencies", dependencies::check_duplicates),
-        ("clippy", clippy),
-        ("tests", tests),
-        ("docs", docs),
-    ];
-    let left_out =
-        |name| (options.quick && name == "docs") || (options.no_tests && name == "tests");
-    let mut steps = 0;
-    for (name, work) in all.into_iter().filter(|(name, _)| !left_out(*name)) {
-        step("ci", name, work)?;
-        steps += 1;
+    let steps = if options.steps.is_empty() { Step::value_variants() } else { &options.steps };
+    for selected in steps {
+        step("ci", &name_of(selected), || match selected {
+            Step::Format => format(),
+            Step::Lengths => lengths::check(),
+            Step::Licences => dependencies::check_licences(),
+            Step::Duplicates => dependencies::check_duplicates(),
+            Step::Clippy => clippy(),
+            Step::Tests => tests(),
+            Step::Docs => docs(),
+        })?;
     }
-    Ok(format!("{steps} steps in {:.0} s", start.elapsed().as_secs_f64()))
+    Ok(format!("{} steps in {:.0} s", steps.len(), start.elapsed().as_secs_f64()))
 }
 
 fn format() -> Result<String> {

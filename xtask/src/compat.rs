@@ -18,7 +18,8 @@ use crate::case::Case;
 use crate::step::{cargo, root, step, succeed, target};
 
 /// The version and commit of each release. Later ones support their interfaces and stored data.
-const RELEASES: [(&str, &str); 2] = [("0.1.0", "4ab4841"), ("0.1.1", "db4b96c")];
+const RELEASES: [(&str, &str); 3] =
+    [("0.1.0", "4ab4841"), ("0.1.1", "db4b96c"), ("0.1.2", "48033233")];
 
 /// Flags of `cargo xtask compat`.
 #[derive(clap::Args)]
@@ -108,8 +109,43 @@ fn baseline_source(commit: &str) -> Result<PathBuf> {
 
 /// Builds the baseline's binary without optimization, which is faster overall.
 fn build(source: &Path) -> Result<PathBuf> {
+    copy_dependencies(source)?;
     let mut build = cargo();
     build.args(["build", "--quiet", "--locked", "--package", "quorate", "--target-dir", "target"]);
     succeed(build.args(["--config", "profile.dev.package.'*'.opt-level=0"]).current_dir(source))?;
     Ok(source.join("target/debug/quorate"))
+}
+
+/// Starts the baseline's target directory from the manual's debug build, if there is one.
+///
+/// Quorate's own crates lose their fingerprints, so that they are rebuilt. Cargo identifies them by
+/// version and relative path, and would take today's code for the baseline's.
+fn copy_dependencies(source: &Path) -> Result<()> {
+    let (built, target) = (crate::manual::run_target().join("debug"), source.join("target"));
+    if !built.exists() || target.exists() {
+        return Ok(());
+    }
+    let copy = tempfile::tempdir_in(source)?;
+    let debug = copy.path().join("debug");
+    fs::create_dir(&debug)?;
+    let mut cp = Command::new("cp");
+    succeed(cp.args(["-a", ".fingerprint", "build", "deps"]).arg(&debug).current_dir(built))?;
+    for entry in fs::read_dir(debug.join(".fingerprint"))? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with("quorate") {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    Ok(fs::rename(copy.keep(), target)?)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_gate_upgrades_from_the_latest_release() {
+        let [.., (latest, _)] = super::RELEASES;
+        let command = format!("compat flags json upgrade --baseline {latest}");
+        let mut checks = quorate_system_tests::checks::all();
+        assert!(checks.any(|it| it.suite == "package" && it.command == command), "{command}");
+    }
 }

@@ -12,7 +12,7 @@ use quorate_testkit::Release;
 use quorate_testkit::kafka::VERSIONS;
 
 use crate::binary;
-use crate::step::{output, root, step};
+use crate::step::{cargo, output, root, step, succeed, target};
 
 const CHECK: &str = "manual";
 
@@ -39,15 +39,34 @@ pub(crate) fn run(options: &Options) -> Result<String> {
     if options.no_run {
         return Ok(format!("{text}; no commands were run"));
     }
-    // Downloads and the build come first, because the pages run without a network.
+    // Downloads and builds come first, because the pages run without a network.
     let kafka = Release::install(&options.version)?;
-    let binary = binary::release(CHECK)?;
-    let substitute = std::env::var_os(binary::OVERRIDE).map(|_| binary.as_path());
+    let substitute = match std::env::var_os(binary::OVERRIDE) {
+        Some(_) => Some(binary::release(CHECK)?),
+        None => step(CHECK, "build", build).map(|()| None)?,
+    };
     for page in PAGES {
-        step(CHECK, page, || session::run(page, &kafka, substitute))?;
+        step(CHECK, page, || session::run(page, &kafka, substitute.as_deref()))?;
     }
     let note = substitute.map_or("", |_| "; QUORATE_BIN replaced cargo run and cargo install");
     Ok(format!("{text}, {} with Kafka {}{note}", PAGES.join(" and "), kafka.version()))
+}
+
+/// The target directory of the pages' `cargo run`. In the usual one, that command would wait for
+/// clippy, and replace the binary that the Cargo tests are running.
+pub(crate) fn run_target() -> PathBuf {
+    target().join("manual")
+}
+
+/// Builds what `cargo run` and `cargo install` need.
+fn build() -> Result<String> {
+    succeed(cargo().args(["build", "--locked", "--target-dir"]).arg(run_target()))?;
+    let mut release = cargo();
+    release.args(["build", "--locked", "--release"]);
+    if let Some(config) = std::env::var_os("QUORATE_CARGO_CONFIG") {
+        release.arg("--config").arg(config);
+    }
+    succeed(&mut release).map(|()| String::new())
 }
 
 /// Returns the files of the checkout that match a git pathspec and are not ignored.

@@ -10,7 +10,7 @@ const LIST: &str = include_str!("../../checks.txt");
 
 /// One line of the list.
 pub struct Check {
-    /// `gate` or `nightly`.
+    /// A part of the gate, or `nightly`.
     pub suite: &'static str,
     /// The arguments of `cargo xtask`, separated by spaces.
     pub command: &'static str,
@@ -47,11 +47,15 @@ mod tests {
     fn every_check_has_a_suite_and_tests_with_unique_names() {
         let mut names = BTreeSet::new();
         for check in super::all() {
-            assert!(["gate", "nightly"].contains(&check.suite), "{}", check.suite);
+            let suites = ["quick", "rust", "kafka", "package", "nightly"];
+            assert!(suites.contains(&check.suite), "{}", check.suite);
             let tests = check.tests().unwrap();
             assert!(!tests.is_empty(), "{}", check.command);
             for (name, _) in tests {
-                assert!(names.insert(name.clone()), "{name}");
+                let test = name[check.suite.len()..].to_owned();
+                let has_jdk = !["quick", "rust"].contains(&check.suite);
+                assert!(has_jdk || !test.contains("kafka"), "{name} needs a part with a JDK");
+                assert!(names.insert((check.suite == "nightly", test)), "{name} is listed twice");
             }
         }
     }

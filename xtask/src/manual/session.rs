@@ -48,8 +48,8 @@ start_dev() {
 cargo() {
     case "${QUORATE_BIN:+substitute}:$*" in
         *:test*) grep -qxE " *step cargo $*( --no-fail-fast)?" .ci/run || { echo ".ci/run lacks cargo $*" >&2; exit 1; } ;;
-        ':run -- dev'*) start_dev command "$CARGO" "$@" ;;
-        :build* | :install*) command "$CARGO" "$@" ;;
+        ':run -- dev'*) start_dev env CARGO_TARGET_DIR="$RUN_TARGET" "$CARGO" "$@" ;;
+        :build* | :install*) command "$CARGO" "$@" ${QUORATE_CARGO_CONFIG:+--config "$QUORATE_CARGO_CONFIG"} ;;
         'substitute:run -- dev'*) start_dev "$QUORATE_BIN" "${@:3}" ;;
         substitute:install*) install -D "$QUORATE_BIN" "$CARGO_INSTALL_ROOT/bin/quorate" ;;
         *) echo "the manual check cannot run: cargo $*" >&2; exit 1 ;;
@@ -71,7 +71,7 @@ pub(super) fn run(page: &str, kafka: &Release, substitute: Option<&Path>) -> Res
     let mut bash = confine::command("bash", &tmp);
     bash.arg("-c").arg(script).stdin(Stdio::null());
     crate::step::remove_package_variables(&mut bash);
-    bash.env("SESSION", dir.path()).env("CHECKOUT", root());
+    bash.env("SESSION", dir.path()).env("CHECKOUT", root()).env("RUN_TARGET", super::run_target());
     bash.env("CARGO", cargo().get_program()).env("CARGO_TARGET_DIR", target());
     bash.envs(substitute.map(|path| (binary::OVERRIDE, path)));
     let result = Process::spawn(page, &mut bash)?.wait(TIMEOUT).and_then(|status| {
@@ -165,7 +165,8 @@ mod tests {
         fs::write(dir.path().join(".ci/run"), "step cargo test --all\n")?;
         let mut bash = Command::new("bash");
         bash.arg("-c").arg(script(&blocks)?).env("CARGO", "echo").env_remove(binary::OVERRIDE);
-        bash.envs(["HOME", "SESSION", "CHECKOUT"].map(|name| (name, dir.path())));
+        bash.env_remove("QUORATE_CARGO_CONFIG");
+        bash.envs(["HOME", "SESSION", "CHECKOUT", "RUN_TARGET"].map(|name| (name, dir.path())));
         quorate_testkit::stdout_of(&mut bash)?;
         check_output(&blocks, dir.path())
     }
