@@ -1,5 +1,5 @@
 //! Safety invariants that span replicas, checked after every event against the whole history. The
-//! invariants of a single replica are in `node.rs`.
+//! invariants of a single replica are in `node/checks.rs`.
 
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, NodeId, Offset, ReplicaKey};
