@@ -7,7 +7,10 @@ use bytes::Bytes;
 use quorate_core::io::{Batch, Content};
 use quorate_core::message::{ControlRecord, ReceivedBatch};
 use quorate_core::voters::VoterSet;
-use quorate_core::{Epoch, Offset};
+use quorate_core::{Epoch, NodeId, Offset};
+
+use crate::cluster::id;
+use crate::scenario::Start;
 
 /// The id of an interned batch.
 pub(crate) type BatchId = u32;
@@ -19,9 +22,29 @@ pub(crate) struct Batches {
     ids: HashMap<ReceivedBatch, BatchId>,
     /// The control records that a batch of the text `control 3` holds.
     controls: Vec<Vec<ControlRecord>>,
+    /// The log that was written before the static voter list was edited, if it was.
+    pub(crate) inherited: Vec<BatchId>,
+    /// The epoch and leader of that log.
+    pub(crate) inherited_leader: Option<(Epoch, NodeId)>,
 }
 
 impl Batches {
+    pub(crate) fn new(start: Start) -> Batches {
+        let Start::EditedList { previous, .. } = start else { return Batches::default() };
+        let leader = id(previous[0]);
+        let mut batches =
+            Batches { inherited_leader: Some((Epoch(1), leader)), ..Batches::default() };
+        let voters = previous.iter().copied().map(id).collect();
+        let change = ControlRecord::LeaderChange { leader, voters, granting: vec![] };
+        let contents = [Content::Control(vec![change]), Content::Data(vec!["inherited".into()])];
+        for (base, content) in (0..).map(Offset).zip(contents) {
+            let batch = Batch { base, end: base.plus(1), epoch: Epoch(1), encoded_len: 1, content };
+            let id = batches.intern(batch);
+            batches.inherited.push(id);
+        }
+        batches
+    }
+
     /// Interns a batch that a replica appends.
     pub(crate) fn intern(&mut self, batch: Batch) -> BatchId {
         let bytes = match batch.content {
@@ -41,14 +64,15 @@ impl Batches {
         id
     }
 
-    /// Encodes control records without the LeaderChange voter lists. The protocol never reads
-    /// those, so logs that differ only there count as one state.
+    /// Encodes control records without the LeaderChange voter lists, so that logs that differ only
+    /// there count as one state. The voters stay after an edit of the list, which they confirm.
     fn control_bytes(&mut self, records: Vec<ControlRecord>) -> Bytes {
         let records: Vec<ControlRecord> = records
             .into_iter()
             .map(|record| match record {
-                ControlRecord::LeaderChange { leader, .. } => {
-                    ControlRecord::LeaderChange { leader, voters: vec![], granting: vec![] }
+                ControlRecord::LeaderChange { leader, voters, .. } => {
+                    let voters = if self.inherited_leader.is_some() { voters } else { vec![] };
+                    ControlRecord::LeaderChange { leader, voters, granting: vec![] }
                 }
                 other => other,
             })
@@ -68,7 +92,10 @@ impl Batches {
         };
         let with_offsets = records.iter().enumerate().map(|(i, record)| (base.plus(i), record));
         with_offsets
-            .filter(|(_, record)| !matches!(record, ControlRecord::LeaderChange { .. }))
+            .filter(|(_, record)| {
+                self.inherited_leader.is_some()
+                    || !matches!(record, ControlRecord::LeaderChange { .. })
+            })
             .map(|(offset, record)| (offset, record.clone()))
             .collect()
     }

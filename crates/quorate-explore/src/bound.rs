@@ -41,7 +41,7 @@ pub struct Bound {
 }
 
 /// Three voters, three elections, two records, and a crash in between.
-const CI: Bound = Bound {
+pub(crate) const CI: Bound = Bound {
     name: "ci",
     voters: 3,
     observers: 0,

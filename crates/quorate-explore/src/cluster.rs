@@ -4,6 +4,8 @@
 //! parked Fetches never time out, because the explorer injects losses itself. The retry backoff is
 //! shorter than every other deadline.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_core::config::Config;
@@ -11,16 +13,18 @@ use quorate_core::message::{ControlRecord, KRaftVersion, Via};
 use quorate_core::voters::{Voter, VoterSet};
 use quorate_core::{DirectoryId, Endpoint, Endpoints, ListenerName, NodeId, ReplicaKey};
 
-use crate::bound::Bound;
+use crate::reach::Reach;
+use crate::scenario::Scenario;
 
 /// Longer than any run.
 const NEVER: Duration = Duration::from_secs(1_000_000);
 
 const FIRST_PORT: u16 = 9000;
 
-/// The constants of a run.
+/// The constants of a run, and the record of what it has reached.
 pub(crate) struct Cluster {
-    pub(crate) bound: Bound,
+    pub(crate) scenario: Scenario,
+    pub(crate) reach: Rc<RefCell<Reach>>,
     pub(crate) configs: Vec<Config>,
     pub(crate) bootstrap: Vec<ControlRecord>,
     pub(crate) voters: VoterSet,
@@ -28,7 +32,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(bound: Bound) -> Cluster {
+    pub(crate) fn new(scenario: Scenario, reach: Rc<RefCell<Reach>>) -> Cluster {
+        let bound = scenario.bound;
         let listener = ListenerName::new("CONTROLLER");
         let endpoints = |node| Endpoints::from([(listener.clone(), endpoint(node))]);
         let level = KRaftVersion(i16::from(!bound.static_voters));
@@ -64,7 +69,7 @@ impl Cluster {
             config
         });
         let configs = configs.collect();
-        Cluster { bound, configs, bootstrap, voters, via: Via(listener) }
+        Cluster { scenario, reach, configs, bootstrap, voters, via: Via(listener) }
     }
 }
 

@@ -6,10 +6,13 @@
 
 use quorate_core::config::Recovered;
 use quorate_core::io::ElectionState;
-use quorate_core::message::ControlRecord;
-use quorate_core::{Epoch, Offset};
+use quorate_core::message::{ControlRecord, KRaftVersion};
+use quorate_core::repair::Loss;
+use quorate_core::{Epoch, Offset, ReplicaKey};
 
 use crate::batches::{BatchId, Batches};
+use crate::cluster::id;
+use crate::scenario::Start;
 
 /// The durable state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
@@ -18,6 +21,13 @@ pub(crate) struct Disk {
     pub(crate) log: Vec<BatchId>,
     /// The offset of the voters record that removed this replica.
     pub(crate) removed_at: Option<Offset>,
+    /// The repair marker.
+    pub(crate) loss: Option<Loss>,
+    /// For the invariants: the log before the damage, until the repair ends. A leader cannot know of
+    /// the damage, and still counts the acknowledgements.
+    pub(crate) undamaged_log: Vec<BatchId>,
+    /// For the invariants: the node's vote for itself that was lost. That candidacy cannot win.
+    pub(crate) lost_candidacy: Option<(Epoch, ReplicaKey)>,
 }
 
 /// A write that a replica asked for.
@@ -40,6 +50,25 @@ impl DiskWrite {
 }
 
 impl Disk {
+    /// The directory on which a node first starts.
+    pub(crate) fn initial(place: usize, start: Start, batches: &Batches) -> Disk {
+        match start {
+            Start::EditedList { previous, batches: counts } if counts[place] > 0 => Disk {
+                election: Some(ElectionState {
+                    epoch: Epoch(1),
+                    leader: Some(id(previous[0])),
+                    voted: None,
+                    kraft_version: KRaftVersion(0),
+                    voters: previous.iter().copied().map(id).collect(),
+                }),
+                log: batches.inherited[..counts[place]].to_vec(),
+                ..Disk::default()
+            },
+            Start::Empty => Disk { loss: Some(Loss::Unknown), ..Disk::default() },
+            Start::Formatted | Start::EditedList { .. } => Disk::default(),
+        }
+    }
+
     /// Does a write on top of all before it.
     pub(crate) fn apply(&mut self, write: &DiskWrite, batches: &Batches) {
         match write {
@@ -126,7 +155,7 @@ mod tests {
             epoch: Epoch(epoch),
             leader: None,
             voted: None,
-            kraft_version: quorate_core::message::KRaftVersion(1),
+            kraft_version: KRaftVersion(1),
             voters: vec![],
         }
     }
@@ -142,7 +171,7 @@ mod tests {
         let mut batches = Batches::default();
         let (a, b, c) =
             (append(&mut batches, 0, 1), append(&mut batches, 1, 1), append(&mut batches, 1, 2));
-        let disk = Disk { election: Some(election(1)), log: vec![a], removed_at: None };
+        let disk = Disk { election: Some(election(1)), log: vec![a], ..Disk::default() };
         let pending = [
             DiskWrite::Append(b),
             DiskWrite::ElectionState(election(2)),

@@ -27,6 +27,9 @@
 //! - **Durable writes are reported one at a time.** Group commit reports several together, which
 //!   only removes interleavings.
 //!
+//! `--bound guards` runs several small searches that add storage faults, partitions, edited voter
+//! lists, reads and leadership transfers.
+//!
 //! A transition depends only on the node and the event, so the core computes each pair once. States
 //! are stored as lists of interned ids.
 
@@ -38,11 +41,15 @@ mod cluster;
 mod disk;
 mod intern;
 mod node;
+mod reach;
 mod rules;
+mod scenario;
 mod search;
 mod state;
 mod story;
 mod world;
 
 pub use bound::{BOUNDS, Bound};
+#[doc(hidden)]
+pub use search::explore_guards;
 pub use search::{Figures, Violation, explore};

@@ -3,41 +3,45 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use quorate_explore::{BOUNDS, Bound, Figures, explore};
+use quorate_explore::{BOUNDS, Bound, Figures, explore, explore_guards};
 
 /// Model-check the Raft core within a bound.
 #[derive(Parser)]
 struct Options {
-    /// The bound to explore: ci, large, two-voters, observer or membership.
+    /// The bound to explore: ci, large, two-voters, observer, membership or guards.
     #[arg(long, default_value = "ci")]
     bound: String,
 }
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    let Some(bound) = Bound::named(&options.bound) else {
-        let names: Vec<&str> = BOUNDS.iter().map(|bound| bound.name).collect();
-        println!("FAIL explore: unknown bound {} (available: {})", options.bound, names.join(", "));
-        return ExitCode::FAILURE;
-    };
-    println!("explore: {bound:?}");
-    let result = explore(*bound, |figures| {
+    let report = |label: &str, figures: &Figures| {
         println!(
-            "explore: depth {}, {} states, {} replica states, {} transitions, {:.1} s",
+            "{label}: depth {}, {} states, {} replica states, {} transitions, {:.1} s",
             figures.depth,
             figures.states,
             figures.nodes,
             figures.transitions,
             figures.time.as_secs_f64()
         );
-    });
+    };
+    let result = if let Some(bound) = Bound::named(&options.bound) {
+        println!("explore: {bound:?}");
+        explore(*bound, |figures| report("explore", figures))
+    } else if options.bound == "guards" {
+        explore_guards(|name, figures| report(&format!("explore: {name}"), figures))
+    } else {
+        let names: Vec<&str> = BOUNDS.iter().map(|bound| bound.name).chain(["guards"]).collect();
+        println!("FAIL explore: unknown bound {} (available: {})", options.bound, names.join(", "));
+        return ExitCode::FAILURE;
+    };
     let figures = match &result {
         Ok(figures) => *figures,
         Err(violation) => violation.figures,
     };
     let line = format!(
         "bound={} states={} transitions={} depth={} seconds={:.0}",
-        bound.name,
+        options.bound,
         figures.states,
         figures.transitions,
         figures.depth,

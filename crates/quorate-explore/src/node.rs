@@ -4,6 +4,7 @@
 //! replica, and `rules.rs` those that span replicas.
 
 mod checks;
+mod inject;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -12,17 +13,25 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 use bytes::Bytes;
+use quorate_core::command::{Command, Reply};
+use quorate_core::guard::Guard;
 use quorate_core::io::{
-    CorrelationId, Event, Input, Message, Output, ProposalId, RequestId, Timeout, Write, WriteId,
+    CorrelationId, Event, Input, Message, NotAppended, Output, ProposalId, RequestId, Timeout,
+    Write, WriteId,
 };
 use quorate_core::message::{
     ErrorCode, FetchOutcome, FetchResponse, LogRange, Received, Request, Response, Unreachable,
 };
-use quorate_core::{Epoch, Instant, NodeId, Offset, Replica, ReplicaKey};
+use quorate_core::read::ReadTicket;
+use quorate_core::reasons::LATE_FETCH;
+use quorate_core::repair::{Loss, PROBE_OFFSET};
+use quorate_core::{Epoch, Instant, NodeId, Offset, OffsetAndEpoch, Replica, ReplicaKey};
 
 use crate::batches::{BatchId, Batches};
 use crate::cluster::{Cluster, node_at};
 use crate::disk::{Disk, DiskWrite};
+use crate::intern::fingerprint;
+use crate::scenario::Injection;
 
 thread_local! {
     static IN_THE_CORE: Cell<bool> = const { Cell::new(false) };
@@ -87,6 +96,16 @@ struct Open {
     tag: u8,
     /// The epoch and candidate of a Vote request that is not a pre-vote.
     vote: Option<(Epoch, ReplicaKey)>,
+    /// Whether the sender claims to lead the inherited epoch, which can have another leader too.
+    is_contested: bool,
+}
+
+/// A leader's latest read.
+#[derive(Clone, Copy, Hash)]
+pub(crate) enum Read {
+    /// The offset is the highest that any replica had committed when the read began.
+    Pending(ReadTicket, Offset),
+    Confirmed(OffsetAndEpoch),
 }
 
 /// A running replica with all that belongs to it.
@@ -116,6 +135,9 @@ pub(crate) struct Node {
     led: Epoch,
     /// The protocol violation that the replica blamed on a peer during the current event.
     odd: Option<String>,
+    pub(crate) read: Option<Read>,
+    /// Whether storage has failed, so that the pending writes never complete.
+    has_failed: bool,
 }
 
 /// Hashes only the state that affects behaviour, omitting instants and opaque ids.
@@ -140,8 +162,11 @@ impl Hash for Node {
             promised,
             led,
             odd: _,
+            read,
+            has_failed,
         } = self;
         (place, replica, deadline.map(|(_, why)| why), disk, open, promised, led).hash(state);
+        (read, has_failed).hash(state);
         pending.len().hash(state);
         pending.iter().for_each(|(_, write)| write.hash(state));
         asked.len().hash(state);
@@ -150,14 +175,15 @@ impl Hash for Node {
 }
 
 impl Node {
-    /// A node on an empty directory.
+    /// A node on its initial directory.
     pub(crate) fn new(
         place: u8,
         cluster: &Cluster,
         batches: &mut Batches,
         deeds: &mut Vec<Deed>,
     ) -> Result<Node, String> {
-        Node::start(place, Disk::default(), None, Epoch(0), cluster, batches, deeds)
+        let disk = Disk::initial(place.into(), cluster.scenario.start, batches);
+        Node::start(place, disk, None, Epoch(0), cluster, batches, deeds)
     }
 
     /// The node after a crash that left this directory.
@@ -187,8 +213,9 @@ impl Node {
         let recovered = disk.recovered(cluster.bootstrap.clone(), batches);
         let mut output = Output::default();
         let now = Instant::default();
-        let replica = guarded(|| Replica::start(config, recovered, now, &mut output))?
-            .map_err(|error| format!("does not start: {error}"))?;
+        let replica =
+            guarded(|| Replica::start_with_loss(config, recovered, disk.loss, now, &mut output))?
+                .map_err(|error| format!("does not start: {error}"))?;
         let mut node = Node {
             place,
             replica,
@@ -208,8 +235,14 @@ impl Node {
             promised,
             led,
             odd: None,
+            read: None,
+            has_failed: false,
         };
         node.absorb(output, cluster, batches, deeds)?;
+        if node.replica.guards().any(|guard| guard == Guard::UnverifiedHistory) {
+            let last = node.disk.log.last().map(|id| batches.get(*id).bytes.clone());
+            node.handle(Command::LastBatch(last), cluster, batches, deeds)?;
+        }
         node.check(cluster, batches)?;
         Ok(node)
     }
@@ -221,7 +254,7 @@ impl Node {
     }
 
     pub(crate) fn has_pending_writes(&self) -> bool {
-        !self.pending.is_empty()
+        !self.pending.is_empty() && !self.has_failed
     }
 
     /// Describes the oldest pending write for a trace.
@@ -272,7 +305,13 @@ impl Node {
                     Request::Vote(vote) if !vote.pre_vote => Some((vote.epoch, vote.replica)),
                     _ => None,
                 };
-                node.open.push(Open { asker: *from, tag, vote });
+                let is_contested =
+                    batches.inherited_leader.is_some_and(|(epoch, _)| match request {
+                        Request::BeginQuorumEpoch(it) => it.epoch == epoch,
+                        Request::EndQuorumEpoch(it) => it.epoch == epoch,
+                        _ => false,
+                    });
+                node.open.push(Open { asker: *from, tag, vote, is_contested });
                 let id = RequestId(u64::from(*from) << 8 | u64::from(tag));
                 let via = cluster.via.clone();
                 let input = Input::Request { id, via, request: (*request).clone() };
@@ -342,9 +381,29 @@ impl Node {
         batches: &mut Batches,
         deeds: &mut Vec<Deed>,
     ) -> Result<(), String> {
-        let mut output = Output::default();
-        guarded(|| self.replica.step(self.now, input, &mut output))?;
-        self.absorb(output, cluster, batches, deeds)
+        self.handle(Command::Step(input), cluster, batches, deeds).map(drop)
+    }
+
+    fn handle(
+        &mut self,
+        command: Command,
+        cluster: &Cluster,
+        batches: &mut Batches,
+        deeds: &mut Vec<Deed>,
+    ) -> Result<Reply, String> {
+        // Only a step computes the next deadline.
+        let deadline = self.deadline.filter(|_| !matches!(command, Command::Step(_)));
+        let mut output = Output { deadline, ..Output::default() };
+        let before: Vec<Guard> = self.replica.guards().collect();
+        let mut reach = cluster.reach.borrow_mut();
+        reach.guards.extend(&before);
+        let handle = |command| self.replica.handle(self.now, command, &mut output);
+        let reply = guarded(|| reach.count(command, handle))?;
+        for guard in before {
+            self.check_guard(guard, &output)?;
+        }
+        self.absorb(output, cluster, batches, deeds)?;
+        Ok(reply)
     }
 
     /// Does what a driver does with the output of a step.
@@ -356,7 +415,14 @@ impl Node {
         deeds: &mut Vec<Deed>,
     ) -> Result<(), String> {
         self.deadline = output.deadline;
-        // No state machine makes snapshots here, so no log begins above 0.
+        self.disk.loss = self.replica.guards().find_map(|guard| match guard {
+            Guard::Repair(loss) => Some(loss),
+            _ => None,
+        });
+        if self.disk.loss.is_none() {
+            self.disk.undamaged_log.clear();
+        }
+        // The log start never moves here, so no replica needs a snapshot.
         if let Some(write) = output.snapshot_writes.first() {
             return Err(format!("receives a snapshot that does not exist: {write:?}"));
         }
@@ -376,10 +442,22 @@ impl Node {
                 Event::IntegrityFault(fault) => {
                     return Err(format!("reports lost committed data: {fault}"));
                 }
+                // The leader rightly warns that a damaged voter's offset has gone back.
+                Event::Refused { what, .. }
+                    if what.contains(LATE_FETCH)
+                        && cluster.scenario.has(|it| {
+                            matches!(it, Injection::Damage(Loss::Records) | Injection::Reopen)
+                        }) => {}
+                // The inherited epoch can really have two leaders.
+                Event::Refused { .. }
+                    if batches.inherited_leader.is_some_and(|(epoch, _)| epoch == self.epoch) => {}
                 Event::Refused { peer, what } => {
                     self.odd =
                         Some(format!("rejects a message from a correct peer ({peer:?}): {what}"));
                 }
+                // A proposal waits during a transfer, and is rejected when the leader resigns.
+                Event::NotAppended { reason: NotAppended::NotLeader { .. }, .. }
+                    if cluster.scenario.has(|it| matches!(it, Injection::TransferTo(_))) => {}
                 Event::NotAppended { id, reason } => {
                     return Err(format!("a leader does not append {id:?}: {reason:?}"));
                 }
@@ -390,7 +468,7 @@ impl Node {
                 Event::Round(_) | Event::ShutDown => {}
             }
         }
-        self.forget(deeds)?;
+        self.forget(cluster, deeds)?;
         for message in output.messages {
             match message {
                 Message::Request { to, id, request } => {
@@ -399,7 +477,8 @@ impl Node {
                         deeds.push(Deed::Forget { slot: to.id.0 });
                     }
                     self.check_request(&request, cluster, batches)?;
-                    let is_fetch = matches!(request, Request::Fetch(_));
+                    let is_fetch =
+                        matches!(&request, Request::Fetch(it) if it.offset != PROBE_OFFSET);
                     self.asked.insert(to.id.0, (id, is_fetch));
                     let node = u8::try_from(node_at(&to.endpoint)).expect("few nodes");
                     deeds.push(Deed::Ask { slot: to.id.0, to: node, request });
@@ -423,7 +502,7 @@ impl Node {
                 }
             }
         }
-        self.forget(deeds)
+        self.forget(cluster, deeds)
     }
 
     fn submit(&mut self, id: WriteId, write: Write, batches: &mut Batches) -> Result<(), String> {
@@ -462,7 +541,7 @@ impl Node {
     }
 
     /// Drops abandoned requests, and checks that a late result has no effect.
-    fn forget(&mut self, deeds: &mut Vec<Deed>) -> Result<(), String> {
+    fn forget(&mut self, cluster: &Cluster, deeds: &mut Vec<Deed>) -> Result<(), String> {
         let forgotten: Vec<(i32, CorrelationId)> = self
             .asked
             .iter()
@@ -475,8 +554,13 @@ impl Node {
             let mut replica = self.replica.clone();
             let mut output = Output::default();
             let input = Input::Response { id, response: Err(Unreachable::Reset) };
-            guarded(|| replica.step(self.now, input, &mut output))?;
-            if replica != self.replica || !output.writes.is_empty() || !output.messages.is_empty() {
+            guarded(|| replica.handle(self.now, Command::Step(input), &mut output))?;
+            // A replica that finds no server ready draws a random number in each step. The hash
+            // omits that. Only the faults of a scenario lead there.
+            let has_faults = self.disk.loss.is_some() || !cluster.scenario.script.is_empty();
+            let is_same = replica == self.replica
+                || has_faults && fingerprint(&replica) == fingerprint(&self.replica);
+            if !is_same || !output.writes.is_empty() || !output.messages.is_empty() {
                 return Err("reacts to the response to an abandoned request".into());
             }
         }
@@ -520,6 +604,7 @@ impl Node {
                     outcome,
                 })
             }
+            Response::TopLevel(error) => return Err(Unreachable::TopLevel(error)),
             other => return Err(unexpected(&other)),
         })
     }

@@ -1,15 +1,14 @@
 //! Safety invariants that span replicas, checked after every event against the whole history. The
 //! invariants of a single replica are in `node/checks.rs`.
 
+use std::collections::BTreeMap;
+
 use quorate_core::voters::VoterSet;
 use quorate_core::{Epoch, NodeId, Offset, ReplicaKey};
 
 use crate::batches::{BatchId, Batches};
-use crate::cluster::key;
+use crate::cluster::{id, key};
 use crate::node::Node;
-
-/// The maximum number of epochs.
-pub(crate) const MAX_EPOCHS: usize = 8;
 
 /// The part of a node that the invariants read.
 #[derive(Hash)]
@@ -22,6 +21,7 @@ pub(crate) struct View {
     promised: Option<(Epoch, ReplicaKey)>,
     log: Vec<BatchId>,
     disk_log: Vec<BatchId>,
+    undamaged_log: Vec<BatchId>,
 }
 
 impl View {
@@ -35,6 +35,7 @@ impl View {
             promised: node.promised,
             log: node.log.clone(),
             disk_log: node.disk.log.clone(),
+            undamaged_log: node.disk.undamaged_log.clone(),
         }
     }
 }
@@ -42,8 +43,7 @@ impl View {
 /// The past leaders and commits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub(crate) struct History {
-    /// By epoch: one more than the place of its leader, 0 while there is none.
-    leaders: [u8; MAX_EPOCHS],
+    leaders: BTreeMap<Epoch, NodeId>,
     /// The longest log that any replica called committed.
     committed: Vec<BatchId>,
 }
@@ -51,34 +51,31 @@ pub(crate) struct History {
 impl History {
     /// How many epochs had a leader.
     pub(crate) fn elections(&self) -> usize {
-        self.leaders.iter().filter(|leader| **leader != 0).count()
+        self.leaders.len()
     }
 
-    /// How many batches were committed.
-    pub(crate) fn committed(&self) -> usize {
-        self.committed.len()
+    /// The committed batches.
+    pub(crate) fn committed(&self) -> &[BatchId] {
+        &self.committed
     }
 
     /// Updates the history after a node has changed.
     pub(crate) fn after(&self, changed: &Node, batches: &Batches) -> Result<History, String> {
         let mut history = self.clone();
-        let epoch = usize::try_from(changed.epoch.0).expect("epochs are not negative");
-        let leader = &mut history.leaders[epoch];
+        let (epoch, me) = (changed.epoch, id(changed.place.into()));
         // Election safety: each epoch has at most one leader, and all replicas agree on it.
-        if changed.role == "leader" {
-            let me = changed.place + 1;
-            if *leader != 0 && *leader != me {
-                return Err(format!("leads epoch {epoch}, which node {} led", *leader - 1));
-            }
-            *leader = me;
-        }
-        if let Some(named) = changed.leader
-            && i32::from(*leader) != named.0 + 1
+        if changed.role == "leader"
+            && let Some(other) = history.leaders.insert(epoch, me)
+            && other != me
         {
-            let led = match *leader {
-                0 => "nobody".to_owned(),
-                leader => format!("node {}", leader - 1),
-            };
+            return Err(format!("leads epoch {epoch}, which node {other} led"));
+        }
+        let leader = history.leaders.get(&epoch);
+        if let Some(named) = changed.leader
+            && leader != Some(&named)
+            && batches.inherited_leader != Some((epoch, named))
+        {
+            let led = leader.map_or("nobody".to_owned(), |leader| format!("node {leader}"));
             return Err(format!("believes that {named} leads epoch {epoch}, which {led} led"));
         }
         // Committed records never change.
@@ -112,7 +109,11 @@ impl History {
             let voting = |node: &&Node| voters.contains(&key(usize::from(node.place)));
             nodes.clone().filter(voting).filter(|node| is_one(node)).count()
         };
-        let holds = |node: &Node| node.disk.log.starts_with(&self.committed);
+        let holds = |node: &Node| {
+            [&node.disk.log, &node.disk.undamaged_log]
+                .iter()
+                .any(|log| log.starts_with(&self.committed))
+        };
         let later =
             nodes.clone().map(|node| &node.log).filter(|log| log.starts_with(&self.committed));
         let is_held = std::iter::once(&self.committed).chain(later).any(|log| {
@@ -148,9 +149,8 @@ impl History {
             }
         }
         // Leader completeness: the leader of the highest epoch has every committed record.
-        let latest = self.leaders.iter().rposition(|leader| *leader != 0);
-        let of_latest =
-            |node: &&Node| node.role == "leader" && usize::try_from(node.epoch.0).ok() == latest;
+        let latest = self.leaders.keys().next_back();
+        let of_latest = |node: &&Node| node.role == "leader" && Some(&node.epoch) == latest;
         if let Some(leader) = nodes.clone().find(of_latest)
             && !leader.log.starts_with(&self.committed)
         {
@@ -175,7 +175,10 @@ fn check_match(a: &[BatchId], b: &[BatchId], batches: &Batches) -> Result<(), St
     let common = a.iter().zip(b).take_while(|(a, b)| a == b).count();
     for id in &a[common..] {
         let mine = batches.get(*id);
-        let same = b[common..].iter().map(|id| batches.get(*id)).find(|theirs| {
+        // New static voters can use the inherited epoch again. No log may mix the two histories.
+        let is_inherited = |id| batches.inherited.contains(id);
+        let rivals = b[common..].iter().filter(|other| is_inherited(*other) == is_inherited(id));
+        let same = rivals.map(|id| batches.get(*id)).find(|theirs| {
             theirs.epoch == mine.epoch && theirs.base < mine.end && mine.base < theirs.end
         });
         if let Some(theirs) = same {

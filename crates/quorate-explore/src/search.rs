@@ -1,11 +1,16 @@
 //! Breadth-first search, so that the first violation found has a shortest trace.
 
+use std::cell::RefCell;
 use std::collections::HashSet;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use crate::bound::Bound;
+use crate::cluster::Cluster;
 use crate::intern::{Fingerprint, PlainBuild};
 use crate::node::quieten_the_core;
+use crate::reach::Reach;
+use crate::scenario::{GUARDS, Scenario};
 use crate::state::{Action, State};
 use crate::story::tell;
 use crate::world::World;
@@ -52,11 +57,50 @@ struct Parent {
 ///
 /// # Errors
 /// The first violation found, with a shortest trace.
-pub fn explore(bound: Bound, mut report: impl FnMut(&Figures)) -> Result<Figures, Box<Violation>> {
+pub fn explore(bound: Bound, report: impl FnMut(&Figures)) -> Result<Figures, Box<Violation>> {
+    search(Cluster::new(Scenario::new(bound, &[]), Rc::default()), report)
+}
+
+/// Runs the searches of the bound `guards`, reports each by name, and returns their totals.
+///
+/// # Errors
+/// The first violation found, or the guards and commands that no search has reached.
+#[doc(hidden)]
+pub fn explore_guards(mut report: impl FnMut(&str, &Figures)) -> Result<Figures, Box<Violation>> {
+    let reach: Rc<RefCell<Reach>> = Rc::default();
+    let mut total = Figures::default();
+    for scenario in GUARDS {
+        let name = scenario.bound.name;
+        let figures =
+            search(Cluster::new(*scenario, reach.clone()), |_| {}).map_err(|mut violation| {
+                violation.story.insert(0, format!("in the search {name}:"));
+                violation
+            })?;
+        report(name, &figures);
+        total = Figures {
+            states: total.states + figures.states,
+            transitions: total.transitions + figures.transitions,
+            outside: total.outside + figures.outside,
+            depth: total.depth.max(figures.depth),
+            elections: total.elections.max(figures.elections),
+            committed: total.committed.max(figures.committed),
+            nodes: total.nodes + figures.nodes,
+            time: total.time + figures.time,
+        };
+    }
+    let missing = reach.borrow().missing();
+    if !missing.is_empty() {
+        let rule = format!("no search reaches {}", missing.join(", "));
+        return Err(Box::new(Violation { rule, story: vec![], figures: total }));
+    }
+    Ok(total)
+}
+
+fn search(cluster: Cluster, mut report: impl FnMut(&Figures)) -> Result<Figures, Box<Violation>> {
     quieten_the_core();
     let start = Instant::now();
     let mut figures = Figures { states: 1, ..Figures::default() };
-    let (mut world, root) = World::new(bound).map_err(|rule| {
+    let (mut world, root) = World::new(cluster).map_err(|rule| {
         Box::new(Violation { rule, story: vec!["all replicas start".into()], figures })
     })?;
     let mut seen: HashSet<Fingerprint, PlainBuild> = HashSet::default();
@@ -100,6 +144,10 @@ pub fn explore(bound: Bound, mut report: impl FnMut(&Figures)) -> Result<Figures
         (figures.elections, figures.committed) = (world.elections, world.committed);
         report(&figures);
         frontier = next_frontier;
+    }
+    if let Some((_, injection)) = world.cluster.scenario.script.get(usize::from(world.injected)) {
+        let rule = format!("no path reaches the event {injection:?}");
+        return Err(Box::new(Violation { rule, story: vec![], figures }));
     }
     Ok(figures)
 }

@@ -29,6 +29,8 @@ pub(crate) struct Spent {
     pub(crate) crashes: u8,
     pub(crate) losses: u8,
     pub(crate) delays: u8,
+    /// The number of the script's events that have happened.
+    pub(crate) injected: u8,
 }
 
 /// An RPC in one of its three stages. A held message arrives at any later point or never.
@@ -67,19 +69,22 @@ pub(crate) enum Action {
     Remove { leader: u8, who: u8 },
     /// A node crashes, keeps one of the directories that are possible then, and restarts.
     Crash { node: u8, way: u8 },
+    /// The script's next event happens to a node.
+    Inject(u8),
 }
 
 impl State {
     /// What tells this state from others.
     pub(crate) fn fingerprint(&self) -> Fingerprint {
-        let Spent { timeouts, proposals, adds, removes, crashes, losses, delays } = self.spent;
+        let Spent { timeouts, proposals, adds, removes, crashes, losses, delays, injected } =
+            self.spent;
         let spent = [timeouts, proposals, crashes, losses, delays, self.slow_disks, adds, removes];
         let [a, b, c, d] = self.nodes.map(u64::from);
         let mut hash = Twice::default();
         hash.write_u64(a << 32 | b);
         hash.write_u64(c << 32 | d);
         hash.write_u64(u64::from_le_bytes(spent));
-        hash.write_u32(self.history);
+        hash.write_u64(u64::from(injected) << 32 | u64::from(self.history));
         self.bag.iter().for_each(|number| hash.write_u32(*number));
         hash.fingerprint()
     }

@@ -69,6 +69,9 @@ fn describe(world: &World, state: &State, action: Action) -> String {
             let write = world.node(state, place).oldest_pending(&world.batches);
             format!("durable: {write}")
         }
+        Action::Inject(_) => {
+            format!("{:?}", world.cluster.scenario.script[usize::from(state.spent.injected)].1)
+        }
         Action::Tick(_) => "time passes".into(),
         Action::Timeout(_) => "its role timeout expires".into(),
         Action::Propose(_) => format!("is given record p{}", state.spent.proposals + 1),
@@ -97,7 +100,8 @@ fn show_node(node: &Node, batches: &Batches) -> String {
         Some(leader) if node.role != "leader" => format!(" of {leader}"),
         _ => String::new(),
     };
-    format!("{}{leader} epoch={}{known} log=[{}]", node.role, node.epoch, log.join(", "))
+    let guards: String = node.replica.guards().map(|guard| format!(" {guard:?}")).collect();
+    format!("{}{leader} epoch={}{known} log=[{}]{guards}", node.role, node.epoch, log.join(", "))
 }
 
 pub(crate) fn show_election(state: &ElectionState) -> String {

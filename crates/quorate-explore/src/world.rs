@@ -2,15 +2,15 @@
 
 use std::collections::HashMap;
 
-use quorate_core::Epoch;
 use quorate_core::message::{AddVoterRequest, Request, Unreachable};
+use quorate_core::{Epoch, OffsetAndEpoch};
 
 use crate::batches::Batches;
-use crate::bound::Bound;
 use crate::cluster::{Cluster, key};
 use crate::intern::{Interner, PlainBuild};
-use crate::node::{Answer, Deed, Happening, Node};
-use crate::rules::{History, MAX_EPOCHS, View};
+use crate::node::{Answer, Deed, Happening, Node, Read};
+use crate::rules::{History, View};
+use crate::scenario::{Injection, Scenario};
 use crate::state::{Action, Item, MAX_NODES, Spent, State};
 
 /// The interned values and cached transitions.
@@ -22,6 +22,9 @@ pub(crate) struct World {
     pub(crate) answers: Interner<Answer>,
     pub(crate) items: Interner<Item>,
     histories: Interner<History>,
+    injections: Interner<(Injection, OffsetAndEpoch)>,
+    /// The most events of the script that have happened on one path.
+    pub(crate) injected: u8,
     reactions: Vec<Reaction>,
     by_cause: HashMap<(u32, u64), u32, PlainBuild>,
     /// For each node the number of directories that a crash may leave.
@@ -63,6 +66,7 @@ enum Cause {
     Add(u8),
     Remove(u8),
     Crash(u8),
+    Inject(u32),
 }
 
 impl Cause {
@@ -79,28 +83,30 @@ impl Cause {
             Cause::Crash(way) => pack(7, way, 0),
             Cause::Add(who) => pack(9, who, 0),
             Cause::Remove(who) => pack(10, who, 0),
+            Cause::Inject(number) => pack(11, 0, number),
         }
     }
 }
 
 impl World {
-    /// The world of a bound, and the state in which all replicas have started on empty directories.
-    pub(crate) fn new(bound: Bound) -> Result<(World, State), String> {
+    /// The world of a bound, and the state in which all replicas have started.
+    pub(crate) fn new(cluster: Cluster) -> Result<(World, State), String> {
+        let Scenario { bound, start, .. } = cluster.scenario;
         assert!(bound.nodes() <= MAX_NODES, "{} nodes, of at most {MAX_NODES}", bound.nodes());
-        let epochs = usize::try_from(bound.epochs).expect("epochs are not negative");
-        assert!(epochs + 1 < MAX_EPOCHS, "{epochs} epochs of at most {}", MAX_EPOCHS - 2);
         let mut answers = Interner::default();
         let lost = answers.intern(Err(Unreachable::Reset));
         let mut histories = Interner::default();
         let history = histories.intern(History::default());
         let mut world = World {
-            cluster: Cluster::new(bound),
-            batches: Batches::default(),
+            cluster,
+            batches: Batches::new(start),
             nodes: Interner::default(),
             requests: Interner::default(),
             answers,
             items: Interner::default(),
             histories,
+            injections: Interner::default(),
+            injected: 0,
             reactions: Vec::new(),
             by_cause: HashMap::default(),
             crash_ways: HashMap::default(),
@@ -114,7 +120,7 @@ impl World {
         let mut state = State {
             nodes: [0; MAX_NODES],
             history,
-            spent: Spent::default(),
+            spent: Spent { injected: world.cluster.scenario.initial_events(), ..Spent::default() },
             slow_disks: 0,
             bag: Vec::new(),
         };
@@ -136,7 +142,7 @@ impl World {
 
     /// Lists the actions enabled in a state.
     pub(crate) fn actions(&mut self, state: &State, actions: &mut Vec<Action>) {
-        let bound = self.cluster.bound;
+        let bound = self.cluster.scenario.bound;
         let is_quiet = self.ordinary_actions(state, actions);
         for place in 0..bound.nodes() {
             let number = state.nodes[place];
@@ -180,11 +186,41 @@ impl World {
                 actions.extend((0..ways).map(|way| Action::Crash { node: place_number, way }));
             }
         }
+        if let Some((places, injection)) =
+            self.cluster.scenario.script.get(usize::from(state.spent.injected))
+            && (is_quiet
+                || matches!(
+                    injection,
+                    Injection::Damage(_) | Injection::Reopen | Injection::FailStorage
+                ))
+            && self.read_offset(state, *injection).is_some()
+        {
+            let is_enabled =
+                |place: &u8| self.node(state, *place).is_enabled(*injection, &self.batches);
+            actions.extend(places.clone().filter(is_enabled).map(Action::Inject));
+        }
+    }
+
+    /// The argument of [`Node::inject`], or `None` if the event must wait for a confirmed read.
+    fn read_offset(&self, state: &State, injection: Injection) -> Option<OffsetAndEpoch> {
+        match injection {
+            Injection::BeginRead => {
+                let log = self.histories.get(state.history).committed();
+                Some(OffsetAndEpoch::new(self.batches.end(log), self.batches.last_epoch(log)))
+            }
+            Injection::ReadIndex => {
+                state.nodes.iter().find_map(|node| match self.nodes.get(*node).read {
+                    Some(Read::Confirmed(index)) => Some(index),
+                    _ => None,
+                })
+            }
+            _ => Some(OffsetAndEpoch::default()),
+        }
     }
 
     /// Lists deliveries and write completions. Returns true if none is due immediately.
     fn ordinary_actions(&self, state: &State, actions: &mut Vec<Action>) -> bool {
-        let bound = self.cluster.bound;
+        let bound = self.cluster.scenario.bound;
         let mut prompt = None;
         for place in 0..bound.nodes() {
             let node = self.nodes.get(state.nodes[place]);
@@ -201,7 +237,11 @@ impl World {
         for number in &state.bag {
             let may_wait = match self.items.get(*number) {
                 Item::Waiting { .. } => continue,
-                Item::Request { is_held, .. } | Item::Answer { is_held, .. } => {
+                Item::Request { from, to, is_held, .. }
+                | Item::Answer { from, to, is_held, .. } => {
+                    if self.cluster.scenario.is_partitioned(state.spent.injected, *from, *to) {
+                        continue;
+                    }
                     bound.delays.is_none() || *is_held
                 }
             };
@@ -243,7 +283,7 @@ impl World {
         if !self.nodes.get(node).has_pending_writes() {
             next.slow_disks &= !(1 << place);
         }
-        let is_within = self.nodes.get(node).epoch <= Epoch(self.cluster.bound.epochs);
+        let is_within = self.nodes.get(node).epoch <= Epoch(self.cluster.scenario.bound.epochs);
         Ok(is_within.then_some(next))
     }
 
@@ -309,19 +349,34 @@ impl World {
             }
             Action::Crash { node, way } => {
                 next.spent.crashes += 1;
-                let slots: Vec<i32> = self.node(next, node).asked().collect();
-                for slot in slots {
-                    self.forget(next, node, slot);
-                }
-                let items = &self.items;
-                let is_lost = |number: &u32| match items.get(*number) {
-                    Item::Waiting { to, .. } => *to == node,
-                    Item::Request { .. } | Item::Answer { .. } => false,
-                };
-                next.bag.retain(|number| !is_lost(number));
+                self.disconnect(next, node);
                 (node, Cause::Crash(way))
             }
+            Action::Inject(node) => {
+                let injection = self.cluster.scenario.script[usize::from(next.spent.injected)].1;
+                next.spent.injected += 1;
+                self.injected = self.injected.max(next.spent.injected);
+                if let Injection::Restart | Injection::Damage(_) = injection {
+                    self.disconnect(next, node);
+                }
+                let read = self.read_offset(next, injection).expect("the event is enabled");
+                (node, Cause::Inject(self.injections.intern((injection, read))))
+            }
         }
+    }
+
+    /// Ends the RPCs of a node that crashes.
+    fn disconnect(&mut self, next: &mut State, node: u8) {
+        let slots: Vec<i32> = self.node(next, node).asked().collect();
+        for slot in slots {
+            self.forget(next, node, slot);
+        }
+        let items = &self.items;
+        let is_lost = |number: &u32| match items.get(*number) {
+            Item::Waiting { to, .. } => *to == node,
+            Item::Request { .. } | Item::Answer { .. } => false,
+        };
+        next.bag.retain(|number| !is_lost(number));
     }
 
     /// Computes a node's transition, or returns it from the cache.
@@ -346,7 +401,7 @@ impl World {
         cause: Cause,
         deeds: &mut Vec<Deed>,
     ) -> Result<Node, String> {
-        let World { cluster, batches, nodes, requests, answers, .. } = self;
+        let World { cluster, batches, nodes, requests, answers, injections, .. } = self;
         let node = nodes.get(before);
         let happening = match cause {
             Cause::Request { from, request, is_late } => {
@@ -366,6 +421,9 @@ impl World {
                 Happening::Change(Request::AddVoter(request))
             }
             Cause::Remove(who) => Happening::Change(Request::RemoveVoter(key(who.into()))),
+            Cause::Inject(number) => {
+                return node.inject(*injections.get(number), cluster, batches, deeds);
+            }
             Cause::Crash(way) => {
                 let disk = node.after_crash(batches).swap_remove(usize::from(way));
                 return node.restart(disk, cluster, batches, deeds);
@@ -457,7 +515,7 @@ impl World {
                     _ => false,
                 };
                 let older = state.bag.iter().filter(|number| is_older(number)).count();
-                let late = self.cluster.bound.late;
+                let late = self.cluster.scenario.bound.late;
                 if older >= late {
                     state.bag.retain(|number| !is_older(number));
                 }
@@ -498,10 +556,11 @@ impl World {
         let World { cluster, batches, nodes, histories, .. } = self;
         let node = nodes.get(state.nodes[usize::from(changed)]);
         let history = histories.get(state.history).after(node, batches)?;
-        let all = state.nodes[..cluster.bound.nodes()].iter().map(|number| nodes.get(*number));
+        let all =
+            state.nodes[..cluster.scenario.bound.nodes()].iter().map(|number| nodes.get(*number));
         history.check(all, node, &cluster.voters, batches)?;
         self.elections = self.elections.max(history.elections());
-        self.committed = self.committed.max(history.committed());
+        self.committed = self.committed.max(history.committed().len());
         state.history = histories.intern(history);
         self.judged.insert(key, state.history);
         Ok(())

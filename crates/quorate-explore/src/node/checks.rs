@@ -1,11 +1,16 @@
 //! The invariants of a single replica.
 
-use quorate_core::message::{LogRange, Request, Response};
-use quorate_core::{Epoch, NodeId, Offset, ReplicaKey};
+use quorate_core::guard::Guard;
+use quorate_core::io::{Event, Output};
+use quorate_core::message::{ErrorCode, LogRange, Request, Response};
+use quorate_core::read::ReadState;
+use quorate_core::repair::PROBE_OFFSET;
+use quorate_core::{Epoch, NodeId, Offset, OffsetAndEpoch, ReplicaKey};
 
-use super::{Node, Open};
+use super::{Node, Open, Read};
 use crate::batches::Batches;
 use crate::cluster::Cluster;
+use crate::scenario::Start;
 
 impl Node {
     /// Checks that the state which a request acknowledges is durable.
@@ -45,8 +50,13 @@ impl Node {
                         fetch.epoch
                     ));
                 }
+                if fetch.offset == PROBE_OFFSET && !fetch.replica.id.is_replica() {
+                    return Ok(());
+                }
+                // An anonymous Fetch of the last batch, for comparison, acknowledges nothing.
+                let compares = !fetch.replica.id.is_replica() && !batches.inherited.is_empty();
                 let durable = (batches.end(&self.disk.log), batches.last_epoch(&self.disk.log));
-                if durable != (fetch.offset, fetch.last_fetched_epoch) {
+                if !compares && durable != (fetch.offset, fetch.last_fetched_epoch) {
                     let (offset, epoch) = durable;
                     return Err(format!(
                         "fetches at {} after epoch {}, but {offset}@{epoch} is durable",
@@ -88,6 +98,8 @@ impl Node {
             Response::BeginQuorumEpoch(answer) | Response::EndQuorumEpoch(answer) => {
                 answer.current.epoch
             }
+            Response::TopLevel(ErrorCode::BROKER_NOT_AVAILABLE) if self.has_failed => Epoch(0),
+            Response::TopLevel(ErrorCode::INVALID_REQUEST) if open.is_contested => Epoch(0),
             Response::TopLevel(error) => {
                 return Err(format!("rejects a request from a correct peer: {error:?}"));
             }
@@ -101,6 +113,14 @@ impl Node {
 
     /// Checks that a directory votes at most once per epoch, across restarts.
     fn promise(&mut self, epoch: Epoch, candidate: ReplicaKey) -> Result<(), String> {
+        if self
+            .disk
+            .lost_candidacy
+            .take_if(|lost| lost.0 == epoch && self.promised == Some(*lost))
+            .is_some()
+        {
+            self.promised = None;
+        }
         match self.promised {
             Some((last, other)) if last == epoch && other != candidate => {
                 Err(format!("votes in epoch {epoch} for {} and for {}", other.id, candidate.id))
@@ -157,7 +177,7 @@ impl Node {
                 _ => None,
             },
         );
-        let first = (!cluster.bound.static_voters).then_some(Offset(-1));
+        let first = (!cluster.scenario.bound.static_voters).then_some(Offset(-1));
         let (offset, set) = in_log
             .next_back()
             .map_or((first, &cluster.voters), |(offset, set)| (Some(offset), set));
@@ -181,6 +201,47 @@ impl Node {
             return Err(format!("leads epoch {} again after a crash", view.epoch));
         }
         self.high_watermark = view.high_watermark;
+        let place = usize::from(self.place);
+        if let Start::EditedList { previous, batches: counts } = cluster.scenario.start
+            && previous.contains(&place)
+            && !self.log.starts_with(&batches.inherited[..counts[place]])
+        {
+            return Err("truncates records that the previous voters may have committed".into());
+        }
+        self.check_read()
+    }
+
+    fn check_read(&mut self) -> Result<(), String> {
+        let Some(Read::Pending(ticket, committed)) = self.read else { return Ok(()) };
+        self.read = match self.replica.read_state(&ticket) {
+            ReadState::Confirmed(index) if index < committed => {
+                return Err(format!(
+                    "confirms a read at {index}, but {committed} was committed before it began"
+                ));
+            }
+            ReadState::Confirmed(index) => {
+                Some(Read::Confirmed(OffsetAndEpoch::new(index, self.epoch)))
+            }
+            ReadState::Lost => None,
+            _ => self.read,
+        };
         Ok(())
+    }
+
+    /// Checks the output of a command that began under a guard. The harm of these campaigns lies
+    /// outside the model. A wrong vote or acknowledgement is found through Raft's invariants.
+    pub(super) fn check_guard(&self, guard: Guard, output: &Output) -> Result<(), String> {
+        let is_campaign = |event: &Event| matches!(event, Event::Role { role: "prospective", .. });
+        match guard {
+            _ if !self.replica.guards().any(|active| active == guard) => Ok(()),
+            Guard::StorageFailed if !output.writes.is_empty() => {
+                Err("writes after its storage has failed".into())
+            }
+            Guard::ChangedVoterList | Guard::UnverifiedHistory => Ok(()),
+            _ if output.events.iter().any(is_campaign) => {
+                Err(format!("campaigns under the guard {guard:?}"))
+            }
+            _ => Ok(()),
+        }
     }
 }
