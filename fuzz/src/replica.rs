@@ -2,22 +2,31 @@
 //!
 //! The input is read from its front: configuration and log, then one input after another until it ends.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::Replica;
+use quorate_core::command::Command;
 use quorate_core::config::Config;
+use quorate_core::guard::Guard;
 use quorate_core::ids::Instant;
 use quorate_core::io::{
     Input, Output, ProposalId, RequestId, Snapshot, StorageTrouble, Timeout, WriteId,
 };
-use quorate_core::message::{FetchOutcome, Received, Request, Response, Unreachable};
+use quorate_core::message::{
+    ErrorCode, FetchOutcome, FetchResponse, Received, Request, Response, Unreachable,
+};
 
 use crate::source::Source;
 
+mod commands;
+mod guards;
 mod life;
 mod making;
 
+use commands::Read;
+use guards::GuardRules;
 use life::{Facts, Life};
 
 /// More inputs than this tell nothing new.
@@ -26,18 +35,78 @@ const MAX_INPUTS: usize = 400;
 /// The longest time that a configuration or a request can name.
 const LONGEST: Duration = Duration::from_millis(i32::MAX as u64);
 
+/// A first byte in this range selects the extended format, which adds losses, edited voter lists
+/// and the commands other than a step. The stored inputs in the basic format keep their meaning.
+const EXTENDED: Range<u8> = 0x44..0x70;
+
+/// The most inputs that [`check_reach`] tries.
+const REACH_INPUTS: usize = 5000;
+
+/// The guards under which a replica took a step, and the commands that it accepted.
+#[derive(Default)]
+struct Reach {
+    guards: HashSet<Guard>,
+    commands: BTreeSet<&'static str>,
+}
+
 /// The target.
 pub fn run(data: &[u8]) {
-    let mut source = Source::new(data);
-    let config = making::config(&mut source);
-    let (recovered, bounds) = making::recovered(&mut source);
+    execute(data, &mut Reach::default());
+}
+
+/// Runs a fixed sequence of pseudo-random inputs until they have reached every guard and command.
+///
+/// # Panics
+/// They do not, so that fuzzing would miss a part of the core.
+pub fn check_reach() {
+    let (mut reach, mut state, mut missing) = (Reach::default(), 1u64, Vec::new());
+    for _ in 0..REACH_INPUTS {
+        let mut data = [EXTENDED.start; 512];
+        data[1..].fill_with(|| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            state.to_be_bytes()[0]
+        });
+        execute(&data, &mut reach);
+        let guards = Guard::ALL.iter().filter(|guard| !reach.guards.contains(guard));
+        let commands = commands::NAMES.into_iter().filter(|name| !reach.commands.contains(name));
+        missing =
+            guards.map(|guard| format!("{guard:?}")).chain(commands.map(String::from)).collect();
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("{REACH_INPUTS} inputs do not reach {}", missing.join(", "));
+}
+
+fn execute(data: &[u8], reach: &mut Reach) {
+    let is_extended = data.first().is_some_and(|first| EXTENDED.contains(first));
+    let mut source = Source::new(&data[is_extended.into()..]);
+    let mut config = making::config(&mut source);
+    let (mut recovered, mut bounds) = making::recovered(&mut source);
+    let mut loss = None;
+    if is_extended {
+        loss = making::damage(&mut source, &mut recovered, &mut bounds);
+        if source.flag() {
+            config
+                .bootstrap_servers
+                .retain(|server| config.endpoints.values().all(|own| own != server));
+        }
+    }
     let now = Instant::from_start(Duration::from_secs(1));
     let mut output = Output::default();
     let facts = Facts::new(&config, &recovered, bounds);
-    let Ok(replica) = Replica::start(config.clone(), recovered, now, &mut output) else { return };
+    let Ok(replica) = Replica::start_with_loss(config.clone(), recovered, loss, now, &mut output)
+    else {
+        return;
+    };
     let life = Life::new(facts, output.deadline);
-    let mut driver = Driver { config, replica, now, life };
+    let guards = GuardRules::start(&replica, &output);
+    let mut driver =
+        Driver { config, replica, now, life, guards, reads: Vec::new(), is_extended, reach };
     driver.life.check(&driver.replica, now, &mut output, 0);
+    if is_extended {
+        driver.load_last_batch(&mut source);
+    }
     for _ in 0..MAX_INPUTS {
         if source.is_empty() {
             break;
@@ -48,14 +117,18 @@ pub fn run(data: &[u8]) {
 }
 
 /// What stands between the replica and the world.
-struct Driver {
+struct Driver<'a> {
     config: Config,
     replica: Replica,
     now: Instant,
     life: Life,
+    guards: GuardRules,
+    reads: Vec<Read>,
+    is_extended: bool,
+    reach: &'a mut Reach,
 }
 
-impl Driver {
+impl Driver<'_> {
     fn step(&mut self, input: Input) {
         let batches = match &input {
             Input::Response { response: Ok(Response::Fetch(fetch)), .. } => match &fetch.outcome {
@@ -65,12 +138,19 @@ impl Driver {
             _ => 0,
         };
         let mut output = Output::default();
-        self.replica.step(self.now, input, &mut output);
+        self.reach.guards.extend(self.replica.guards());
+        self.reach.commands.insert("Step");
+        self.note_confirmation(&input);
+        let command = Command::Step(input);
+        self.guards.before(&self.replica, &command);
+        self.replica.handle(self.now, command, &mut output);
+        self.guards.after(&self.replica, &output);
         self.life.check(&self.replica, self.now, &mut output, batches);
+        self.check_reads();
     }
 
     fn input(&mut self, source: &mut Source<'_>) {
-        match source.byte() % 16 {
+        match source.below(if self.is_extended { 22 } else { 16 }) {
             0..=3 => self.answer(source, false),
             4 | 5 => self.answer(source, true),
             6..=8 => {
@@ -95,6 +175,12 @@ impl Driver {
                 self.life.facts.last_proposal = id.0;
                 self.life.proposed.insert(id);
                 self.step(Input::Propose { id, epoch, records });
+            }
+            16..=18 => self.command(source),
+            // A repair or an election needs several correct responses.
+            19.. => {
+                self.durable(self.life.facts.last_write.0);
+                self.answer(source, true);
             }
             _ => match source.below(8) {
                 0 => self.step(Input::Shutdown),
@@ -172,10 +258,21 @@ impl Driver {
         let back = source.below(4).min(self.life.sent.len() - 1);
         let at = self.life.sent.len() - 1 - back;
         let Some(sent) = self.life.sent.remove(at) else { return };
-        let response = match is_honest {
+        let mut response = match is_honest {
             true => Ok(making::honest_answer(source, &self.config, &self.life.facts, &sent)),
             false => making::answer(source, &self.config, &self.life.facts, &sent),
         };
+        match &mut response {
+            _ if !self.is_extended => {}
+            Ok(Response::Fetch(FetchResponse {
+                outcome: FetchOutcome::Records(received), ..
+            })) => making::add_leader_change(source, &self.config, received),
+            // This is how a recovered quorum rejects a retired voter.
+            Err(error) if source.below(4) == 0 => {
+                *error = Unreachable::TopLevel(ErrorCode::INVALID_VOTER_KEY)
+            }
+            _ => {}
+        }
         let response = response.and_then(|response| self.check_divergence(response));
         self.step(Input::Response { id: sent.id, response });
     }

@@ -2,4 +2,4 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate_fuzz::replica::run(data));
+libfuzzer_sys::fuzz_target!(init: quorate_fuzz::replica::check_reach(), |data: &[u8]| quorate_fuzz::replica::run(data));

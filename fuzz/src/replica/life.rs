@@ -10,6 +10,7 @@ use quorate_core::io::{
     Timeout, Write, WriteId,
 };
 use quorate_core::message::{FetchOutcome, LogRange, Request, Response};
+use quorate_core::repair::PROBE_OFFSET;
 use quorate_rpc::client::{Origin, encode_request};
 use quorate_rpc::server::{Decoded, decode_request, encode_response};
 use quorate_rpc::{ApiKey, api_of, records};
@@ -22,6 +23,11 @@ pub(super) struct Sent {
     pub(super) id: CorrelationId,
     pub(super) to: NodeId,
     pub(super) request: Request,
+}
+
+/// Whether a request is the probe of a repair, which fetches and acknowledges nothing.
+fn is_probe(request: &Request) -> bool {
+    matches!(request, Request::Fetch(it) if it.offset == PROBE_OFFSET && !it.replica.id.is_replica())
 }
 
 /// So many are remembered; older ones were forgotten by the replica long since.
@@ -115,7 +121,7 @@ pub(super) struct Life {
     awaited: Vec<(CorrelationId, NodeId, bool)>,
     /// The epoch that listeners know.
     told: Epoch,
-    last_correlation: CorrelationId,
+    pub(super) last_correlation: CorrelationId,
 }
 
 impl Life {
@@ -147,10 +153,11 @@ impl Life {
         assert!(writes.len() <= batches + 8, "{} writes in a step", writes.len());
         assert!(messages.len() <= waiting + 2 * peers, "{} messages in a step", messages.len());
         assert!(events.len() <= 2 * proposed + batches + 32, "{} events in a step", events.len());
-        for (id, write) in writes {
+        let mut writes = writes.into_iter().peekable();
+        while let Some((id, write)) = writes.next() {
             assert_eq!(id, WriteId(self.facts.last_write.0 + 1), "writes are numbered in order");
             self.facts.last_write = id;
-            self.on_write(write);
+            self.on_write(write, writes.peek().map(|(_, next)| next));
         }
         assert!(snapshot_writes.len() <= 5, "{snapshot_writes:?} in a step");
         for write in snapshot_writes {
@@ -165,7 +172,8 @@ impl Life {
                     assert!(id > self.last_correlation || !self.is_known(id), "{id:?} twice");
                     self.last_correlation = self.last_correlation.max(id);
                     self.on_request(replica, &request);
-                    let is_fetch = matches!(request, Request::Fetch(_) | Request::FetchSnapshot(_));
+                    let is_fetch = matches!(request, Request::Fetch(_) | Request::FetchSnapshot(_))
+                        && !is_probe(&request);
                     self.awaited.push((id, to.id, is_fetch));
                     self.sent.push_back(Sent { id, to: to.id, request });
                     if self.sent.len() > MAX_SENT {
@@ -195,8 +203,11 @@ impl Life {
         let peers: BTreeSet<NodeId> = self.awaited.iter().map(|(_, to, _)| *to).collect();
         assert_eq!(peers.len(), self.awaited.len(), "one request at a time to each");
         if self.facts.durable == self.facts.last_write {
-            let waiting = self.unanswered.len();
-            assert!(waiting <= self.facts.max_parked, "{waiting} wait, and for no write");
+            // Besides the parked Fetches, one voter change and one new target can wait for a commit.
+            let waiting = &self.unanswered;
+            let parked = waiting.values().filter(|api| **api == ApiKey::Fetch).count();
+            let is_bounded = parked <= self.facts.max_parked && waiting.len() - parked <= 2;
+            assert!(is_bounded, "{waiting:?} wait, and for no write");
         }
     }
 
@@ -207,7 +218,7 @@ impl Life {
         }
     }
 
-    fn on_write(&mut self, write: Write) {
+    fn on_write(&mut self, write: Write, next: Option<&Write>) {
         let facts = &mut self.facts;
         match write {
             Write::ElectionState(state) => {
@@ -246,7 +257,12 @@ impl Life {
                 facts.log_end = batch.end;
             }
             Write::Removed(at) => {
-                assert!(at.is_none_or(|at| at < facts.log_end), "removed at {at:?}")
+                // A removal that a snapshot reveals is stored before the snapshot is installed.
+                let end = match next {
+                    Some(Write::Install { id }) => id.offset,
+                    _ => facts.log_end,
+                };
+                assert!(at.is_none_or(|at| at < end), "removed at {at:?}")
             }
             Write::Truncate { to } => {
                 assert!(to < facts.log_end && to >= facts.high_watermark, "truncation to {to}");
@@ -341,6 +357,7 @@ impl Life {
             Request::Vote(request) => request.epoch,
             Request::BeginQuorumEpoch(request) => request.epoch,
             Request::EndQuorumEpoch(request) => request.epoch,
+            Request::Fetch(probe) if is_probe(request) => probe.epoch,
             Request::Fetch(request) => {
                 assert!(request.offset <= replica.durable_end(), "it acknowledges {request:?}");
                 request.epoch

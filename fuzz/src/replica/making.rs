@@ -10,6 +10,7 @@ use quorate_core::ids::{
 };
 use quorate_core::io::{ElectionState, ReceivedSnapshot, Snapshot};
 use quorate_core::message::*;
+use quorate_core::repair::{Loss, PROBE_OFFSET};
 use quorate_core::voters::{Voter, VoterSet};
 
 use super::LONGEST;
@@ -18,6 +19,9 @@ use crate::source::Source;
 
 const ME: NodeId = NodeId(1);
 const LISTENER: &str = "CONTROLLER";
+
+/// The bytes of every fetched batch.
+pub(super) const BATCH: &[u8] = b"a batch";
 
 fn directory_of(id: NodeId) -> DirectoryId {
     let [_, _, _, low] = id.0.to_be_bytes();
@@ -131,6 +135,51 @@ pub(super) fn recovered(source: &mut Source<'_>) -> (Recovered, Vec<(Offset, Epo
     (found, bounds)
 }
 
+/// Gives a directory an earlier static voter list, a loss, both or neither.
+pub(super) fn damage(
+    source: &mut Source<'_>,
+    found: &mut Recovered,
+    bounds: &mut Vec<(Offset, Epoch)>,
+) -> Option<Loss> {
+    if let Some(election) = &mut found.election {
+        election.voters = voters(source).ids().collect();
+    }
+    if let Some((_, at)) = found.epochs.last().filter(|_| source.flag()) {
+        let place = found.control.partition_point(|(offset, _)| offset < at);
+        found.control.retain(|(offset, _)| offset != at);
+        found.control.insert(place, (*at, leader_change(source)));
+    }
+    let losses = [Loss::Records, Loss::ElectionState, Loss::Votes, Loss::Unknown];
+    let loss = losses.get(source.below(2 * losses.len())).copied();
+    if loss == Some(Loss::Unknown) {
+        *found =
+            Recovered { bootstrap: std::mem::take(&mut found.bootstrap), ..Recovered::default() };
+        bounds.clear();
+    }
+    loss
+}
+
+fn leader_change(source: &mut Source<'_>) -> ControlRecord {
+    let (leader, voters) = (replica_id(source), voters(source).ids().collect());
+    ControlRecord::LeaderChange { leader, voters, granting: vec![] }
+}
+
+/// Sometimes begins the fetched records with a LeaderChange record, which can confirm an edited
+/// voter list or reveal another history.
+pub(super) fn add_leader_change(source: &mut Source<'_>, config: &Config, received: &mut Received) {
+    let Some(batch) = received.batches.first_mut() else { return };
+    let record = match source.below(8) {
+        0 => leader_change(source),
+        1 | 2 => ControlRecord::LeaderChange {
+            leader: replica_id(source),
+            voters: config.static_voters.ids().collect(),
+            granting: vec![],
+        },
+        _ => return,
+    };
+    batch.control = vec![(batch.base, record)];
+}
+
 /// Snapshots of a log that is there, and perhaps no log below the first of them.
 fn add_snapshots(
     source: &mut Source<'_>,
@@ -184,7 +233,7 @@ fn replica_id(source: &mut Source<'_>) -> NodeId {
 }
 
 /// Any number, since it may come from a peer.
-fn node(source: &mut Source<'_>) -> NodeId {
+pub(super) fn node(source: &mut Source<'_>) -> NodeId {
     NodeId(match source.byte() % 16 {
         known @ 0..=11 => i32::from(known % 5),
         12 => -1,
@@ -220,7 +269,7 @@ fn addressee(source: &mut Source<'_>) -> Option<ReplicaKey> {
     }
 }
 
-fn epoch(source: &mut Source<'_>, facts: &Facts) -> Epoch {
+pub(super) fn epoch(source: &mut Source<'_>, facts: &Facts) -> Epoch {
     let own = facts.epoch.0;
     Epoch(match source.byte() % 16 {
         0..=6 => own,
@@ -235,7 +284,7 @@ fn epoch(source: &mut Source<'_>, facts: &Facts) -> Epoch {
     })
 }
 
-fn offset(source: &mut Source<'_>, facts: &Facts) -> Offset {
+pub(super) fn offset(source: &mut Source<'_>, facts: &Facts) -> Offset {
     let end = facts.log_end.0;
     Offset(match source.byte() % 12 {
         0..=4 => end,
@@ -438,7 +487,7 @@ fn batches(source: &mut Source<'_>, facts: &Facts, is_honest: bool) -> Vec<Recei
             0 => vec![(base.plus(source.below(count)), steering(source))],
             _ => vec![],
         };
-        let bytes = Bytes::from_static(b"a batch");
+        let bytes = Bytes::from_static(BATCH);
         batches.push(ReceivedBatch { base, end, epoch, bytes, control });
     }
     batches
@@ -568,6 +617,17 @@ pub(super) fn honest_answer(
             Response::UpdateVoter(UpdateVoterResponse { error, current: current(facts.leader) })
         }
         Request::ApiVersions => Response::ApiVersions(Some(KRaftVersion::SUPPORTED)),
+        Request::Fetch(probe) if probe.offset == PROBE_OFFSET => Response::Fetch(FetchResponse {
+            error: if facts.leader == Some(sent.to) {
+                error
+            } else {
+                ErrorCode::NOT_LEADER_OR_FOLLOWER
+            },
+            current: current(facts.leader),
+            high_watermark: Some(facts.log_end),
+            log_start: Some(Offset::ZERO),
+            outcome: FetchOutcome::Diverging(OffsetAndEpoch::new(facts.log_end, facts.epoch)),
+        }),
         _ => Response::Fetch(FetchResponse {
             error,
             current: current(Some(sent.to).filter(|to| to.is_replica()).or(facts.leader)),
