@@ -13,7 +13,7 @@ use quorate_wire::control::ControlRecord;
 
 use crate::error::{LEAVE, StorageError};
 use crate::fs::{File, FileSystem, OpenHow};
-use crate::scan::{LogBatch, Scan};
+use crate::scan::{LogBatch, Scan, open_if_there};
 use crate::small_file;
 
 /// The content of a checkpoint.
@@ -73,12 +73,7 @@ pub fn write_bootstrap<F: FileSystem>(
 ///
 /// A batch is unreadable or misplaced. The error gives its position.
 pub fn read<F: FileSystem>(fs: &F, path: &Path) -> Result<Option<Checkpoint>, StorageError> {
-    let file = match fs.open(path, OpenHow::Read) {
-        Ok(file) => file,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(StorageError::io("open", path)(error)),
-    };
-    let size = file.size().map_err(StorageError::io("read", path))?;
+    let Some((file, size)) = open_if_there(fs, path)? else { return Ok(None) };
     let mut scan = Scan::new(&file, path, 0, size).with_batches_up_to(MAX_BATCH_BYTES);
     let mut checkpoint = Checkpoint::default();
     let mut order = Order::of(path);

@@ -3,7 +3,6 @@
 //! `meta.properties` is written last, so an interrupted format can be repeated.
 
 use std::io;
-use std::io::ErrorKind;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use quorate_wire::control::ControlRecord;
 use crate::checkpoint::{self, BOOTSTRAP};
 use crate::fs::FileSystem;
 use crate::meta_properties::{self, MetaProperties};
+use crate::store::list_if_there;
 use crate::{ContentError, LOG_DIR, SnapshotContent, StorageError, quorum_state, repair};
 
 /// The files of a new directory.
@@ -54,10 +54,7 @@ pub struct Leftover {
 /// The log directory exists, but cannot be listed.
 pub fn leftovers<F: FileSystem>(fs: &F, dir: &Path) -> Result<Vec<Leftover>, StorageError> {
     let log_dir = dir.join(LOG_DIR);
-    let names = match fs.list(&log_dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-        result => result.map_err(StorageError::io("list", &log_dir))?,
-    };
+    let names = list_if_there(fs, &log_dir)?;
     let own = checkpoint::file_name(BOOTSTRAP);
     let leftovers = names.into_iter().filter_map(|name| {
         let has_state = name == quorum_state::FILE_NAME

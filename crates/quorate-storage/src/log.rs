@@ -18,6 +18,7 @@ use crate::fs::{File, FileSystem, OpenHow};
 use crate::scan::{Scan, find_batch};
 use crate::segment::{self, BatchPlace, Segment};
 use crate::small_file;
+use crate::snapshot::remove_if_there;
 use crate::synced::Extent;
 
 mod preallocation;
@@ -488,13 +489,7 @@ pub(crate) fn remove_segment<F: FileSystem>(
 ) -> Result<(), StorageError> {
     use segment::{INDEX, LOG, PRODUCER_SNAPSHOT, TIME_INDEX};
     for suffix in [LOG, INDEX, TIME_INDEX, PRODUCER_SNAPSHOT] {
-        let path = segment::path(dir, base, suffix);
-        match fs.remove(&path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(StorageError::io("remove", &path)(error));
-            }
-            _ => {}
-        }
+        remove_if_there(fs, &segment::path(dir, base, suffix))?;
     }
     Ok(())
 }

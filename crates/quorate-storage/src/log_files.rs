@@ -31,13 +31,7 @@ pub struct FoundBatch {
 /// The directory cannot be listed.
 pub fn read_log<F: FileSystem>(fs: &F, log_dir: &Path) -> Result<LogFiles<F>, StorageError> {
     let names = fs.list(log_dir).map_err(StorageError::io("list", log_dir))?;
-    let mut bases: Vec<Offset> = names
-        .iter()
-        .filter_map(|name| match segment::parse_name(name) {
-            Some((base, segment::LOG)) => Some(base),
-            _ => None,
-        })
-        .collect();
+    let mut bases = segment::bases(&names, segment::LOG);
     bases.sort_unstable();
     bases.reverse();
     Ok(LogFiles { fs: fs.clone(), dir: log_dir.to_owned(), later: bases, current: None })
@@ -131,13 +125,8 @@ impl<F: FileSystem> BatchFile<F> {
             }
             false => None,
         };
-        Ok(BatchFile {
-            path: Arc::new(path.to_owned()),
-            file: Arc::new(file),
-            written,
-            position,
-            ahead: Vec::new(),
-        })
+        let batches = BatchFile::from_file(Arc::new(path.to_owned()), Arc::new(file), position);
+        Ok(BatchFile { written, ..batches })
     }
 
     /// Reads a checkpoint that is open already.

@@ -37,10 +37,7 @@ pub struct MetaProperties {
 /// The version is not 1, a field is missing or invalid, or the directory id is reserved.
 pub fn read<F: FileSystem>(fs: &F, dir: &Path) -> Result<Option<MetaProperties>, StorageError> {
     let path = path(dir);
-    match small_file::read(fs, &path)? {
-        Some(content) => parse(&content, &path).map(Some),
-        None => Ok(None),
-    }
+    small_file::read(fs, &path)?.map(|content| parse(&content, &path)).transpose()
 }
 
 /// Replaces the file durably. `now_ms`, milliseconds since 1970, goes into its comment.

@@ -30,10 +30,7 @@ pub const FILE_NAME: &str = "quorum-state";
 /// error names the file and the field.
 pub fn read<F: FileSystem>(fs: &F, log_dir: &Path) -> Result<Option<ElectionState>, StorageError> {
     let path = path(log_dir);
-    match small_file::read_text(fs, &path)? {
-        Some(text) => parse(&text, &path).map(Some),
-        None => Ok(None),
-    }
+    small_file::read_text(fs, &path)?.map(|text| parse(&text, &path)).transpose()
 }
 
 /// Replaces the file durably.

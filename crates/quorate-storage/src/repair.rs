@@ -5,7 +5,6 @@
 //! state, [`Store::repair`](crate::Store::repair) reports it, and
 //! [`Committer::finish_repair`](crate::Committer::finish_repair) ends it.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use quorate_core::{Epoch, Offset, OffsetAndEpoch};
@@ -18,7 +17,7 @@ use crate::fs::{FileSystem, OpenHow};
 use crate::recovery::{Evidence, RecoveryPlan};
 use crate::scan::{Scan, find_batch, open_with_size};
 use crate::snapshot::remove_if_there;
-use crate::store::{LOG_DIR, read_identity};
+use crate::store::{LOG_DIR, list_if_there, read_identity};
 use crate::synced::{self, Stored};
 use crate::{checkpoint, meta_properties, quarantine, small_file};
 
@@ -236,10 +235,7 @@ fn read_voters<F: FileSystem>(
 
 /// The sorted names in a log directory, which does not exist before the first start.
 pub(crate) fn names<F: FileSystem>(fs: &F, log_dir: &Path) -> Result<Vec<String>, StorageError> {
-    let mut names = match fs.list(log_dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-        names => names.map_err(StorageError::io("list", log_dir))?,
-    };
+    let mut names = list_if_there(fs, log_dir)?;
     names.sort_unstable();
     Ok(names)
 }

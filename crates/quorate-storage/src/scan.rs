@@ -1,8 +1,8 @@
 //! Reading batches one after another from a file, each checked.
 
-use std::fmt;
 use std::ops::Range;
 use std::path::Path;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use quorate_core::{Epoch, Offset};
@@ -249,6 +249,19 @@ pub(crate) fn open_with_size<F: FileSystem>(
     let file = fs.open(path, OpenHow::Read).map_err(StorageError::io("open", path))?;
     let size = file.size().map_err(StorageError::io("read", path))?;
     Ok((file, size))
+}
+
+/// Like [`open_with_size`], but returns `None` if the file does not exist.
+pub(crate) fn open_if_there<F: FileSystem>(
+    fs: &F,
+    path: &Path,
+) -> Result<Option<(F::File, u64)>, StorageError> {
+    let file = match fs.open(path, OpenHow::Read) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => opened.map_err(StorageError::io("open", path))?,
+    };
+    let size = file.size().map_err(StorageError::io("read", path))?;
+    Ok(Some((file, size)))
 }
 
 /// The end of the data from `position` on, without preallocated space. A run of zeros that is

@@ -175,6 +175,12 @@ pub(crate) fn path(dir: &Path, base: Offset, suffix: &str) -> PathBuf {
     dir.join(format!("{:020}.{suffix}", base.0))
 }
 
+/// The base offsets of the segments that have a file with this suffix, in the order of `names`.
+pub(crate) fn bases(names: &[String], suffix: &str) -> Vec<Offset> {
+    let parsed = names.iter().filter_map(|name| parse_name(name));
+    parsed.filter(|(_, found)| *found == suffix).map(|(base, _)| base).collect()
+}
+
 /// The base offset and the suffix of a segment file's name.
 pub(crate) fn parse_name(name: &str) -> Option<(Offset, &str)> {
     let (digits, suffix) = name.split_once('.')?;

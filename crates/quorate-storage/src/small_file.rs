@@ -1,22 +1,18 @@
 //! Small files that are replaced as a whole: written beside, synced, renamed over the old one.
 
-use std::io::{self, IoSlice};
+use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 
 use crate::error::StorageError;
 use crate::fs::{File, FileSystem, OpenHow};
+use crate::scan::open_if_there;
 
 /// No small file is larger; what is, is not ours.
 const MAX_LEN: u64 = 16 << 20;
 
 /// Reads a whole file; `None` if there is none.
 pub(crate) fn read<F: FileSystem>(fs: &F, path: &Path) -> Result<Option<Vec<u8>>, StorageError> {
-    let file = match fs.open(path, OpenHow::Read) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(StorageError::io("open", path)(error)),
-    };
-    let len = file.size().map_err(StorageError::io("read", path))?;
+    let Some((file, len)) = open_if_there(fs, path)? else { return Ok(None) };
     if len > MAX_LEN {
         let reason = format!("the file has {len} bytes, which exceeds its size limit ({MAX_LEN})");
         return Err(StorageError::unreadable(path, "size", reason));

@@ -14,9 +14,9 @@ use quorate_wire::control::{ControlRecord, SnapshotHeaderRecord};
 
 use crate::checkpoint::{self, Order};
 use crate::error::StorageError;
-use crate::fs::{File, FileSystem, OpenHow};
+use crate::fs::{File, FileSystem};
 use crate::log_files::BatchFile;
-use crate::scan::LogBatch;
+use crate::scan::{LogBatch, open_if_there};
 use crate::small_file;
 
 mod checked;
@@ -319,12 +319,7 @@ impl<F: FileSystem> SnapshotFile<F> {
     ///
     /// An I/O error.
     pub fn open(fs: &F, path: &Path) -> Result<Option<SnapshotFile<F>>, StorageError> {
-        let file = match fs.open(path, OpenHow::Read) {
-            Ok(file) => file,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(StorageError::io("open", path)(error)),
-        };
-        let size = file.size().map_err(StorageError::io("read", path))?;
+        let Some((file, size)) = open_if_there(fs, path)? else { return Ok(None) };
         let name = path.file_name().map(|name| name.to_string_lossy());
         let id = name.and_then(|name| checkpoint::parse_file_name(&name));
         let snapshot = Snapshot { id: id.unwrap_or(checkpoint::BOOTSTRAP), size };

@@ -288,13 +288,19 @@ pub(crate) fn read_identity<F: FileSystem>(
     meta_properties::read(fs, dir)?.ok_or_else(|| not_formatted(fs, dir))
 }
 
-fn not_formatted<F: FileSystem>(fs: &F, dir: &Path) -> StorageError {
-    let names = |dir: &Path| match fs.list(dir) {
-        Ok(names) => Ok(names),
+/// Lists a directory in arbitrary order. A missing directory is empty.
+pub(crate) fn list_if_there<F: FileSystem>(
+    fs: &F,
+    dir: &Path,
+) -> Result<Vec<String>, StorageError> {
+    match fs.list(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(error) => Err(StorageError::io("list", dir)(error)),
-    };
-    let (own, log) = match (names(dir), names(&dir.join(LOG_DIR))) {
+        names => names.map_err(StorageError::io("list", dir)),
+    }
+}
+
+fn not_formatted<F: FileSystem>(fs: &F, dir: &Path) -> StorageError {
+    let (own, log) = match (list_if_there(fs, dir), list_if_there(fs, &dir.join(LOG_DIR))) {
         (Ok(own), Ok(log)) => (own, log),
         (Err(error), _) | (_, Err(error)) => return error,
     };

@@ -6,8 +6,6 @@
 
 use std::path::Path;
 
-use quorate_core::Offset;
-
 use crate::checkpoint::{self, BOOTSTRAP_FILE};
 use crate::error::{StorageError, remove_advice};
 use crate::fs::{FileSystem, OpenHow};
@@ -220,7 +218,8 @@ impl<F: FileSystem> Verifier<'_, F> {
             {
                 damage.base = base;
             }
-            self.add_truncation(dir, &segment_bases(&names, segment::LOG), damage, plan.log.end())?;
+            let bases = segment::bases(&names, segment::LOG);
+            self.add_truncation(dir, &bases, damage, plan.log.end())?;
         }
         let is_explained = self
             .report
@@ -250,10 +249,4 @@ fn is_repairable(path: &Path) -> bool {
     name == quorum_state::FILE_NAME
         || segment::parse_name(&name).is_some()
         || checkpoint::parse_file_name(&name).is_some_and(|id| id != checkpoint::BOOTSTRAP)
-}
-
-/// The base offsets of the segments that have a file with this suffix. `names` is sorted.
-fn segment_bases(names: &[String], suffix: &str) -> Vec<Offset> {
-    let parsed = names.iter().filter_map(|name| segment::parse_name(name));
-    parsed.filter(|(_, found)| *found == suffix).map(|(base, _)| base).collect()
 }

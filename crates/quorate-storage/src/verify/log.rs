@@ -4,7 +4,7 @@ use std::path::Path;
 
 use quorate_core::{Epoch, Offset};
 
-use super::{AtStart, Damage, Loss, Verified, Verifier, segment_bases};
+use super::{AtStart, Damage, Loss, Verified, Verifier};
 use crate::error::StorageError;
 use crate::fs::{FileSystem, OpenHow};
 use crate::log_files::{BatchFile, Unsound};
@@ -20,8 +20,8 @@ impl<F: FileSystem> Verifier<'_, F> {
         names: &[String],
         mut snapshots: SnapshotSet,
     ) -> Result<Vec<(Epoch, Offset)>, StorageError> {
-        let bases = segment_bases(names, segment::LOG);
-        let indexed = segment_bases(names, segment::INDEX);
+        let bases = segment::bases(names, segment::LOG);
+        let indexed = segment::bases(names, segment::INDEX);
         for base in bases.iter().filter(|base| indexed.binary_search(base).is_err()) {
             self.report.remarks.push(format!(
                 "{} is missing: Quorate rebuilds it at startup, but Kafka would truncate \

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use quorate_core::OffsetAndEpoch;
 
-use super::{AtStart, SnapshotContents, VerifiedSnapshot, Verifier, segment_bases};
+use super::{AtStart, SnapshotContents, VerifiedSnapshot, Verifier};
 use crate::checkpoint::{self, BOOTSTRAP};
 use crate::error::StorageError;
 use crate::fs::FileSystem;
@@ -35,7 +35,7 @@ impl<F: FileSystem> Verifier<'_, F> {
         self.report.snapshots.sort_by_key(|it| (it.snapshot.id.offset, it.snapshot.id.epoch));
         let sorted = self.report.snapshots.iter().map(|it| it.snapshot);
         let sorted = sorted.filter(|snapshot| snapshot.id != BOOTSTRAP).collect();
-        let start = segment_bases(names, segment::LOG).first().copied().unwrap_or_default();
+        let start = segment::bases(names, segment::LOG).first().copied().unwrap_or_default();
         let mut summary_of = |id| summaries.get(&id).cloned().transpose();
         let selected = SnapshotSet::select(dir, start, sorted, &mut summary_of);
         for (id, summary) in summaries {
