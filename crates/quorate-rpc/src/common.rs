@@ -1,7 +1,7 @@
 //! What several RPCs share: the one partition, cluster ids, keys, leaders and endpoints.
 
 use quorate_core::ids::{
-    DirectoryId, Endpoint, Endpoints, Epoch, ListenerName, NodeId, ReplicaKey,
+    DirectoryId, Endpoint, Endpoints, Epoch, ListenerName, NodeId, Offset, ReplicaKey,
 };
 use quorate_core::message::{Changed, CurrentLeader, ErrorCode, Unreachable};
 use quorate_wire::Uuid;
@@ -129,6 +129,10 @@ pub(crate) fn leader_in(id: i32) -> Option<NodeId> {
 
 pub(crate) fn leader_out(leader: Option<NodeId>) -> i32 {
     leader.map_or(-1, |leader| leader.0)
+}
+
+pub(crate) fn offset_in(offset: i64) -> Option<Offset> {
+    (offset >= 0).then_some(Offset(offset))
 }
 
 /// The leader with its endpoint among those that came along.

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use quorate_core::ids::{Epoch, NodeId, Offset};
+use quorate_core::ids::{Epoch, NodeId};
 use quorate_core::message::{ErrorCode, QuorumDescription, ReplicaProgress, Unreachable};
 use quorate_wire::Uuid;
 use quorate_wire::message as wire;
 
 use crate::common::{
     PARTITION, TOPIC, check_top_level, directory_out, endpoints_in, endpoints_out, key_in,
-    only_partition, topics,
+    offset_in, only_partition, topics,
 };
+use crate::describe_replica::millis;
 use crate::server::error_message;
 
 /// From here on directory ids and nodes are told.
@@ -103,11 +104,8 @@ fn failed(index: i32, error: ErrorCode) -> wire::DescribeQuorumResponsePartition
 }
 
 fn replica_out(replica: &ReplicaProgress, version: i16, now_ms: i64) -> wire::ReplicaState {
-    let timestamp = |age: Option<Duration>| {
-        age.map_or(-1, |age| {
-            now_ms.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX)).max(0)
-        })
-    };
+    let timestamp =
+        |age: Option<Duration>| age.map_or(-1, |age| now_ms.saturating_sub(millis(age)).max(0));
     wire::ReplicaState {
         replica_id: replica.key.id.0,
         replica_directory_id: match version {
@@ -158,8 +156,4 @@ fn replica_in(replica: &wire::ReplicaState, now_ms: i64) -> ReplicaProgress {
         last_fetch: age(replica.last_fetch_timestamp),
         last_caught_up: age(replica.last_caught_up_timestamp),
     }
-}
-
-fn offset_in(offset: i64) -> Option<Offset> {
-    (offset >= 0).then_some(Offset(offset))
 }

@@ -14,7 +14,7 @@ use quorate_wire::message as wire;
 
 use crate::common::{
     check_top_level, directory_out, endpoints_in, endpoints_out, key_in, leader_in, leader_out,
-    voter_in, voter_out,
+    offset_in, voter_in, voter_out,
 };
 use crate::server::ServerContext;
 
@@ -96,7 +96,7 @@ pub(crate) fn response_in(
         ),
         durable_end: Offset(response.durable_end_offset),
         oldest_unfinished_write: duration(response.oldest_unfinished_write_ms),
-        high_watermark: (response.high_watermark >= 0).then_some(Offset(response.high_watermark)),
+        high_watermark: offset_in(response.high_watermark),
         kraft_version: KRaftVersion(response.kraft_version),
         voters,
         voters_offset: (response.voters_offset >= 0 || from_records)
@@ -115,7 +115,7 @@ pub(crate) fn response_in(
             None => None,
         },
         committed_voters: response.committed_voters.map(voters_in).transpose()?,
-        removed_at: (response.removed_at >= 0).then_some(Offset(response.removed_at)),
+        removed_at: offset_in(response.removed_at),
         changes: response.changes.map(changes_in),
     })
 }

@@ -239,31 +239,19 @@ impl ExtensionRequest {
             }
             ExtensionRequest::ChecksumLog { .. } => {
                 let body = ChecksumLogResponse::decode_exact(VERSION, frame)?;
-                ExtensionResponse::ChecksumLog(match ErrorCode(body.error_code) {
-                    ErrorCode::NONE => Ok(body),
-                    error => Err(error),
-                })
+                ExtensionResponse::ChecksumLog(unless_error(body.error_code, body))
             }
             ExtensionRequest::ProbePeers => {
                 let body = ProbePeersResponse::decode_exact(VERSION, frame)?;
-                ExtensionResponse::ProbePeers(match ErrorCode(body.error_code) {
-                    ErrorCode::NONE => Ok(body.links),
-                    error => Err(error),
-                })
+                ExtensionResponse::ProbePeers(unless_error(body.error_code, body.links))
             }
             ExtensionRequest::DescribeApply => {
                 let body = DescribeApplyResponse::decode_exact(VERSION, frame)?;
-                ExtensionResponse::DescribeApply(match ErrorCode(body.error_code) {
-                    ErrorCode::NONE => Ok(body),
-                    error => Err(error),
-                })
+                ExtensionResponse::DescribeApply(unless_error(body.error_code, body))
             }
             ExtensionRequest::DescribeBrokers { .. } => {
                 let body = DescribeBrokersResponse::decode_exact(VERSION, frame)?;
-                ExtensionResponse::DescribeBrokers(match ErrorCode(body.error_code) {
-                    ErrorCode::NONE => Ok(body),
-                    error => Err(error),
-                })
+                ExtensionResponse::DescribeBrokers(unless_error(body.error_code, body))
             }
         })
     }
@@ -327,6 +315,10 @@ impl ExtensionResponse {
             }
         }
     }
+}
+
+fn unless_error<T>(code: i16, value: T) -> Result<T, ErrorCode> {
+    if ErrorCode(code) == ErrorCode::NONE { Ok(value) } else { Err(ErrorCode(code)) }
 }
 
 fn transfer_out(result: &Result<Transferred, TransferError>) -> TransferLeaderResponse {

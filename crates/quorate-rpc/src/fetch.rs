@@ -11,7 +11,7 @@ use quorate_wire::{Records, Uuid};
 
 use crate::common::{
     PARTITION, check_cluster, check_top_level, directory_out, endpoints_in, endpoints_out, key_in,
-    leader_in, leader_out, only,
+    leader_in, leader_out, offset_in, only,
 };
 use crate::records;
 
@@ -204,8 +204,4 @@ pub(crate) fn response_in(
         log_start: offset_in(partition.log_start_offset),
         outcome,
     })
-}
-
-fn offset_in(offset: i64) -> Option<Offset> {
-    (offset >= 0).then_some(Offset(offset))
 }
