@@ -1,21 +1,13 @@
 //! Random ids in Kafka's format: 16 bytes, printed as 22 characters of URL-safe base64.
 
 use quorate_core::DirectoryId;
-use quorate_storage::meta_properties;
+use rustix::rand::{GetRandomFlags, getrandom};
 
 use crate::Error;
 
 /// Generates an id that is not reserved. It contains no `-`, so it is never mistaken for a flag.
 pub fn random() -> Result<DirectoryId, Error> {
-    loop {
-        let bytes = random_bytes()?;
-        if let Some(id) = DirectoryId::from_bytes(bytes)
-            && !meta_properties::is_reserved(&bytes)
-            && !id.to_string().contains('-')
-        {
-            return Ok(id);
-        }
-    }
+    quorate_node::random_directory_id().map_err(unavailable)
 }
 
 /// Returns random bytes from the operating system.
@@ -23,17 +15,19 @@ pub fn random_bytes<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
     let mut filled = 0;
     while filled < N {
-        filled +=
-            rustix::rand::getrandom(&mut bytes[filled..], rustix::rand::GetRandomFlags::empty())
-                .map_err(|error| {
-                    Error::internal(format!("cannot get random bytes from the system: {error}"))
-                })?;
+        filled += getrandom(&mut bytes[filled..], GetRandomFlags::empty()).map_err(unavailable)?;
     }
     Ok(bytes)
 }
 
+fn unavailable(error: impl std::fmt::Display) -> Error {
+    Error::internal(format!("cannot get random bytes from the system: {error}"))
+}
+
 #[cfg(test)]
 mod tests {
+    use quorate_storage::meta_properties;
+
     use super::*;
 
     #[test]
