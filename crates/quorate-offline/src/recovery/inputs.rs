@@ -5,14 +5,14 @@ use std::fs;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use quorate_storage::{FileSystem as _, LOG_DIR};
+use quorate_storage::{FileSystem as _, LOG_DIR, StorageError};
 
 use super::inventory::{self, Inventory, cannot_read};
 use super::node::{Node, is_any_locked};
 use super::overlay::Overlay;
 use super::risks::Kind;
 use super::sources::{self, Comparison};
-use super::{Base, Position, bundle};
+use super::{Base, Position, bundle, unusable};
 use crate::ErrorKind::{self, Directory, Invalid, Locked};
 use crate::replay::backup::Backup;
 use crate::{OnProgress, Result};
@@ -114,12 +114,7 @@ impl Inputs {
     pub fn check_stopped(&self) -> Result<()> {
         for dir in &self.directories {
             if self.running.contains(dir) || is_any_locked(std::slice::from_ref(dir))? {
-                return Err(Locked
-                    .error(format!(
-                        "{} is locked by a running process",
-                        dir.join(".lock").display()
-                    ))
-                    .next("stop all brokers, then all controllers, and try again"));
+                return Err(unusable(StorageError::Locked { path: dir.join(".lock") }));
             }
         }
         let running = self.bundles.iter().filter(|(_, node)| node.is_running);
