@@ -22,12 +22,7 @@ pub(crate) enum Exit {
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> ExitCode {
-        ExitCode::from(match exit {
-            Exit::Refused => 1,
-            Exit::Directory => 2,
-            Exit::Storage => 3,
-            Exit::Internal => 4,
-        })
+        ExitCode::from(exit as u8)
     }
 }
 
@@ -57,6 +52,11 @@ impl Failure {
         self.message = format!("{}\n  {step}", self.message);
         self
     }
+}
+
+/// Ends a command that has already printed its problems: the failure has no message.
+pub(crate) fn fail_silently_if(has_problems: bool) -> Result<(), Failure> {
+    if has_problems { Err(Failure::new("")) } else { Ok(()) }
 }
 
 impl From<quorate_admin::Error> for Failure {

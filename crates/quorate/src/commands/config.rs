@@ -7,7 +7,7 @@ use quorate_offline::Problem;
 use quorate_server::Config;
 use quorate_server::keys::Support;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, fail_silently_if};
 use crate::terminal::{note, say};
 
 // A configuration file and its overrides. A doc comment would replace each command's description.
@@ -119,5 +119,5 @@ pub(crate) fn run(Command::Check(args): &Command, out: &mut dyn Write) -> Result
             say(out, "The configuration is valid.")?;
         }
     }
-    if problems.is_empty() { Ok(()) } else { Err(Failure::new("")) }
+    fail_silently_if(!problems.is_empty())
 }

@@ -62,43 +62,28 @@ const POLL: Duration = Duration::from_millis(200);
 const LINE: Duration = Duration::from_secs(1);
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let temporary = match &args.dir {
-        Some(_) => None,
-        None => {
-            let mode = std::os::unix::fs::PermissionsExt::from_mode(0o770);
-            Some(
-                tempfile::Builder::new()
-                    .prefix("quorate-dev-")
-                    .permissions(mode)
-                    .tempdir()
-                    .map_err(|error| {
-                        Failure::new(format!("cannot create a temporary directory: {error}"))
-                            .next("specify a directory with --dir")
-                    })?,
-            )
-        }
+    let mut temporary = None;
+    let dir = match &args.dir {
+        Some(dir) => dir.as_path(),
+        None => temporary.insert(temporary_dir()?).path(),
     };
-    let dir = match (&args.dir, &temporary) {
-        (Some(dir), _) => dir.clone(),
-        (None, Some(temporary)) => temporary.path().to_owned(),
-        (None, None) => return Err(Failure::new("no directory").exit(Exit::Internal)),
-    };
-    let mut cluster = Cluster::prepare(&dir)?;
+    let mut cluster = Cluster::prepare(dir)?;
     let first = cluster.first_line();
-    if args.json {
-        say(out, &first.json)?;
-    } else {
-        say(out, &first.text)?;
-    }
+    say(out, if args.json { &first.json } else { &first.text })?;
     // The children die with the thread that starts them: all of this happens on the main thread.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| {
-        Failure::new(format!("cannot start the runtime: {error}")).exit(Exit::Internal)
-    })?;
+    let runtime = super::run::runtime()?;
     let shown = runtime.block_on(show(args, &mut cluster, out));
     cluster.stop();
     drop(temporary);
     shown
+}
+
+fn temporary_dir() -> Result<tempfile::TempDir, Failure> {
+    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o770);
+    tempfile::Builder::new().prefix("quorate-dev-").permissions(mode).tempdir().map_err(|error| {
+        Failure::new(format!("cannot create a temporary directory: {error}"))
+            .next("specify a directory with --dir")
+    })
 }
 
 async fn show(args: &Args, cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Failure> {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::broker;
 use super::quorum::findings;
 use crate::client::{self, Bootstrap, Security};
-use crate::failure::Failure;
+use crate::failure::{Failure, fail_silently_if};
 use crate::progress::printer;
 use crate::terminal::{note, say};
 
@@ -74,8 +74,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     }
     match verified {
         Some(Err(error)) => Err(Failure::new(format!("cannot compare the logs: {error}"))),
-        _ if diagnosis.causes.is_empty() => Ok(()),
-        _ => Err(Failure::new("")),
+        _ => fail_silently_if(!diagnosis.causes.is_empty()),
     }
 }
 

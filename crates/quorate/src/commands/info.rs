@@ -9,7 +9,7 @@ use quorate_storage::meta_properties::MetaProperties;
 use quorate_storage::{RealFs, repair};
 
 use super::config::Source;
-use crate::failure::Failure;
+use crate::failure::{Failure, fail_silently_if};
 use crate::say;
 
 /// Shows the configured directories and their meta.properties.
@@ -46,11 +46,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     } else {
         print(&found, out)?;
     }
-    match found.problems.is_empty() {
-        true => Ok(()),
-        // They are on stdout already.
-        false => Err(Failure::new("")),
-    }
+    fail_silently_if(!found.problems.is_empty())
 }
 
 fn look(survey: &[(PathBuf, State)]) -> Found {

@@ -101,9 +101,7 @@ fn run_node(args: &Args, config: &Config, levels: Levels) -> Result<(), Failure>
         warn!("{warning}");
     }
     // The node has its own threads. This one only waits for signals.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime =
-        runtime.map_err(|error| internal(format!("cannot start the runtime: {error}")))?;
+    let runtime = runtime()?;
     let stopped = runtime.block_on(serve(args, config, levels))?;
     match stopped {
         StopReason::ShutDown => {
@@ -187,4 +185,10 @@ fn die_with(parent: i32) -> Result<(), Failure> {
         true => Ok(()),
         false => Err(internal(format!("process {parent}, which started this node, has exited"))),
     }
+}
+
+/// Starts a runtime that runs its tasks on the calling thread.
+pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| internal(format!("cannot start the runtime: {error}")))
 }

@@ -9,7 +9,7 @@ use quorate_storage::{
 use serde::Serialize;
 
 use super::batches::ShownBatch;
-use crate::failure::Failure;
+use crate::failure::{Failure, fail_silently_if};
 use crate::progress::Meter;
 use crate::say;
 
@@ -80,11 +80,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         }
     }
     out.flush().map_err(|error| Failure::new(format!("cannot write to stdout: {error}")))?;
-    match broken {
-        0 => Ok(()),
-        // They are named already.
-        _ => Err(Failure::new("")),
-    }
+    fail_silently_if(broken > 0)
 }
 
 /// A file that is being printed.

@@ -9,7 +9,7 @@ use quorate_storage::{LOG_DIR, RealFs, StorageError};
 use serde_json::{Value, json};
 
 use crate::commands::config::Source;
-use crate::failure::{Exit, Failure};
+use crate::failure::{Exit, Failure, fail_silently_if};
 use crate::say;
 
 #[derive(Debug, clap::Args)]
@@ -73,7 +73,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let lines = if args.json { vec![report.json().to_string()] } else { report.lines() };
     lines.iter().try_for_each(|line| say(out, line))?;
     // The reason is on stdout already.
-    if report.needs_repair() { Err(Failure::new("")) } else { Ok(()) }
+    fail_silently_if(report.needs_repair())
 }
 
 /// Describes a repair in one line, for this and other commands.

@@ -9,7 +9,7 @@ use quorate_storage::{LOG_DIR, RealFs};
 use serde_json::{Value, json};
 
 use crate::commands::snapshot::with_name;
-use crate::failure::Failure;
+use crate::failure::{Failure, fail_silently_if};
 use crate::progress::Meter;
 use crate::{say, units};
 
@@ -60,11 +60,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
             say(out, &line)?;
         }
     }
-    match found.damage.is_empty() {
-        true => Ok(()),
-        // It is on stdout already.
-        false => Err(Failure::new("")),
-    }
+    fail_silently_if(!found.damage.is_empty())
 }
 
 fn lines(args: &Args, found: &Verified) -> Vec<String> {

@@ -8,7 +8,7 @@ use quorate_storage::{LOG_DIR, RealFs, SnapshotFile, StorageError};
 use serde_json::{Value, json};
 
 use super::list;
-use crate::failure::Failure;
+use crate::failure::{Failure, fail_silently_if};
 use crate::{say, units};
 
 /// Checks the snapshots in a directory for damage.
@@ -82,11 +82,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         let refused = if refusals.is_empty() { "" } else { "; the node will REFUSE to start" };
         say(out, &format!("{}: {all}{verdict}{refused}", args.dir.display()))?;
     }
-    match refusals.is_empty() && judged.iter().all(|judged| judged.contents.is_ok()) {
-        true => Ok(()),
-        // It is on stdout already.
-        false => Err(Failure::new("")),
-    }
+    fail_silently_if(!refusals.is_empty() || judged.iter().any(|judged| judged.contents.is_err()))
 }
 
 /// The checkpoints of a directory, and the files that are misnamed.
