@@ -65,12 +65,11 @@ pub(super) fn with_name(dir: &Path) -> Cow<'_, Path> {
 }
 
 /// Reads a directory as a start would, without changing it.
-fn look(dir: &Path) -> Result<Verified, Failure> {
-    log_dir(dir)?;
-    let dir = &with_name(dir);
+pub(super) fn look(dir: &Path) -> Result<Verified, Failure> {
     let meter = Meter::new(true);
     let mut progress = |at: quorate_storage::verify::Progress<'_>| meter.at(at.path, at.bytes);
-    look_over(&RealFs, dir, &mut progress).map_err(|error| Failure::new(error.to_string()))
+    look_over(&RealFs, &with_name(dir), &mut progress)
+        .map_err(|error| Failure::new(error.to_string()))
 }
 
 /// Refuses what has not the name of a checkpoint, whole or not.
@@ -97,6 +96,6 @@ fn is_checkpoint(path: &Path) -> bool {
 }
 
 /// The last part of a path.
-fn file_name(path: &Path) -> String {
+pub(super) fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }

@@ -9,6 +9,7 @@ use quorate_storage::{
 use serde::Serialize;
 
 use super::batches::ShownBatch;
+use crate::commands::snapshot::file_name;
 use crate::failure::{Failure, fail_silently_if};
 use crate::progress::Meter;
 use crate::say;
@@ -102,7 +103,7 @@ struct End {
 impl<W: Write> Dump<'_, W> {
     /// Prints a file; false if it could not be read to its end.
     fn file(&mut self) -> Result<bool, Failure> {
-        let name = self.name();
+        let name = file_name(self.path);
         if [".index", ".timeindex", ".snapshot"].iter().any(|suffix| name.contains(suffix)) {
             let path = self.path.display();
             return Err(Failure::new(format!("{path} is not a log segment or checkpoint"))
@@ -141,7 +142,7 @@ impl<W: Write> Dump<'_, W> {
             disk(error).next("run `quorate snapshot list DIR` to see the available snapshots")
         })?;
         if !self.json {
-            self.head(&self.name())?;
+            self.head(&file_name(self.path))?;
         }
         self.batches(&mut batches)?;
         let (position, damage) = match SnapshotFile::open(&RealFs, self.path).map_err(disk)? {
@@ -182,10 +183,6 @@ impl<W: Write> Dump<'_, W> {
                 Err(error) => return Err(disk(error)),
             }
         }
-    }
-
-    fn name(&self) -> String {
-        self.path.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
     fn say(&mut self, line: &str) -> Result<(), Failure> {

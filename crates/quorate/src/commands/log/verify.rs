@@ -4,13 +4,12 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use quorate_storage::repair::inspect;
-use quorate_storage::verify::{AtStart, Damage, Verified, verify};
+use quorate_storage::verify::{AtStart, Damage, Verified};
 use quorate_storage::{LOG_DIR, RealFs};
 use serde_json::{Value, json};
 
-use crate::commands::snapshot::with_name;
+use crate::commands::snapshot::{look, with_name};
 use crate::failure::{Failure, fail_silently_if};
-use crate::progress::Meter;
 use crate::{say, units};
 
 /// Checks a metadata log directory for damage, without changing it.
@@ -36,10 +35,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let meter = Meter::new(true);
-    let mut progress = |at: quorate_storage::verify::Progress<'_>| meter.at(at.path, at.bytes);
-    let found = verify(&RealFs, &with_name(&args.dir), &mut progress).map_err(|error| {
-        Failure::new(error.to_string()).next(
+    let found = look(&args.dir).map_err(|failure| {
+        failure.next(
             "specify the metadata.log.dir (or log.dirs) directory, which contains \
                  meta.properties",
         )

@@ -187,21 +187,11 @@ fn start_of(found: &Verified) -> Option<OffsetAndEpoch> {
 }
 
 fn verdict(found: &Verified) -> String {
-    match (found.is_refused(), found.latest_snapshot) {
-        (true, _) => {
-            "the node will refuse to start; run `quorate log verify` for details".to_owned()
-        }
-        (false, Some(id)) => format!(
-            "startup loads snapshot {id}; the log has offsets {} to {}",
-            found.log_start, found.log_end
-        ),
-        (false, None) => {
-            format!(
-                "startup loads no snapshot; the log has offsets {} to {}",
-                found.log_start, found.log_end
-            )
-        }
+    if found.is_refused() {
+        return "the node will refuse to start; run `quorate log verify` for details".to_owned();
     }
+    let loaded = found.latest_snapshot.map_or("no snapshot".into(), |id| format!("snapshot {id}"));
+    format!("startup loads {loaded}; the log has offsets {} to {}", found.log_start, found.log_end)
 }
 
 fn table(entries: &[Entry], found: Option<&Verified>, out: &mut dyn Write) -> Result<(), Failure> {
