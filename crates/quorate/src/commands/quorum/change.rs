@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use quorate_admin::{Admin, Proposal, VoterChange, block_on};
+use quorate_admin::{Admin, Endpoint, Proposal, VoterChange, block_on};
 use quorate_wire::message::Listener;
 use serde_json::json;
 
@@ -77,9 +77,5 @@ pub(super) fn run(
 }
 
 fn address(listener: &Listener) -> String {
-    let (name, port) = (&listener.name, listener.port);
-    match listener.host.contains(':') {
-        true => format!("{name}://[{}]:{port}", listener.host),
-        false => format!("{name}://{}:{port}", listener.host),
-    }
+    format!("{}://{}", listener.name, Endpoint::new(&listener.host, listener.port))
 }

@@ -70,13 +70,11 @@ pub(crate) fn run(
         say(out, &serde_json::to_string(&report).unwrap_or_default())?;
     } else if account.is_none() {
         views::print(&survey, &findings, out)?;
-    } else if args.replication {
-        let now = args.human_readable.then(clock::now_ms);
-        text::replication(&report, now, out)?;
-        snapshots::print(&survey, out)?;
-        findings::print(&findings, out)?;
     } else {
-        text::status(&report, out)?;
+        match args.replication {
+            true => text::replication(&report, args.human_readable.then(clock::now_ms), out)?,
+            false => text::status(&report, out)?,
+        }
         snapshots::print(&survey, out)?;
         findings::print(&findings, out)?;
     }

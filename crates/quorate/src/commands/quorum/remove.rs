@@ -47,10 +47,6 @@ pub(super) fn run(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let change = VoterChange::remove(args.id).directory(args.directory);
-    change::run(
-        change.force(args.force),
-        &args.flags,
-        &client::admin(bootstrap, args.flags.timeout)?,
-        out,
-    )
+    let admin = client::admin(bootstrap, args.flags.timeout)?;
+    change::run(change.force(args.force), &args.flags, &admin, out)
 }

@@ -11,7 +11,7 @@ use super::membership::Membership;
 
 /// The quorum as its leader sees it; with no leader `leader_id` is -1 and the lists of replicas are empty.
 /// `replicas` and `unreachable` have what each node says of itself, if there is any that does.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Report {
     pub(super) cluster_id: Option<String>,
@@ -173,15 +173,10 @@ impl Report {
                 leader_id: -1,
                 leader_epoch: epoch,
                 high_watermark: -1,
-                current_voters: Vec::new(),
-                observers: Vec::new(),
-                nodes: Vec::new(),
-                membership: None,
                 replicas: Some(replicas),
                 unreachable: Some(unreachable),
                 findings,
-                cluster_warnings: Vec::new(),
-                notes: Vec::new(),
+                ..Report::default()
             };
         };
         let partition = &account.partition;
@@ -201,8 +196,7 @@ impl Report {
             replicas: (!replicas.is_empty()).then_some(replicas),
             unreachable: (!unreachable.is_empty()).then_some(unreachable),
             findings,
-            cluster_warnings: Vec::new(),
-            notes: Vec::new(),
+            ..Report::default()
         }
     }
 }

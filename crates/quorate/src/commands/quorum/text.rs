@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use quorate_core::Endpoint;
 use quorate_wire::Uuid;
 
 use super::report::{Replica, Report};
@@ -55,10 +56,7 @@ fn replicas(report: &Report, replicas: &[Replica]) -> String {
         if !listeners.is_empty() {
             let endpoints: Vec<String> = listeners
                 .iter()
-                .map(|l| match l.host.contains(':') {
-                    true => format!("\"{}://[{}]:{}\"", l.name, l.host, l.port),
-                    false => format!("\"{}://{}:{}\"", l.name, l.host, l.port),
-                })
+                .map(|l| format!("\"{}://{}\"", l.name, Endpoint::new(&l.host, l.port)))
                 .collect();
             fields.push(format!("\"endpoints\": [{}]", endpoints.join(", ")));
         }
