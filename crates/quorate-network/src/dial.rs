@@ -13,9 +13,26 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::connection::{Connection, Failure};
 use crate::connector::Connector;
+use crate::peers::PeersConfig;
 use crate::resolver::Resolver;
 use crate::rotation::Rotation;
 use crate::stream::{Stream, configure};
+
+/// The settings of a node's connections to its peers.
+#[derive(Debug)]
+pub(crate) struct DialSettings {
+    pub(crate) config: PeersConfig,
+    pub(crate) resolver: Resolver,
+    pub(crate) connector: Connector,
+}
+
+impl DialSettings {
+    pub(crate) fn dialer<'a>(&'a self, endpoint: &'a Endpoint, deadline: Instant) -> Dialer<'a> {
+        let DialSettings { config, resolver, connector } = self;
+        let (client_id, response_max_bytes) = (&config.client_id, config.response_max_bytes);
+        Dialer { connector, resolver, endpoint, client_id, response_max_bytes, deadline }
+    }
+}
 
 /// Everything that is needed to open a connection.
 #[derive(Clone, Copy)]

@@ -21,7 +21,7 @@ use tracing::debug;
 
 use crate::connection::{Connection, Failure};
 use crate::connector::Connector;
-use crate::dial::Dialer;
+use crate::dial::{DialSettings, Dialer};
 use crate::frame::Frame;
 use crate::peers::PeersConfig;
 use crate::resolver::Resolver;
@@ -78,17 +78,10 @@ impl ServiceRoute {
 /// A replica's outbound connections for extension APIs. Dropping it closes them.
 #[derive(Debug)]
 pub struct ExtensionCalls {
-    settings: Arc<Settings>,
+    settings: Arc<DialSettings>,
+    results: mpsc::Sender<ExtensionResult>,
     newest: BTreeMap<ExtensionApi, watch::Sender<Call>>,
     tasks: JoinSet<()>,
-}
-
-#[derive(Debug)]
-struct Settings {
-    config: PeersConfig,
-    resolver: Resolver,
-    connector: Connector,
-    results: mpsc::Sender<ExtensionResult>,
 }
 
 #[derive(Clone, Debug)]
@@ -107,8 +100,9 @@ impl ExtensionCalls {
         connector: Connector,
     ) -> (ExtensionCalls, mpsc::Receiver<ExtensionResult>) {
         let (results, receiver) = mpsc::channel(ExtensionApi::ALL.len());
-        let settings = Arc::new(Settings { config, resolver, connector, results });
-        (ExtensionCalls { settings, newest: BTreeMap::new(), tasks: JoinSet::new() }, receiver)
+        let settings = Arc::new(DialSettings { config, resolver, connector });
+        let (newest, tasks) = (BTreeMap::new(), JoinSet::new());
+        (ExtensionCalls { settings, results, newest, tasks }, receiver)
     }
 
     /// Sends a request. It has one result, unless a newer request of the same API replaces it.
@@ -125,7 +119,8 @@ impl ExtensionCalls {
             newest.send_replace(call);
         } else {
             let (newest, calls) = watch::channel(call);
-            let caller = Caller { settings: self.settings.clone(), link: None, retry_at: None };
+            let (settings, results) = (self.settings.clone(), self.results.clone());
+            let caller = Caller { settings, results, link: None, retry_at: None };
             self.tasks.spawn(caller.run(calls));
             self.newest.insert(request.api(), newest);
         }
@@ -134,7 +129,8 @@ impl ExtensionCalls {
 
 /// The task behind one API.
 struct Caller {
-    settings: Arc<Settings>,
+    settings: Arc<DialSettings>,
+    results: mpsc::Sender<ExtensionResult>,
     link: Option<(Endpoint, Connection)>,
     /// The endpoint that could not be reached, and the end of its backoff.
     retry_at: Option<(Endpoint, Instant)>,
@@ -155,7 +151,7 @@ impl Caller {
                 debug!(endpoint = %call.endpoint, api, reason = %failure, "request failed");
                 failure.kind
             });
-            let sent = self.settings.results.send((call.id, result)).await;
+            let sent = self.results.send((call.id, result)).await;
             if sent.is_err() || calls.changed().await.is_err() {
                 return;
             }
@@ -199,14 +195,6 @@ impl Caller {
     }
 
     fn dialer<'a>(&'a self, call: &'a Call) -> Dialer<'a> {
-        let Settings { config, resolver, connector, .. } = &*self.settings;
-        Dialer {
-            connector,
-            resolver,
-            endpoint: &call.endpoint,
-            client_id: &config.client_id,
-            response_max_bytes: config.response_max_bytes,
-            deadline: Instant::now() + config.request_timeout,
-        }
+        self.settings.dialer(&call.endpoint, Instant::now() + self.settings.config.request_timeout)
     }
 }

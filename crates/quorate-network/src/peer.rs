@@ -11,20 +11,17 @@ use quorate_core::io::CorrelationId;
 use quorate_core::message::{Received, Request, Response, Unreachable};
 use quorate_rpc::client::{Origin, decode_response, encode_request};
 use quorate_rpc::{ApiKey, api_of};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
 use crate::SecurityProtocol;
 use crate::clock::now_ms;
 use crate::connection::{Connection, Failure};
-use crate::connector::Connector;
-use crate::dial::Dialer;
-use crate::links::Links;
-use crate::peers::{Denials, PeerEvent, PeersConfig};
-use crate::resolver::Resolver;
-use crate::rotation::{FoundVoters, Recipient, Rotation};
-use crate::traffic::{Counters, Open};
+use crate::dial::{DialSettings, Dialer};
+use crate::peers::{PeerEvent, PeersConfig, Shared};
+use crate::rotation::{Recipient, Rotation};
+use crate::traffic::Open;
 use crate::transfer::Transfer;
 use crate::warn::Warnings;
 
@@ -60,18 +57,11 @@ pub(crate) type Newest = watch::Receiver<Option<Outgoing>>;
 /// The task behind a destination.
 pub(crate) struct Peer {
     to: NodeId,
-    config: Arc<PeersConfig>,
-    events: mpsc::Sender<PeerEvent>,
+    settings: Arc<DialSettings>,
+    shared: Shared,
     newest: Newest,
-    resolver: Resolver,
-    connector: Connector,
-    denials: Denials,
-    links: Links,
-    found: FoundVoters,
-    traffic: Arc<Counters>,
     rotation: Rotation,
     may_switch_at: Instant,
-    progress: watch::Sender<Option<CorrelationId>>,
     transfer: Transfer,
     /// The number of the last request that was begun.
     begun: u64,
@@ -126,29 +116,19 @@ enum Talked {
 impl Peer {
     pub(crate) fn new(
         to: NodeId,
-        config: Arc<PeersConfig>,
-        events: mpsc::Sender<PeerEvent>,
+        settings: Arc<DialSettings>,
+        shared: Shared,
         newest: Newest,
-        (resolver, connector): (Resolver, Connector),
-        (denials, links, found, traffic): (Denials, Links, FoundVoters, Arc<Counters>),
-        progress: watch::Sender<Option<CorrelationId>>,
     ) -> Peer {
         // Only to spread reconnects: a number that differs between processes and peers.
         let chance = (u64::from(std::process::id()) << 32) | u64::from(to.0.unsigned_abs()) | 1;
         Peer {
             to,
-            resolver,
-            connector,
-            denials,
-            links,
-            found,
-            traffic,
             rotation: Rotation::default(),
             may_switch_at: Instant::now(),
-            progress,
-            transfer: Transfer::new(config.request_timeout),
-            config,
-            events,
+            transfer: Transfer::new(settings.config.request_timeout),
+            settings,
+            shared,
             newest,
             begun: 0,
             link: None,
@@ -172,7 +152,7 @@ impl Peer {
                 End::Superseded => continue,
             };
             let event = PeerEvent::Response { id: outgoing.id, to: self.to, response };
-            if self.events.send(event).await.is_err() {
+            if self.shared.events.send(event).await.is_err() {
                 return;
             }
         }
@@ -192,7 +172,7 @@ impl Peer {
                 Some(link) => tokio::select! {
                     // The end first: a request is better off with a new connection.
                     biased;
-                    ended = timeout(self.config.idle, link.connection.ended()) => {
+                    ended = timeout(self.settings.config.idle, link.connection.ended()) => {
                         ended.map_err(|_| link.endpoint.clone()).map(|f| (link.endpoint.clone(), f))
                     }
                     outgoing = newest => {
@@ -205,7 +185,7 @@ impl Peer {
             match ended {
                 Ok((endpoint, failure)) => {
                     self.lose_link(&endpoint, &failure);
-                    self.events.send(PeerEvent::Closed { to: self.to }).await.ok()?;
+                    self.shared.events.send(PeerEvent::Closed { to: self.to }).await.ok()?;
                 }
                 Err(endpoint) => {
                     debug!(peer = %self.to, %endpoint, "idle connection closed");
@@ -217,28 +197,19 @@ impl Peer {
 
     async fn attempt(&mut self, outgoing: &Outgoing) -> End {
         let began = Instant::now();
-        let deadline = began + self.config.request_timeout;
+        let deadline = began + self.settings.config.request_timeout;
         let endpoint = &outgoing.endpoint;
         self.link.take_if(|link| link.endpoint != *endpoint);
         self.trouble.take_if(|trouble| trouble.endpoint != *endpoint);
-        let (config, connector, resolver) =
-            (self.config.clone(), self.connector.clone(), self.resolver.clone());
-        let (client_id, response_max_bytes) = (&config.client_id, config.response_max_bytes);
-        let dialer = Dialer {
-            connector: &connector,
-            resolver: &resolver,
-            endpoint,
-            client_id,
-            response_max_bytes,
-            deadline,
-        };
+        let settings = self.settings.clone();
+        let dialer = settings.dialer(endpoint, deadline);
         if let Some(link) = &mut self.link {
             let due = link.connection.renew_at;
             if !dialer.renew(&mut link.connection).await {
-                self.traffic.failed_renewals.add(1);
+                self.shared.traffic.failed_renewals.add(1);
                 self.link = None;
             } else if link.connection.renew_at != due {
-                self.traffic.renewals.add(1);
+                self.shared.traffic.renewals.add(1);
             }
         }
         if self.link.is_none() {
@@ -250,7 +221,7 @@ impl Peer {
             let open = async {
                 let mut addresses = dialer.resolve().await?;
                 self.rotation.sort(&mut addresses);
-                let found = self.found.get(self.to);
+                let found = self.shared.found.get(self.to);
                 addresses.sort_by_key(|address| {
                     Some(*address) != found || !self.rotation.is_due(*address, began)
                 });
@@ -293,14 +264,15 @@ impl Peer {
     }
 
     fn use_connection(&mut self, endpoint: &Endpoint, opened: (Connection, SocketAddr)) {
-        self.traffic.logins.add((self.connector.protocol != SecurityProtocol::Plaintext).into());
+        let is_secure = self.settings.connector.protocol != SecurityProtocol::Plaintext;
+        self.shared.traffic.logins.add(is_secure.into());
         self.link = Some(Link {
             endpoint: endpoint.clone(),
             connection: opened.0,
             proven: false,
             address: opened.1,
             missed_leader: false,
-            _open: self.traffic.open(),
+            _open: self.shared.traffic.open(),
         });
     }
 
@@ -310,8 +282,8 @@ impl Peer {
         match recipient {
             Recipient::Unchecked => return,
             Recipient::Leader => link.missed_leader = is_missed,
-            Recipient::Voter(id) if is_missed => self.found.forget(id, link.address),
-            Recipient::Voter(id) if id != self.to => self.found.record(id, link.address),
+            Recipient::Voter(id) if is_missed => self.shared.found.forget(id, link.address),
+            Recipient::Voter(id) if id != self.to => self.shared.found.record(id, link.address),
             Recipient::Voter(_) => {}
         }
         if is_missed {
@@ -375,17 +347,17 @@ impl Peer {
         let Some(version) = link.connection.versions.choose(api) else {
             return End::Answered(Err(Unreachable::UnsupportedVersion));
         };
-        let origin =
-            Origin { client_id: &self.config.client_id, cluster_id: &self.config.cluster_id };
+        let PeersConfig { client_id, cluster_id, .. } = &self.settings.config;
+        let origin = Origin { client_id, cluster_id };
         let correlation = link.connection.correlation();
         let request = self.transfer.limit(&outgoing.request);
         let Ok(slices) = encode_request(&request, version, correlation, &origin) else {
             return End::Answered(Err(Unreachable::UnsupportedVersion));
         };
-        let request_timeout = self.config.request_timeout;
+        let request_timeout = self.settings.config.request_timeout;
         let timed_out = |_| Failure::timed_out(api.name(), request_timeout);
         let on_progress = |received_bytes: usize, elapsed: Duration| {
-            self.progress.send_replace(Some(outgoing.id));
+            self.shared.progress.send_replace(Some(outgoing.id));
             if elapsed > request_timeout && self.warnings.admit(Warning::Slow).is_some() {
                 warn!(
                     peer = %self.to, endpoint = %outgoing.endpoint, received_bytes, ?elapsed,
@@ -397,14 +369,14 @@ impl Peer {
             let mut talk = pin!(async {
                 let connection = &mut link.connection;
                 timeout_at(deadline, connection.write(&slices)).await.map_err(timed_out)??;
-                self.traffic.on_sent(&slices);
+                self.shared.traffic.on_sent(&slices);
                 let frame = if api == ApiKey::Fetch {
                     timeout_at(deadline, connection.wait()).await.map_err(timed_out)??;
                     self.transfer.receive(connection, correlation, deadline, on_progress).await
                 } else {
                     timeout_at(deadline, connection.read(correlation)).await.map_err(timed_out)?
                 };
-                frame.inspect(|frame| self.traffic.on_received(frame))
+                frame.inspect(|frame| self.shared.traffic.on_received(frame))
             });
             tokio::select! {
                 biased;
@@ -444,9 +416,9 @@ impl Peer {
             }
             _ => None,
         };
-        self.links.record(self.to, &outgoing.endpoint, rejection);
+        self.shared.links.record(self.to, &outgoing.endpoint, rejection);
         if let Some(trouble) = self.trouble.take() {
-            self.denials.clear(self.to);
+            self.shared.denials.clear(self.to);
             let after = trouble.since.elapsed();
             info!(peer = %self.to, endpoint = %outgoing.endpoint, ?after, "peer is reachable again");
         }
@@ -467,7 +439,7 @@ impl Peer {
         let proven = link.as_ref().is_some_and(|link| link.proven);
         if let Some(link) = link.filter(|_| !proven || failure.kind != Unreachable::Reset) {
             self.rotation.pass_over(link.address);
-            self.found.forget(self.to, link.address);
+            self.shared.found.forget(self.to, link.address);
         }
         debug!(peer = %self.to, %endpoint, reason = %failure, proven, "connection failed");
         if proven
@@ -481,9 +453,9 @@ impl Peer {
         if (proven && failure.kind != Unreachable::Malformed) || (may_reconnect && is_reset) {
             return;
         }
-        self.links.record(self.to, endpoint, Some(failure.clone()));
+        self.shared.links.record(self.to, endpoint, Some(failure.clone()));
         let now = Instant::now();
-        let config = &self.config;
+        let config = &self.settings.config;
         let trouble = self.trouble.get_or_insert_with(|| Trouble {
             endpoint: endpoint.clone(),
             since: now,
@@ -510,8 +482,8 @@ impl Peer {
     }
 
     fn note_denial(&mut self, endpoint: &Endpoint, failure: &Failure) {
-        self.traffic.failed_logins.add(1);
-        self.denials.record(self.to, format!("{endpoint}: {failure}"));
+        self.shared.traffic.failed_logins.add(1);
+        self.shared.denials.record(self.to, format!("{endpoint}: {failure}"));
         if self.warnings.admit(Warning::Denied).is_some() {
             warn!(peer = %self.to, %endpoint, reason = %failure, "cannot authenticate with peer");
         }

@@ -4,7 +4,6 @@
 //! the same destination replaces it. The core decides when to retry; this module limits the rate of
 //! reconnects.
 
-use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -17,7 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::connector::Connector;
-use crate::dial::Dialer;
+use crate::dial::DialSettings;
 use crate::links::{self, Links};
 use crate::peer::{Outgoing, Peer};
 use crate::resolver::Resolver;
@@ -111,22 +110,26 @@ pub enum PeerEvent {
 /// voter is repeated at the other addresses until that voter responds.
 #[derive(Debug)]
 pub struct Peers {
-    config: Arc<PeersConfig>,
-    events: mpsc::Sender<PeerEvent>,
+    settings: Arc<DialSettings>,
+    shared: Shared,
     slots: HashMap<NodeId, Slot>,
-    resolver: Resolver,
-    connector: Connector,
-    denials: Denials,
-    links: Links,
-    found: FoundVoters,
-    traffic: Arc<Counters>,
-    progress: watch::Sender<Option<CorrelationId>>,
     sends: u64,
 }
 
 // The `security` feature must not take these traits away. Its shared state is behind locks.
 impl std::panic::UnwindSafe for Peers {}
 impl std::panic::RefUnwindSafe for Peers {}
+
+/// The channels and tables to which the tasks of all destinations report.
+#[derive(Clone, Debug)]
+pub(crate) struct Shared {
+    pub(crate) events: mpsc::Sender<PeerEvent>,
+    pub(crate) denials: Denials,
+    pub(crate) links: Links,
+    pub(crate) found: FoundVoters,
+    pub(crate) traffic: Arc<Counters>,
+    pub(crate) progress: watch::Sender<Option<CorrelationId>>,
+}
 
 #[derive(Debug)]
 struct Slot {
@@ -186,47 +189,43 @@ impl Peers {
             outbound.prefetch();
         }
         let (events, receiver) = mpsc::channel(EVENTS);
-        let peers = Peers {
-            config: Arc::new(config),
+        let settings = Arc::new(DialSettings { config, resolver, connector });
+        let shared = Shared {
             events,
-            slots: HashMap::new(),
-            resolver,
-            connector,
             denials: Denials::default(),
             links: Links::default(),
             found: FoundVoters::default(),
             traffic: Arc::default(),
             progress: watch::Sender::new(None),
-            sends: 0,
         };
-        (peers, receiver)
+        (Peers { settings, shared, slots: HashMap::new(), sends: 0 }, receiver)
     }
 
     /// Subscribes to the id of a Fetch whose response is arriving slowly. The id is sent again each
     /// time that more has arrived. Pass it to [`quorate_core::Replica::on_fetch_progress`].
     pub fn fetch_progress(&self) -> watch::Receiver<Option<CorrelationId>> {
-        self.progress.subscribe()
+        self.shared.progress.subscribe()
     }
 
     /// Lists the destinations with which TLS or SASL has failed recently and not succeeded since,
     /// each with its endpoint, the cause and the next step.
     pub fn authentication_failures(&self) -> Vec<(NodeId, String)> {
-        self.denials.recent().iter().map(|(id, (_, reason))| (*id, reason.clone())).collect()
+        self.shared.denials.recent().iter().map(|(id, (_, reason))| (*id, reason.clone())).collect()
     }
 
     /// Describes the latest attempt to reach each destination that was contacted recently.
     pub fn links(&self) -> Vec<DescribedLink> {
-        self.links.describe()
+        self.shared.links.describe()
     }
 
     /// Returns the counters of all connections for requests.
     pub fn traffic(&self) -> Traffic {
-        self.traffic.read()
+        self.shared.traffic.read()
     }
 
     /// Notes an incoming request, so that [`Peers::links`] can tell which peers reach this node.
     pub fn on_request(&self, request: &Request) {
-        self.links.on_request(request);
+        self.shared.links.on_request(request);
     }
 
     /// Opens and closes one new connection to each of these nodes, and describes the results. The
@@ -235,20 +234,14 @@ impl Peers {
         &self,
         nodes: Vec<(NodeId, Endpoint)>,
     ) -> impl Future<Output = Vec<DescribedLink>> + use<> {
-        let settings = (self.config.clone(), self.connector.clone(), self.resolver.clone());
+        let settings = self.settings.clone();
         async move {
             let mut probes = JoinSet::new();
             for (node, endpoint) in nodes.into_iter().take(MAX_PEERS) {
-                let (config, connector, resolver) = settings.clone();
+                let settings = settings.clone();
                 probes.spawn(async move {
-                    let dialer = Dialer {
-                        connector: &connector,
-                        resolver: &resolver,
-                        endpoint: &endpoint,
-                        client_id: &config.client_id,
-                        response_max_bytes: config.response_max_bytes,
-                        deadline: tokio::time::Instant::now() + PROBE_TIMEOUT,
-                    };
+                    let deadline = tokio::time::Instant::now() + PROBE_TIMEOUT;
+                    let dialer = settings.dialer(&endpoint, deadline);
                     links::describe(node, &endpoint, dialer.open().await.err().as_ref())
                 });
             }
@@ -267,28 +260,11 @@ impl Peers {
         }
         let number = self.sends;
         let outgoing = Outgoing { number, id, endpoint: to.endpoint.clone(), request };
-        let slot = match self.slots.entry(to.id) {
-            Entry::Occupied(slot) => slot.into_mut(),
-            Entry::Vacant(vacant) => {
-                let (sender, receiver) = watch::channel(None);
-                let peer = Peer::new(
-                    to.id,
-                    self.config.clone(),
-                    self.events.clone(),
-                    receiver,
-                    (self.resolver.clone(), self.connector.clone()),
-                    (
-                        self.denials.clone(),
-                        self.links.clone(),
-                        self.found.clone(),
-                        self.traffic.clone(),
-                    ),
-                    self.progress.clone(),
-                );
-                let task = tokio::spawn(peer.run());
-                vacant.insert(Slot { newest: sender, last_used: 0, task })
-            }
-        };
+        let slot = self.slots.entry(to.id).or_insert_with(|| {
+            let (sender, receiver) = watch::channel(None);
+            let peer = Peer::new(to.id, self.settings.clone(), self.shared.clone(), receiver);
+            Slot { newest: sender, last_used: 0, task: tokio::spawn(peer.run()) }
+        });
         slot.last_used = self.sends;
         slot.newest.send_replace(Some(outgoing));
     }
