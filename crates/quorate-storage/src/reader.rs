@@ -21,17 +21,11 @@ use crate::segment;
 const SEARCH_BYTES: u64 = 17 << 20;
 
 /// Reads the log of an open store. Blocks on the disk, so it belongs on a thread of its own.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct LogReader<F: FileSystem> {
     fs: F,
     shared: Arc<Shared<F>>,
     dir: PathBuf,
-}
-
-impl<F: FileSystem> Clone for LogReader<F> {
-    fn clone(&self) -> LogReader<F> {
-        LogReader { fs: self.fs.clone(), shared: self.shared.clone(), dir: self.dir.clone() }
-    }
 }
 
 impl<F: FileSystem> LogReader<F> {
