@@ -284,12 +284,9 @@ impl Node {
     }
 
     fn terminate(&mut self) {
-        if let Some(child) = &self.child
-            && let Ok(id) = i32::try_from(child.id())
-            && let Some(pid) = Pid::from_raw(id)
-        {
+        if let Some(child) = &self.child {
             // A child that is not waited for keeps its id, so this can be no other process.
-            let _ = kill_process(pid, Signal::TERM);
+            let _ = kill_process(Pid::from_child(child), Signal::TERM);
         }
     }
 

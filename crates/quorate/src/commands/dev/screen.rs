@@ -11,7 +11,7 @@ use crossterm::{cursor, execute, queue, style, terminal};
 
 use super::snapshot::Snapshot;
 use super::table;
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 
 /// The terminal, until this is dropped.
 pub(super) struct Screen {
@@ -99,6 +99,5 @@ impl Drop for Screen {
 
 fn broken(error: io::Error) -> Failure {
     Failure::new(format!("cannot use the terminal: {error}"))
-        .exit(Exit::Refused)
         .next("redirect or pipe stdout to get plain text output")
 }

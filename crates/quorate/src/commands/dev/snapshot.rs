@@ -36,7 +36,7 @@ pub(super) struct Snapshot {
 }
 
 /// One node.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Row {
     pub(super) node_id: i32,
@@ -140,19 +140,8 @@ impl Observer {
 
 impl Row {
     pub(super) fn silent(node_id: i32, port: u16, running: bool, ended: Option<String>) -> Row {
-        Row {
-            node_id,
-            role: if running { "silent" } else { "down" }.to_owned(),
-            epoch: None,
-            leader_id: None,
-            log_end_offset: None,
-            high_watermark: None,
-            lag: None,
-            leaderless_ms: None,
-            ended,
-            port,
-            counts: None,
-        }
+        let role = if running { "silent" } else { "down" }.to_owned();
+        Row { node_id, port, role, ended, ..Row::default() }
     }
 
     fn fill(&mut self, view: &DescribeReplicaResponse) {
