@@ -26,6 +26,7 @@ mod recovery;
 mod repair;
 mod retention;
 mod roles;
+mod separation;
 mod single_step;
 mod snapshots;
 mod state_machine;
@@ -56,6 +57,7 @@ pub(crate) fn all() -> Vec<(&'static str, Box<dyn Checker>)> {
     vec![
         ("recovery", Box::new(recovery::check)),
         ("repair", Box::<repair::Repair>::default()),
+        ("separation", Box::new(separation::check)),
         ("election-safety", Box::<election_safety::ElectionSafety>::default()),
         ("epoch-monotonic", Box::new(epoch_monotonic::check)),
         ("one-vote", Box::<one_vote::OneVote>::default()),

@@ -1,5 +1,9 @@
 //! Counters of the situations that runs are meant to cover.
 
+use std::sync::LazyLock;
+
+use quorate_core::guard::Guard;
+
 macro_rules! counters {
     ($vis:vis enum $type:ident; $($name:ident $text:literal;)*) => {
         /// Something worth provoking.
@@ -134,6 +138,8 @@ counters! {
     StateDeleted "script: quorum-state deleted";
     KafkaRan "script: deleted after Kafka ran";
     FormattedAgain "script: formatted again";
+    MajorityAdded "voter-list: one to three without a fork";
+    InstallationMissed "retired: at a new voter's address";
     ReadOnLeader "reads: on the leader";
     ReadOnFollower "reads: on a follower";
     ReadOnObserver "reads: on an observer";
@@ -192,7 +198,13 @@ counters! {
 
 /// The names of all counters, in the order of [`Counters::values`].
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-    Count::ALL.iter().map(|count| count.name()).chain(Extra::ALL.iter().map(|extra| extra.name()))
+    static GUARDS: LazyLock<[String; Guard::ALL.len()]> =
+        LazyLock::new(|| Guard::ALL.map(|guard| format!("guard: {guard:?}")));
+    Count::ALL
+        .iter()
+        .map(|count| count.name())
+        .chain(Extra::ALL.iter().map(|extra| extra.name()))
+        .chain(GUARDS.iter().map(String::as_str))
 }
 
 impl Count {
@@ -223,6 +235,12 @@ impl Counters {
 
     pub(crate) fn hit_extra(&mut self, extra: Extra) {
         self.0[Count::ALL.len() + extra as usize] += 1;
+    }
+
+    /// Counts a turn of a driver whose replica has this guard active.
+    pub(crate) fn hit_guard(&mut self, guard: Guard) {
+        let index = Guard::ALL.iter().position(|it| *it == guard).expect("all guards are listed");
+        self.0[Count::ALL.len() + Extra::ALL.len() + index] += 1;
     }
 
     pub(crate) fn values(&self) -> &[u64] {

@@ -204,6 +204,8 @@ pub(crate) struct NodeFacts {
     /// Its voters before the latest change, and the step that made it.
     pub(crate) last_voters: Option<(u64, VoterSet)>,
     pub(crate) is_up: bool,
+    /// Whether it belongs to another history. If so, its other facts date from the fork.
+    pub(crate) is_foreign: bool,
     /// Whether its disk was damaged since its last start.
     pub(crate) is_damaged: bool,
     /// The loss that its replica is repairing.
@@ -259,6 +261,8 @@ pub(crate) struct Facts {
     pub(crate) nodes: Vec<NodeFacts>,
     /// What is committed, and the epoch of the leader that committed it.
     pub(crate) committed: Vec<(Entry, Epoch)>,
+    /// The records up to this epoch were proposed in the history from which this one forked.
+    pub(crate) inherited_epoch: Epoch,
     /// The latest voter set that is committed; the first one until then.
     pub(crate) voters: VoterSet,
     /// Disks that are gone, by the key that they had.
@@ -270,6 +274,10 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
+    pub(crate) fn is_foreign(&self, id: NodeId) -> bool {
+        self.nodes.iter().any(|node| node.is_foreign && node.id == id)
+    }
+
     /// What is or was durable on the disk of a voter; none if its disk never was there.
     pub(crate) fn disk_of(&self, voter: &ReplicaKey) -> Option<&Image> {
         let alive = self.nodes.iter().find(|node| node.key.is_named_by(voter));

@@ -11,7 +11,8 @@
 //! and applier from `quorate-driver`, and `tuning.rs` generates their limits and stalls.
 //! `world/storage.rs` simulates the commit thread, and `world/network.rs` the network. `facts.rs`
 //! tracks each disk's contents and the committed log independently of the replicas. The checkers
-//! compare their observations with these facts.
+//! compare their observations with these facts. `world/operator.rs` edits voter lists and recovers
+//! quorums, and `world/histories.rs` keeps separate facts for a second history that results.
 //!
 //! - To add a **fault**, add a variant of [`Action`](plan::Action), an arm in `world/faults.rs`, a
 //!   [`Count`](counters::Count) for coverage and a line in `scenarios/default.rs`.
@@ -79,6 +80,7 @@ mod facts;
 pub mod history;
 mod machine;
 pub mod plan;
+mod procedure;
 mod process;
 pub mod random;
 pub mod run;

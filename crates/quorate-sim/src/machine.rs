@@ -1,6 +1,7 @@
 //! A machine: its disk and clocks, which outlive processes, and the process that runs on it.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -110,10 +111,15 @@ pub(crate) fn directory_id(index: usize, n: u8) -> DirectoryId {
 
 /// The voters that the cluster begins with.
 pub(crate) fn voters(plan: &Plan) -> VoterSet {
-    VoterSet::new((0..plan.voters).map(|index| {
+    voter_set(plan, 0..plan.voters, 0)
+}
+
+/// These nodes as voters, each with its n-th directory.
+pub(crate) fn voter_set(plan: &Plan, nodes: Range<usize>, n: u8) -> VoterSet {
+    VoterSet::new(nodes.map(|index| {
         let level = KRaftVersion(i16::from(plan.is_dynamic));
         let voter = Voter {
-            directory: plan.is_dynamic.then(|| directory_id(index, 0)),
+            directory: plan.is_dynamic.then(|| directory_id(index, n)),
             endpoints: endpoints(index),
             kraft_versions: (KRaftVersion(0), level),
         };
@@ -122,14 +128,21 @@ pub(crate) fn voters(plan: &Plan) -> VoterSet {
     .expect("ids differ")
 }
 
-pub(crate) fn config(plan: &Plan, index: usize, directory: DirectoryId, seed: u64) -> Config {
+/// A node's configuration. `voters` are its static voters or bootstrap servers.
+pub(crate) fn config(
+    plan: &Plan,
+    index: usize,
+    directory: DirectoryId,
+    voters: Range<usize>,
+    seed: u64,
+) -> Config {
     let mut config = Config::new(node_id(index), directory, listener());
     config.endpoints = endpoints(index);
     if is_recorded(plan, index, directory) {
-        let servers = if plan.changes_voters { plan.nodes() } else { plan.voters };
-        config.bootstrap_servers = (0..servers).map(endpoint).collect();
+        let servers = if plan.changes_voters { 0..plan.nodes() } else { voters };
+        config.bootstrap_servers = servers.map(endpoint).collect();
     } else {
-        config.static_voters = voters(plan);
+        config.static_voters = voter_set(plan, voters, 0);
     }
     config.auto_join = plan.joins.get(index).copied().unwrap_or(false);
     if !plan.hints.get(index).copied().unwrap_or(true) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::clock::{MS, Micros, SECOND};
 use crate::disk::DiskOperation;
+use crate::procedure::Procedure;
 use crate::random::Random;
 
 /// The plan of a run.
@@ -356,6 +357,7 @@ pub enum Action {
 
 /// [`Action`] is exhaustive, so newer actions are proposals of no records with these sizes.
 /// The sizes from `TRANSFER` up to `READ` also carry the target.
+const PROCEDURE: u64 = TRANSFER - 2;
 const START_SCRIPT: u64 = TRANSFER - 1;
 const TRANSFER: u64 = u64::MAX - 256;
 const READ: u64 = u64::MAX;
@@ -405,6 +407,15 @@ impl Action {
             after_kafka: (pick >> 1) & 127,
             formats_empty_volumes: pick >> 8 == 1,
         })
+    }
+
+    /// Has an operator carry out a procedure, from the start of the run.
+    pub(crate) fn procedure(procedure: Procedure) -> Action {
+        Action::Propose { pick: procedure as u64, records: 0, size: PROCEDURE }
+    }
+
+    pub(crate) fn as_procedure(self) -> Option<Procedure> {
+        Procedure::ALL.into_iter().find(|it| Action::procedure(*it) == self)
     }
 
     pub(crate) fn as_call(self) -> Option<Call> {
@@ -514,6 +525,10 @@ impl Snapshots {
 }
 
 impl Plan {
+    pub(crate) fn procedure(&self) -> Option<Procedure> {
+        self.schedule.iter().find_map(|(_, action)| action.as_procedure())
+    }
+
     /// Whether this checker is not to be heard.
     pub(crate) fn is_silent(&self, checker: &str) -> bool {
         self.silent.iter().any(|name| name == checker)

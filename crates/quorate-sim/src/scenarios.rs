@@ -39,6 +39,7 @@ mod removed_while_away;
 mod repeated_fetches;
 mod replaced_voters;
 mod restarted_followers;
+mod retired;
 mod returning_voter;
 mod rolling_segments;
 mod second_voter;
@@ -55,6 +56,7 @@ mod timers;
 mod unaware_voter;
 mod uncommitted_limit;
 mod unequal_logs;
+mod voter_list;
 mod without_its_leader;
 
 use std::time::Duration;
@@ -153,6 +155,8 @@ pub const ALL: &[Scenario] = &[
     uncommitted_limit::SCENARIO,
     unequal_logs::SCENARIO,
     without_its_leader::SCENARIO,
+    voter_list::SCENARIO,
+    retired::SCENARIO,
 ];
 
 /// Finds a scenario by name.

@@ -65,7 +65,9 @@ impl<W: Workload> Shrinker<'_, W> {
 
     /// Takes this plan if it fails in the same way.
     fn try_plan(&mut self, plan: Plan) -> Option<Outcome> {
-        if self.is_late() {
+        // A procedure needs all of its nodes.
+        let procedure = |plan: &Plan| plan.procedure().map(|it| (it, plan.nodes()));
+        if self.is_late() || procedure(&plan) != procedure(&self.plan) {
             return None;
         }
         self.runs += 1;
@@ -141,6 +143,7 @@ impl<W: Workload> Shrinker<'_, W> {
             Box::new(|plan| {
                 for (_, action) in &mut plan.schedule {
                     if action.as_call().is_none()
+                        && action.as_procedure().is_none()
                         && let Action::Propose { records, size, .. } = action
                     {
                         (*records, *size) = (1.min(*records), 0);

@@ -3,6 +3,8 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use quorate_core::retired::RECOVERY_OFFSET_MARGIN;
+
 use crate::clock::{Micros, SECOND};
 use crate::counters::names;
 use crate::run::Outcome;
@@ -11,6 +13,8 @@ use crate::run::Outcome;
 const CONTROLLER: &str = "controller:";
 /// The same for the scenario of the typed API.
 const APP: &str = "app:";
+/// The prefix of the counters of the core's guards.
+const GUARD: &str = "guard: ";
 
 /// Sums over runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +46,9 @@ impl Statistics {
         self.runs += 1;
         self.time += outcome.time;
         self.events += outcome.events;
-        self.committed += u64::try_from(outcome.history.committed.0).unwrap_or(0);
+        // The gap that a recovery leaves has no records.
+        let records = outcome.history.committed.0 % RECOVERY_OFFSET_MARGIN;
+        self.committed += u64::try_from(records).unwrap_or(0);
         self.digest = self.digest.wrapping_add(outcome.digest);
         for (&n, sums) in outcome.counters.values().iter().zip(&mut self.counts) {
             sums.0 += n;
@@ -86,6 +92,9 @@ impl Statistics {
             _ if name.starts_with(APP) => scenario == "app",
             _ if name.starts_with("script:") => scenario == "start-scripts",
             _ if name.starts_with("reads:") => scenario == "reads",
+            _ if name.starts_with("voter-list:") => scenario == "voter-list",
+            _ if name.starts_with("retired:") => scenario == "retired",
+            _ if name.starts_with(GUARD) => scenario == scenario_of_guard(&name[GUARD.len()..]),
             "default" => !name.starts_with("voters:") && !name.starts_with("lag:"),
             "slow-apply" => name.starts_with("lag:"),
             "membership" => name.starts_with("voters:"),
@@ -108,6 +117,18 @@ impl Statistics {
             self.committed,
             self.digest
         )
+    }
+}
+
+/// The scenario that must reach a guard.
+fn scenario_of_guard(guard: &str) -> &'static str {
+    match guard {
+        "Repair(Records)" | "Repair(ElectionState)" | "AwaitingBootstrap" => "corruption",
+        "Repair(Votes)" => "start-scripts",
+        "Repair(Unknown)" => "empty-volumes",
+        "ChangedVoterList" | "UnverifiedHistory" | "IntegrityFault" => "voter-list",
+        "Retired" => "retired",
+        _ => "default",
     }
 }
 

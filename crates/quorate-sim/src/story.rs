@@ -108,6 +108,9 @@ fn describe(plan: &Plan) -> String {
         plan.clock_rates,
         plan.wake
     );
+    if let Some(procedure) = plan.procedure() {
+        let _ = writeln!(text, "# the operator's procedure: {procedure:?}");
+    }
     let is_proposal = |action: &Action| matches!(action, Action::Propose { .. });
     let proposals = plan.schedule.iter().filter(|(_, action)| is_proposal(action)).count();
     let _ = writeln!(text, "# {proposals} proposals, reads and transfers, and:");

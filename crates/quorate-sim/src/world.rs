@@ -5,8 +5,10 @@ mod clients;
 mod damage;
 mod drive;
 mod faults;
+mod histories;
 mod members;
 mod network;
+mod operator;
 mod quiet;
 mod reads;
 mod scripts;
@@ -22,7 +24,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use bytes::Bytes;
 use quorate_core::io::{CorrelationId, WriteId};
 use quorate_core::message::Unreachable;
-use quorate_core::{Offset, OffsetAndEpoch};
+use quorate_core::{Epoch, Offset, OffsetAndEpoch};
 use quorate_driver::cold::ColdRead;
 
 use crate::checkers::{self, Checker};
@@ -41,6 +43,7 @@ use crate::tuning::Tuning;
 use crate::workload::Workload;
 
 use network::Links;
+use operator::Operator;
 use quiet::Quiet;
 pub(crate) use reads::{CallInput, PendingCalls};
 
@@ -74,6 +77,8 @@ pub(crate) struct World<'a, W: Workload> {
     last_fetch: BTreeMap<usize, (usize, Bytes, Asker)>,
     facts: Facts,
     checkers: Vec<(&'static str, Box<dyn Checker>)>,
+    other_history: Option<histories::OtherHistory>,
+    operator: Option<Operator>,
     pub(crate) counters: Counters,
     pub(crate) trace: Trace,
     pub(crate) digest: Digest,
@@ -145,10 +150,27 @@ enum Happening {
     Unfill { node: usize },
     /// A timer of a service's clients fires.
     Clients,
+    /// The operator continues its procedure.
+    Operate,
     /// Faults end.
     Quiet,
     /// Is the cluster well again?
     Probe,
+}
+
+impl Happening {
+    /// The node whose process runs. Messages only enter an inbox.
+    fn node(&self) -> Option<usize> {
+        match *self {
+            Happening::Wake { node, .. }
+            | Happening::Timer { node, .. }
+            | Happening::Commit { node, .. }
+            | Happening::Apply { node, .. }
+            | Happening::Lane { node, .. }
+            | Happening::Start { node } => Some(node),
+            _ => None,
+        }
+    }
 }
 
 impl PartialEq for Due {
@@ -183,6 +205,7 @@ pub(crate) enum Draw {
     Fault,
     Lane,
     Apply,
+    Operator,
 }
 
 impl<'a, W: Workload> World<'a, W> {
@@ -196,6 +219,7 @@ impl<'a, W: Workload> World<'a, W> {
             tuning,
             nodes,
             committed: Vec::new(),
+            inherited_epoch: Epoch(0),
             voters: crate::machine::voters(plan),
             graves: BTreeMap::new(),
             acknowledged: Offset::ZERO,
@@ -217,6 +241,8 @@ impl<'a, W: Workload> World<'a, W> {
             last_fetch: BTreeMap::new(),
             facts,
             checkers: checkers::all(),
+            other_history: None,
+            operator: Operator::new(plan, seed),
             counters: Counters::default(),
             trace: Trace { is_on: is_traced, ..Trace::default() },
             digest: Digest::default(),
@@ -263,6 +289,7 @@ impl<'a, W: Workload> World<'a, W> {
             self.events += 1;
             self.happen(due.what);
         }
+        self.select_surviving_history();
         self.history.end = self.now;
         self.history.voters = self.voters();
         self.history.committed = self.facts.committed_end();
@@ -271,6 +298,10 @@ impl<'a, W: Workload> World<'a, W> {
     }
 
     fn happen(&mut self, what: Happening) {
+        match what.node() {
+            Some(node) => self.select_history_of(node),
+            None => self.select_surviving_history(),
+        }
         match what {
             Happening::Act(index) => self.act(self.plan.schedule[index].1),
             // These end with the process that scheduled them.
@@ -302,6 +333,7 @@ impl<'a, W: Workload> World<'a, W> {
             Happening::Start { node } => self.start(node),
             Happening::Unfill { node } => self.machines[node].disk.fill(false),
             Happening::Clients => self.notify_clients(ClientEvent::Timer),
+            Happening::Operate => self.operate(),
             Happening::Quiet => self.begin_quiet(),
             Happening::Probe => self.probe(),
         }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use quorate_core::NodeId;
+use quorate_core::guard::Guard;
 use quorate_core::io::Write;
 use quorate_driver::{CommittedBatch, Leadership, StateMachine, conformance};
 use quorate_sim::clock::{MS, SECOND};
@@ -11,6 +12,7 @@ use quorate_sim::random::Digest;
 use quorate_sim::run::{run, run_recorded, run_traced};
 use quorate_sim::runner::{Options, run_seeds};
 use quorate_sim::scenarios::{self, Scenario};
+use quorate_sim::statistics::Statistics;
 use quorate_sim::story;
 use quorate_sim::workload::{Ledger, Workload};
 
@@ -38,6 +40,31 @@ fn every_scenario_holds() {
         assert_eq!(failed, None, "{}", scenario.name);
         assert_eq!(statistics.runs, 1);
     }
+}
+
+#[test]
+fn every_guard_is_reached() {
+    let mut due = 0;
+    for scenario in scenarios::ALL {
+        let missing = |statistics: &Statistics| -> Vec<&str> {
+            statistics
+                .rare(scenario.name)
+                .into_iter()
+                .filter(|name| name.starts_with("guard:"))
+                .collect()
+        };
+        // After one run without counts, everything that the scenario must reach is missing.
+        let mut statistics = Statistics { runs: 1, ..Statistics::default() };
+        due += missing(&statistics).len();
+        let mut seeds = 0..50;
+        while let Some(guard) = missing(&statistics).first() {
+            let seed = seeds.next().unwrap_or_else(|| panic!("{} lacks {guard}", scenario.name));
+            let outcome = run(&scenario.draw(seed), seed, &Ledger);
+            assert_eq!(outcome.failure, None, "{} seed {seed}", scenario.name);
+            statistics.add(&outcome);
+        }
+    }
+    assert_eq!(due, Guard::ALL.len());
 }
 
 #[test]

@@ -41,7 +41,8 @@ impl ElectionSafety {
         epoch: Epoch,
         leader: Option<NodeId>,
     ) -> Result<(), String> {
-        let Some(leader) = leader else { return Ok(()) };
+        // Another history counts its own epochs.
+        let Some(leader) = leader.filter(|id| !facts.is_foreign(*id)) else { return Ok(()) };
         let first = *self.leaders.entry(epoch).or_insert(leader);
         let id = facts.nodes[node].id;
         ensure(first == leader, || {

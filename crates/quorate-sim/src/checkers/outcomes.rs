@@ -46,7 +46,9 @@ impl Checker for Outcomes {
                 let log = &facts.nodes[*node].view;
                 let below = log.count_below(*known);
                 for entry in log.log.get(self.read..below).unwrap_or(&[]) {
-                    self.read_entry(entry)?;
+                    if entry.epoch > facts.inherited_epoch {
+                        self.read_entry(entry)?;
+                    }
                 }
                 self.read = self.read.max(below);
                 Ok(())

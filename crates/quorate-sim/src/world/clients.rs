@@ -18,6 +18,7 @@ impl<W: Workload> World<'_, W> {
             .machines
             .iter()
             .enumerate()
+            .filter(|(node, _)| self.quiet.is_none() || !self.facts.nodes[*node].is_foreign)
             .filter_map(|(node, machine)| {
                 let process = machine.process.as_ref()?;
                 let token = if is_stale { &process.old_token } else { &process.token };
@@ -26,6 +27,7 @@ impl<W: Workload> World<'_, W> {
             .collect();
         let pick = usize::try_from(pick / 16).unwrap_or(0);
         let (node, token) = tokens.get(pick.checked_rem(tokens.len())?)?.clone();
+        self.select_history_of(node);
         self.proposals += 1;
         let proposal = self.proposals;
         let size = usize::try_from(size).unwrap_or(0);

@@ -37,6 +37,9 @@ impl<W: Workload> World<'_, W> {
         if action.as_start_script().is_some() {
             return;
         }
+        if action.as_procedure().is_some() {
+            return self.operate();
+        }
         match action.as_call() {
             Some(Call::Read { pick }) => return self.begin_read(pick),
             Some(Call::Transfer { pick, to }) => {
@@ -261,6 +264,9 @@ impl<W: Workload> World<'_, W> {
     /// Whether one more voter may lose data, with an undamaged majority left.
     pub(super) fn can_lose(&mut self, node: usize) -> bool {
         let machine = &self.machines[node];
+        if self.operator.is_some() {
+            return self.machines.iter().all(|it| !it.is_rotten);
+        }
         if self.plan.changes_voters {
             return !machine.is_rotten && self.can_do_without(node);
         }
@@ -278,6 +284,22 @@ impl<W: Workload> World<'_, W> {
         self.count(Count::Wiped);
         self.note(node, || "its disk is wiped".to_owned());
         self.last_loss = self.now;
+        let gone = self.replace_disk(node);
+        let directory = self.machines[node].directory;
+        if !machine::is_recorded(self.plan, node, directory) {
+            // A static voter has no directory id to tell the disks apart.
+            self.facts.nodes[node].promised.push(gone);
+            if !self.guards_empty_voters() {
+                let disk = &self.machines[node].disk.inner;
+                repair::begin(disk, &data_dir()).expect("the disk works");
+            }
+            self.mark_damaged(node);
+        }
+        self.start_in(node, down);
+    }
+
+    /// Gives a stopped node a newly formatted disk. Returns what was durable on the old one.
+    pub(super) fn replace_disk(&mut self, node: usize) -> Image {
         self.machines[node].past_disks += 1;
         let directory = directory_id(node, self.machines[node].past_disks);
         let nobody = VoterSet::default();
@@ -297,10 +319,7 @@ impl<W: Workload> World<'_, W> {
             facts.promised.clear();
         }
         let gone = std::mem::take(&mut facts.durable);
-        if !machine::is_recorded(self.plan, node, directory) {
-            facts.promised.push(gone.clone());
-        }
-        self.facts.graves.insert(facts.key, gone);
+        self.facts.graves.insert(facts.key, gone.clone());
         facts.key = self.machines[node].key(node);
         facts.view = Image::default();
         facts.pending = VecDeque::new();
@@ -310,14 +329,6 @@ impl<W: Workload> World<'_, W> {
         }
         facts.high_watermark = Offset::ZERO;
         facts.role_epoch = Epoch(0);
-        if !machine::is_recorded(self.plan, node, directory) {
-            // A static voter has no directory id to tell the disks apart.
-            if !self.guards_empty_voters() {
-                let disk = &self.machines[node].disk.inner;
-                repair::begin(disk, &data_dir()).expect("the disk works");
-            }
-            self.mark_damaged(node);
-        }
-        self.start_in(node, down);
+        gone
     }
 }

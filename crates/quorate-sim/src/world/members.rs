@@ -41,6 +41,9 @@ impl<W: Workload> World<'_, W> {
     pub(super) fn voters(&self) -> Vec<usize> {
         match self.plan.changes_voters {
             true => self.facts.voters.ids().map(index_of).collect(),
+            false if self.operator.is_some() => (0..self.machines.len())
+                .filter(|node| self.configured_voters(*node).is_some())
+                .collect(),
             false => (0..self.plan.voters).collect(),
         }
     }

@@ -4,8 +4,8 @@
 use quorate_core::Offset;
 use quorate_driver::Outcome;
 
-use super::{Happening, World};
-use crate::clock::{MS, Micros};
+use super::{Happening, World, micros};
+use crate::clock::{MS, Micros, SECOND};
 use crate::plan::IDLE;
 use crate::workload::Workload;
 
@@ -36,6 +36,9 @@ const PROBE: Micros = 50 * MS;
 
 /// More events than this, for each node and second at rest, are no rest: a fetch and its answer, ten timers.
 const MAX_IDLE_EVENTS: u64 = 600;
+
+/// A timer, a request and a response, and a wake-up for each message.
+const EVENTS_PER_RETRY: u64 = 5;
 
 impl<W: Workload> World<'_, W> {
     pub(super) fn begin_quiet(&mut self) {
@@ -69,12 +72,15 @@ impl<W: Workload> World<'_, W> {
     /// Looks whether the cluster is well.
     pub(super) fn probe(&mut self) {
         let Some(quiet) = &self.quiet else { return };
+        // An operator's step can stop nodes, so the time counts from the last one.
+        let last_step = self.operator.as_ref().map_or(0, |operator| operator.since);
+        let deadline = self.plan.deadline() + last_step.saturating_sub(self.plan.quiet_at);
         if let Some((since, roles, events)) = quiet.well {
             let last = self.history.roles.last().filter(|_| self.history.roles.len() != roles);
             let change = last.map(|last| format!("a role changes at rest: {last:?}"));
             if let Some(what) = change.or_else(|| self.unsettled_service()) {
                 // A message that was long under way may still do that; but not for ever.
-                if self.now > self.plan.deadline() {
+                if self.now > deadline {
                     return self.fail("liveness", what);
                 }
                 if let Some(quiet) = &mut self.quiet {
@@ -87,7 +93,11 @@ impl<W: Workload> World<'_, W> {
             }
             let nodes = u64::try_from(self.machines.len()).unwrap_or(1);
             let per_second = (self.events - events) * 1_000_000 / (self.now - since) / nodes;
-            if per_second > MAX_IDLE_EVENTS {
+            // A retired voter without a leader asks each other voter again after every backoff.
+            let retired = self.facts.nodes.iter().filter(|node| node.is_foreign).count();
+            let backoff = micros(self.plan.timeouts.retry_backoff).max(1);
+            let retries = (retired * (self.plan.voters - 1)) as u64 * SECOND / backoff;
+            if per_second > MAX_IDLE_EVENTS + retries * EVENTS_PER_RETRY / nodes {
                 return self.fail("busy-loop", format!("{per_second} events a second at rest"));
             }
             self.is_done = true;
@@ -101,7 +111,7 @@ impl<W: Workload> World<'_, W> {
                     quiet.well = Some(well);
                 }
             }
-            Some(why) if self.now > self.plan.deadline() => {
+            Some(why) if self.now > deadline => {
                 let views = self.views();
                 return self.fail("liveness", format!("{why} after the quiet phase: {views}"));
             }
@@ -125,11 +135,16 @@ impl<W: Workload> World<'_, W> {
         (0..self.machines.len())
             .filter(|node| !self.is_stranded(*node))
             .filter(|node| !self.comes_later(*node))
+            .filter(|node| self.configured_voters(*node).is_some())
+            .filter(|node| !self.facts.nodes[*node].is_foreign)
             .collect()
     }
 
     /// Why the cluster is not well yet; proposes if it is well but for that.
     fn unwell(&mut self) -> Option<String> {
+        if let Some(why) = self.unfinished_procedure() {
+            return Some(why);
+        }
         let Some(leader) = self.facts.leader() else { return Some("nobody leads".to_owned()) };
         let (id, epoch) = (self.facts.nodes[leader].id, self.facts.nodes[leader].role_epoch);
         let running = self.running();

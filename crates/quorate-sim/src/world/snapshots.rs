@@ -180,7 +180,7 @@ impl<W: Workload> World<'_, W> {
         let due = match self.due_states.get(&id) {
             Some(due) => *due,
             None => {
-                let due = self.state_after(node, count);
+                let due = self.workload.digest(&self.state_after(node, count));
                 self.due_states.insert(id, due);
                 due
             }
@@ -195,8 +195,8 @@ impl<W: Workload> World<'_, W> {
         self.fail("snapshots", format!("snapshot {id} of n{}: {what}", node + 1));
     }
 
-    /// A digest of the state of a state machine that has applied so many committed batches.
-    fn state_after(&self, node: usize, count: usize) -> u64 {
+    /// A state machine that has applied so many committed batches.
+    pub(super) fn state_after(&self, node: usize, count: usize) -> W::Machine {
         let mut machine = self.workload.machine(node_id(node));
         for (entry, _) in self.facts.committed.iter().take(count) {
             for batch in batches(entry.bytes.clone()).map_while(Result::ok) {
@@ -205,6 +205,6 @@ impl<W: Workload> World<'_, W> {
                 }
             }
         }
-        self.workload.digest(&machine)
+        machine
     }
 }

@@ -70,6 +70,7 @@ pub(super) fn machines<M>(plan: &Plan, bootstrap: &[Bytes]) -> (Vec<Machine<M>>,
             first_voters: first,
             last_voters: None,
             is_up: false,
+            is_foreign: false,
             is_damaged: false,
             loss: None,
             promised: Vec::new(),
@@ -148,6 +149,7 @@ impl<W: Workload> World<'_, W> {
         if machine.process.is_some() {
             return;
         }
+        let Some(voters) = self.configured_voters(node) else { return };
         if self.comes_later(node) {
             return self.start_in(node, SECOND);
         }
@@ -158,7 +160,7 @@ impl<W: Workload> World<'_, W> {
         let opened = Directory::open(machine.disk.clone(), machine::options(self.plan, node));
         let opened = opened.and_then(|mut directory| {
             if self.guards_empty_voters() {
-                let config = machine::config(self.plan, node, directory.id(), 0);
+                let config = machine::config(self.plan, node, directory.id(), voters.clone(), 0);
                 directory.guard_empty_voter(&config.static_voters)?;
             }
             Ok(directory)
@@ -261,7 +263,7 @@ impl<W: Workload> World<'_, W> {
             }
         }
         let seed = self.draw(Draw::Replica, node, boot).number();
-        let config = machine::config(self.plan, node, id, seed);
+        let config = machine::config(self.plan, node, id, voters, seed);
         let context = ServerContext {
             cluster_id: CLUSTER.to_owned(),
             kraft_version: KRaftVersion(0),

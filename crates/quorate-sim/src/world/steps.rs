@@ -57,6 +57,7 @@ impl<W: Workload> World<'_, W> {
         self.digest.add(u64::try_from(description.log_end.offset.0).unwrap_or(0));
         self.digest.add(u64::try_from(description.epoch.0).unwrap_or(0));
         self.watch_own_epoch(node);
+        driver.replica().guards().for_each(|guard| self.counters.hit_guard(guard));
         let is_retention_due =
             now.since(watch.retention_at) >= self.tuning.limits.retention_interval;
         if is_retention_due {
@@ -164,6 +165,8 @@ impl<W: Workload> World<'_, W> {
             Event::Round(round) if !round.pre_vote && round.won == Some(false) => {
                 self.count(Count::VoteLost)
             }
+            // Two histories can each have a leader in one epoch.
+            Event::Refused { peer: Some(peer), .. } if self.facts.is_foreign(*peer) => {}
             Event::Refused { peer, what } => self.on_refused(node, *peer, what),
             _ => {}
         }

@@ -192,6 +192,7 @@ impl<W: Workload> World<'_, W> {
 
     /// A process is gone; unsynced writes may be lost with the power.
     pub(super) fn end_process(&mut self, node: usize, power: bool, mid_write: Option<u32>) {
+        self.select_history_of(node);
         let seed = self.draw(Draw::Crash, node, self.events).number();
         let machine = &mut self.machines[node];
         machine.doom = None;

@@ -1,0 +1,41 @@
+//! The operator edits a static voter list, by the documented procedure or in one unsafe step. The
+//! previous voters keep what they have committed, and the quorum works in the end.
+
+use super::*;
+use crate::procedure::Procedure;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "voter-list",
+    row: None,
+    about: "a static voter list is edited under faults, by one voter at a time or by two",
+    plan,
+    expect: nothing_more,
+};
+
+fn plan(random: &mut Random) -> Plan {
+    let (procedure, voters, added) = random.pick(&[
+        (Procedure::Add, 1, 2),
+        (Procedure::Add, 3, 2),
+        (Procedure::Remove, 3, 0),
+        (Procedure::Remove, 5, 0),
+        (Procedure::AddMinority, 3, 2),
+        (Procedure::AddMinority, 3, 2),
+        (Procedure::AddMajority, 1, 2),
+        (Procedure::Fork, 1, 2),
+        (Procedure::Fork, 1, 2),
+    ]);
+    let mut plan = default::drawn(random, voters, added, false);
+    if random.percent(40) {
+        plan.snapshots = Snapshots::drawn(random);
+    }
+    if !matches!(procedure, Procedure::Add | Procedure::Remove) {
+        // The rules for such an edit need pre-votes.
+        plan.generations.fill(Generation::Newest);
+    }
+    if !matches!((procedure, voters), (Procedure::Add, 3) | (Procedure::Remove, 5)) {
+        // A repair needs an undamaged majority that overlaps every earlier one.
+        plan.schedule.retain(|(_, action)| !matches!(action, Action::Rot { .. }));
+    }
+    plan.at(0, Action::procedure(procedure));
+    plan
+}
