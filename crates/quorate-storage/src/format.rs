@@ -143,7 +143,7 @@ mod tests {
         };
         for step in 0.. {
             let fs = MemFs::new(["/other"]);
-            fs.fail_at(step, Fault::Forever(ErrorKind::Other));
+            fs.fail_at(step, Fault::Forever(std::io::ErrorKind::Other));
             let is_done = write(&fs, dir, contents(), 0).is_ok();
             for fs in (0..10).map(|seed| fs.crash(seed)) {
                 if meta_properties::read(&fs, dir).unwrap().is_none() {
