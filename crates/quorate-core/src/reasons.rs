@@ -18,3 +18,4 @@ pub const REMOVED: &str = "it was removed from the voters";
 pub const NAMED_AS_LEADER: &str = "as leader of epoch";
 pub const LOWER_HIGH_WATERMARK: &str = "the leader's high watermark";
 pub const LATE_FETCH: &str = "an old Fetch arrived late";
+pub const CLAIMS_TO_LEAD: &str = "claims to lead epoch";

@@ -455,12 +455,12 @@ impl Replica {
             Input::Request { id, via, request } => match request {
                 Request::DescribeReplica => self.on_describe_replica(cx, id),
                 Request::DescribeQuorum => self.on_describe_quorum(cx, id),
-                _ if self.storage_failed => {
+                _ if !self.storage_failed && self.crosses_recovery(now, &request) => {
+                    self.outbox.respond_now(cx, id, Response::TopLevel(REJECTION));
+                }
+                _ if self.storage_failed || self.may_cross_recovery(&request) => {
                     let response = Response::TopLevel(ErrorCode::BROKER_NOT_AVAILABLE);
                     self.outbox.respond_now(cx, id, response);
-                }
-                _ if self.crosses_recovery(now, &request) => {
-                    self.outbox.respond_now(cx, id, Response::TopLevel(REJECTION));
                 }
                 Request::Vote(request) => self.on_vote_request(cx, id, &via, request),
                 Request::BeginQuorumEpoch(request) => {

@@ -150,6 +150,23 @@ impl Replica {
         is_foreign && is_epoch_gap(self.log.last_epoch(), epoch)
     }
 
+    /// Whether to ignore a leader's announcement that may be meant for this directory's successor.
+    /// With its epoch, retired voters could depose the new leader. The evidence is too weak for an
+    /// alarm: a voter that is only far behind finds the leader through its own requests.
+    #[inline]
+    pub(crate) fn may_cross_recovery(&self, request: &Request) -> bool {
+        let (epoch, named) = match request {
+            Request::BeginQuorumEpoch(begin) => (begin.epoch, begin.voter.as_slice()),
+            Request::EndQuorumEpoch(end) => (end.epoch, &end.preferred_candidates[..]),
+            _ => return false,
+        };
+        // An epoch that is out of range has its own error.
+        is_epoch_gap(self.log.last_epoch(), epoch)
+            && self.epoch.may_jump_to(epoch)
+            && self.log.end() > Offset::ZERO
+            && !named.contains(&self.config.key())
+    }
+
     /// Replaces the response of a possibly retired voter with an error, so that neither its epoch
     /// nor its leader is adopted.
     #[inline]

@@ -26,7 +26,7 @@ use crate::ids::{Endpoints, Epoch, Instant, NodeId, Offset, ReplicaKey};
 use crate::io::{CorrelationId, Destination, RequestId};
 use crate::message::{CurrentLeader, ErrorCode, Received, Response, Unreachable, Via};
 use crate::outbox::{Completed, Context, RequestKind};
-use crate::reasons::NAMED_AS_LEADER;
+use crate::reasons::{CLAIMS_TO_LEAD, NAMED_AS_LEADER};
 use crate::replica::Replica;
 use crate::role::Role;
 
@@ -289,7 +289,7 @@ impl Replica {
         {
             self.raise_conflicting_leader(cx.now, epoch, leader);
             return Err(Refusal::Invalid(format!(
-                "node {leader} claims to lead epoch {epoch}, whose leader is node {known}"
+                "node {leader} {CLAIMS_TO_LEAD} {epoch}, whose leader is node {known}"
             )));
         }
         let endpoints = if endpoints.contains_key(&self.config.default_listener) {
@@ -397,11 +397,12 @@ impl Replica {
             );
             return Handled::BackOff;
         }
-        // Differs from Kafka: a candidate ignores a response's claim that its epoch has a leader,
-        // or a faulty voter could abort every election. A real leader repeats BeginQuorumEpoch.
+        // Differs from Kafka: a candidate believes only the leader itself that its epoch has one, so
+        // that a voter with a wrong view cannot abort every election. The leader's response must
+        // count, because a candidate outside the leader's voter set gets no BeginQuorumEpoch.
         let is_second_hand = matches!(self.role, Role::Candidate(_))
             && current.epoch == self.epoch
-            && current.leader.is_some();
+            && current.leader.is_some_and(|leader| leader != from);
         if is_second_hand {
             return if error == ErrorCode::NONE { Handled::Continue } else { Handled::BackOff };
         }

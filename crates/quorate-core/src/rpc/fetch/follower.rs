@@ -205,10 +205,12 @@ impl Replica {
 
     /// Returns the offset to truncate to if the leader reports this diverging epoch. The driver
     /// rejects the response if that offset is inside a batch, because logs with a common history
-    /// diverge only at batch boundaries.
+    /// diverge only at batch boundaries. While the logs are only being compared, it is the log end.
     pub fn truncation_target(&self, diverging: OffsetAndEpoch) -> Offset {
         let ours = self.log.end_of_epoch(diverging.epoch);
-        if diverging.epoch.0 == 0 {
+        if self.record_to_compare().is_some() {
+            self.log.end()
+        } else if diverging.epoch.0 == 0 {
             diverging.offset.min(self.log.end())
         } else if ours.epoch == diverging.epoch {
             ours.offset.min(diverging.offset)
