@@ -19,7 +19,7 @@ pub(crate) struct Options {
 /// Flags of `cargo xtask explore`.
 #[derive(Args)]
 pub(crate) struct ExploreOptions {
-    /// The bound to explore: ci, large, two-voters, observer or membership.
+    /// The bound to explore: ci, large, two-voters, observer, membership or guards.
     #[arg(long, value_name = "NAME", default_value = "ci")]
     bound: String,
 }

@@ -54,7 +54,9 @@ impl Node {
                     return Ok(());
                 }
                 // An anonymous Fetch of the last batch, for comparison, acknowledges nothing.
-                let compares = !fetch.replica.id.is_replica() && !batches.inherited.is_empty();
+                let compares = !fetch.replica.id.is_replica()
+                    && !batches.inherited.is_empty()
+                    && fetch.offset < batches.end(&batches.inherited);
                 let durable = (batches.end(&self.disk.log), batches.last_epoch(&self.disk.log));
                 if !compares && durable != (fetch.offset, fetch.last_fetched_epoch) {
                     let (offset, epoch) = durable;

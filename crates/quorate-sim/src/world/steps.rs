@@ -166,7 +166,10 @@ impl<W: Workload> World<'_, W> {
                 self.count(Count::VoteLost)
             }
             // Two histories can each have a leader in one epoch.
-            Event::Refused { peer: Some(peer), .. } if self.facts.is_foreign(*peer) => {}
+            Event::Refused { peer: Some(peer), what }
+                if self.facts.is_foreign(*peer)
+                    && (what.contains(reasons::NAMED_AS_LEADER)
+                        || what.contains(reasons::CLAIMS_TO_LEAD)) => {}
             Event::Refused { peer, what } => self.on_refused(node, *peer, what),
             _ => {}
         }
