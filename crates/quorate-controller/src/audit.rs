@@ -2,10 +2,11 @@
 
 use quorate_driver::service::audit::name;
 use quorate_driver::service::{Principal, RequestContext};
-use quorate_metadata::{Acl, BROKER_RESOURCE};
+use quorate_metadata::{Acl, BROKER_RESOURCE, TOPIC_RESOURCE};
 use quorate_wire::metadata::MetadataRecord;
 
 use crate::brokers::DEMOTED;
+use crate::configs::is_public;
 use crate::configs::values::parse_bool;
 use crate::turn::Turn;
 
@@ -36,18 +37,40 @@ macro_rules! audit {
 }
 pub(crate) use audit;
 
-/// Whether a record gets a line of its own from [`log_record`].
-pub(crate) fn is_privileged(record: &MetadataRecord) -> bool {
-    match record {
-        MetadataRecord::Config(config) => config.resource_type == BROKER_RESOURCE,
-        MetadataRecord::UserScramCredential(_)
-        | MetadataRecord::RemoveUserScramCredential(_)
-        | MetadataRecord::DelegationToken(_) => true,
-        _ => false,
+/// Whether a record gets a line from [`log_record`].
+pub(crate) fn is_logged(record: &MetadataRecord) -> bool {
+    matches!(
+        record,
+        MetadataRecord::Config(_)
+            | MetadataRecord::ClientQuota(_)
+            | MetadataRecord::UserScramCredential(_)
+            | MetadataRecord::RemoveUserScramCredential(_)
+            | MetadataRecord::DelegationToken(_)
+    )
+}
+
+/// Logs the change of one config. The value is left out if it could be a secret.
+pub(crate) fn log_config(
+    turn: &Turn<'_, '_>,
+    kind: i8,
+    resource: &str,
+    key: &str,
+    new: Option<&str>,
+) {
+    const GROUP_RESOURCE: i8 = 32;
+    let change = if new.is_some() { "setting" } else { "deleting" };
+    let is_url_with_login = |value: &str| value.contains("://") && value.contains(['@', '?']);
+    let value = new.filter(|value| is_public(kind, key) && !is_url_with_login(value)).map(name);
+    let (resource, key, value) = (&*name(resource), &*name(key), value.as_deref());
+    match kind {
+        BROKER_RESOURCE => audit!(turn, broker = resource, key, value, "{change} a broker config"),
+        TOPIC_RESOURCE => audit!(turn, topic = resource, key, value, "{change} a topic config"),
+        GROUP_RESOURCE => audit!(turn, group = resource, key, value, "{change} a group config"),
+        _ => audit!(turn, subscription = resource, key, value, "{change} a client metrics config"),
     }
 }
 
-/// Logs what a record changes, without its values.
+/// Logs what a record changes, without secrets.
 pub(crate) fn log_record(turn: &Turn<'_, '_>, record: &MetadataRecord) {
     let mechanism = |code| if code == 1 { "SCRAM-SHA-256" } else { "SCRAM-SHA-512" };
     match record {
@@ -57,9 +80,17 @@ pub(crate) fn log_record(turn: &Turn<'_, '_>, record: &MetadataRecord) {
             audit!(turn, broker = &*name(&it.resource_name), "{change} a broker");
         }
         MetadataRecord::Config(it) => {
-            let (broker, key) = (name(&it.resource_name), name(&it.name));
-            let change = if it.value.is_some() { "setting" } else { "deleting" };
-            audit!(turn, broker = &*broker, key = &*key, "{change} a broker config");
+            log_config(turn, it.resource_type, &it.resource_name, &it.name, it.value.as_deref());
+        }
+        MetadataRecord::ClientQuota(it) => {
+            let parts = it.entity.iter().map(|part| match &part.entity_name {
+                Some(text) => format!("{}='{}'", part.entity_type, name(text).replace('\'', "''")),
+                None => format!("{}=default", part.entity_type),
+            });
+            let (entity, value) =
+                (Vec::from_iter(parts).join(" "), (!it.remove).then_some(it.value));
+            let change = if it.remove { "deleting" } else { "setting" };
+            audit!(turn, entity, key = &*name(&it.key), value, "{change} a client quota");
         }
         MetadataRecord::UserScramCredential(it) => {
             let (user, mechanism) = (name(&it.name), mechanism(it.mechanism));

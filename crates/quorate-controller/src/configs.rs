@@ -26,6 +26,7 @@ pub(crate) use self::alter::alter;
 pub(crate) use self::describe::{MAX_RESPONSE_BYTES, describe};
 pub use self::loggers::Loggers;
 pub(crate) use self::node::is_sensitive;
+use self::resource::ResourceType;
 use self::schema::{Definition, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};
 pub(crate) use self::validation::{TopicConfigs, check_topic_configs};
 use self::values::{parse_bool, parse_int};
@@ -43,6 +44,16 @@ pub(crate) enum Source {
     Logger = 6,
     ClientMetrics = 7,
     Group = 8,
+}
+
+/// Whether a key of this resource type is known, and is not a password.
+pub(crate) fn is_public(kind: i8, key: &str) -> bool {
+    match ResourceType::from_code(kind) {
+        Some(ResourceType::Broker) => !is_sensitive(key),
+        kind => kind
+            .and_then(|kind| catalog::find(kind, key))
+            .is_some_and(|it| it.value_type != catalog::Type::Password),
+    }
 }
 
 /// The effective `min.insync.replicas` of a topic. It can exceed the replication factor.

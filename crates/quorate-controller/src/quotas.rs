@@ -70,7 +70,7 @@ pub(crate) fn alter(
     }
     match request.validate_only {
         true => records.validate(turn)?,
-        false => records.append_as(turn, "altering client quotas")?,
+        false => records.append(turn)?,
     }
     Ok(AlterClientQuotasResponse { entries: results.into_values().collect(), ..Default::default() })
 }

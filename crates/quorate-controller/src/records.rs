@@ -3,7 +3,7 @@
 use quorate_metadata::{MetadataVersion, encode_record};
 use quorate_wire::metadata::MetadataRecord;
 
-use crate::audit::{self, audit};
+use crate::audit;
 use crate::error::{ApiError, code};
 use crate::turn::{MAX_BATCH_RECORDS, Turn};
 
@@ -44,23 +44,12 @@ impl Records {
         self.preceding = records;
     }
 
-    /// Appends the records, logs those that change credentials or brokers' configs, and returns the
-    /// number of records.
-    pub(crate) fn append(self, turn: &mut Turn<'_, '_>) -> Result<usize, ApiError> {
-        let count = self.records.len();
-        let privileged = self.records.iter().filter(|record| audit::is_privileged(record));
-        let privileged: Vec<_> = privileged.cloned().collect();
+    /// Appends the records, and logs those that change configs, quotas or credentials.
+    pub(crate) fn append(self, turn: &mut Turn<'_, '_>) -> Result<(), ApiError> {
+        let logged: Vec<_> =
+            self.records.iter().filter(|it| audit::is_logged(it)).cloned().collect();
         turn.append_atomic_after(self.preceding, self.records)?;
-        privileged.iter().for_each(|record| audit::log_record(turn, record));
-        Ok(count)
-    }
-
-    /// Like [`Records::append`], and logs the number of records with the name of the change.
-    pub(crate) fn append_as(self, turn: &mut Turn<'_, '_>, change: &str) -> Result<(), ApiError> {
-        let records = self.append(turn)?;
-        if records > 0 {
-            audit!(turn, records, "{change}");
-        }
+        logged.iter().for_each(|record| audit::log_record(turn, record));
         Ok(())
     }
 

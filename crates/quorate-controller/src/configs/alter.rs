@@ -103,7 +103,7 @@ pub(crate) fn alter<R: Alteration>(
             generate(turn, &changes, mode, &mut results).and_then(|records| {
                 match request.validate_only() {
                     true => records.validate(turn),
-                    false => records.append_as(turn, "altering configs"),
+                    false => records.append(turn),
                 }
             });
         if let Err(error) = written {

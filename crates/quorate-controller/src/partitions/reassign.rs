@@ -91,10 +91,11 @@ fn reassign_all(
         planner.change(*partition, Target { assignment, isr, election, ..Target::default() });
     }
     let records = planner.into_records();
-    let partitions = records.len();
+    let ids: Vec<_> = moves.into_keys().collect();
     active.brokers.append_atomic(turn, records)?;
-    if partitions > 0 {
-        audit!(turn, partitions, "changing partition reassignments");
+    for ids in ids.chunk_by(|a, b| a.topic == b.topic) {
+        let topic = turn.latest().topic(ids[0].topic).map(|it| it.name());
+        audit!(turn, topic, partitions = ids.len(), "changing partition reassignments");
     }
     Ok(AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: may_resize,

@@ -14,7 +14,7 @@ use super::assignment::{Assigner, Layout, requested_partitions};
 use super::defaults::{TopicDefaults, config_entry};
 use super::{check_batch_size, check_new_name, check_partition_count, deduplicate};
 use crate::active::Active;
-use crate::audit::audit;
+use crate::audit::{audit, log_config};
 use crate::authorizer::{Operation, Resource};
 use crate::configs::schema::{MIN_INSYNC_REPLICAS, TOPIC_CONFIGS};
 use crate::configs::{self, Source, TopicConfigs, check_topic_configs};
@@ -102,8 +102,12 @@ fn create_all(
     turn.append_generated(count, request.validate_only, |sink| {
         valid.iter().try_for_each(|topic| topic.add_records(has_elr, &mut assigner, sink))
     })?;
-    if let Some(first) = valid.first().filter(|_| !request.validate_only) {
-        audit!(turn, topics = valid.len(), first = first.name, "creating topics");
+    for NewTopic { name, id, configs, layout } in valid.iter().filter(|_| !request.validate_only) {
+        let (partitions, replicas) = (layout.partitions, layout.replication_factor);
+        audit!(turn, topic = name, %id, partitions, replicas, "creating a topic");
+        configs
+            .iter()
+            .for_each(|(key, value)| log_config(turn, TOPIC_RESOURCE, name, key, Some(value)));
     }
 
     let results = outcomes.into_iter().chain(refused).map(|(name, outcome)| match outcome {

@@ -73,10 +73,9 @@ fn create_all(
             .iter()
             .try_for_each(|(topic_id, layout)| assigner.add_records(*topic_id, layout, sink))
     })?;
-    if !request.validate_only
-        && let Some(first) = results.iter().find(|result| result.error_code == code::NONE)
-    {
-        audit!(turn, partitions, topics = valid.len(), first = first.name, "adding partitions");
+    for (id, layout) in valid.iter().filter(|_| !request.validate_only) {
+        let topic = turn.latest().topic(*id).map(|it| it.name());
+        audit!(turn, topic, partitions = layout.partitions, "adding partitions");
     }
     Ok(CreatePartitionsResponse { results, ..Default::default() })
 }

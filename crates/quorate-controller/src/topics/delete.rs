@@ -110,10 +110,9 @@ fn delete_all(
             result(target, ApiError::bare(code::NONE))
         });
     }
-    let topics = records.len();
     turn.append_atomic(records)?;
-    if let Some(first) = responses.iter().find(|result| result.error_code == code::NONE) {
-        audit!(turn, topics, first = first.name, "deleting topics");
+    for deleted in responses.iter().filter(|result| result.error_code == code::NONE) {
+        audit!(turn, topic = deleted.name, id = %deleted.topic_id, "deleting a topic");
     }
     Ok(DeleteTopicsResponse { responses, ..Default::default() })
 }

@@ -161,3 +161,41 @@ fn a_blocked_log_drops_and_counts_decisions_but_keeps_changes_and_commits() {
     }
     assert_eq!(node.end(End::Terminate).unwrap().code(), Some(0));
 }
+
+#[test]
+fn a_request_for_ten_thousand_topics_commits_and_keeps_its_lines_while_the_log_is_blocked() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut cluster, _brokers) = crate::broker::one_voter(&dir, "");
+    let names: Vec<_> = (0..10_000).map(|n| format!("{n:x<249}")).collect();
+    let connect = |cluster: &quorate_testkit::ProcessCluster| {
+        let endpoint = quorate_admin::Endpoint::new("127.0.0.1", cluster.port(1).unwrap());
+        BlockingConnection::open(&endpoint, crate::support::TIMEOUT)
+    };
+    for names in names.chunks(5000) {
+        let topics = names.iter().map(|name| CreatableTopic {
+            name: name.clone(),
+            num_partitions: 1,
+            replication_factor: 1,
+            ..Default::default()
+        });
+        let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
+        assert_eq!(connect(&cluster).unwrap().send(&request).unwrap().topics[0].error_code, 0);
+    }
+    cluster.end(1, End::Kill).unwrap();
+    let (reader, blocked) = full_pipe();
+    let _node = Process::spawn("node", cluster.node(1).unwrap().command().stderr(blocked)).unwrap();
+    let topics =
+        names.iter().map(|it| DeleteTopicState { name: Some(it.clone()), ..Default::default() });
+    let request =
+        DeleteTopicsRequest { topics: topics.collect(), timeout_ms: 600_000, ..Default::default() };
+    wait_until("the deletion", || {
+        let response = connect(&cluster).and_then(|mut it| it.send(&request));
+        response.is_ok_and(|it| it.responses.iter().all(|topic| topic.error_code == 0))
+    });
+    let lines = BufReader::new(reader).lines().map(Result::unwrap);
+    let lines = lines.take_while(|line| !line.contains("log lines were dropped"));
+    let mut lines = lines.filter(|line| line.contains("deleting a topic"));
+    for name in names {
+        assert!(lines.next().unwrap().contains(&format!("topic=\"{name}\"")));
+    }
+}

@@ -48,20 +48,37 @@ fn changes_name_the_client_and_the_broker_that_forwarded_them() {
     check(&mut h, edit("quorate.demoted=true"), "demoting a broker", r#"broker="1""#);
     check(&mut h, edit("quorate.demoted!"), "promoting a broker", r#"broker="1""#);
     let quota = quotas::quota(&[("user", None)], "producer_byte_rate", Some(5.0));
-    check(&mut h, ROOT.envelope(&quota), "altering client quotas", "records=1");
+    let fields = r#"entity="user=default" key="producer_byte_rate" value=5.0"#;
+    check(&mut h, ROOT.envelope(&quota), "setting a client quota", fields);
+    for secret in ["plugin.token=SECRET", "sasl.oauthbearer.jwks.endpoint.url=https://a:SECRET@b"] {
+        check(&mut h, edit(secret), "setting a broker config", r#"broker="1""#);
+    }
+    let group = ROOT.envelope(&edits(32, "a\"\nb", &["consumer.session.timeout.ms=50000"]));
+    let fields = r#"group="a\"\nb" key="consumer.session.timeout.ms" value="50000""#;
+    check(&mut h, group, "setting a group config", fields);
     let voter = AddRaftVoterRequest { voter_id: 7, ..Default::default() };
     check(&mut h, ROOT.envelope(&voter), "request to add a voter", "voter=7");
     let voter = RemoveRaftVoterRequest { voter_id: 7, ..Default::default() };
     check(&mut h, ROOT.envelope(&voter), "request to remove a voter", "voter=7");
-    check(&mut h, ROOT.envelope(&creation([topic("t", 1, 1)])), "creating topics", "topics=1");
+    let topics = creation(["s", "t"].map(|name| topic(name, 1, 1)));
+    check(&mut h, ROOT.envelope(&topics), "creating a topic", r#"topic="t" id="#);
+    let edit = |edit| ROOT.envelope(&edits(2, "t", &[edit]));
+    let key = r#"topic="t" key="retention.ms""#;
+    check(&mut h, edit("retention.ms=5"), "setting a topic config", &format!(r#"{key} value="5""#));
+    check(&mut h, edit("retention.ms!"), "deleting a topic config", key);
+    let partitions =
+        vec![ReassignablePartition { replicas: Some(vec![1, 2]), ..Default::default() }];
+    let topics = vec![ReassignableTopic { name: "t".into(), partitions, ..Default::default() }];
+    let moves = ROOT.envelope(&AlterPartitionReassignmentsRequest { topics, ..Default::default() });
+    check(&mut h, moves, "changing partition reassignments", r#"topic="t" partitions=1"#);
     let election =
         ElectLeadersRequest { election_type: 1, topic_partitions: None, ..Default::default() };
     check(&mut h, ROOT.envelope(&election), "request to elect partition leaders", "unclean=true");
     check(
         &mut h,
-        ROOT.envelope(&deletion(&[(Some("t"), Uuid::ZERO)])),
-        "deleting topics",
-        "topics=1",
+        ROOT.envelope(&deletion(&[(Some("s"), Uuid::ZERO), (Some("t"), Uuid::ZERO)])),
+        "deleting a topic",
+        r#"topic="t""#,
     );
     let broker = UnregisterBrokerRequest { broker_id: 3, ..Default::default() };
     check(&mut h, ROOT.envelope(&broker), "request to unregister a broker", "broker=3");

@@ -17,7 +17,7 @@ pub(super) enum Kind {
 }
 
 /// The capacity by [`Kind`]. One request can have 10,000 changes, or twice as many decisions.
-const MAX_BYTES: [usize; 3] = [1 << 20, 4 << 20, 8 << 20];
+const MAX_BYTES: [usize; 3] = [1 << 20, 16 << 20, 8 << 20];
 
 /// Lines that do not fit, or cannot be written, are dropped and counted.
 #[derive(Default)]
