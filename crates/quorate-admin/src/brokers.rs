@@ -7,16 +7,18 @@ use quorate_core::message::ErrorCode;
 use quorate_rpc::extension::{ExtensionApi, ExtensionRequest, ExtensionResponse, is_supported};
 use quorate_wire::message::{
     ApiKey, DEMOTED_CONFIG, DescribeBrokersResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResource, IncrementalAlterableConfig,
+    IncrementalAlterConfigsResource, IncrementalAlterableConfig, PartitionCount,
 };
+use tokio::time::{Instant, sleep};
 
 use crate::connection::{READ_TIMEOUT, WRITE_TIMEOUT};
 use crate::error::printable;
 use crate::quorum::Quorum;
-use crate::watch::Watch;
+use crate::watch::{RETRY_INTERVAL, Watch};
 use crate::{Admin, Connection, Endpoint, Error, ErrorKind, QuorumDescription, Result};
 
 const BROKER_RESOURCE: i8 = 4;
+const MAX_BROKER_SILENCE: Duration = Duration::from_secs(3);
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
@@ -42,9 +44,9 @@ pub struct Demotion {
     pub leaderships_before: i32,
     /// The number that it still leads, because no other in-sync replica can.
     pub leaderships: i32,
-    /// A partition, as `TOPIC-INDEX`, that would be below its minimum ISR if the broker stopped.
-    /// Controllers up to 0.1.2 never report one.
-    pub needed_by: Option<String>,
+    /// The partitions that would be offline or below their minimum ISR if the broker stopped.
+    /// Controllers up to 0.1.2 do not report them. The names are untrusted text.
+    pub critical: Option<PartitionCount>,
     /// One line for each voter that may ignore the demotion as the leader.
     pub warnings: Vec<String>,
 }
@@ -92,6 +94,23 @@ impl Admin {
                 Err(error) => retry(&mut watch, error).await?,
             }
         }
+    }
+
+    /// Returns those of `brokers` that do not fetch metadata during this call, which takes up to
+    /// three seconds. A dead broker can stay unfenced and in its ISRs for a whole session.
+    #[doc(hidden)]
+    pub async fn silent_brokers(&self, mut brokers: Vec<i32>) -> Result<Vec<i32>> {
+        let mut quorum = self.leader().await?;
+        let mut leader = self.open_leader(&quorum, WRITE_TIMEOUT).await?.connection;
+        let started = Instant::now();
+        while !brokers.is_empty() && started.elapsed() < MAX_BROKER_SILENCE {
+            sleep(RETRY_INTERVAL).await;
+            let watched = started.elapsed();
+            let resigned = || ErrorKind::NoLeader.error("the leader has resigned").next("retry");
+            quorum = leader.describe_quorum().await?.ok_or_else(resigned)?;
+            brokers.retain(|id| !quorum.has_fetched(*id, watched));
+        }
+        Ok(brokers)
     }
 
     /// Demotes a broker, and waits until it leads only where no other in-sync replica can. The
@@ -194,8 +213,7 @@ impl Admin {
                     changed: !was_demoted,
                     leaderships_before,
                     leaderships: broker.leaderships,
-                    needed_by: Some(crate::error::printable(&broker.needed_by))
-                        .filter(|it| !it.is_empty()),
+                    critical: broker.critical,
                     warnings: Vec::new(),
                 }),
                 (true, left) => Err(ErrorKind::TimedOut

@@ -102,6 +102,13 @@ impl QuorumDescription {
         replica.last_fetch_timestamp >= 0 && self.silence_ms(replica) <= MAX_SILENCE_MS
     }
 
+    /// Returns whether a node has sent a new Fetch within the time `watched`.
+    pub(crate) fn has_fetched(&self, id: i32, watched: Duration) -> bool {
+        let watched =
+            i64::try_from(watched.saturating_sub(MAX_FETCH_WAIT).as_millis()).unwrap_or(i64::MAX);
+        self.replicas().any(|it| it.replica_id == id && self.silence_ms(it) < watched)
+    }
+
     /// Returns the live observers with this node id, one per directory.
     pub fn live_observers(&self, id: i32) -> impl Iterator<Item = &ReplicaState> {
         self.partition.observers.iter().filter(move |o| o.replica_id == id && self.is_live(o))

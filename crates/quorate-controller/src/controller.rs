@@ -21,7 +21,8 @@ use crate::overview::{Overview, Reporter};
 use crate::request::Requests;
 use crate::turn::Turn;
 use crate::{
-    BootstrapError, ControllerConfig, CredentialView, Loggers, apis, configs, features, quorum,
+    BootstrapError, ControllerConfig, CredentialView, Loggers, apis, census, configs,
+    describe_brokers, features, quorum,
 };
 
 /// The role of a controller, and counts of its committed metadata.
@@ -305,6 +306,10 @@ impl Controller {
         self.requests.monitor.as_ref()?.deadline()
     }
 
+    fn census_deadline(&self) -> Option<Instant> {
+        self.requests.census.deadline(self.image.latest(), self.reporter.is_some())
+    }
+
     fn registration_deadline(&self) -> Option<Instant> {
         let is_following = self.leadership.leader.is_some_and(|leader| leader != self.config.node);
         let deadline = self.registrar.deadline(self.config.node, self.image.latest());
@@ -326,6 +331,7 @@ impl StateMachine for Controller {
 
     fn load(&mut self, snapshot: &mut SnapshotReader<'_>) {
         let id = snapshot.id();
+        self.requests.census.restart();
         let result = self.image.load(id, snapshot.map(Ok::<_, ApplyError>));
         self.on_replayed(id, result);
     }
@@ -398,6 +404,10 @@ impl Service for Controller {
         let (committed, has_failed) = (self.committed_end(), self.has_failed_while_active());
         let should_register = self.registration_deadline().is_some_and(|due| due <= cx.now());
         let should_probe = self.probe_deadline().is_some_and(|due| due <= now);
+        let should_count = self.census_deadline().is_some_and(|due| due <= now);
+        if should_count {
+            self.on_overview_changed();
+        }
         let Controller { config, image, requests, role, activation, registrar, .. } = self;
         let leader = self.leadership.leader.map(|leader| leader.0);
         let turn = &mut Turn { config, image, requests, cx, leader, requester: None };
@@ -443,6 +453,11 @@ impl Service for Controller {
                     turn.update_probes();
                 }
                 role.on_tick(turn);
+                if should_count {
+                    for waiter in census::step(turn) {
+                        describe_brokers::respond(role, turn, waiter);
+                    }
+                }
             }
             ServiceEvent::Wake => {
                 if let Role::Active(active) = role {
@@ -467,6 +482,7 @@ impl Service for Controller {
         [self.role.deadline(), self.registration_deadline(), self.probe_deadline(), report]
             .into_iter()
             .flatten()
+            .chain(self.census_deadline())
             .min()
     }
 }

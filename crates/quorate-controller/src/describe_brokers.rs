@@ -1,6 +1,5 @@
 //! DescribeBrokers, through which tools read the active controller's view of the brokers.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use quorate_wire::message::{
 
 use crate::activation::Role;
 use crate::active::Active;
+use crate::census::Waiter;
 use crate::error::ApiError;
 use crate::partitions::Planner;
 use crate::request::Reply;
@@ -21,8 +21,6 @@ use crate::{BrokerOverview, EarlyFencing};
 /// The size limit of a request, which has one number.
 pub(crate) const MAX_REQUEST_BYTES: usize = 64 << 10;
 const MAX_BROKERS: usize = 10_000;
-/// The partitions that a list of all brokers searches for one note, while heartbeats wait.
-const MAX_SEARCHED: usize = 200_000;
 
 /// Handles DescribeBrokers. The response waits for the commit, so that a tool never takes an
 /// uncommitted change of a leader for done.
@@ -31,8 +29,17 @@ pub(crate) fn handle(role: &mut Role, turn: &mut Turn<'_, '_>, reply: Reply) {
         Ok(request) => request,
         Err(error) => return reply.reject_malformed(turn, &error),
     };
+    if role.active(turn).is_err() || turn.requests.census.is_current(turn.latest()) {
+        return respond(role, turn, (reply, request.broker_id));
+    }
+    turn.requests.open.insert(reply.id, reply.clone());
+    turn.requests.census.enqueue((reply, request.broker_id));
+}
+
+pub(crate) fn respond(role: &mut Role, turn: &mut Turn<'_, '_>, (reply, only): Waiter) {
+    turn.requests.open.remove(&reply.id);
     let response = match role.active(turn) {
-        Ok(active) => describe(active, turn, request.broker_id),
+        Ok(active) => describe(active, turn, only),
         Err(error) => return reply.fail(turn.cx, &error),
     };
     match reply.request.response_format().encode(&response) {
@@ -51,8 +58,9 @@ pub(crate) fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option
 
 fn describe(active: &Active, turn: &mut Turn<'_, '_>, only: i32) -> DescribeBrokersResponse {
     let (now, brokers) = (turn.now(), Some(&active.brokers));
-    let health =
-        (only == -1).then(|| turn.requests.health.describe(now, turn.image.latest(), brokers));
+    let health = (only == -1).then(|| {
+        turn.requests.health.describe(now, turn.image.latest(), &turn.requests.census, brokers)
+    });
     let turn = &*turn;
     let (config, latest) = (turn.config(), turn.latest());
     let selected = latest.brokers().filter(|broker| only == -1 || broker.id() == only);
@@ -63,36 +71,18 @@ fn describe(active: &Active, turn: &mut Turn<'_, '_>, only: i32) -> DescribeBrok
     response.false_fencings = count(turn.requests.counters.false_fencings);
     response.broker_count = count(latest.brokers().count());
     response.brokers = selected.take(MAX_BROKERS).map(|it| broker(active, turn, it)).collect();
-    if let Some((id, topic, index)) = find_needed(active, turn, only, &response.brokers)
-        && let Some(broker) = response.brokers.iter_mut().find(|it| it.broker_id == id)
-    {
-        broker.needed_by = format!("{topic}-{index}");
+    let early = &config.early_fencing;
+    for broker in &mut response.brokers {
+        let relies_on_suspicion =
+            early.is_enabled && (early.silence_timeout.is_some() || !broker.is_probed);
+        if relies_on_suspicion
+            && let Some(name) = broker.critical.as_ref().and_then(|it| it.examples.first())
+        {
+            broker.needed_by.clone_from(name);
+            break;
+        }
     }
     response
-}
-
-/// Finds the broker, topic and index for [`DescribedBroker::needed_by`], in at most one pass.
-fn find_needed<'t>(
-    active: &'t Active,
-    turn: &'t Turn<'_, '_>,
-    only: i32,
-    brokers: &[DescribedBroker],
-) -> Option<(i32, &'t str, i32)> {
-    let mut planner = Planner::new(turn, active.brokers.removals());
-    if only != -1 {
-        brokers.first().filter(|it| it.is_demoted && it.movable_leaderships == 0)?;
-        return planner.first_that_needs(only).map(|(topic, index)| (only, topic, index));
-    }
-    let early = &turn.config().early_fencing;
-    let relies_on_suspicion = |it: &&DescribedBroker| {
-        early.is_enabled && !it.is_fenced && (early.silence_timeout.is_some() || !it.is_probed)
-    };
-    let ids: BTreeSet<_> =
-        brokers.iter().filter(relies_on_suspicion).map(|it| it.broker_id).collect();
-    if ids.is_empty() {
-        return None;
-    }
-    planner.find_needed(turn.latest().partitions(None).take(MAX_SEARCHED), |id| ids.contains(&id))
 }
 
 fn broker(active: &Active, turn: &Turn<'_, '_>, broker: &Broker) -> DescribedBroker {
@@ -104,6 +94,7 @@ fn broker(active: &Active, turn: &Turn<'_, '_>, broker: &Broker) -> DescribedBro
     described.is_demoted = view.is_demoted;
     described.is_probed = view.is_probed;
     described.leaderships = count(view.led_partitions);
+    described.critical = turn.requests.census.broker(view.id).map(|it| it.critical.clone());
     // This visits each of the broker's partitions.
     if view.is_demoted && view.led_partitions > 0 {
         let movable = Planner::new(turn, active.brokers.removals()).movable_leaderships(view.id);

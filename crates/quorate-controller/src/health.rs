@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use quorate_core::Instant;
 use quorate_driver::service::ServiceRequest;
-use quorate_metadata::{Broker, Metadata, PartitionSet};
+use quorate_metadata::{Broker, Metadata, PartitionId, PartitionSet};
 use quorate_wire::message::{ApiKey, ClusterHealth, DescribedRejection as Rejection};
 
 use crate::brokers::Brokers;
+use crate::census::Census;
 use crate::describe_brokers::count;
 use crate::error::{ApiError, code};
+use crate::overview::shorten;
 
-const MAX_EXAMPLES: usize = 3;
+pub(crate) const MAX_EXAMPLES: usize = 3;
 const MAX_BROKERS: usize = 1000;
 /// Senders choose their ids, so the number of rejections needs a bound.
 const MAX_REJECTIONS: usize = 64;
@@ -22,20 +24,16 @@ const RETRY: Duration = Duration::from_secs(10);
 const RECENT: Duration = Duration::from_secs(300);
 /// The time after an orderly shutdown for which a broker counts as restarting.
 const RESTART: Duration = Duration::from_secs(600);
-/// The time for which the result of a search is kept, for each partition that it has visited.
-const KEEP_PER_PARTITION: Duration = Duration::from_micros(100);
 
 pub(crate) type RejectionSource = Box<dyn FnMut() -> Vec<Rejection> + Send>;
 
-/// Recent rejections and cached broker facts, which are not in the metadata.
+/// Recent rejections, which are not in the metadata.
 #[derive(Default)]
 pub(crate) struct Health {
     /// Returns the listeners' new rejections.
     pub(crate) source: Option<RejectionSource>,
     /// The latest rejection of each node.
     rejections: BTreeMap<i32, Entry>,
-    /// Whether an absent broker has replicas, and until when that is taken as known.
-    has_replicas: BTreeMap<i32, (bool, Instant)>,
 }
 
 struct Entry {
@@ -132,19 +130,20 @@ impl Health {
         &mut self,
         now: Instant,
         latest: &Metadata,
+        census: &Census,
         brokers: Option<&Brokers>,
     ) -> ClusterHealth {
         let mut health = topics(latest);
+        health.under_min_isr = census.counts.as_ref().map(|it| it.under_min_isr.clone());
         let Some(brokers) = brokers else { return health };
         let fenced = latest.brokers().filter(|broker| broker.is_fenced()).take(MAX_BROKERS);
         let (starting, absent): (Vec<_>, Vec<_>) =
             fenced.partition(|broker| is_starting(now, brokers, broker));
         health.starting = starting.into_iter().map(Broker::id).collect();
-        self.find_replicas(now, latest, absent.iter().map(|broker| broker.id()).collect());
         for broker in absent {
             let is_restarting = brokers.stopped_at(broker).is_some_and(|at| now < at + RESTART);
-            match self.has_replicas.get(&broker.id()) {
-                Some((false, _)) => health.unused.push(broker.id()),
+            match census.broker(broker.id()).map(|it| it.replicas) {
+                Some(0) => health.unused.push(broker.id()),
                 _ if is_restarting => health.stopped.push(broker.id()),
                 _ => health.down.push(broker.id()),
             }
@@ -172,22 +171,6 @@ impl Health {
         }
         health
     }
-
-    /// Brings `has_replicas` up to date. No index has the answer, but the search ends at a broker's
-    /// first replica. A broker without any costs a pass over a million partitions every 100 seconds.
-    fn find_replicas(&mut self, now: Instant, latest: &Metadata, mut wanted: BTreeSet<i32>) {
-        self.has_replicas.retain(|id, (_, until)| now < *until && wanted.remove(id));
-        let (mut partitions, mut until) = (latest.partitions(None), now);
-        while !wanted.is_empty()
-            && let Some(partition) = partitions.next()
-        {
-            until = until + KEEP_PER_PARTITION;
-            for id in partition.replicas().iter().filter(|id| wanted.remove(id)) {
-                self.has_replicas.insert(*id, (true, until));
-            }
-        }
-        self.has_replicas.extend(wanted.into_iter().map(|id| (id, (false, until))));
-    }
 }
 
 /// A broker that was fenced early keeps its session, so only a later heartbeat counts.
@@ -197,15 +180,17 @@ fn is_starting(now: Instant, brokers: &Brokers, broker: &Broker) -> bool {
     silence.any(|silence| silence < RETRY && fencing.is_none_or(|it| silence < it.age))
 }
 
+/// Returns `TOPIC-INDEX`.
+pub(crate) fn partition_name(latest: &Metadata, id: PartitionId) -> String {
+    format!("{}-{}", shorten(latest.topic(id.topic).map_or("", |it| it.name())), id.index)
+}
+
 fn topics(latest: &Metadata) -> ClusterHealth {
-    let shorten = |name: &str| name.chars().take(255).collect::<String>();
     let (mut health, mut awaited) = (ClusterHealth::default(), BTreeSet::new());
     health.partitions = count(latest.partition_count());
     health.offline_count = count(latest.offline_partition_count());
     for partition in latest.partitions_in(PartitionSet::Leaderless, None).take(MAX_EXAMPLES) {
-        let id = partition.id();
-        let topic = latest.topic(id.topic).map(|it| shorten(it.name())).unwrap_or_default();
-        let name = format!("{topic}-{}", id.index);
+        let name = partition_name(latest, partition.id());
         let candidates = [partition.isr(), partition.elr(), partition.last_known_elr()];
         let runs = |id: &i32| latest.broker(*id).is_some_and(|broker| !broker.is_fenced());
         if candidates.iter().all(|ids| ids.is_empty()) && partition.replicas().iter().all(runs) {

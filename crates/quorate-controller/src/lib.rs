@@ -20,6 +20,7 @@ mod apis;
 mod audit;
 mod authorizer;
 mod brokers;
+mod census;
 mod config;
 mod configs;
 mod controller;

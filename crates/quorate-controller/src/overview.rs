@@ -199,7 +199,7 @@ impl Overview {
         role: &Role,
         requests: &mut Requests,
     ) -> Overview {
-        let Requests { counters, health, .. } = requests;
+        let Requests { census, counters, health, .. } = requests;
         let (latest, committed) = (image.latest(), image.committed_summary());
         let active = match role {
             Role::Active(active) => Some(&**active),
@@ -239,11 +239,11 @@ impl Overview {
                 .map(|kind| (kind, counters.early_fencings.get(&kind).copied().unwrap_or(0)))
                 .into(),
             false_fencings: counters.false_fencings,
-            health: health.describe(now, latest, active.map(|active| &active.brokers)),
+            health: health.describe(now, latest, census, active.map(|active| &active.brokers)),
         }
     }
 }
 
-fn shorten(text: &str) -> String {
+pub(crate) fn shorten(text: &str) -> String {
     text.chars().take(MAX_TEXT_CHARS).collect()
 }

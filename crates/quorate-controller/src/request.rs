@@ -41,6 +41,7 @@ pub(crate) fn decode<R: Api>(request: &ServiceRequest) -> Result<R, DecodeError>
 pub(crate) struct Requests {
     pub(crate) authorizer: Option<Arc<StandardAuthorizer>>,
     pub(crate) buckets: Buckets,
+    pub(crate) census: crate::census::Census,
     pub(crate) counters: crate::overview::Counters,
     pub(crate) health: crate::health::Health,
     pub(crate) loggers: Option<Box<dyn Loggers>>,
@@ -61,6 +62,7 @@ impl Requests {
 
     /// Marks the open requests for [`Requests::fail_abandoned`], which needs an event to run in.
     pub(crate) fn abandon(&mut self) {
+        self.census.restart();
         self.abandoned.extend(std::mem::take(&mut self.open).into_values());
     }
 

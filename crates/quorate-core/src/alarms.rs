@@ -165,6 +165,8 @@ kinds! {
     SnapshotsFailing = "snapshots-failing",
     /// The digest of a node's state differs from those of other nodes.
     StateDiverged = "state-diverged",
+    /// Partitions have a leader, but fewer in-sync replicas than their minimum.
+    UnderMinIsr = "under-min-isr",
 }
 
 /// Recent incidents, each with its expiry time and message.

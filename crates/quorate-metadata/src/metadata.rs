@@ -40,6 +40,8 @@ pub struct Metadata {
     directories: Map<(Uuid, i32), ()>,
     /// The topics that have a configuration with the value [`SUSPENDED_LIMIT`](crate::SUSPENDED_LIMIT).
     suspended: Map<Box<str>, ()>,
+    /// Counts the writes to the tables.
+    revision: u64,
     /// An empty buffer in which replay builds partition rows.
     pub(crate) row_buffer: Vec<i32>,
 }
@@ -48,6 +50,13 @@ impl Metadata {
     /// The features, controllers and counts.
     pub fn summary(&self) -> &Summary {
         &self.summary
+    }
+
+    /// A number that changes with each change of a broker, topic, partition or config. It is only
+    /// comparable until the next rollback or snapshot load.
+    #[doc(hidden)]
+    pub fn revision(&self) -> u64 {
+        self.revision
     }
 
     /// See [`Summary::metadata_version`].

@@ -18,6 +18,7 @@ pub mod recovery;
 pub mod repair;
 pub mod replay;
 pub mod secrets;
+pub mod stopping;
 
 use std::path::Path;
 

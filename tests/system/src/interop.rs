@@ -46,6 +46,8 @@ pub(crate) enum Options {
     Eligibility(eligibility::Options),
     /// `quorate broker demote` and `promote`, under load and with a Java voter.
     Demotion,
+    /// A rolling restart that only `quorate broker can-stop --wait` paces.
+    CanStop,
     /// A reassignment below the minimum ISR keeps its acks=1 messages.
     Reassignment,
     /// Quorate takes over a cluster from a Java controller, and hands it back.
@@ -80,6 +82,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
         Options::Tools(options) => tools::cases(&options),
         Options::Reassignment => vec![reassignment::case()],
         Options::Demotion => brokers::demotion::cases(),
+        Options::CanStop => brokers::can_stop::cases(),
         Options::Inherit(options) => inherit::cases(&options),
         Options::Inspect(options) => inspect::cases(&options),
         Options::Migrate(options) => migrate::cases(&options),

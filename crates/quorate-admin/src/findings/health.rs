@@ -1,7 +1,7 @@
 //! Offline partitions, fenced and rejected brokers, and suspended retention.
 
 use quorate_wire::message::{
-    ClusterHealth, DescribeReplicaResponse, DescribedRejection as Rejection,
+    ClusterHealth, DescribeReplicaResponse, DescribedRejection as Rejection, PartitionCount,
 };
 
 use super::{Finding, FindingKind, format_age, sorted};
@@ -31,6 +31,7 @@ pub(crate) fn findings(health: &ClusterHealth) -> Vec<Finding> {
     down.retain(|id| findings.iter().all(|finding| finding.node != *id));
     findings.extend((!down.is_empty()).then(|| fenced(&down, failed_login(health))));
     findings.extend((health.offline_count > 0).then(|| offline(health)));
+    findings.extend(health.under_min_isr.iter().filter(|it| it.count > 0).map(under_min_isr));
     findings.extend((health.suspended_count > 0).then(|| suspended(health)));
     sorted(findings)
 }
@@ -136,6 +137,16 @@ fn offline(health: &ClusterHealth) -> Finding {
     }
     let step = format!("{start}. An unclean election can lose acknowledged messages");
     Finding::new(FindingKind::OfflinePartitions, -1, &cause, &step)
+}
+
+fn under_min_isr(PartitionCount { count, examples, .. }: &PartitionCount) -> Finding {
+    let cause = format!(
+        "partitions below their minimum ISR: {count} ({}); they reject acks=all writes",
+        some(examples, *count)
+    );
+    let step = "Start the brokers that are stopped, and stop no other. `quorate metadata \
+                partitions --under-replicated` shows the missing replicas";
+    Finding::new(FindingKind::UnderMinIsr, -1, &cause, step)
 }
 
 fn suspended(health: &ClusterHealth) -> Finding {

@@ -300,23 +300,10 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
     /// Returns the topic and index of a partition that would be below its minimum ISR without a
     /// broker. It visits all partitions of the broker, but changes none.
     pub(crate) fn first_that_needs(&mut self, broker: i32) -> Option<(&'t str, i32)> {
-        let partitions = self.turn.latest().partitions_in(PartitionSet::Isr(broker), None);
-        self.find_needed(partitions, |id| id == broker).map(|(_, topic, index)| (topic, index))
-    }
-
-    /// Like [`first_that_needs`](Self::first_that_needs), for any selected broker, which comes first
-    /// in the result.
-    pub(crate) fn find_needed(
-        &mut self,
-        mut partitions: impl Iterator<Item = Partition<'t>>,
-        is_selected: impl Fn(i32) -> bool,
-    ) -> Option<(i32, &'t str, i32)> {
-        partitions.find_map(|partition| {
-            let (id, broker) =
-                (partition.id(), *partition.isr().iter().find(|&&id| is_selected(id))?);
-            (self.others_in_sync(partition, broker).count() < self.min_isr(partition))
-                .then(|| (broker, self.topic_name(id.topic), id.index))
-        })
+        let mut partitions = self.turn.latest().partitions_in(PartitionSet::Isr(broker), None);
+        let id =
+            partitions.find(|&it| self.others_in_sync(it, broker).count() < self.min_isr(it))?.id();
+        Some((self.topic_name(id.topic), id.index))
     }
 
     /// Whether a reassignment removes the leader, and a replica may have joined the ISR while that

@@ -31,6 +31,7 @@ impl Metadata {
     /// Performs a write, and returns the write that undoes it. Call [`Metadata::settle`] after the
     /// last of a series.
     pub(crate) fn write(&mut self, mut write: Write) -> Write {
+        self.revision += 1;
         match &mut write {
             Write::Broker(id, broker) => *broker = self.set_broker(*id, broker.as_ref()),
             Write::Topic(id, name) => {
@@ -90,6 +91,7 @@ impl Metadata {
         id: PartitionId,
         new: Option<&[i32]>,
     ) -> Option<Vec<i32>> {
+        self.revision += 1;
         let old = self.partitions.set(&id, new);
         let view = |row| Partition::new(id, row);
         self.index.update(id, old.as_deref().map(view), new.map(view));

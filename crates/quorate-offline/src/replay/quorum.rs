@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_admin::download::{self, Download, Fetched, SnapshotCursor};
 use quorate_admin::{Admin, QuorumDescription};
 use quorate_core::Offset;
+use quorate_metadata::Metadata;
 
 use super::Replay;
 use crate::{OnProgress, Progress, Result};
@@ -15,13 +16,42 @@ pub fn read(admin: &Admin, timeout: Duration, progress: OnProgress<'_>) -> Resul
     download::from_leader(admin, timeout, |leader, download| replay(leader, download, progress))
 }
 
+/// A copy of the committed metadata, for commands that read it repeatedly.
+#[derive(Default)]
+pub struct Mirror(Option<Replay>);
+
+impl Mirror {
+    /// Like [`read`], but it downloads only the records that are new since the last call.
+    pub fn read(
+        &mut self,
+        admin: &Admin,
+        timeout: Duration,
+        progress: OnProgress<'_>,
+    ) -> Result<Metadata> {
+        download::from_leader(admin, timeout, |leader, download| {
+            let replay =
+                extend(self.0.take().unwrap_or_else(Replay::new), leader, download, progress)?;
+            Ok(self.0.insert(replay).image.committed())
+        })
+    }
+}
+
 /// One attempt of [`read`].
 pub(super) fn replay(
     leader: &QuorumDescription,
     download: &mut Download,
     progress: OnProgress<'_>,
 ) -> Result<Replay> {
-    let (mut replay, end) = (Replay::new(), Offset(leader.partition.high_watermark));
+    extend(Replay::new(), leader, download, progress)?.finish()
+}
+
+fn extend(
+    mut replay: Replay,
+    leader: &QuorumDescription,
+    download: &mut Download,
+    progress: OnProgress<'_>,
+) -> Result<Replay> {
+    let end = Offset(leader.partition.high_watermark);
     while replay.end.offset < end {
         match download.fetch(replay.end, end)? {
             Fetched::Batches(batches) => batches.iter().try_for_each(|it| replay.apply(it))?,
@@ -38,5 +68,5 @@ pub(super) fn replay(
         }
         progress(Progress::Download { what: "log", done: replay.end.offset.0, total: end.0 });
     }
-    replay.finish()
+    Ok(replay)
 }

@@ -106,6 +106,7 @@ fn counts(overview: &Overview) -> Value {
         "topics": counts.topics,
         "partitions": counts.partitions,
         "offlinePartitions": counts.offline_partitions,
+        "underMinIsrPartitions": overview.health.under_min_isr.as_ref().map(|it| it.count),
     })
 }
 

@@ -66,11 +66,28 @@ pub struct DescribedBroker {
     /// Its latest early fencing since the controller became active.
     pub early_fencing: Option<DescribedFencing>,
     /// A partition, as `TOPIC-INDEX`, that would be below its minimum ISR without this broker, or
-    /// empty. It is set for a demoted broker that was requested alone. In a list of all brokers, it is
-    /// set for one whose early fencing that partition prevents.
+    /// empty. It is set for one broker whose early fencing that partition prevents.
     #[doc(hidden)]
     #[wire(tag = 0)]
     pub needed_by: String,
+    /// The partitions that would be offline or below their minimum ISR without this broker. Absent
+    /// up to 0.1.2.
+    #[doc(hidden)]
+    #[wire(tag = 1)]
+    pub critical: Option<PartitionCount>,
+    /// Unknown tagged fields.
+    #[wire(unknown)]
+    pub unknown: UnknownTags,
+}
+
+/// A number of partitions, with examples.
+#[derive(Clone, Debug, PartialEq, Eq, Wire)]
+#[non_exhaustive]
+pub struct PartitionCount {
+    /// The number of partitions.
+    pub count: i32,
+    /// A few of those, as `TOPIC-INDEX`.
+    pub examples: Vec<String>,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
@@ -124,6 +141,9 @@ pub struct ClusterHealth {
     /// The partitions in `offline` that have no candidate, although all their brokers are unfenced.
     #[wire(tag = 0)]
     pub without_candidate: Vec<String>,
+    /// The partitions that have a leader, but reject `acks=all` writes. Absent until counted.
+    #[wire(tag = 1)]
+    pub under_min_isr: Option<PartitionCount>,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

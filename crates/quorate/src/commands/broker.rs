@@ -1,5 +1,7 @@
 //! `quorate broker`: lists, demotes and promotes brokers.
 
+mod can_stop;
+
 use std::io::Write;
 
 use quorate_admin::{Admin, BrokerList, Demotion, Promotion, block_on, format_age};
@@ -35,6 +37,7 @@ cluster.
 
 Exit codes: 0 the brokers were listed; 1 the command failed (see stderr).")]
     List(Flags),
+    CanStop(can_stop::Args),
     /// Moves all leaderships away from a broker, and keeps them away.
     ///
     /// The broker stays in its ISRs, and leads only where no other in-sync replica can. That lasts
@@ -88,6 +91,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     let admin = |flags: &Flags| client::admin(args.controllers.bootstrap()?, flags.timeout);
     match &args.command {
         Command::List(flags) => list(&admin(flags)?, flags.json, out),
+        Command::CanStop(flags) => can_stop::run(&args.controllers, flags, out),
         Command::Demote(change) => demote(&admin(&change.flags)?, change, out),
         Command::Promote(change) => promote(&admin(&change.flags)?, change, out),
     }
@@ -95,7 +99,7 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
 
 fn demote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Failure> {
     let id = change.id;
-    let Demotion { changed, leaderships_before, leaderships, needed_by, warnings, .. } =
+    let Demotion { changed, leaderships_before, leaderships, critical, warnings, .. } =
         block_on(admin.demote(id))?;
     warn(&warnings);
     let moved = leaderships_before.saturating_sub(leaderships).max(0);
@@ -105,7 +109,8 @@ fn demote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Fai
             "changed": changed,
             "movedLeaderships": moved,
             "remainingLeaderships": leaderships,
-            "neededBy": needed_by,
+            "criticalPartitions": critical.as_ref().map(|it| it.count),
+            "criticalExamples": critical.as_ref().map(|it| &it.examples),
             "warnings": warnings,
         });
         return say(out, &object.to_string());
@@ -124,10 +129,11 @@ fn demote(admin: &Admin, change: &Change, out: &mut dyn Write) -> Result<(), Fai
         ),
     };
     say(out, &remaining)?;
-    let Some(partition) = needed_by else { return Ok(()) };
+    let Some(critical) = critical.filter(|it| it.count > 0) else { return Ok(()) };
     let risk = format!(
-        "do not stop it yet: partition {partition} would be below its minimum ISR, and reject \
-         acks=all writes"
+        "do not stop it yet: {} would be offline or below the minimum ISR, such as {}",
+        counted(critical.count, "partition"),
+        critical.examples.join(", ")
     );
     say(out, &risk)
 }
@@ -179,7 +185,8 @@ fn list(admin: &Admin, is_json: bool, out: &mut dyn Write) -> Result<(), Failure
         });
         return say(out, &object.to_string());
     }
-    let header = ["Id", "State", "Demoted", "Leaderships", "Probed", "LastEarlyFencing"];
+    let header =
+        ["Id", "State", "Demoted", "Leaderships", "Probed", "LastEarlyFencing", "Critical"];
     let yes_or_no = |is_set| if is_set { "yes" } else { "no" }.to_owned();
     let mut rows = vec![header.map(str::to_owned)];
     rows.extend(view.brokers.iter().map(|broker| {
@@ -193,6 +200,7 @@ fn list(admin: &Admin, is_json: bool, out: &mut dyn Write) -> Result<(), Failure
             },
             if view.probes_enabled { yes_or_no(broker.is_probed) } else { "off".to_owned() },
             broker.early_fencing.as_ref().map_or("-".to_owned(), fencing_text),
+            broker.critical.as_ref().map_or("-".to_owned(), |it| it.count.to_string()),
         ]
     }));
     table(&rows, out)
@@ -228,6 +236,7 @@ pub(super) fn as_json(broker: &DescribedBroker) -> Value {
         "movableLeaderships": broker.movable_leaderships,
         "probed": broker.is_probed,
         "earlyFencing": fencing,
+        "criticalPartitions": broker.critical.as_ref().map(|it| it.count),
     })
 }
 

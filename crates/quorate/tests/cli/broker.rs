@@ -37,7 +37,10 @@ fn create(cluster: &ProcessCluster, name: &str, partitions: &[&[i32]]) {
 }
 
 /// Starts one voter and two brokers. Broker 11 leads three partitions, one of them alone.
-fn one_voter(dir: &tempfile::TempDir, properties: &str) -> (ProcessCluster, [FakeBroker; 2]) {
+pub(crate) fn one_voter(
+    dir: &tempfile::TempDir,
+    properties: &str,
+) -> (ProcessCluster, [FakeBroker; 2]) {
     let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path()).properties(properties);
     let builder = builder.properties("broker.session.timeout.ms=600000");
     let mut cluster = builder.controllers([NodeSpec::quorate()]).format().unwrap();
@@ -55,19 +58,19 @@ fn a_demotion_moves_what_can_move_and_a_promotion_returns_it() {
     let (cluster, _brokers) = one_voter(&dir, "");
     let printed = |line| success(&broker(&cluster, line));
     let stays = "it still leads 1 partition whose other in-sync replicas, if any, are demoted\n\
-                 do not stop it yet: partition alone-0 would be below its minimum ISR, and reject \
-                 acks=all writes\n";
+                 do not stop it yet: 1 partition would be offline or below the minimum ISR, \
+                 such as alone-0\n";
     assert_eq!(printed("demote 11"), format!("demoted broker 11: 2 leaderships moved\n{stays}"));
     assert_eq!(printed("demote 11"), format!("broker 11 is already demoted\n{stays}"));
     assert_eq!(
         printed("list"),
-        "Id  State   Demoted  Leaderships  Probed  LastEarlyFencing\n\
-         11  active  yes      1            no      -\n\
-         12  active  no       3            no      -\n"
+        "Id  State   Demoted  Leaderships  Probed  LastEarlyFencing  Critical\n\
+         11  active  yes      1            no      -                 1\n\
+         12  active  no       3            no      -                 0\n"
     );
     let expected = json!({
         "id": 11, "state": "active", "demoted": true, "leaderships": 1, "movableLeaderships": 0,
-        "probed": false, "earlyFencing": null,
+        "probed": false, "earlyFencing": null, "criticalPartitions": 1,
     });
     assert_eq!(object(&cluster, "list")["brokers"][0], expected);
 
@@ -77,7 +80,7 @@ fn a_demotion_moves_what_can_move_and_a_promotion_returns_it() {
     assert_eq!(printed("promote 11"), "broker 11 is not demoted: nothing was changed\n");
     let expected = json!({
         "brokerId": 12, "changed": true, "movedLeaderships": 1, "remainingLeaderships": 0,
-        "neededBy": null, "warnings": [],
+        "criticalPartitions": 0, "criticalExamples": [], "warnings": [],
     });
     assert_eq!(object(&cluster, "demote 12"), expected);
 }
@@ -88,8 +91,8 @@ fn a_partition_at_its_minimum_isr_is_named_although_the_broker_leads_nothing() {
     let (cluster, _brokers) = one_voter(&dir, "min.insync.replicas=2");
     let report = object(&cluster, "demote 12");
     assert_eq!(
-        (&report["remainingLeaderships"], &report["neededBy"]),
-        (&json!(0), &json!("shared-0"))
+        (&report["remainingLeaderships"], &report["criticalExamples"]),
+        (&json!(0), &json!(["shared-0", "shared-1", "shared-2"]))
     );
     // The fake brokers are not probed.
     let view = block_on(cluster.admin().brokers()).unwrap().view;
@@ -179,8 +182,87 @@ fn a_demotion_that_cannot_commit_is_finished_under_the_next_leader() {
         format!("voter {leader} does not respond, so its support for demotions is unknown");
     let expected = json!({
         "brokerId": 11, "changed": true, "movedLeaderships": 20, "remainingLeaderships": 0,
-        "neededBy": null, "warnings": [warning],
+        "criticalPartitions": 0, "criticalExamples": [], "warnings": [warning],
     });
     assert_eq!(report, expected);
     assert!(demote.wait(TIMEOUT).unwrap().success());
+}
+
+/// Returns the exit code of `can-stop`, and its numbers of blocking and unavoidable partitions.
+fn can_stop(cluster: &ProcessCluster, args: &str) -> (Value, String) {
+    let output = broker(cluster, &format!("can-stop {args} --json"));
+    let report: Value = serde_json::from_slice(&output.stdout).expect("a report");
+    assert_eq!(report["canStop"], output.status.success());
+    let counts =
+        json!([output.status.code(), report["blocking"]["count"], report["unavoidable"]["count"]]);
+    (counts, report["warnings"].to_string())
+}
+
+#[test]
+fn can_stop_separates_missing_replicas_from_lagging_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, [_first, mut second]) = one_voter(&dir, "");
+    std::thread::scope(|scope| {
+        for (args, expected) in [
+            ("12", [0, 0, 0]),
+            ("11 --wait", [1, 0, 1]),
+            ("11 --accept-unavoidable", [0, 0, 1]),
+            ("11 12", [1, 0, 4]),
+            // The cluster default comes before the brokers' files.
+            ("12 --min-isr 2", [0, 0, 0]),
+        ] {
+            let cluster = &cluster;
+            scope.spawn(move || assert_eq!(can_stop(cluster, args).0, json!(expected), "{args}"));
+        }
+    });
+    assert!(refusal(&broker(&cluster, "can-stop 12 99")).contains("broker 99 is not registered"));
+    second.leave(true).unwrap();
+    assert_eq!(
+        can_stop(&cluster, "11 --accept-unavoidable --wait --timeout 1").0,
+        json!([1, 3, 1])
+    );
+}
+
+#[test]
+fn partitions_below_their_minimum_are_a_finding_and_a_metric() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), quorate_testkit::free_port().unwrap());
+    let properties = format!(
+        "min.insync.replicas=2\nquorate.http.listener=127.0.0.1:{port}\nbroker.session.timeout.ms=600000"
+    );
+    // Without ELR, the log has no cluster default.
+    let builder = ProcessCluster::builder(BINARY.as_ref(), dir.path()).metadata_version("3.9-IV0");
+    let mut cluster =
+        builder.properties(&properties).controllers([NodeSpec::quorate()]).format().unwrap();
+    cluster.start_controllers().unwrap();
+    cluster.wait_for_clean_start().unwrap();
+    let mut brokers = [11, 12, 13].map(|id| FakeBroker::start(&cluster, id).unwrap());
+    // One more than a step of the controller's count.
+    create(&cluster, "t", &[&[11, 12, 13][..]; 2001]);
+    create(&cluster, "alone", &[&[11]]);
+    let doctor =
+        || quorate(["doctor", "--timeout=0", "--bootstrap-controller", &cluster.bootstrap()]);
+
+    brokers[2].leave(true).unwrap();
+    assert!(!String::from_utf8_lossy(&doctor().stdout).contains("under-min-isr"));
+    assert_eq!(object(&cluster, "list")["brokers"][1]["criticalPartitions"], 2001);
+    let (counts, warnings) = can_stop(&cluster, "12");
+    assert!(
+        counts == json!([1, 2001, 0]) && warnings.contains("2 is assumed"),
+        "{counts} {warnings}"
+    );
+    let (counts, warnings) = can_stop(&cluster, "12 --min-isr 1");
+    assert!(counts == json!([0, 0, 0]) && !warnings.contains("assumed"), "{counts} {warnings}");
+
+    brokers[1].leave(true).unwrap();
+    let printed = String::from_utf8(doctor().stdout).unwrap();
+    assert!(
+        printed.contains(
+            "alarm: under-min-isr: partitions below their minimum ISR: 2001 (t-0, t-1, t-2, ...)"
+        ),
+        "{printed}"
+    );
+    wait_until("the metric", || {
+        crate::exporters::scrape(port)
+            .contains("\nquorate_controller_under_min_isr_partitions 2001")
+    });
 }

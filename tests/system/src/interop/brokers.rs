@@ -3,6 +3,7 @@
 //! Controllers run with default settings. Their kills are spread over the shutdowns and starts of
 //! the brokers, so that a new leader finds controlled shutdowns and registrations under way.
 
+pub(super) mod can_stop;
 pub(crate) mod clients;
 pub(super) mod demotion;
 pub(crate) mod ledger;

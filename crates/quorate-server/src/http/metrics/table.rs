@@ -174,6 +174,9 @@ const CONTROLLER: &[Metric] = metrics! {
     quorate_controller_offline_partitions [CONTROLLER "OfflinePartitionsCount" Current]
     "The number of partitions without a leader."
     => Gauge(|s| Some(counts(s)?.offline_partitions as f64));
+    quorate_controller_under_min_isr_partitions []
+    "The number of partitions that have a leader, but fewer in-sync replicas than their minimum. It lags by up to 20 seconds for each million partitions."
+    => Gauge(|s| counts(s).and(Some(overview(s)?.health.under_min_isr.as_ref()?.count.into())));
     quorate_controller_imbalanced_partitions [CONTROLLER "PreferredReplicaImbalanceCount" Current]
     "The number of partitions that are not led by their preferred replica. It includes those whose preferred replica is demoted."
     => Gauge(|s| counts(s).and(Some(overview(s)?.imbalanced_partitions as f64)));

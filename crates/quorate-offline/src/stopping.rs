@@ -1,0 +1,113 @@
+//! The partitions that would stop taking writes without some brokers.
+
+use quorate_metadata::{BROKER_RESOURCE, Metadata, NO_LEADER, TOPIC_RESOURCE};
+use serde::Serialize;
+
+const MAX_LISTED: usize = 10_000;
+
+/// The partitions that would be offline or below their minimum ISR.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Impact {
+    /// Those that would fare better with all their other replicas in sync.
+    pub blocking: Partitions,
+    /// Those that have too few replicas on other brokers. A partition can be in both lists.
+    pub unavoidable: Partitions,
+    /// Whether the minimum ISR of a partition was unknown.
+    pub has_assumed: bool,
+}
+
+/// A count, and a bounded list.
+#[derive(Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Partitions {
+    /// The number of partitions.
+    pub count: u64,
+    /// The first 10,000.
+    pub partitions: Vec<Affected>,
+}
+
+/// A partition that would reject writes.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Affected {
+    /// The topic name.
+    pub topic: String,
+    /// The partition index.
+    pub partition: i32,
+    /// All its replicas.
+    pub replicas: Vec<i32>,
+    /// The replicas that would stay in sync.
+    pub remaining_isr: Vec<i32>,
+    /// Its minimum ISR, capped by the number of replicas.
+    pub min_isr: usize,
+}
+
+/// Returns the highest dynamic `min.insync.replicas` that any of `replicas` would apply as the
+/// leader. A broker without one applies the value `in_file`.
+pub fn min_isr(
+    metadata: &Metadata,
+    topic: &str,
+    replicas: &[i32],
+    mut in_file: impl FnMut() -> usize,
+) -> usize {
+    let get =
+        |kind, name: &str| metadata.config(kind, name, "min.insync.replicas")?.trim().parse().ok();
+    let of_broker = |id: &i32| {
+        get(BROKER_RESOURCE, &id.to_string())
+            .or_else(|| get(BROKER_RESOURCE, ""))
+            .unwrap_or_else(&mut in_file)
+    };
+    get(TOPIC_RESOURCE, topic).or_else(|| replicas.iter().map(of_broker).max()).unwrap_or(1).max(1)
+}
+
+impl Impact {
+    /// Examines the partitions that have one of `stopping` in their ISR. The `silent` brokers count
+    /// as down, and `in_file` is the brokers' static `min.insync.replicas`.
+    pub fn of(
+        metadata: &Metadata,
+        stopping: &[i32],
+        silent: &[i32],
+        in_file: Option<usize>,
+    ) -> Impact {
+        let mut impact = Impact::default();
+        let stays = |id: &i32| {
+            !stopping.contains(id)
+                && !silent.contains(id)
+                && metadata.broker(*id).is_some_and(|it| it.is_active())
+        };
+        for partition in metadata.partitions(None) {
+            let (id, replicas, isr) = (partition.id(), partition.replicas(), partition.isr());
+            if partition.leader() == NO_LEADER || !isr.iter().any(|id| stopping.contains(id)) {
+                continue;
+            }
+            let topic = metadata.topic(id.topic).map_or("", |it| it.name());
+            // The guess protects the usual setting, and lets one broker of a healthy cluster stop.
+            let in_file = || {
+                impact.has_assumed |= in_file.is_none();
+                in_file.unwrap_or(if replicas.len() > 2 { 2 } else { 1 })
+            };
+            let min_isr = min_isr(metadata, topic, replicas, in_file).min(replicas.len());
+            let remaining: Vec<_> = isr.iter().copied().filter(stays).collect();
+            let others = replicas.iter().filter(|id| !stopping.contains(id)).count();
+            let add = |list: &mut Partitions| {
+                list.count += 1;
+                list.partitions.extend((list.partitions.len() < MAX_LISTED).then(|| Affected {
+                    topic: topic.to_owned(),
+                    partition: id.index,
+                    replicas: replicas.to_vec(),
+                    remaining_isr: remaining.clone(),
+                    min_isr,
+                }));
+            };
+            if others < min_isr {
+                add(&mut impact.unavoidable);
+            }
+            if remaining.len() < min_isr.min(others) {
+                add(&mut impact.blocking);
+            }
+        }
+        impact
+    }
+}

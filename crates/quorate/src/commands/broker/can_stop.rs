@@ -1,0 +1,182 @@
+//! `quorate broker can-stop`. It reads the metadata log, so the leader can be Quorate or Java.
+
+use std::io::Write;
+use std::time::{Duration, Instant};
+
+use quorate_admin::{Admin, ErrorKind, block_on, join_ids};
+use quorate_offline::replay::quorum::Mirror;
+use quorate_offline::stopping::{Impact, Partitions};
+use serde_json::json;
+
+use crate::client::{self, Controllers};
+use crate::failure::{Failure, fail_silently_if};
+use crate::progress::printer;
+use crate::terminal::{note, say};
+use crate::units::count;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The most partitions of each kind in the text output.
+const MAX_LINES: usize = 20;
+
+/// Checks that stopping these brokers together keeps every partition writable.
+///
+/// It names the partitions that would go offline or below their minimum ISR. It changes nothing,
+/// and also works against Java controllers.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Example:
+  quorate broker can-stop 11 --wait --bootstrap-controller c1:9093 && systemctl restart kafka
+
+The command needs DESCRIBE and CLUSTER_ACTION on the cluster.
+
+Exit codes: 0 the brokers can stop; 1 they cannot, or the command failed (see stderr).")]
+pub(super) struct Args {
+    /// The node ids of the brokers.
+    #[arg(required = true, value_name = "ID", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
+    ids: Vec<i32>,
+    /// Wait until the brokers can stop.
+    #[arg(long)]
+    wait: bool,
+    /// Accept the outage of partitions that have too few replicas on other brokers.
+    #[arg(long)]
+    accept_unavoidable: bool,
+    /// The min.insync.replicas in the brokers' files, for topics without a dynamic value.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    min_isr: Option<u16>,
+    /// Print one JSON object instead of text.
+    #[arg(long)]
+    json: bool,
+    /// How long to wait, in seconds. With --wait, the default is 3600.
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        default_value = "30",
+        default_value_if("wait", "true", "3600")
+    )]
+    timeout: u32,
+}
+
+pub(super) fn run(
+    controllers: &Controllers,
+    args: &Args,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let admin = client::admin(controllers.bootstrap()?, args.timeout.into())?;
+    let deadline = Instant::now() + Duration::from_secs(args.timeout.into());
+    let (mut mirror, mut reported) = (Mirror::default(), 0);
+    loop {
+        let (impact, warnings) = examine(&admin, &mut mirror, args, deadline)?;
+        let is_possible = args.accept_unavoidable || impact.unavoidable.count == 0;
+        let can_stop = is_possible && impact.blocking.count == 0;
+        if can_stop || !is_possible || !args.wait || Instant::now() >= deadline {
+            super::warn(&warnings);
+            let Impact { blocking, unavoidable, .. } = &impact;
+            let object = json!({
+                "brokerIds": args.ids,
+                "canStop": can_stop,
+                "blocking": blocking,
+                "unavoidable": unavoidable,
+                "warnings": warnings,
+            });
+            match args.json {
+                true => say(out, &object.to_string())?,
+                false => print(args, &impact, can_stop, out)?,
+            }
+            return fail_silently_if(!can_stop);
+        }
+        if std::mem::replace(&mut reported, impact.blocking.count) != reported {
+            note(&format!(
+                "waiting for other replicas of {} to be in sync",
+                count(reported, "partition")
+            ));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Returns the current impact, and warnings about its assumptions.
+fn examine(
+    admin: &Admin,
+    mirror: &mut Mirror,
+    args: &Args,
+    deadline: Instant,
+) -> Result<(Impact, Vec<String>), Failure> {
+    let left = || deadline.saturating_duration_since(Instant::now());
+    let admin = admin.clone().with_timeout(left());
+    let metadata = mirror.read(&admin, left(), &printer())?;
+    if let Some(id) = args.ids.iter().find(|id| metadata.broker(**id).is_none()) {
+        let known = join_ids(metadata.brokers().map(|it| it.id()));
+        return Err(Failure::new(format!("broker {id} is not registered"))
+            .next(format!("the registered brokers are: {known}")));
+    }
+    let active: Vec<_> = metadata.brokers().filter(|it| it.is_active()).map(|it| it.id()).collect();
+    let mut silent = loop {
+        match block_on(admin.silent_brokers(active.clone())) {
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NoLeader | ErrorKind::Unreachable)
+                    && !left().is_zero() =>
+            {
+                std::thread::sleep(POLL_INTERVAL)
+            }
+            result => break result?,
+        }
+    };
+    let mut warnings = Vec::new();
+    if silent == active {
+        // That says more about the path to the leader than about any one broker.
+        warnings.push("no broker fetches metadata, so the ISRs may be outdated".to_owned());
+        silent.clear();
+    }
+    warnings.extend(
+        silent
+            .iter()
+            .map(|id| format!("broker {id} does not fetch metadata, so it counts as down")),
+    );
+    // Seconds may have passed.
+    let metadata = mirror.read(&admin, left(), &printer())?;
+    let impact = Impact::of(&metadata, &args.ids, &silent, args.min_isr.map(usize::from));
+    if impact.has_assumed {
+        warnings.push(
+            "neither the topics nor the cluster default set min.insync.replicas, so 2 is assumed \
+             with three or more replicas, and otherwise 1; pass the value in the brokers' files \
+             with --min-isr"
+                .to_owned(),
+        );
+    }
+    Ok((impact, warnings))
+}
+
+fn print(args: &Args, impact: &Impact, can_stop: bool, out: &mut dyn Write) -> Result<(), Failure> {
+    let noun = if args.ids.len() == 1 { "broker" } else { "brokers" };
+    let verdict = if can_stop { "can stop" } else { "cannot stop" };
+    say(out, &format!("{noun} {} {verdict}", join_ids(args.ids.iter().copied())))?;
+    list(
+        &impact.blocking,
+        "with other replicas out of sync; start their brokers, or use --wait",
+        out,
+    )?;
+    let step = if args.accept_unavoidable {
+        "accepted"
+    } else {
+        "add replicas, or use --accept-unavoidable"
+    };
+    list(&impact.unavoidable, &format!("with too few replicas on other brokers; {step}"), out)
+}
+
+fn list(all: &Partitions, title: &str, out: &mut dyn Write) -> Result<(), Failure> {
+    if all.count > 0 {
+        say(out, &format!("{} {title}:", count(all.count, "partition")))?;
+    }
+    for it in all.partitions.iter().take(MAX_LINES) {
+        let effect = match it.remaining_isr.len() {
+            0 => "would go offline".to_owned(),
+            left => format!("would have {left} in sync, below its minimum ISR of {}", it.min_isr),
+        };
+        let replicas = join_ids(it.replicas.iter().copied());
+        say(out, &format!("  {}-{} {effect} (replicas: {replicas})", it.topic, it.partition))?;
+    }
+    match all.count.saturating_sub(MAX_LINES as u64) {
+        0 => Ok(()),
+        more => say(out, &format!("  and {more} more; --json lists up to 10,000")),
+    }
+}

@@ -1,0 +1,73 @@
+//! `cargo xtask interop can-stop`: a rolling restart under load, and the same command under Java.
+
+use anyhow::{Result, ensure};
+use quorate_testkit::{End, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, run, stdout_of};
+use quorate_wire::metadata::MetadataRecord;
+
+use super::{BROKERS, Clients};
+use crate::case::{Case, Stage};
+use crate::interop::BROKER_VERSIONS;
+use crate::interop::history::History;
+
+pub(in crate::interop) fn cases() -> Vec<Case> {
+    vec![Case::with_kafka("interop::can-stop", BROKER_VERSIONS[0], roll)]
+}
+
+fn roll(stage: &Stage, release: &Release) -> Result<String> {
+    let mut cluster =
+        stage.builder().release(release).controllers([NodeSpec::quorate()]).format()?;
+    cluster.start_controllers()?;
+    cluster.launch_brokers(&BROKERS, &NodeSpec::broker(release, 3))?;
+    let mut clients = Clients::start(release, &stage.dir, &cluster.bootstrap_servers())?;
+    clients.execute("start-messages")?;
+    clients.wait_for_traffic()?;
+    for id in BROKERS {
+        stage.step(&format!("restart broker {id}"), || {
+            let printed = wait(&cluster, id)?;
+            cluster.end(id, End::Terminate)?;
+            cluster.start(id).map(|()| printed)
+        })?;
+    }
+    wait(&cluster, 11)?;
+    // Producers would hide a short outage with their retries.
+    let mut history = History::default();
+    let topic = history.update(&mut cluster)?.topics["messages"];
+    for entry in &history.entries {
+        if let MetadataRecord::PartitionChange(change) = &entry.record
+            && change.topic_id == topic
+        {
+            ensure!(change.isr.as_ref().is_none_or(|isr| isr.len() >= 2), "{change:?}");
+        }
+    }
+    stage.step("one broker is down", || refuse_the_next(&mut cluster))?;
+    cluster.start(13)?;
+    wait(&cluster, 12)?;
+    stage.step("Java has not fenced it yet", || {
+        cluster.end(1, End::Terminate)?;
+        let java = NodeSpec::java(release).properties(SMALL_JVM);
+        cluster.replace(1, java.properties("broker.session.timeout.ms=600000"))?;
+        cluster.start(1)?;
+        wait(&cluster, 12)?;
+        let verified = clients.verify_messages()?;
+        Ok(format!("{verified}; {}", refuse_the_next(&mut cluster)?))
+    })?;
+    Ok(format!(
+        "{} messages, none failed, and no ISR below its minimum",
+        clients.ledger.acknowledged.len()
+    ))
+}
+
+fn wait(cluster: &ProcessCluster, id: i32) -> Result<String> {
+    stdout_of(&mut cluster.broker_command(&["can-stop", &id.to_string(), "--wait"]))
+}
+
+fn refuse_the_next(cluster: &mut ProcessCluster) -> Result<String> {
+    cluster.end(13, End::Kill)?;
+    let output = run(&mut cluster.broker_command(&["can-stop", "12"]), TIMEOUT)?;
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    ensure!(
+        output.status.code() == Some(1) && printed.contains("messages-5 would have 1"),
+        "{output:?}"
+    );
+    Ok(printed)
+}
