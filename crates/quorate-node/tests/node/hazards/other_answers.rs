@@ -164,7 +164,18 @@ fn a_voter_that_answers_everything_so() {
             ("a closed connection", Box::new(|_| Answer::Close)),
         ];
         for (name, hazard) in hazards {
-            fake.answer(hazard);
+            // A candidate follows a voter that names a leader of its epoch. If that claim always
+            // arrived before the real vote, which needs a sync, no election could ever succeed.
+            let mut votes = 0;
+            fake.answer(move |request| {
+                votes += u32::from(matches!(request, Request::Vote(_)));
+                match hazard(request) {
+                    Answer::Say(response @ Response::Vote(_), records) if votes > 5 => {
+                        Answer::Later(Duration::from_millis(400), response, records)
+                    }
+                    answer => answer,
+                }
+            });
             fake.take_asked();
             let start = std::time::Instant::now();
             let (leader, token) = pair.leader().await;
