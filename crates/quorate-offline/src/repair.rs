@@ -135,13 +135,19 @@ impl Peers {
     pub fn next_step(&self, is_accepted: bool) -> &'static str {
         let remaining = self.voters.len() + 1 - self.in_state(State::Unreachable).len();
         match is_accepted {
-            true if remaining < self.majority() => "Too few voters remain to elect a leader.",
+            true if remaining < self.majority() => {
+                "Too few voters remain to elect a leader. Use `quorate recover`."
+            }
             true => "Start the node.",
             false if self.can_repair() => "While the node runs, it repairs itself from the leader.",
             false if self.voters.is_empty() && self.unexplained.is_none() => {
-                "No other voter is known that could restore the log. See --help."
+                "No other voter is known that could restore the log. Use `quorate recover`, or see \
+                 --help."
             }
-            false => "Start all voters. If they cannot elect a leader, see --help.",
+            false => {
+                "Start all voters. If they cannot elect a leader, use `quorate recover`, or see \
+                 --help."
+            }
         }
     }
 

@@ -98,8 +98,8 @@ fn no_leader(links: &Links<'_>, has_repair: bool) -> Finding {
     } else if has_repair {
         (
             "there is no leader, and a voter under repair cannot vote".to_owned(),
-            "Start every voter that still exists. If there is still no leader, see \
-             docs/operating/disks.md",
+            "Start every voter that still exists. If there is still no leader, too few intact \
+             voters are left; use `quorate recover`: see docs/operating/recover.md",
         )
     } else if links.voters.is_empty() {
         (
