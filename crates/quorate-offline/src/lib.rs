@@ -30,8 +30,8 @@ pub use error::{Error, ErrorKind, Problem, Result};
 pub enum Progress<'a> {
     /// A file has been read up to `bytes`.
     File { path: &'a Path, bytes: u64 },
-    /// An inventory has read `done` of a directory's entries.
-    Directory { path: &'a Path, done: usize, total: usize },
+    /// An inventory has read `done` of a directory's entries, and `bytes` of their segments.
+    Directory { path: &'a Path, done: usize, total: usize, bytes: u64 },
     /// The leader has sent a part of its "log" in offsets, or of its "snapshot" in bytes.
     Download { what: &'static str, done: i64, total: i64 },
 }

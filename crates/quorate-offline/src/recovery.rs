@@ -21,6 +21,7 @@ pub mod probe;
 pub mod risks;
 pub mod rollout;
 pub mod sources;
+mod tiering;
 mod topics;
 
 use std::collections::BTreeSet;

@@ -16,6 +16,7 @@ mod node;
 pub(crate) mod properties;
 mod providers;
 mod quorum;
+mod recovery;
 pub(crate) mod report;
 pub(crate) mod security;
 mod shared;

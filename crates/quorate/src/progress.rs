@@ -48,8 +48,8 @@ impl Meter {
                 let percent = bytes.saturating_mul(100) / size.max(1);
                 format!("{}: {} MiB, {percent} %", path.display(), bytes >> 20)
             }
-            Progress::Directory { path, done, total } => {
-                format!("{}: read {done} of {total} entries", path.display())
+            Progress::Directory { path, done, total, bytes } => {
+                format!("{}: read {done} of {total} entries, {} MiB", path.display(), bytes >> 20)
             }
             Progress::Download { what, done, total } => {
                 format!("reading the {what}: {} %", done.saturating_mul(100) / total.max(1))

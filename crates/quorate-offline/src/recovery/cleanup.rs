@@ -21,7 +21,8 @@ use crate::Result;
 const LIMITS: [&str; 4] =
     ["retention.ms", "retention.bytes", "min.compaction.lag.ms", "max.compaction.lag.ms"];
 /// Kafka sets the configs of these topics, and its coordinators depend on their cleanup.
-const INTERNAL: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+pub(super) const INTERNAL: [&str; 3] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 /// Keeps a request below the controller's limit on the records of one operation.
 const TOPICS_PER_REQUEST: usize = 1_000;
 const SET: i8 = 0;

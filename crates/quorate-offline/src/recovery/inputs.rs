@@ -107,6 +107,11 @@ impl Inputs {
         let empty = self.bundles.iter().filter(|(_, node)| node.is_broker && node.is_empty());
         all.directories
             .extend(empty.map(|(name, it)| inventory::Directory::empty(name, it.node_id)));
+        for (_, node) in &self.bundles {
+            if let Some(dir) = all.directories.iter_mut().find(|it| it.node_id == node.node_id) {
+                dir.unformatted.clone_from(&node.unformatted_directories);
+            }
+        }
         Ok(all)
     }
 

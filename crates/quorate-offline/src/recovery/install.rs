@@ -87,17 +87,8 @@ pub fn run(
         Some(basis) if config.broker => basis.history.write(fs, dir),
         _ => Ok(()),
     };
+    check_config(fs, plan, config)?;
     let Some(wanted) = wanted else {
-        if config.controller {
-            return Err(Mismatch
-                .error(format!("controller {} is not a voter of this plan", config.node))
-                .next(advice_for_retired(fs, config)));
-        }
-        if current.is_none() {
-            return Err(Directory
-                .error(format!("{} has no meta.properties", dir.display()))
-                .next("check --config; a newly formatted broker needs no plan"));
-        }
         if execute {
             write_history()?;
             let start = manifest.start.into();
@@ -106,12 +97,6 @@ pub fn run(
         let action = if is_marked && !has_log { Action::Nothing } else { Action::MoveLogAside };
         return Ok(Installation { action, risks });
     };
-    // Every partition starts without a leader, so the first broker to start would lead them all.
-    if config.enables_unclean_elections() {
-        return Err(Unsafe
-            .error(format!("{} sets {UNCLEAN_ELECTION}=true", config.file.display()))
-            .next("remove that on every controller until all brokers are back"));
-    }
     // This directory id may have voted since, on a disk that was lost again.
     let addresses = manifest.voters.iter().filter_map(|voter| split_host_port(&voter.address));
     let mut endpoints = config.quorum_endpoints();
@@ -133,6 +118,44 @@ pub fn run(
             .map_err(|error| unusable(error).next("correct the cause, and repeat this command"))?;
     }
     Ok(Installation { action: Action::InstallSnapshot, risks })
+}
+
+/// Makes those checks of an installation that also work while the node runs. It takes no lock.
+pub fn check_config(fs: &impl FileSystem, plan: &PlanFile, config: &Config) -> Result<()> {
+    let (manifest, dir) = (&plan.manifest, &config.metadata_dir);
+    if let Some(voter) = manifest.voters.iter().find(|voter| voter.id == config.node.0) {
+        identity(manifest, voter, config)?;
+        config.connector()?;
+        // Every partition starts without a leader, so the first broker to start would lead them all.
+        let is_overridden = plan.basis.as_ref().is_some_and(|it| it.disables_unclean_elections);
+        if config.enables_unclean_elections() && !is_overridden {
+            return Err(Unsafe
+                .error(format!("{} sets {UNCLEAN_ELECTION}=true", config.file.display()))
+                .next("remove that on every controller until all brokers are back"));
+        }
+    } else if config.controller {
+        return Err(Mismatch
+            .error(format!("controller {} is not a voter of this plan", config.node))
+            .next(advice_for_retired(fs, config)));
+    } else if meta_properties::read(fs, dir).map_err(unusable)?.is_none() {
+        let has_replicas = config.directories.iter().any(|dir| inventory::has_replicas(fs, dir));
+        let step = match has_replicas {
+            true => format!(
+                "this broker has partitions, so check its mounts and overrides. If that disk is \
+                 new, run `kafka-storage.sh format --ignore-formatted --cluster-id={} --config \
+                 FILE`, and repeat this command",
+                manifest.cluster_id
+            ),
+            false => String::from(
+                "check --config, the broker's overrides and its mounts; a broker whose disks are \
+                 all new needs no plan",
+            ),
+        };
+        return Err(Directory
+            .error(format!("{} has no meta.properties", dir.display()))
+            .next(step));
+    }
+    Ok(())
 }
 
 /// Reads a broker's partitions, unless the plan has a current inventory of each directory. `end` is

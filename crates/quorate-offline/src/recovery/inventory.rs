@@ -1,26 +1,26 @@
 //! Lists the replicas in a stopped broker's data directories. The list is small enough to copy to
 //! the host that plans the recovery.
 
+mod replica;
+
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use quorate_storage::{FileSystem, LOG_DIR, StorageError, reseed};
+use quorate_storage::{FileSystem, LOG_DIR, reseed};
 use quorate_wire::Uuid;
 use serde::{Deserialize, Serialize};
 
+use self::replica::Reader;
 use super::evidence::View;
 use super::history::History;
 use super::sources::Source;
 use super::{Position, stopped_node, unusable};
-use crate::log_dir::{self, LogDir};
-use crate::{Error, ErrorKind, OnProgress, Progress, Result, clock};
+use crate::{Error, ErrorKind, OnProgress, Progress, Result, clock, log_dir};
 
 const VERSION: u32 = 1;
 pub(super) const MAX_FILE_BYTES: u64 = 1 << 30;
-const MAX_TEXT_BYTES: u64 = 64 << 20;
-/// A client can write any id. No controller has issued a higher one than this.
-const MAX_PRODUCER_ID: i64 = 1 << 60;
 
 /// The contents of an inventory file.
 #[derive(Serialize, Deserialize)]
@@ -53,6 +53,12 @@ pub struct Directory {
     /// The start of the last plan that was installed in this directory.
     pub last_recovery: Option<Position>,
     pub replicas: Vec<Replica>,
+    /// Releases up to 0.1.2 read no offset checkpoint, and only the last segment of a replica.
+    #[serde(default)]
+    pub has_read_checkpoints: bool,
+    /// The broker's configured directories that are absent or not formatted, from its bundle.
+    #[serde(skip)]
+    pub(super) unformatted: Vec<String>,
 }
 
 /// The state of a partition's log in one directory.
@@ -63,13 +69,18 @@ pub struct Replica {
     pub topic: String,
     pub topic_id: String,
     pub partition: i32,
+    /// The base offset of the first local segment.
+    #[serde(default)]
+    pub local_start_offset: i64,
+    /// The entry in `log-start-offset-checkpoint`.
+    pub checkpointed_start_offset: Option<i64>,
     pub end_offset: i64,
     /// Each leader epoch with its first offset, in ascending order.
     pub epochs: Vec<(i32, i64)>,
     /// The time of the last write to the log, in milliseconds since 1970. A copy changes it, so it
     /// decides nothing.
     pub modified_ms: i64,
-    /// The highest producer id in the last segment.
+    /// The highest producer id in the segments that were read.
     pub producer_id: Option<i64>,
     pub damage: Vec<String>,
 }
@@ -78,7 +89,13 @@ impl Directory {
     /// Stands for a broker whose disks are empty. It has no cluster id.
     pub(super) fn empty(name: &Path, node_id: i32) -> Directory {
         let path = name.display().to_string();
-        Directory { path, node_id, taken_ms: clock::now_ms(), ..Directory::default() }
+        Directory {
+            path,
+            node_id,
+            taken_ms: clock::now_ms(),
+            has_read_checkpoints: true,
+            ..Directory::default()
+        }
     }
 
     pub(super) fn id(&self) -> Option<Uuid> {
@@ -115,6 +132,13 @@ impl Replica {
     /// Whether this replica has messages that `other` lacks, and that may have been acknowledged.
     pub(super) fn has_more_than(&self, other: &Replica) -> bool {
         self.rank() > other.rank() && self.truncation(other).is_some()
+    }
+
+    /// The offset up to which both logs have the same messages, as far as their epochs show.
+    pub(super) fn shared_end(&self, other: &Replica) -> i64 {
+        let is_shared = |epoch: &i32| other.epochs.binary_search_by_key(epoch, |it| it.0).is_ok();
+        let last = self.epochs.iter().map(|(epoch, _)| *epoch).rfind(is_shared);
+        last.map_or(0, |epoch| self.end_of_epoch(epoch).min(other.end_of_epoch(epoch)))
     }
 
     fn end_of_epoch(&self, epoch: i32) -> i64 {
@@ -201,12 +225,23 @@ fn read_directory(
         taken_ms: clock::now_ms(),
         last_recovery: marker.as_ref().map(|it| it.start.into()),
         history: History::read(fs, dir)?,
+        has_read_checkpoints: true,
         cluster_id: meta.cluster,
         node_id: meta.node.0,
         directory_id: meta.directory.map(|id| id.to_string()),
         ..Directory::default()
     };
-    for (index, name) in names.iter().enumerate() {
+    let (reader, bytes) = (Reader::open(fs, dir)?, Cell::new(0));
+    for (done, name) in names.iter().enumerate() {
+        let report = |more: u64| {
+            bytes.set(bytes.get() + more);
+            progress(Progress::Directory {
+                path: dir,
+                done,
+                total: names.len(),
+                bytes: bytes.get(),
+            });
+        };
         if name == LOG_DIR {
             let source = Source::read(fs, dir, progress)?;
             directory.metadata_end = Some(source.end);
@@ -214,12 +249,13 @@ fn read_directory(
         } else if let Some((topic, partition)) = parse_name(name)
             && fs.stat(&dir.join(name)).is_ok_and(|it| it.is_dir)
         {
-            directory.replicas.extend(match is_running {
-                true => read_live_replica(fs, &dir.join(name), topic, partition)?,
-                false => read_replica(fs, &dir.join(name), topic, partition)?,
-            });
+            let replica = match is_running {
+                true => reader.read_live(name, topic, partition, &report)?,
+                false => reader.read(name, topic, partition, &report)?,
+            };
+            directory.replicas.extend(replica);
         }
-        progress(Progress::Directory { path: dir, done: index, total: names.len() });
+        report(0);
     }
     // Without a log, the broker has not fetched since the last plan was installed.
     if let Some(marker) = marker.filter(|_| directory.metadata.is_none())
@@ -245,97 +281,6 @@ pub(super) fn parse_name(name: &str) -> Option<(&str, i32)> {
 fn is_topic(name: &str) -> bool {
     let is_legal = |c: u8| c.is_ascii_alphanumeric() || b"._-".contains(&c);
     (1..=249).contains(&name.len()) && name.bytes().all(is_legal) && name != "__cluster_metadata"
-}
-
-/// A running broker deletes segments and whole replicas, and its last batch may be half written.
-fn read_live_replica(
-    fs: &impl FileSystem,
-    dir: &Path,
-    topic: &str,
-    partition: i32,
-) -> Result<Option<Replica>> {
-    let read = || read_replica(fs, dir, topic, partition);
-    match read().or_else(|_| read()).or_else(|_| read()) {
-        Err(_) if fs.stat(dir).is_err() => Ok(None),
-        result => Ok(result?.map(|replica| Replica { damage: Vec::new(), ..replica })),
-    }
-}
-
-/// Returns `None` for a directory that its broker had only begun to create.
-fn read_replica(
-    fs: &impl FileSystem,
-    dir: &Path,
-    topic: &str,
-    partition: i32,
-) -> Result<Option<Replica>> {
-    let mut replica = Replica { topic: topic.to_owned(), partition, ..Replica::default() };
-    // The batches supply the epochs that a damaged checkpoint lacks.
-    let checkpoint = read_text(fs, &dir.join("leader-epoch-checkpoint"))?;
-    let entries = checkpoint.lines().skip(2).filter_map(|line| line.split_once(' '));
-    let entries = entries.filter_map(|(epoch, at)| Some((epoch.parse().ok()?, at.parse().ok()?)));
-    replica.epochs = entries.collect();
-    let declared = checkpoint.lines().nth(1).and_then(|line| line.parse().ok());
-    if !checkpoint.is_empty() && declared != Some(replica.epochs.len()) {
-        replica.damage.push("leader-epoch-checkpoint is malformed".to_owned());
-    }
-
-    let log = LogDir::list(fs, dir).map_err(|error| cannot_read(dir, &error))?;
-    for (base, path) in log.segments.iter().rev() {
-        replica.end_offset = replica.end_offset.max(*base);
-        if read_segment(fs, path, &mut replica)? {
-            break;
-        }
-    }
-
-    let path = dir.join("partition.metadata");
-    let text = read_text(fs, &path)?;
-    let id =
-        text.lines().find_map(|line| line.strip_prefix("topic_id:")?.trim().parse::<Uuid>().ok());
-    match id.filter(|id| *id != Uuid::ZERO) {
-        Some(id) => Ok(Some(Replica { topic_id: id.to_string(), ..replica })),
-        None if replica.end_offset == 0 => Ok(None),
-        None => Err(ErrorKind::Directory
-            .error(format!("{} has no topic id", path.display()))
-            .next("copy that file from another replica of the partition")),
-    }
-}
-
-/// Reads up to the first invalid batch, where Kafka truncates. Returns whether there was a batch.
-fn read_segment(fs: &impl FileSystem, path: &Path, replica: &mut Replica) -> Result<bool> {
-    let stat = fs.stat(path).map_err(|error| cannot_read(path, &error))?;
-    replica.modified_ms = clock::to_ms(stat.modified);
-    let mut has_batch = false;
-    for batch in log_dir::batches(fs, path, &|_| ()) {
-        let batch = match batch.map_err(|rest| rest.error) {
-            Ok(batch) => batch,
-            Err(StorageError::Corrupt { .. }) => {
-                let (name, end) = (path.file_name().unwrap_or_default(), replica.end_offset);
-                replica.damage.push(format!("{} is unreadable from offset {end}", name.display()));
-                break;
-            }
-            Err(error) => return Err(unusable(error)),
-        };
-        has_batch = true;
-        replica.end_offset = replica.end_offset.max(batch.end().0);
-        let producer = Some(batch.batch().header().producer_id);
-        let producer = producer.filter(|id| (0..=MAX_PRODUCER_ID).contains(id));
-        replica.producer_id = replica.producer_id.max(producer);
-        if replica.epochs.last().is_none_or(|(last, _)| *last < batch.epoch().0) {
-            replica.epochs.push((batch.epoch().0, batch.base().0));
-        }
-    }
-    Ok(has_batch)
-}
-
-/// A missing file reads as empty.
-fn read_text(fs: &impl FileSystem, path: &Path) -> Result<String> {
-    let mut bytes = Vec::new();
-    match log_dir::reader(fs, path)
-        .and_then(|file| file.take(MAX_TEXT_BYTES).read_to_end(&mut bytes))
-    {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(cannot_read(path, &error)),
-        _ => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-    }
 }
 
 pub(super) fn cannot_read(path: &Path, error: &io::Error) -> Error {

@@ -21,6 +21,11 @@ pub(super) struct Basis {
     deleted: BTreeSet<String>,
     logs: Logs,
     pub(super) history: History,
+    /// The ids of the topics that have tiered storage. Release 0.1.2 lacks it.
+    tiered: Option<BTreeSet<String>>,
+    /// The snapshot turns off unclean elections for the whole cluster. Release 0.1.2 lacks it.
+    #[serde(default)]
+    pub(super) disables_unclean_elections: bool,
 }
 
 /// The name and the partitions of each topic id.
@@ -99,12 +104,21 @@ impl Basis {
         directories: &[Directory],
         deleted: &BTreeSet<Uuid>,
         logs: Logs,
+        tiered: BTreeSet<String>,
         history: History,
     ) -> Basis {
         let inspected = directories.iter().map(|it| (it.directory_id.clone(), it.metadata_end));
         let inspected = inspected.filter_map(|(id, end)| Some((id?, end))).collect();
         let deleted = deleted.iter().map(Uuid::to_string).collect();
-        Basis { origin, inspected, deleted, logs, history }
+        Basis {
+            origin,
+            inspected,
+            deleted,
+            logs,
+            history,
+            tiered: Some(tiered),
+            disables_unclean_elections: true,
+        }
     }
 
     /// Whether the plan has an inventory of a directory whose metadata log now ends at `end`.
@@ -123,6 +137,12 @@ impl Basis {
             let name = format!("{}-{} on broker {broker}", replica.topic, replica.partition);
             let end = replica.end_offset;
             let stray = || format!("{name}: it ends at {end}, with topic id {}", replica.topic_id);
+            if self.logs.get(replica).is_some()
+                && self.tiered.as_ref().is_some_and(|ids| !ids.contains(&replica.topic_id))
+                && let Some(offsets) = replica.remote_offsets(knowledge)
+            {
+                risks.add(Kind::TieredTopics, format!("{name}: {offsets}"));
+            }
             match self.logs.get(replica) {
                 None if end == 0 || self.is_deleted(replica, directories, knowledge) => {}
                 None => risks.add(Kind::StrayReplicas, stray()),

@@ -38,6 +38,9 @@ pub struct Node {
     pub metadata_end: Option<Position>,
     /// Covers the names and sizes of the replicas' segments, and so changes when a broker writes.
     pub replicas_digest: String,
+    /// The configured directories that are absent or have no meta.properties.
+    #[serde(default)]
+    pub unformatted_directories: Vec<String>,
     pub warnings: Vec<String>,
 }
 
@@ -62,13 +65,15 @@ impl Node {
 
 /// Fails if root would create files that the node's user cannot open.
 pub fn check_user(config: &Config) -> Result<()> {
-    let (dir, owner) =
-        (&config.metadata_dir, |path: &Path| path.metadata().ok().map(|it| it.uid()));
-    if owner(Path::new("/proc/self")) == Some(0) && owner(dir).is_some_and(|uid| uid != 0) {
-        let dir = dir.display();
-        return Err(
-            Directory.error(format!("{dir} is not root's; install as the user that runs the node"))
-        );
+    let owner = |path: &Path| path.metadata().ok().map(|it| it.uid());
+    let dir = Path::new(".").join(&config.metadata_dir);
+    // The installation creates a directory that is gone.
+    let existing = dir.ancestors().find_map(|path| Some((path, owner(path)?)));
+    if let (Some(0), Some((path, 1..))) = (owner(Path::new("/proc/self")), existing) {
+        let (path, dir) = (path.display(), dir.display());
+        return Err(Directory
+            .error(format!("{path} is not root's; install as the user that runs the node"))
+            .next(format!("if root runs the node, {dir} must exist and belong to root")));
     }
     Ok(())
 }
@@ -116,6 +121,7 @@ pub(super) fn inspect(config: &Config, progress: OnProgress<'_>) -> Result<Inspe
         fs.freeze(dir).map_err(|error| cannot_read(dir, &error))?;
     }
     let has_log = formatted.contains(dir) && fs.stat(&dir.join(LOG_DIR)).is_ok();
+    let unformatted = config.directories.iter().filter(|it| !formatted.contains(it));
     let node = Node {
         node_id: config.node.0,
         is_broker: config.broker,
@@ -129,6 +135,7 @@ pub(super) fn inspect(config: &Config, progress: OnProgress<'_>) -> Result<Inspe
             .transpose()?
             .map(|it| it.end),
         replicas_digest: replicas_digest(&config.directories, progress)?,
+        unformatted_directories: unformatted.map(|it| it.display().to_string()).collect(),
         warnings,
     };
     Ok(Inspection { node, fs, formatted })
@@ -158,7 +165,7 @@ fn replicas_digest(directories: &[PathBuf], progress: OnProgress<'_>) -> Result<
                 let len = unless_missing(path, RealFs.stat(path))?.map_or(0, |it| it.len);
                 hash.update(format!("{name} {base} {len}\n"));
             }
-            progress(Progress::Directory { path: dir, done, total: names.len() });
+            progress(Progress::Directory { path: dir, done, total: names.len(), bytes: 0 });
         }
     }
     Ok(finish(hash))

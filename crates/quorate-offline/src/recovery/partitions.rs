@@ -9,6 +9,7 @@ use quorate_metadata::NO_LEADER;
 use quorate_wire::metadata::PartitionRecord;
 
 use super::evidence::Knowledge;
+use super::inventory::Replica;
 use super::late::Planned;
 use super::plan::overflow;
 use super::risks::Kind;
@@ -45,7 +46,9 @@ impl Reconciler<'_> {
             new.directories = new.replicas.iter().map(directory).collect();
         }
 
-        let best = best(&old, found).map(|best| continuation(best, found).unwrap_or(best));
+        let best =
+            best(&old, found).map(|best| closest_to_torn(best, found, on_disk).unwrap_or(best));
+        let best = best.map(|best| continuation(best, found).unwrap_or(best));
         let leader = self.leader(&old, found, best);
         self.report_uninspected_replicas(&name, &old, found, leader);
         if let Some(best) = best.filter(|it| Some(it.broker) == leader) {
@@ -245,13 +248,31 @@ fn was_lagging(old: &PartitionRecord, found: &Found<'_>) -> bool {
         && !in_sync(old).contains(&found.broker)
 }
 
-/// The replica with the latest messages.
+/// The replica with the latest messages. A damaged one may have a gap, so it loses a tie.
 fn best<'a, 'b>(old: &PartitionRecord, found: &'b [Found<'a>]) -> Option<&'b Found<'a>> {
     let in_sync = in_sync(old);
     let preference = |broker| {
         (broker == old.leader, in_sync.contains(&broker), old.replicas.first() == Some(&broker))
     };
-    found.iter().max_by_key(|it| (it.replica.rank(), preference(it.broker)))
+    found
+        .iter()
+        .max_by_key(|it| (it.replica.rank(), it.replica.damage.is_empty(), preference(it.broker)))
+}
+
+/// The replica of the latest leader may be torn below its epoch. Its list of epochs still shows which
+/// of two diverging logs it had continued. Returns a replica that has more of that log than `best`.
+fn closest_to_torn<'a, 'b>(
+    best: &Found<'_>,
+    found: &'b [Found<'a>],
+    on_disk: &[Found<'_>],
+) -> Option<&'b Found<'a>> {
+    let latest = on_disk.iter().map(|it| it.replica).max_by_key(|it| it.epochs.last())?;
+    if latest.epochs.last()?.0 <= best.replica.rank().0 {
+        return None;
+    }
+    let whole = Replica { end_offset: i64::MAX, ..latest.clone() };
+    let shared = |it: &Found<'_>| it.replica.shared_end(&whole);
+    found.iter().filter(|it| shared(it) > shared(best)).max_by_key(|it| shared(it))
 }
 
 /// A replica that has missed an earlier recovery, and that has all messages of `best` and more.

@@ -70,6 +70,8 @@ pub struct PlanOptions<'a> {
     pub topics: &'a [(String, Option<Uuid>)],
     /// Uninspected brokers that keep their recorded leaderships.
     pub wait_for: &'a [i32],
+    /// Topics that had tiered storage, where the disks leave that open.
+    pub tiered: &'a [String],
 }
 
 /// A plan, with the facts that the operator reviews.
@@ -81,6 +83,8 @@ pub struct Plan {
     pub risks: Risks,
     /// Changes to the metadata that lose nothing.
     pub changes: Vec<String>,
+    /// The topics for which the plan turns on tiered storage.
+    pub tiered: Vec<String>,
     pub topics: usize,
     pub partitions: usize,
 }
@@ -176,7 +180,7 @@ pub fn build(mut base: Base, wanted: &PlanOptions<'_>) -> Result<Plan> {
     }
     let origin = Origin { end: base, is_complete };
     let view = View::new(base, true, Some(metadata), &removed);
-    let (topics, basis) =
+    let (topics, tiered, basis) =
         reconcile(metadata, origin, start, &view, wanted, &mut risks, &mut changes)?;
     records.extend(topics);
     records.extend(cleanup::records(&basis.history.suspended));
@@ -219,10 +223,10 @@ pub fn build(mut base: Base, wanted: &PlanOptions<'_>) -> Result<Plan> {
     let file = PlanFile { manifest, basis: Some(basis), snapshot: Bytes::from(snapshot) };
     let (topics, partitions) =
         (replay.metadata().topic_count(), replay.metadata().partition_count());
-    Ok(Plan { file, base, risks, changes, topics, partitions })
+    Ok(Plan { file, base, risks, changes, tiered, topics, partitions })
 }
 
-/// Returns the changes to topics and partitions, and what they are based on.
+/// Returns the changes to topics and partitions, the newly tiered topics, and the plan's basis.
 fn reconcile(
     metadata: &Metadata,
     origin: Origin,
@@ -231,7 +235,7 @@ fn reconcile(
     options: &PlanOptions<'_>,
     risks: &mut Risks,
     changes: &mut Vec<String>,
-) -> Result<(Vec<MetadataRecord>, Basis)> {
+) -> Result<(Vec<MetadataRecord>, Vec<String>, Basis)> {
     let inspected = origin.knowledge(options.directories);
     let mut uninspected: BTreeSet<i32> = metadata.brokers().map(|it| it.id()).collect();
     uninspected.extend(metadata.partitions(None).flat_map(|it| it.replicas()));
@@ -266,22 +270,30 @@ fn reconcile(
         risks,
         changes,
         logs: Logs::default(),
+        tiered_ids: BTreeSet::new(),
+        newly_tiered: BTreeSet::new(),
     };
     let records = reconciler.records()?;
     if let Some(newest) = evidence::newest(&views).filter(|it| it.end > origin.end) {
         reconciler.report_missing(newest);
     }
-    let logs = reconciler.logs;
+    let Reconciler { logs, tiered_ids, newly_tiered, .. } = reconciler;
     let is_kept = |id: Uuid| logs.partition_count(&id.to_string()) > 0;
     let earlier = earlier.iter().flat_map(|dir| &dir.history.suspended);
     let earlier: BTreeMap<_, _> = earlier.map(|it| (&it.topic_id, it)).collect();
     let suspended = metadata.topics(None).filter(|topic| is_kept(topic.id())).filter_map(|topic| {
         let earlier = earlier.get(&topic.id().to_string()).copied();
-        cleanup::suspend(metadata, &topic, earlier, is_suspended)
+        cleanup::suspend(
+            metadata,
+            &topic,
+            earlier,
+            is_suspended || newly_tiered.contains(topic.name()),
+        )
     });
     condensed.push(View::at_start(start, logs.topic_ids()));
     let history = History { views: condensed, suspended: suspended.collect() };
-    Ok((records, Basis::new(origin, options.directories, deleted, logs, history)))
+    let basis = Basis::new(origin, options.directories, deleted, logs, tiered_ids, history);
+    Ok((records, Vec::from_iter(newly_tiered), basis))
 }
 
 /// Refuses an inventory that does not fit the metadata, and adds what it knows to `base`.
@@ -370,11 +382,19 @@ fn cluster_records(
         let record = UnregisterControllerRecord { controller_id, ..Default::default() };
         MetadataRecord::UnregisterController(record)
     }));
-    // Otherwise the first broker to start would lead, whatever its log lacks.
+    // Otherwise the first broker to start would lead, whatever its log lacks. The cluster-wide
+    // default takes precedence over the controllers' files and overrides.
+    if metadata.config(BROKER_RESOURCE, "", UNCLEAN_ELECTION).is_none() {
+        changes.push(format!(
+            "the cluster-wide default of {UNCLEAN_ELECTION} becomes false; once all brokers are \
+             back, remove it with `kafka-configs.sh --bootstrap-server HOST:PORT --alter \
+             --entity-type brokers --entity-default --delete-config {UNCLEAN_ELECTION}`"
+        ));
+    }
+    records.push(config(BROKER_RESOURCE, "", UNCLEAN_ELECTION, "false"));
     for (kind, noun) in [(TOPIC_RESOURCE, "topic"), (BROKER_RESOURCE, "node")] {
         for resource in metadata.config_resources(kind) {
-            let value = metadata.config(kind, resource, UNCLEAN_ELECTION);
-            if value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+            if is_true(metadata.config(kind, resource, UNCLEAN_ELECTION)) {
                 records.push(config(kind, resource, UNCLEAN_ELECTION, "false"));
                 let name = if resource.is_empty() { "defaults" } else { resource };
                 changes.push(format!(
@@ -384,6 +404,10 @@ fn cluster_records(
         }
     }
     records
+}
+
+pub(super) fn is_true(value: Option<&str>) -> bool {
+    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 pub(super) fn overflow(what: &str) -> Error {

@@ -19,13 +19,14 @@ pub enum Kind {
     EmptyPartitions,
     StrayReplicas,
     TruncatedReplicas,
+    TieredTopics,
     AmbiguousTopics,
     UnreachableHosts,
 }
 
 impl Kind {
     /// Every kind that can be accepted, in the order of the report.
-    pub const ALL: [Kind; 11] = [
+    pub const ALL: [Kind; 12] = [
         Kind::LostMetadata,
         Kind::DamagedLog,
         Kind::NewerMetadata,
@@ -36,6 +37,7 @@ impl Kind {
         Kind::EmptyPartitions,
         Kind::StrayReplicas,
         Kind::TruncatedReplicas,
+        Kind::TieredTopics,
         Kind::UnreachableHosts,
     ];
 
@@ -52,6 +54,7 @@ impl Kind {
             Kind::EmptyPartitions => "empty-partitions",
             Kind::StrayReplicas => "stray-replicas",
             Kind::TruncatedReplicas => "truncated-replicas",
+            Kind::TieredTopics => "tiered-topics",
             Kind::AmbiguousTopics => "ambiguous-topics",
             Kind::UnreachableHosts => "unreachable-hosts",
         }
@@ -76,7 +79,8 @@ impl Kind {
             }
             Kind::DamagedReplicas => {
                 "These replicas count only up to their damage. If another replica leads, they \
-                 lose the later messages, which may have been acknowledged."
+                 lose the later messages, which may have been acknowledged. A replica with missing \
+                 offsets keeps that gap, even as the leader."
             }
             Kind::UncleanLeader => {
                 "The replica that will lead was not in sync, and can lack acknowledged \
@@ -97,6 +101,11 @@ impl Kind {
                 "These replicas have messages that the chosen leader lacks, and truncate them. \
                  The messages may have been acknowledged with acks=all only if the plan lacks the \
                  inventory of a broker, or if data was already lost."
+            }
+            Kind::TieredTopics => {
+                "These partitions may have older messages in remote storage, but the plan leaves \
+                 remote.storage.enable off. Such messages are lost when the broker starts. If a \
+                 topic was tiered, make the plan with --tiered NAME."
             }
             Kind::UnreachableHosts => {
                 "The plan is made without the metadata and the replicas of these hosts. Their nodes \

@@ -113,10 +113,10 @@ fn assess(sources: &[Source], states: Vec<State>, replay: Replay) -> Result<(Bas
         witnesses.entry(source.meta.node).or_insert(source);
     }
     // Every committed record is on a majority, so half of the voters include one that has it.
-    let intact = witnesses.values().filter(|source| source.damage.is_empty()).count();
+    let intact = witnesses.values().filter(|source| is_intact(source)).count();
     // The previous voters can have gone on without a change that was not committed.
     let previous = &replay.quorum.previous_voters;
-    let has_source = |voter| sources.iter().any(|it| it.damage.is_empty() && is_of(it, voter));
+    let has_source = |voter| sources.iter().any(|it| is_intact(it) && is_of(it, voter));
     let covers_previous =
         previous.iter().filter(|voter| has_source(voter)).count() >= previous.len().div_ceil(2);
     let is_complete =
@@ -150,6 +150,12 @@ fn assess(sources: &[Source], states: Vec<State>, replay: Replay) -> Result<(Bas
     let base =
         Base { cluster_id, replay, highest, newest_log, source_ends, is_complete, removed, risks };
     Ok((base, comparison))
+}
+
+/// Whether a source has all that its node has acknowledged. One without records may be a new disk
+/// that a start script has formatted with the old identity.
+fn is_intact(source: &Source) -> bool {
+    source.damage.is_empty() && source.end.offset > 0
 }
 
 fn check_same_history(better: &Source, source: &Source) -> Result<()> {

@@ -4,6 +4,7 @@ mod cluster;
 mod histories;
 mod partitions;
 mod records;
+mod segments;
 mod sources;
 
 use std::path::{Path, PathBuf};
@@ -65,12 +66,30 @@ impl Site {
 
     /// Gives a broker a replica with one message in each of these epochs. Returns its segment.
     fn write_replica(&self, broker: u8, name: &str, topic: u8, epochs: &[i32]) -> PathBuf {
+        self.write_segment(broker, name, topic, 0, epochs)
+    }
+
+    /// Like [`Site::write_replica`], from offset `base` on.
+    fn write_segment(
+        &self,
+        broker: u8,
+        name: &str,
+        topic: u8,
+        base: usize,
+        epochs: &[i32],
+    ) -> PathBuf {
         let id = format!("version: 0\ntopic_id: {}", uuid(topic));
         self.write(broker, name, "partition.metadata", id.as_bytes());
-        let message = [Bytes::from("message")];
+        let (message, offsets) = ([Bytes::from("message")], i64::try_from(base).unwrap()..);
         let batches =
-            epochs.iter().zip(0..).map(|(it, at)| batch::encode_data(at, *it, 0, &message));
-        self.write(broker, name, SEGMENT, &batches.collect::<Vec<_>>().concat())
+            epochs.iter().zip(offsets).map(|(it, at)| batch::encode_data(at, *it, 0, &message));
+        self.write(broker, name, &format!("{base:020}.log"), &batches.collect::<Vec<_>>().concat())
+    }
+
+    /// Writes the file `KIND-offset-checkpoint`. Each line is `TOPIC PARTITION OFFSET`.
+    fn write_offsets(&self, broker: u8, kind: &str, lines: &str) {
+        let text = format!("0\n{}\n{lines}", lines.lines().count());
+        self.write(broker, "", &format!("{kind}-offset-checkpoint"), text.as_bytes());
     }
 
     fn edit(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
@@ -114,7 +133,8 @@ impl Site {
     ) -> Result<Outcome> {
         let voters = &plan::parse_voters(&["7@c7:9093".to_owned()])?;
         let (listener, margins) = (ListenerName::new("CONTROLLER"), Margins::times(1));
-        let options = PlanOptions { voters, listener, directories, margins, topics, wait_for };
+        let options =
+            PlanOptions { voters, listener, directories, margins, topics, wait_for, tiered: &[] };
         let plan = plan::build(base, &options)?;
         let path = self.write(7, LOG_DIR, "plan.checkpoint", &plan.file.snapshot);
         let values = checkpoint::read(&self.0, &path)?.unwrap().data;

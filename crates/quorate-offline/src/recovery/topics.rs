@@ -51,6 +51,10 @@ pub(super) struct Reconciler<'a> {
     pub(super) changes: &'a mut Vec<String>,
     /// The chosen logs, with which a late broker compares its own.
     pub(super) logs: Logs,
+    /// The ids of all topics that have tiered storage in the new quorum.
+    pub(super) tiered_ids: BTreeSet<String>,
+    /// The names of those for which the plan turns it on.
+    pub(super) newly_tiered: BTreeSet<String>,
 }
 
 impl<'a> Reconciler<'a> {
@@ -82,10 +86,20 @@ impl<'a> Reconciler<'a> {
             if recorded != chosen {
                 records.extend(self.rebuild_topic(name, id, recorded.is_some(), found.len()));
             }
+            records.extend(self.restore_tiering(
+                name,
+                id,
+                &Vec::from_iter(found.values().flatten()),
+            ));
             for record in self.partitions(name, id, &found)? {
                 let found = found.get(&record.partition_id).map_or(&[][..], Vec::as_slice);
                 records.push(MetadataRecord::Partition(self.reconcile(name, record, found)?));
             }
+        }
+        if let Some(name) = self.options.tiered.iter().find(|it| !self.newly_tiered.contains(*it)) {
+            return Err(Invalid
+                .error(format!("--tiered names {name}, which has no remote messages at risk"))
+                .next("name only topics that the dry run lists under tiered-topics"));
         }
         Ok(records)
     }
@@ -181,6 +195,15 @@ impl<'a> Reconciler<'a> {
         }
         for id in &self.uninspected {
             self.risks.add(Kind::UncheckedReplicas, format!("broker {id}"));
+        }
+        for Directory { node_id, unformatted, .. } in self.options.directories {
+            for path in unformatted.iter().filter(|_| self.metadata.broker(*node_id).is_some()) {
+                let item = format!(
+                    "broker {node_id} has no data directory at {path}. Is that disk mounted, and \
+                     does the broker get its log.dirs from an --override?"
+                );
+                self.risks.add(Kind::UncheckedReplicas, item);
+            }
         }
         let given = self.options.directories.iter().filter_map(Directory::id);
         let given: BTreeSet<Uuid> = given.collect();

@@ -25,8 +25,19 @@ pub(crate) struct Source {
 }
 
 impl Source {
+    pub(crate) fn new(file: &Path, overrides: &[String]) -> Source {
+        Source { config: Some(file.to_owned()), file: None, overrides: overrides.to_vec() }
+    }
+
     pub(crate) fn load(&self) -> Result<Config, Failure> {
         let config = Config::load_with_overrides(self.path(), &self.overrides()?)?;
+        crate::kerberos::restart_with(config.kerberos_environment());
+        Ok(config)
+    }
+
+    /// See [`Config::load_for_recovery`].
+    pub(crate) fn load_for_recovery(&self) -> Result<Config, Failure> {
+        let config = Config::load_for_recovery(self.path(), &self.overrides()?)?;
         crate::kerberos::restart_with(config.kerberos_environment());
         Ok(config)
     }

@@ -116,6 +116,9 @@ struct PlanArgs {
     /// The topic id that a name keeps. `none` leaves out a topic that only the brokers have.
     #[arg(long, value_name = "NAME=ID")]
     topic: Vec<String>,
+    /// Turn on tiered storage for these topics of the risk `tiered-topics`, because they had it.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    tiered: Vec<String>,
     /// Keep the partitions that these uninspected brokers have led offline until they return.
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     wait_for_broker: Vec<i32>,
@@ -147,6 +150,9 @@ enum Step {
         /// The properties file of the controller or broker.
         #[arg(short, long, value_name = "FILE", conflicts_with = "directories")]
         config: Option<PathBuf>,
+        /// Set a key, replacing its value in the file. Can be repeated.
+        #[arg(long = "override", value_name = "KEY=VALUE", conflicts_with = "directories")]
+        overrides: Vec<String>,
         /// The new file. A bundle contains the cluster's credentials; `-` writes it to stdout.
         #[arg(long, value_name = "FILE")]
         output: PathBuf,
@@ -182,6 +188,9 @@ enum Step {
         json: bool,
     },
     Cleanup(cleanup::Args),
+    /// Checks a node's configuration against the plan on stdin, for a dry run with --hosts.
+    #[command(hide = true)]
+    Check(super::config::Source),
     /// Runs a step for --hosts. Its words are percent-encoded.
     #[command(hide = true)]
     Remote {
@@ -227,8 +236,9 @@ pub(crate) fn restore(args: &RestoreArgs, out: &mut dyn Write) -> Result<(), Fai
 
 fn run_step(step: &Step, out: &mut dyn Write) -> Result<(), Failure> {
     match step {
-        Step::Inventory { config: Some(config), output, json, .. } => {
-            write_bundle(&Config::load(config)?, output, *json, out)
+        Step::Inventory { config: Some(file), overrides, output, json, .. } => {
+            let config = super::config::Source::new(file, overrides).load_for_recovery()?;
+            write_bundle(&config, output, *json, out)
         }
         Step::Inventory { directories, output, json, .. } => {
             let kind = quorate_offline::ErrorKind::Invalid;
@@ -240,11 +250,11 @@ fn run_step(step: &Step, out: &mut dyn Write) -> Result<(), Failure> {
             report::inventory(&inventory, None, output, *json, out)
         }
         Step::Status { config, json } => {
-            report::status(&Node::read(&config.load()?, &printer())?, *json, out)
+            report::status(&Node::read(&config.load_for_recovery()?, &printer())?, *json, out)
         }
         Step::Install { plan, config, execute, accept, json } => {
             // Loading can restart this process, so it must come before stdin is read.
-            let (config, plan) = (config.load()?, read_plan(plan)?);
+            let (config, plan) = (config.load_for_recovery()?, read_plan(plan)?);
             if let Err(error) = node::check_user(&config) {
                 note(&format!("warning: {}", error.message));
             }
@@ -259,6 +269,11 @@ fn run_step(step: &Step, out: &mut dyn Write) -> Result<(), Failure> {
             report::install(&plan.manifest, &config, &done, is_executed, *json, out)?;
             Ok(accepted?)
         }
+        Step::Check(config) => {
+            let config = config.load_for_recovery()?;
+            node::check_user(&config)?;
+            Ok(install::check_config(&RealFs, &read_plan(Path::new(STANDARD_STREAM))?, &config)?)
+        }
         Step::Cleanup(args) => cleanup::run(args, out),
         Step::Remote { words } => {
             say(out, shell::GREETING)?;
@@ -267,7 +282,7 @@ fn run_step(step: &Step, out: &mut dyn Write) -> Result<(), Failure> {
                 Some(Ok(RemoteStep { step })) if !matches!(step, Step::Remote { .. }) => {
                     // Nobody sees a warning here, or changes the owner afterwards.
                     if let Step::Install { config, .. } = &step {
-                        node::check_user(&config.load()?)?;
+                        node::check_user(&config.load_for_recovery()?)?;
                     }
                     run_step(&step, out)
                 }
@@ -359,7 +374,7 @@ impl<'a> Planner<'a> {
     /// The options that a resumed run must repeat, because they have shaped its plan.
     fn choices(&self) -> Value {
         let PlanArgs { voters, listener, margin_factor, topic, wait_for_broker, .. } = self.args;
-        json!({
+        let mut choices = json!({
             "backupCreatedMs": self.backup.as_ref().map(|backup| backup.header.created_ms),
             "paths": Vec::from_iter(self.sources.iter().chain(&self.args.broker_data).map(|it| it.to_string_lossy())),
             "voters": voters,
@@ -367,7 +382,12 @@ impl<'a> Planner<'a> {
             "marginFactor": margin_factor,
             "topic": topic,
             "waitForBroker": wait_for_broker,
-        })
+        });
+        // A plan of release 0.1.2 lacks this key, and can still be resumed.
+        if !self.args.tiered.is_empty() {
+            choices["tiered"] = json!(self.args.tiered);
+        }
+        choices
     }
 
     /// Makes the plan in memory. With --output, it fails at any sign of a running node.
@@ -407,10 +427,25 @@ impl<'a> Planner<'a> {
         }
         let directories = inputs.inventory(&printer())?.directories;
         inputs.check_stopped().or_else(unless_writing)?;
+        for Directory { path, node_id, .. } in
+            directories.iter().filter(|it| !it.has_read_checkpoints)
+        {
+            note(&format!(
+                "warning: an older release has read {path} of broker {node_id}, and may have \
+                 missed torn segments and tiered topics; take that inventory again"
+            ));
+        }
         let margins = Margins::times(args.margin_factor);
         let (voters, found) = (&voters, &directories);
-        let options =
-            PlanOptions { voters, listener, directories: found, margins, topics, wait_for };
+        let options = PlanOptions {
+            voters,
+            listener,
+            directories: found,
+            margins,
+            topics,
+            wait_for,
+            tiered: &args.tiered,
+        };
         let plan = plan::build(base, &options)?;
         Ok(Report { plan, origin, directories, margins, is_rehearsal })
     }

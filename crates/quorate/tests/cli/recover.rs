@@ -8,7 +8,7 @@ mod sources;
 use std::fs;
 use std::path::Path;
 
-use quorate_testkit::{End, ProcessCluster};
+use quorate_testkit::{End, NodeSpec, ProcessCluster};
 use serde_json::Value;
 
 use crate::support::{quorate, report, text, three_controllers, wait_until};
@@ -294,4 +294,31 @@ fn an_unfinished_installation_is_repeated_and_a_lost_identity_is_restored() {
     assert_eq!(json(&install)["action"], "install-snapshot");
     assert_eq!(cluster.directory(1).unwrap(), report["plan"]["voters"][0]["directoryId"]);
     cluster.start(1).unwrap();
+}
+
+#[test]
+fn empty_voters_prove_nothing_and_the_diagnosis_names_the_recovery() {
+    for is_static in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = started(&dir, is_static);
+        let old = cluster.wait_for_leader(0).unwrap();
+        cluster.kill_all();
+        for id in (1..=3).filter(|id| *id != old.leader) {
+            cluster.replace(id, NodeSpec::quorate().through_launcher()).unwrap();
+            cluster.wipe(id).unwrap();
+        }
+        cluster.start_controllers().unwrap();
+        wait_until("the diagnosis", || {
+            let at = cluster.bootstrap();
+            let output =
+                quorate(["doctor", "--timeout=0", "--json", "--bootstrap-controller", &at]);
+            text(&output.stdout).contains("too few intact voters are left; use `quorate recover`")
+        });
+        cluster.end_all().unwrap();
+        let sources = cluster.controllers().map(|it| format!(" --source {}", it.data().display()));
+        let sources: String = sources.collect();
+        let report = json(&format!("recover --voters {}{sources}", voters(&cluster)));
+        let item = report["risks"][0]["items"][0].as_str().unwrap();
+        assert!(item.ends_with("1 of 3 voters have an intact source"), "{report}");
+    }
 }

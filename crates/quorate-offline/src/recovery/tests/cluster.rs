@@ -37,6 +37,11 @@ pub(super) struct Replica {
     pub(super) messages: Messages,
     /// The epoch that this replica has last led, unless it has fetched since.
     led: Option<i32>,
+    is_tiered: bool,
+    /// Some of the messages are only in remote storage.
+    pub(super) has_remote_messages: bool,
+    /// It is listed in `log-start-offset-checkpoint`.
+    pub(super) has_start_entry: bool,
 }
 
 #[derive(Default)]
@@ -52,6 +57,10 @@ pub(super) struct Cluster {
     pub(super) metadata: Vec<MetadataRecord>,
     pub(super) partitions: BTreeMap<Key, Partition>,
     pub(super) brokers: BTreeMap<u8, Broker>,
+    /// Each topic that has ever been tiered. While it is, the index of the record that says so.
+    pub(super) tiered: BTreeMap<u8, Option<usize>>,
+    /// The number of replicas that are damaged before their last segment.
+    pub(super) torn_replicas: usize,
     last_topic: u8,
 }
 
@@ -71,6 +80,8 @@ impl Cluster {
             metadata: [elr].into_iter().chain(BROKERS.map(register)).collect(),
             partitions: BTreeMap::new(),
             brokers: BROKERS.map(|id| (id, Broker::default())).into(),
+            tiered: BTreeMap::new(),
+            torn_replicas: 0,
             last_topic: 0,
         };
         for _ in 0..cluster.below(200) {
@@ -101,6 +112,12 @@ impl Cluster {
             Some(_) if action == 39 => {
                 let value = self.metadata.len().to_string();
                 self.metadata.push(config(TOPIC_RESOURCE, key.0, "retention.ms", &value));
+            }
+            Some(it) if action == 38 => {
+                let since = self.tiered.entry(it.topic).or_default();
+                *since = since.is_none().then_some(self.metadata.len());
+                let value = since.is_some().to_string();
+                self.metadata.push(config(TOPIC_RESOURCE, key.0, "remote.storage.enable", &value));
             }
             Some(it) if it.leader.is_none() => {}
             Some(it) if it.leader == Some(broker) || action >= 28 => self.produce(key),
@@ -225,7 +242,8 @@ impl Cluster {
                 let kept = old.remove(key).filter(|replica| replica.topic == it.topic);
                 let replica = Replica { topic: it.topic, ..kept.unwrap_or_default() };
                 let led = if it.leader == Some(*id) { Some(it.epoch) } else { replica.led };
-                broker.replicas.insert(*key, Replica { led, ..replica });
+                let is_tiered = self.tiered.get(&it.topic).is_some_and(Option::is_some);
+                broker.replicas.insert(*key, Replica { led, is_tiered, ..replica });
             }
         }
     }
@@ -234,27 +252,62 @@ impl Cluster {
     /// damage are dropped from the model.
     pub(super) fn write(&mut self, site: &Site) -> Vec<Key> {
         let mut damaged = Vec::new();
+        let mut below = |limit: usize| usize::try_from(self.random.next_u32()).unwrap() % limit;
         for (id, broker) in &mut self.brokers {
             site.write(*id, "", ".lock", b"");
-            for (key, Replica { topic, messages, led }) in &mut broker.replicas {
+            let (mut recovery_points, mut start_offsets) = (String::new(), String::new());
+            for (key, replica) in &mut broker.replicas {
                 let name = format!("{}-{}", key.0, key.1);
-                let segment = site.write_replica(*id, &name, *topic, messages);
-                let mut epochs = messages.clone();
-                epochs.extend(*led);
-                epochs.dedup();
-                let start = |epoch| messages.partition_point(|it| it < epoch);
-                let lines: String =
-                    epochs.iter().map(|it| format!("{it} {}\n", start(it))).collect();
-                let checkpoint = format!("0\n{}\n{lines}", epochs.len());
-                site.write(*id, &name, "leader-epoch-checkpoint", checkpoint.as_bytes());
-                let index = usize::try_from(self.random.next_u32() % 200).unwrap();
-                if index < messages.len() {
-                    site.damage(&segment, index, messages.len());
-                    messages.truncate(index);
+                let line = |offset: usize| format!("{} {} {offset}\n", key.0, key.1);
+                let (topic, end) = (replica.topic, replica.messages.len());
+                // Retention stays within the first epoch, where no two replicas diverge.
+                let start =
+                    below(2) * below(replica.messages.partition_point(|it| *it == 0).max(1));
+                let local = start + if replica.is_tiered { below(end - start + 1) } else { 0 };
+                // The checkpoint can be from before tiering began, or before a segment was deleted.
+                let entry = match replica.is_tiered {
+                    true => (below(5) > 0).then_some(start),
+                    false => (start > 1).then(|| 1 + below(start - 1)),
+                };
+                start_offsets.extend(entry.map(line));
+                replica.has_remote_messages = local > start;
+                replica.has_start_entry = entry.is_some();
+                site.write(*id, &name, "leader-epoch-checkpoint", replica.epochs(start).as_bytes());
+
+                let roll = local + below(end - local + 1);
+                let segments = [local..roll, roll..end].map(|range| {
+                    let messages = &replica.messages[range.clone()];
+                    (site.write_segment(*id, &name, topic, range.start, messages), range)
+                });
+                let synced = [local, local, roll][below(3)];
+                recovery_points += &line(synced);
+                let lost = synced + below(60);
+                if let Some((path, range)) = segments.iter().find(|it| it.1.contains(&lost)) {
+                    let (index, count) = (lost - range.start, range.len());
+                    match below(2) {
+                        0 => site.damage(path, index, count),
+                        _ => site.edit(path, |it| it.truncate(it.len() / count * index + 30)),
+                    }
+                    replica.messages.truncate(lost);
+                    self.torn_replicas += usize::from(lost < roll);
                     damaged.push(*key);
                 }
             }
+            site.write_offsets(*id, "recovery-point", &recovery_points);
+            site.write_offsets(*id, "log-start", &start_offsets);
         }
         damaged
+    }
+}
+
+impl Replica {
+    /// The content of `leader-epoch-checkpoint`.
+    fn epochs(&self, log_start: usize) -> String {
+        let mut epochs = self.messages.clone();
+        epochs.extend(self.led);
+        epochs.dedup();
+        let start = |epoch| self.messages.partition_point(|it| it < epoch).max(log_start);
+        let lines: String = epochs.iter().map(|it| format!("{it} {}\n", start(it))).collect();
+        format!("0\n{}\n{lines}", epochs.len())
     }
 }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_metadata::SUSPENDED_LIMIT;
+use quorate_metadata::{SUSPENDED_LIMIT, TOPIC_RESOURCE};
 use quorate_wire::Uuid;
 use quorate_wire::metadata::{MetadataRecord, PartitionRecord};
 
@@ -12,6 +12,7 @@ use super::cluster::{BROKERS, Cluster, Key, Messages, Partition};
 use super::{Outcome, Site, dir, log, uuid};
 use crate::recovery::Base;
 use crate::recovery::inventory::Directory;
+use crate::recovery::plan::config;
 use crate::recovery::risks::{Kind, Risks};
 use crate::replay::backup::{Backup, Header};
 
@@ -102,6 +103,11 @@ impl Disaster {
                 sources.push(*id);
                 base = base.max(disk.records);
             }
+        }
+        // A start script has formatted the new disk of a voter with its old identity.
+        if !is_backup && cluster.below(3) == 0 {
+            site.write_log(3, &[]);
+            sources.push(3);
         }
         Disaster { seed, cluster, site, disks, damaged, sources, is_backup, base }
     }
@@ -286,6 +292,9 @@ impl Disaster {
         let applied = intact.map(|(_, it)| it.seen).max().unwrap_or(0);
         for record in self.cluster.metadata.get(self.base..applied).unwrap_or_default() {
             let MetadataRecord::Config(changed) = record else { continue };
+            if changed.name != "retention.ms" {
+                continue;
+            }
             let Some(topic) =
                 self.cluster.partitions.iter().find(|it| it.0.0 == changed.resource_name)
             else {
@@ -299,6 +308,48 @@ impl Disaster {
             let is_planned = outcome.partition(topic.1.topic, 0).is_some();
             assert!(is_off || !is_planned, "seed {}: {changed:?} is lost", self.seed);
         }
+    }
+
+    /// Only a topic that has had tiered storage gets it, and only a doubtful disk raises the risk.
+    /// Returns how the plan treats each replica with remote messages.
+    fn check_tiering(&self, outcome: &Outcome, late: &[Risks]) -> Vec<&'static str> {
+        let context = format!("seed {}: {:?}; {:?}", self.seed, outcome.plan.risks, self.disks);
+        let all = late.iter().chain([&outcome.plan.risks]);
+        let named: Vec<_> = all.filter_map(|it| it.0.get(&Kind::TieredTopics)).flatten().collect();
+        let mut results = Vec::new();
+        for (id, broker) in
+            self.cluster.brokers.iter().filter(|it| self.disks[it.0].presence != Presence::Gone)
+        {
+            for (&(name, index), replica) in &broker.replicas {
+                if outcome.partition(replica.topic, index).is_none() {
+                    continue;
+                }
+                let is_on = outcome.records.contains(&config(
+                    TOPIC_RESOURCE,
+                    name,
+                    "remote.storage.enable",
+                    "true",
+                ));
+                let item = format!("{name}-{index} on broker {id}");
+                let is_named = named.iter().any(|it| it.starts_with(&item));
+                match self.cluster.tiered.get(&replica.topic) {
+                    None => assert!(
+                        !is_on && (!is_named || replica.has_start_entry),
+                        "{item} was never tiered: {context}"
+                    ),
+                    Some(Some(since)) if replica.has_remote_messages && *since < broker.seen => {
+                        assert!(is_on || is_named, "{item} loses remote messages: {context}");
+                        results.push(match outcome.plan.tiered.iter().any(|it| it == name) {
+                            true => "is tiered again",
+                            false if is_on => "stays tiered",
+                            false => "may be tiered",
+                        });
+                    }
+                    Some(_) => {}
+                }
+            }
+        }
+        results
     }
 
     /// With an inventory of every broker, each warning is true.
@@ -369,17 +420,28 @@ fn check(seeds: u64) {
         }
         let deleted = disaster.check_deleted_topics(&outcome);
         disaster.check_retention(&outcome);
+        for result in disaster.check_tiering(&outcome, &late) {
+            *seen.entry(result).or_default() += 1;
+        }
+        let is_complete = disaster.base == disaster.cluster.metadata.len();
+        let is_named = !outcome.risk(Kind::LostMetadata).is_empty();
+        assert!(is_complete || is_named, "seed {seed}: metadata is lost without a warning");
         if disaster.brokers(Presence::Inspected) == BROKERS {
             disaster.check_warnings(&outcome, was_asked);
         }
-        for (what, count) in [("stays deleted", deleted), ("is chosen", usize::from(was_asked))] {
+        for (what, count) in [
+            ("stays deleted", deleted),
+            ("is chosen", usize::from(was_asked)),
+            ("is torn", disaster.cluster.torn_replicas),
+            ("has an empty voter", usize::from(disaster.sources.contains(&3))),
+        ] {
             *seen.entry(what).or_default() += count;
         }
     }
     println!("\n{seeds} histories: {seen:?}");
     // This outcome is too rare for a short run.
     seen.remove("is named by the plan");
-    assert!(seen.values().filter(|it| **it > 0).count() == 6, "an outcome is missing: {seen:?}");
+    assert!(seen.values().filter(|it| **it > 0).count() == 11, "an outcome is missing: {seen:?}");
 }
 
 #[test]

@@ -13,7 +13,12 @@ use crate::recovery::plan::{config, parse_topics};
 use crate::recovery::risks::Kind;
 
 /// A partition in leader epoch 3, led by the first member of its ISR.
-fn partition(topic: u8, partition_id: i32, replicas: &[u8], isr: &[i32]) -> MetadataRecord {
+pub(super) fn partition(
+    topic: u8,
+    partition_id: i32,
+    replicas: &[u8],
+    isr: &[i32],
+) -> MetadataRecord {
     MetadataRecord::Partition(PartitionRecord {
         topic_id: uuid(topic),
         partition_id,

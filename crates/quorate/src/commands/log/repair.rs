@@ -19,7 +19,10 @@ needs no command: start the node and the other voters. Without --accept-loss, th
 reports the state and changes nothing. For a report that contacts no other voter, FILE may be the
 metadata log directory instead of the configuration.
 
---accept-loss is the last resort when no leader can ever be elected. The node then votes with the
+If too few intact voters are left to elect a leader, use `quorate recover`. It compares all logs with
+the brokers' disks, and names each loss first. See docs/operating/recover.md.
+
+--accept-loss ignores those disks, so brokers may delete topics. The node then votes with the
 records it has left, so acknowledged records may be lost for good. Stop the node, back up its
 directory, and start every voter that still exists. Each voter that does not respond must be named
 with --lost-voter, and must never be started on its old directory again. If several voters are

@@ -24,7 +24,7 @@ pub(super) struct Args {
     /// The data directory of the one node in --voters. The others join it with empty directories.
     #[arg(long, value_name = "DIR", conflicts_with_all = [
         "hosts", "remote_shell", "accept_late", "output", "broker_data", "accept", "topic",
-        "wait_for_broker", "listener", "margin_factor",
+        "wait_for_broker", "listener", "margin_factor", "tiered",
     ])]
     directory: Option<PathBuf>,
     /// Create a separate copy under this name. The original may keep running.

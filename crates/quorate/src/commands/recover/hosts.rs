@@ -29,7 +29,8 @@ const MAX_ROLLOUT_BYTES: u64 = 64 << 20;
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Remote hosts")]
 pub(super) struct HostArgs {
-    /// A file with the line `HOST PROPERTIES-FILE` for each controller and broker.
+    /// A file with the line `HOST PROPERTIES-FILE [--override KEY=VALUE]...` for each controller
+    /// and broker.
     #[arg(long, value_name = "FILE", requires = "remote_shell")]
     pub(super) hosts: Option<PathBuf>,
     /// The command that reaches a host, such as `ssh` or `kubectl exec -i {host} --`.
@@ -161,7 +162,10 @@ impl Run<'_> {
             return Err(failure(absent)
                 .next("no host was reached; check --remote-shell and --remote-quorate"));
         }
-        self.check_no_failure("correct that, or take the host out of --hosts")?;
+        self.check_no_failure(
+            "correct that; a line in --hosts can end in --override KEY=VALUE. Take a host out only \
+             if its data is gone",
+        )?;
         let nodes: Vec<Node> = self.rows.iter().filter_map(|row| row.node.clone()).collect();
         let mut voters = plan::parse_voters(&self.options.voters)?;
         voters.retain(|(id, _)| nodes.iter().all(|node| node.node_id != id.0));
@@ -191,24 +195,13 @@ impl Run<'_> {
             draft.lines(None).iter().try_for_each(|line| say(out, line))?;
         }
         let Some(path) = &self.options.output else {
+            self.check_nodes(&draft.plan.file, &rollout)?;
             let line = draft.advice("Nothing was changed. To recover, add --output FILE --execute");
             return if self.options.json { Ok(()) } else { say(out, &line) };
         };
         self.confirm(&draft.plan.risks)?;
 
-        note("checking that the nodes can install the plan");
-        let (file, manifest) = (draft.plan.file.encode(), &draft.plan.file.manifest);
-        self.rows
-            .iter_mut()
-            .for_each(|row| row.assess(|node| rollout.assess(manifest, node, false)));
-        self.change(
-            |row| row.state == State::Pending,
-            |shell, row| {
-                shell.run(row.host, "install", &["--plan=-"], &file)?;
-                Ok((None, State::Pending))
-            },
-        );
-        self.check_no_failure("nothing was written or changed")?;
+        let file = self.check_nodes(&draft.plan.file, &rollout)?;
         // Another run must not put its file beside this run's plan.
         let lock = File::open(parent(path));
         let _ = lock.as_ref().map(File::lock);
@@ -216,6 +209,30 @@ impl Run<'_> {
             write_bytes(&rollout_path(path), true, to_json(&rollout)?.as_bytes())?;
         }
         write_bytes(path, false, &file)
+    }
+
+    /// Fails if a node would refuse the plan, and returns the encoded plan. In a dry run the nodes
+    /// may be running, so they check only their configuration.
+    fn check_nodes(&mut self, plan: &PlanFile, rollout: &Rollout) -> Result<Vec<u8>, Failure> {
+        note("checking that the nodes can install the plan");
+        let (file, is_dry_run) = (plan.encode(), self.options.output.is_none());
+        for row in &mut self.rows {
+            row.assess(|node| {
+                let node = Node { is_running: node.is_running && !is_dry_run, ..node.clone() };
+                rollout.assess(&plan.manifest, &node, false)
+            });
+        }
+        self.change(
+            |row| row.state == State::Pending,
+            |shell, row| {
+                match is_dry_run {
+                    true => shell.run(row.host, "check", &[], &file)?,
+                    false => shell.run(row.host, "install", &["--plan=-"], &file)?,
+                };
+                Ok((None, State::Pending))
+            },
+        );
+        self.check_no_failure("nothing was written or changed").map(|()| file)
     }
 
     /// Asks about the risks that --accept does not cover, if there is somebody to ask.
@@ -325,7 +342,12 @@ impl Run<'_> {
                 State::Pending => "lacks the plan",
                 State::Installed => "has the plan",
                 State::Joined => "has joined without a plan",
-                State::Unformatted => "needs no plan, but must be formatted",
+                State::Unformatted => &format!(
+                    "has nothing in {}; check its mounts and overrides before you format it",
+                    node.as_ref()
+                        .map(|it| it.unformatted_directories.join(", "))
+                        .unwrap_or_default()
+                ),
                 State::Retired => "is not a new voter; keep it stopped",
                 State::Unreachable => "unreachable",
                 State::Failed => "failed",

@@ -43,7 +43,7 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn json(&self, output: Option<&Path>) -> Value {
-        let Plan { file, base, risks, changes, topics, partitions } = &self.plan;
+        let Plan { file, base, risks, changes, tiered, topics, partitions } = &self.plan;
         let inventories = self.directories.iter().map(|dir| {
             let replicas = dir.replicas.len();
             json!({"nodeId": dir.node_id, "path": dir.path, "takenMs": dir.taken_ms, "replicas": replicas})
@@ -57,6 +57,7 @@ impl Report {
             "partitions": partitions,
             "margins": self.margins,
             "changes": changes,
+            "tiered": tiered,
             "suspended": file.suspended(),
             "risks": risks_json(risks),
             "accept": risks.names(),
@@ -91,7 +92,7 @@ impl Report {
     }
 
     pub(super) fn lines(&self, output: Option<&Path>) -> Vec<String> {
-        let Plan { file, base, risks, changes, topics, partitions } = &self.plan;
+        let Plan { file, base, risks, changes, tiered, topics, partitions } = &self.plan;
         let (manifest, margins) = (&file.manifest, self.margins);
         let mut lines = match &self.origin {
             Origin::Comparison(comparison) => compared(comparison, base.offset),
@@ -135,6 +136,12 @@ impl Report {
         if !changes.is_empty() {
             lines.extend([String::new(), "Changes that lose no acknowledged message:".to_owned()]);
             lines.extend(items(changes, MAX_ITEMS));
+        }
+        if !tiered.is_empty() {
+            let heading =
+                "These topics get remote.storage.enable=true, to keep their remote messages:";
+            lines.extend([String::new(), heading.to_owned()]);
+            lines.extend(items(tiered, MAX_ITEMS));
         }
         if !file.suspended().is_empty() {
             let topics = count(file.suspended().len() as u64, "topic");

@@ -19,6 +19,7 @@ use crate::terminal::note;
 pub(super) const GREETING: &str = "quorate-remote 1";
 
 const PLACEHOLDER: &str = "{host}";
+const OVERRIDE: &str = "--override";
 const MAX_HOSTS_BYTES: u64 = 1 << 20;
 const MAX_STDOUT_BYTES: u64 = 64 << 30;
 const MAX_STDERR_BYTES: u64 = 16 << 20;
@@ -31,7 +32,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct Host {
     pub(super) name: String,
     pub(super) config: String,
-    /// The name, and the file too if the name alone is ambiguous.
+    /// Each is `KEY=VALUE`, and may be a secret.
+    overrides: Vec<String>,
+    /// The name, with the file or the line if the name alone is ambiguous.
     pub(super) label: String,
 }
 
@@ -79,25 +82,51 @@ pub(super) fn read_hosts(path: &Path) -> Result<Vec<Host>, Failure> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+        let (line, overrides) = split_overrides(line);
         let Some((name, config)) = line.split_once(char::is_whitespace) else {
             return Err(invalid(format!("lacks the node's properties file in line {number}")));
         };
         if !is_plain(name) {
             return Err(invalid(format!("has {name} in line {number}, which is not a host name")));
         }
-        lines.push((name, config.trim()));
+        lines.push((name, config.trim(), overrides, number));
     }
     if lines.is_empty() {
         return Err(invalid("has no hosts".to_owned()));
     }
-    let hosts = lines.iter().map(|&(name, config)| {
+    let hosts = lines.iter().map(|&(name, config, ref overrides, number)| {
         // Sources are told apart by their labels, and local ones by their paths.
-        let is_ambiguous =
-            lines.iter().filter(|it| it.0 == name).count() > 1 || Path::new(name).exists();
-        let label = if is_ambiguous { format!("{name}:{config}") } else { name.to_owned() };
-        Host { name: name.to_owned(), config: config.to_owned(), label }
+        let namesakes = lines.iter().filter(|it| it.0 == name);
+        let label = if namesakes.clone().filter(|it| it.1 == config).count() > 1 {
+            format!("{name} (line {number})")
+        } else if namesakes.count() > 1 || Path::new(name).exists() {
+            format!("{name}:{config}")
+        } else {
+            name.to_owned()
+        };
+        Host {
+            name: name.to_owned(),
+            config: config.to_owned(),
+            overrides: overrides.clone(),
+            label,
+        }
     });
     Ok(hosts.collect())
+}
+
+/// Splits the overrides from the end of a line. Paths and values may have spaces and quotes.
+fn split_overrides(line: &str) -> (&str, Vec<String>) {
+    let (mut rest, mut overrides) = (line, Vec::new());
+    for (at, _) in line.rmatch_indices(OVERRIDE) {
+        let (before, after) = (&rest[..at], &rest[at + OVERRIDE.len()..]);
+        let pair = after.strip_prefix([' ', '\t', '=']);
+        if let Some(pair) = pair.filter(|_| before.ends_with(char::is_whitespace)) {
+            overrides.push(pair.trim().to_owned());
+            rest = before;
+        }
+    }
+    overrides.reverse();
+    (rest.trim_end(), overrides)
 }
 
 /// Whether a word is neither an option nor special to a shell.
@@ -202,6 +231,7 @@ impl Shell {
         let mut command = Command::new(&shell);
         command.args(words).args([self.program.as_str(), "recover", "remote", step]);
         command.arg(encode(&format!("--config={}", host.config)));
+        command.args(host.overrides.iter().map(|pair| encode(&format!("{OVERRIDE}={pair}"))));
         command.args(options.iter().map(|option| encode(option)));
         // Unlike a pipe, a file never blocks. Without a name, it cannot outlive this run.
         let mut run = || -> io::Result<_> {

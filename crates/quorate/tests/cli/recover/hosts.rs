@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Output};
 
 use quorate_testkit::{closed_port, contents, run};
+use quorate_wire::metadata::{MetadataRecord, RegisterBrokerRecord};
 use serde_json::{Value, json};
 
 use super::fixture::{Site, log};
@@ -115,6 +116,8 @@ fn a_bad_list_of_hosts_is_refused() {
         ("-oProxyCommand=x file".to_owned(), "not a host name"),
         ("a;b file".to_owned(), "not a host name"),
         ("h1".to_owned(), "lacks the node's properties file in line 1"),
+        ("h1 --override a=b".to_owned(), "lacks the node's properties file in line 1"),
+        (format!("h1 {one} --override a"), "is not KEY=VALUE"),
         ("# nothing".to_owned(), "has no hosts"),
         (format!("h1 {one}\nh2 missing"), "missing"),
         (format!("h1 {one}\nh2 {one}"), "another host also has node.id=1"),
@@ -287,4 +290,51 @@ fn every_replica_that_a_late_broker_would_lose_is_listed() {
     let error = text(&execute(&site, "").stderr);
     assert!((0..25).all(|index| error.contains(&format!("late-{index} on broker 102"))), "{error}");
     assert!(error.contains("recover.md#late-hosts"), "{error}");
+}
+
+fn append(site: &Site, file: &str, text: &str) {
+    let path = site.path(file);
+    fs::write(&path, fs::read_to_string(&path).unwrap().trim_end().to_owned() + text).unwrap();
+}
+
+#[test]
+fn a_broker_needs_only_its_id_and_directories_which_can_be_overrides() {
+    let site = fleet();
+    let broker = RegisterBrokerRecord { broker_id: 102, broker_epoch: 0, ..Default::default() };
+    site.write_log(1, &log(&[(1, MetadataRecord::RegisterBroker(broker))]));
+    let properties = "process.roles=broker\nlog.dirs=unused\nconfig.providers=env\n\
+        config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider\n\
+        advertised.listeners=PLAINTEXT://${env:QUORATE_TEST_UNSET}:9092\n";
+    fs::write(site.path(&config(102)), properties).unwrap();
+    assert_fails(&recover(&site, "join", ""), "can end in --override KEY=VALUE");
+
+    append(&site, "hosts", " --override node.id=9\t--override=node.id=102");
+    let report = success(&recover(&site, "join", ""));
+    assert!(report.contains("broker 102 has no data directory at unused. Is that"), "{report}");
+
+    fs::rename(site.path("102"), site.path("it's $here")).unwrap();
+    append(&site, "hosts", " --override log.dirs=it's $here");
+    let output = recover(&site, "join", &format!("--output plan --execute --accept {RISKS}"));
+    assert_eq!(states(&output), json!(vec!["installed"; 4]));
+}
+
+#[test]
+fn a_broker_that_has_lost_only_its_metadata_disk_is_told_to_format_it() {
+    let site = fleet();
+    append(&site, &config(102), "\nlog.dirs=new,102\n");
+    assert_fails(&recover(&site, "keep", ""), "format --ignore-formatted --cluster-id=C");
+    assert_fails(&execute(&site, ""), "format --ignore-formatted --cluster-id=C");
+    fs::create_dir(site.path("new")).unwrap();
+    fs::write(site.path("new/meta.properties"), "version=1\nnode.id=102\ncluster.id=C\n").unwrap();
+    assert_eq!(states(&execute(&site, "")), json!(vec!["installed"; 4]));
+}
+
+#[test]
+fn a_dry_run_reports_a_configuration_that_would_refuse_the_plan() {
+    let site = fleet();
+    let listener = "\ncontroller.listener.names=OTHER\nlisteners=OTHER://127.0.0.1:1\n";
+    append(&site, &config(2), listener);
+    let output = recover(&site, "keep", "");
+    assert_fails(&output, "uses the listener OTHER, but the plan CONTROLLER");
+    assert_eq!(states(&output), json!(["pending", "failed", "pending", "pending"]));
 }

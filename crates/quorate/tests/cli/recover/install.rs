@@ -7,11 +7,12 @@ use quorate_storage::LOG_DIR;
 use quorate_testkit::copy_dir;
 use quorate_wire::batch::encode_data;
 use quorate_wire::crc::crc32c;
+use quorate_wire::metadata::MetadataRecord;
 use serde_json::Value;
 
 use super::fixture::{ALL_RISKS, Site, log, next_producer_id};
 use super::{json, refused};
-use crate::support::topic;
+use crate::support::{quorate, text, topic};
 
 /// Replaces the plan file.
 fn write_plan(site: &Site, dry_run: &str) {
@@ -125,16 +126,56 @@ fn an_empty_list_accepts_no_risk() {
 }
 
 #[test]
-fn a_controller_that_would_elect_any_replica_is_refused() {
+fn a_plan_overrides_a_controller_that_would_elect_any_replica() {
+    const KEY: &str = "unclean.leader.election.enable";
+    let site = Site::new();
+    site.write_log(1, &log(&[]));
+    let (report, records) = site.execute(&site.recover(&[1], &[]));
+    assert!(has_config(&records, "", KEY, "false"));
+    assert!(report["changes"][0].as_str().unwrap().contains(&format!("--delete-config {KEY}")));
+    fs::remove_dir_all(site.path("7")).unwrap();
+    let install = format!("{} --override {KEY}=true", site.install(7, "controller"));
+    assert_eq!(json(&install)["executed"], true);
+}
+
+fn has_config(records: &[MetadataRecord], resource: &str, key: &str, value: &str) -> bool {
+    records.iter().any(|record| {
+        matches!(record, MetadataRecord::Config(it)
+            if it.resource_name == resource && it.name == key && it.value.as_deref() == Some(value))
+    })
+}
+
+#[test]
+fn the_operator_decides_about_tiering_where_the_disk_is_ambiguous() {
+    let site = Site::new();
+    site.write_log(1, &log(&[]));
+    for (name, id) in [("plain-0", 1), ("t-0", 2)] {
+        let dir = site.write_replica(101, name, id, &[]);
+        let [from, to] = [0, 50].map(|base| dir.join(format!("{base:020}.log")));
+        fs::rename(from, to).unwrap();
+    }
+    fs::write(site.path("101/log-start-offset-checkpoint"), "0\n1\nt 0 7\n").unwrap();
+    let recover = site.recover(&[1], &[site.inventory(101, "101.json")]);
+    assert_eq!(json(&recover)["accept"], "lost-metadata,rebuilt-topics,tiered-topics");
+    refused(&format!("{recover} --tiered plain"), 1, "no remote messages at risk");
+    let (report, records) = site.execute(&format!("{recover} --tiered t"));
+    assert_eq!(report["tiered"], serde_json::json!(["t"]));
+    assert!(has_config(&records, "t", "remote.storage.enable", "true"));
+}
+
+#[test]
+fn only_root_is_warned_before_it_creates_a_directory_in_that_of_another_user() {
     let site = Site::new();
     site.write_log(1, &log(&[]));
     site.execute(&site.recover(&[1], &[]));
-    fs::remove_dir_all(site.path("7")).unwrap();
-    let (install, file) = (site.install(7, "controller"), site.path("node.properties"));
-    let properties = fs::read_to_string(&file).unwrap();
-    fs::write(&file, format!("{properties}unclean.leader.election.enable=TRUE\n")).unwrap();
-    refused(&install, 1, "sets unclean.leader.election.enable=true");
-    assert!(!site.path("7").exists());
+    let parent = site.path("home");
+    fs::create_dir(&parent).unwrap();
+    let is_root = std::os::unix::fs::chown(&parent, Some(1), None).is_ok();
+    let install =
+        format!("{} --override log.dirs={}/a/b", site.install(7, "controller"), parent.display());
+    let output = quorate(install.split(' '));
+    assert!(output.status.success());
+    assert_eq!(text(&output.stderr).contains("home is not root's"), is_root);
 }
 
 #[test]
