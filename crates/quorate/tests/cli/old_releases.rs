@@ -1,11 +1,11 @@
-//! Files that an older release wrote. `testdata/db4b96c/README.md` describes them.
+//! Files that older releases wrote. A README in each directory of `testdata` describes them.
 
 use std::fs;
 
 use quorate_testkit::{copy_dir, testdata};
 use serde_json::{Value, json};
 
-use crate::support::{Home, report};
+use crate::support::{BINARY, Home, quorate, report, text};
 
 const VOTER: &str = "1@127.0.0.1:22193";
 
@@ -93,4 +93,60 @@ fn a_backup_and_an_inventory_of_db4b96c_are_restored() {
     let (retention, suspended) = (&expected["configs"][0], &planned["suspended"][0]);
     assert_eq!(suspended["topic"], retention["resourceName"]);
     assert_eq!(suspended["recorded"]["retention.ms"], retention["value"]);
+}
+
+fn of_48033233(name: &str) -> String {
+    testdata("48033233").join(name).display().to_string()
+}
+
+#[track_caller]
+fn assert_recovered_like_48033233(home: &Home) {
+    let expected: Value =
+        serde_json::from_slice(&fs::read(of_48033233("recovered.json")).unwrap()).unwrap();
+    let actual = metadata(home);
+    for section in ["features", "topics", "users"] {
+        assert_includes(&actual[section], &expected[section]);
+    }
+}
+
+#[test]
+fn a_plan_of_48033233_is_resumed_unless_the_voter_allows_unclean_elections() {
+    let home = Home::new("");
+    let path = |name| home.data().with_file_name(name).display().to_string();
+    for name in ["recovery.plan", "recovery.plan.hosts"] {
+        fs::copy(of_48033233(name), path(name)).unwrap();
+    }
+    let (plan, hosts) = (path("recovery.plan"), path("hosts"));
+    let shell = ["--remote-shell", "env HOST={host}", "--remote-quorate", BINARY];
+    let resume = ["recover", "--hosts", &hosts, "--voters", VOTER, "--output", &plan, "--execute"];
+    let resume = [&resume[..], &shell].concat();
+
+    // This plan lacks the cluster-wide default.
+    let unclean = "unclean.leader.election.enable=true";
+    fs::write(&hosts, format!("c1 {} --override {unclean}", home.config())).unwrap();
+    let error = text(&quorate(resume.iter().copied()).stderr);
+    assert!(error.contains(&format!("sets {unclean}")), "{error}");
+    fs::write(&hosts, format!("c1 {}", home.config())).unwrap();
+    assert_includes(&report(&resume), &json!({"resumed": true, "complete": true}));
+    assert_recovered_like_48033233(&home);
+}
+
+#[test]
+fn the_bundles_and_the_backup_of_48033233_make_a_plan() {
+    let [controller, broker, backup] =
+        ["node-1.bundle", "node-4.bundle", "metadata.backup"].map(of_48033233);
+    for (origin, risks) in [
+        (["recover", "--source", &controller], ""),
+        (["restore", "--backup", &backup], "lost-metadata,newer-metadata,rebuilt-topics"),
+    ] {
+        let home = Home::new("");
+        let plan = home.data().with_file_name("plan").display().to_string();
+        let rest =
+            ["--broker-data", &broker, "--voters", VOTER, "--output", &plan, "--accept", risks];
+        let output = quorate(origin.into_iter().chain(rest));
+        let notes = text(&output.stderr);
+        assert!(output.status.success() && notes.contains("take that inventory again"), "{notes}");
+        install(&home, &plan);
+        assert_recovered_like_48033233(&home);
+    }
 }
