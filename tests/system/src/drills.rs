@@ -5,6 +5,7 @@ mod addresses;
 mod brokers;
 mod interrupted;
 mod majority;
+mod power_cut;
 mod remote;
 mod restore;
 mod retention;
@@ -60,6 +61,9 @@ enum Drill {
     LateBroker,
     /// The configs in a backup would delete messages.
     Retention,
+    /// A recovery with empty voters and a torn replica, then a restore with tiered topics and voters
+    /// that allow unclean elections.
+    PowerCut,
     /// A static quorum with mutual TLS is recovered during a transaction.
     Transactions,
     /// The same with a restore.
@@ -120,6 +124,7 @@ fn run(drill: Drill, stage: &Stage, release: &Release) -> Result<String> {
         Drill::StaleBroker => brokers::stale(setting),
         Drill::LateBroker => brokers::late(setting),
         Drill::Retention => retention::run(setting),
+        Drill::PowerCut => power_cut::run(setting),
         Drill::Transactions => transactions::run(setting, false),
         Drill::RestoreTransactions => transactions::run(setting, true),
         Drill::InterruptedInstall => interrupted::run(stage),

@@ -21,7 +21,7 @@ const BROKER: &str = "log.retention.ms=1000\nlog.retention.check.interval.ms=300
     log.initial.task.delay.ms=0\nlog.cleaner.backoff.ms=300\nlog.cleaner.min.cleanable.ratio=0\n\
     log.roll.ms=1\n";
 
-type Configs = &'static [(&'static str, &'static str)];
+pub(super) type Configs = &'static [(&'static str, &'static str)];
 
 /// Each topic with its configs in the backup, and with the later changes.
 const TOPICS: [(&str, Configs, Configs); 3] = [
@@ -34,7 +34,7 @@ const TOPICS: [(&str, Configs, Configs); 3] = [
     ),
 ];
 const ROUNDS: usize = 3;
-const MESSAGES: usize = 10 * ROUNDS;
+pub(super) const MESSAGES: usize = 10 * ROUNDS;
 
 /// Each topic has a twin that is resumed without a review. Its loss shows that the broker has
 /// cleaned its logs.
@@ -104,7 +104,7 @@ pub(super) fn run(setting: &Setting<'_>) -> Result<()> {
     })
 }
 
-fn configure(cluster: &ProcessCluster, topic: &str, configs: Configs) -> Result<()> {
+pub(super) fn configure(cluster: &ProcessCluster, topic: &str, configs: Configs) -> Result<()> {
     let configs = configs.iter().map(|(name, value)| IncrementalAlterableConfig {
         name: (*name).to_owned(),
         value: Some((*value).to_owned()),
@@ -124,7 +124,7 @@ fn configure(cluster: &ProcessCluster, topic: &str, configs: Configs) -> Result<
 }
 
 /// Each round gets a segment. Only the compacted topics have distinct keys.
-fn produce(cluster: &ProcessCluster, topic: &str) -> Result<()> {
+pub(super) fn produce(cluster: &ProcessCluster, topic: &str) -> Result<()> {
     let (input, is_distinct) = (cluster.dir().join("input.txt"), topic.starts_with("compacted"));
     for round in 0..ROUNDS {
         let keys = (0..MESSAGES / ROUNDS).map(|n| if is_distinct { 100 * round + n } else { 0 });
@@ -134,7 +134,7 @@ fn produce(cluster: &ProcessCluster, topic: &str) -> Result<()> {
     Ok(())
 }
 
-fn count(cluster: &ProcessCluster, topic: &str) -> Result<usize> {
+pub(super) fn count(cluster: &ProcessCluster, topic: &str) -> Result<usize> {
     let consume = ["-C", "-o", "beginning", "-e", "-X", "fetch.wait.max.ms=10"];
     Ok(stdout_of(kcat(cluster, topic).args(consume))?.lines().count())
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 
@@ -186,14 +186,23 @@ fn produce(dir: &Path, brokers: &str, name: &str, messages: &mut Vec<String>) ->
     Ok(())
 }
 
-/// Reads the offsets and values in a broker's only segment of a topic.
-fn stored(cluster: &ProcessCluster, id: i32, name: &str) -> Result<Vec<String>> {
-    let segment = cluster.node(id)?.data().join(format!("{name}-0/{:020}.log", 0));
-    if !segment.try_exists()? {
+/// Lists a broker's segments of a topic, in the order of their offsets.
+pub(super) fn segments(cluster: &ProcessCluster, id: i32, name: &str) -> Result<Vec<PathBuf>> {
+    let dir = cluster.node(id)?.data().join(format!("{name}-0"));
+    if !dir.try_exists()? {
         return Ok(Vec::new());
     }
+    let mut paths = fs::read_dir(dir)?.map(|it| Ok(it?.path())).collect::<Result<Vec<_>>>()?;
+    paths.retain(|path| path.extension().is_some_and(|it| it == "log"));
+    paths.sort();
+    Ok(paths)
+}
+
+/// Reads the offsets and values in a broker's replica of a topic.
+fn stored(cluster: &ProcessCluster, id: i32, name: &str) -> Result<Vec<String>> {
+    let files = segments(cluster, id, name)?.into_iter().map(fs::read);
     let mut found = Vec::new();
-    for batch in batches(fs::read(segment)?.into()) {
+    for batch in batches(files.collect::<Result<Vec<_>, _>>()?.concat().into()) {
         for record in batch?.records()? {
             let record = record?;
             let value = String::from_utf8_lossy(record.value.unwrap_or_default());
