@@ -1,5 +1,7 @@
 //! A certificate authority for tests. Keys are ECDSA P-256, and everything is PEM.
 
+mod lists;
+
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
@@ -13,6 +15,9 @@ use rcgen::{
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, RevokedCertParams,
 };
 
+#[doc(hidden)]
+pub use self::lists::{ListKind, list_pem};
+
 const DAY: Duration = Duration::from_secs(86_400);
 
 static NEXT_SERIAL: AtomicU64 = AtomicU64::new(1);
@@ -20,6 +25,7 @@ static NEXT_SERIAL: AtomicU64 = AtomicU64::new(1);
 /// A root or intermediate certificate authority.
 #[derive(Debug)]
 pub struct Authority {
+    name: String,
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
     /// The chain that a leaf sends after its own certificate; empty for a root.
@@ -32,7 +38,12 @@ impl Authority {
         let (params, key) =
             (authority_params(name)?, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?);
         let certificate = params.self_signed(&key)?.pem();
-        Ok(Self { issuer: Issuer::new(params, key), certificate, intermediates: String::new() })
+        Ok(Self {
+            name: name.to_owned(),
+            issuer: Issuer::new(params, key),
+            certificate,
+            intermediates: String::new(),
+        })
     }
 
     /// An authority below this one.
@@ -41,7 +52,12 @@ impl Authority {
             (authority_params(name)?, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?);
         let certificate = params.signed_by(&key, &self.issuer)?.pem();
         let intermediates = format!("{certificate}{}", self.intermediates);
-        Ok(Self { issuer: Issuer::new(params, key), certificate, intermediates })
+        Ok(Self {
+            name: name.to_owned(),
+            issuer: Issuer::new(params, key),
+            certificate,
+            intermediates,
+        })
     }
 
     /// The authority's certificate: the content of a trust store.
