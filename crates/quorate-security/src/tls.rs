@@ -37,6 +37,8 @@ pub use self::name::distinguished_name;
 pub use self::notice::{Expiry, Notice, Severity};
 use self::options::{ClientAuth, Options};
 use self::reload::{Reloading, Stores};
+#[doc(hidden)]
+pub use self::revocation::{RevocationReport, RevocationWatch};
 pub use self::rules::PrincipalRules;
 pub(crate) use self::store::private_key;
 #[doc(hidden)]
@@ -111,6 +113,23 @@ impl ServerTls {
         self.shared.current().checks.poll(chain, Purpose::Client)
     }
 
+    /// Follows the status of a completed handshake's chain, if revocation is checked. It verifies
+    /// the chain again. `peer` names the connection in the log.
+    #[doc(hidden)]
+    pub fn watch_revocation(
+        &self,
+        chain: Option<&[CertificateDer<'_>]>,
+        peer: impl fmt::Display,
+    ) -> Result<Option<Arc<RevocationWatch>>, rustls::Error> {
+        self.shared.watch(chain, Purpose::Client, peer)
+    }
+
+    /// Returns `None` if revocation is not checked, or before the first reload. Does not block.
+    #[doc(hidden)]
+    pub fn revocation_report(&self) -> Option<RevocationReport> {
+        self.shared.revocation_report()
+    }
+
     /// The principal's name, without `User:`, for the chain of a completed handshake; `ANONYMOUS`
     /// without a chain. If no mapping rule applies, the connection must be closed.
     pub fn principal(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<String, SecurityError> {
@@ -167,7 +186,27 @@ impl ClientTls {
     /// Reads the stores, so it blocks. Without a trust store, the system's CAs are trusted. With a
     /// listener's settings, the peers are assumed to have the same `ssl.client.auth`.
     pub fn new(settings: &Settings) -> Result<Self, SecurityError> {
-        let options = Options::read(settings, Purpose::Client)?;
+        Self::build(settings, Options::read(settings, Purpose::Client)?)
+    }
+
+    /// Returns the client for `https:` distribution points, which has the default trust store.
+    ///
+    /// Differs from Kafka: the server's own revocation is not checked. That could need the list
+    /// that is being fetched, and a list has its CA's signature.
+    #[cfg(feature = "http")]
+    fn for_distribution_points() -> Result<Self, SecurityError> {
+        static CLIENT: std::sync::OnceLock<ClientTls> = std::sync::OnceLock::new();
+        if let Some(client) = CLIENT.get() {
+            return Ok(client.clone());
+        }
+        let settings = Settings::default();
+        let mut options = Options::read(&settings, Purpose::Client)?;
+        options.skips_revocation = true;
+        let client = Self::build(&settings, options)?;
+        Ok(CLIENT.get_or_init(|| client).clone())
+    }
+
+    fn build(settings: &Settings, options: Options) -> Result<Self, SecurityError> {
         let verify_host = options.verify_host;
         let builder = options
             .builder(ClientConfig::builder_with_provider, &[X25519, SECP256R1, SECP384R1])?;
@@ -200,6 +239,22 @@ impl ClientTls {
         chain: Option<&[CertificateDer<'_>]>,
     ) -> Poll<Result<(), rustls::Error>> {
         self.shared.current().checks.poll(chain, Purpose::Server)
+    }
+
+    /// See [`ServerTls::watch_revocation`].
+    #[doc(hidden)]
+    pub fn watch_revocation(
+        &self,
+        chain: Option<&[CertificateDer<'_>]>,
+        peer: impl fmt::Display,
+    ) -> Result<Option<Arc<RevocationWatch>>, rustls::Error> {
+        self.shared.watch(chain, Purpose::Server, peer)
+    }
+
+    /// See [`ServerTls::revocation_report`].
+    #[doc(hidden)]
+    pub fn revocation_report(&self) -> Option<RevocationReport> {
+        self.shared.revocation_report()
     }
 
     /// The name to connect with, for a host name or an IP address.

@@ -22,6 +22,7 @@ pub(super) mod id {
     pub(in crate::tls) const KEY_USAGE: &[u8] = &[85, 29, 15];
     pub(in crate::tls) const ALTERNATIVE_NAMES: &[u8] = &[85, 29, 17];
     pub(in crate::tls) const BASIC_CONSTRAINTS: &[u8] = &[85, 29, 19];
+    pub(in crate::tls) const REASON: &[u8] = &[85, 29, 21];
     pub(in crate::tls) const DELTA_LIST: &[u8] = &[85, 29, 27];
     pub(in crate::tls) const ISSUING_POINT: &[u8] = &[85, 29, 28];
     pub(in crate::tls) const NAME_CONSTRAINTS: &[u8] = &[85, 29, 30];

@@ -101,6 +101,7 @@ impl ClientAuth {
 pub(super) struct Options {
     pub(super) purpose: Purpose,
     pub(super) verify_host: bool,
+    pub(super) skips_revocation: bool,
     pub(super) allow_dn_changes: bool,
     pub(super) allow_san_changes: bool,
     pub(super) suites: Vec<SupportedCipherSuite>,
@@ -133,6 +134,7 @@ impl Options {
         Ok(Self {
             purpose,
             verify_host,
+            skips_revocation: false,
             allow_dn_changes: flag(settings, ALLOW_DN_CHANGES, false)?,
             allow_san_changes: flag(settings, ALLOW_SAN_CHANGES, false)?,
             suites,

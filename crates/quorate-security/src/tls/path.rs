@@ -36,6 +36,11 @@ impl<'a> Path<'a> {
         Self(vec![leaf])
     }
 
+    /// Restores a path that was valid at a handshake.
+    pub(super) fn of_validated(certificates: Vec<Certificate<'a>>) -> Self {
+        Self(certificates)
+    }
+
     /// Validates `chain`, which starts with the peer's certificate and whose names link it to
     /// `trusted`.
     pub(super) fn validate(

@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant, SystemTime};
 
 use rustls::CertificateError;
-use rustls::pki_types::{ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::certificate::{Certificate, Purpose};
 use super::explain::Problem;
@@ -17,7 +17,7 @@ use super::identity::Identities;
 use super::notice::{Expiry, ExpiryWatch, Notice, Reminders, Severity};
 use super::options::{ALLOW_DN_CHANGES, ALLOW_SAN_CHANGES, ClientAuth, Options};
 use super::path::Path;
-use super::revocation::{self, Revocation};
+use super::revocation::{ListFile, Revocation, RevocationReport, RevocationWatch, Watches};
 use super::store::{Content, Source};
 use super::trust::Trust;
 use super::verifier::Checks;
@@ -35,6 +35,8 @@ pub(super) struct Reloading<C> {
     stores: Mutex<Stores>,
     current: Mutex<Arc<Current<C>>>,
     build: Box<Build<C>>,
+    watches: Watches,
+    report: Mutex<Option<RevocationReport>>,
 }
 
 /// The configuration for the next connection, and its parts.
@@ -51,7 +53,13 @@ impl<C: 'static> Reloading<C> {
         build: impl Fn(Arc<Identities>, Checks) -> C + Send + Sync + 'static,
     ) -> Arc<Self> {
         let current = Mutex::new(stores.current(&build));
-        Arc::new(Self { stores: Mutex::new(stores), current, build: Box::new(build) })
+        Arc::new(Self {
+            stores: Mutex::new(stores),
+            current,
+            build: Box::new(build),
+            watches: Watches::default(),
+            report: Mutex::default(),
+        })
     }
 
     pub(super) fn current(&self) -> Arc<Current<C>> {
@@ -74,7 +82,31 @@ impl<C: 'static> Reloading<C> {
             let current = stores.current(&self.build);
             *lock(&self.current) = current;
         }
-        std::mem::take(&mut stores.notices)
+        let mut notices = std::mem::take(&mut stores.notices);
+        let report = stores.revocation_report();
+        let standing = report.iter().flat_map(|report| report.problems.clone()).collect();
+        notices.extend(stores.reminders.due(standing, Instant::now()));
+        *lock(&self.report) = report;
+        notices.extend(stores.checks.revocation.iter().flat_map(|it| self.watches.update(it)));
+        notices
+    }
+
+    pub(super) fn revocation_report(&self) -> Option<RevocationReport> {
+        lock(&self.report).clone()
+    }
+
+    pub(super) fn watch(
+        &self,
+        chain: Option<&[CertificateDer<'_>]>,
+        purpose: Purpose,
+        peer: impl std::fmt::Display,
+    ) -> Result<Option<Arc<RevocationWatch>>, rustls::Error> {
+        let checks = &self.current().checks;
+        let (Some(_), Some([leaf, intermediates @ ..])) = (&checks.revocation, chain) else {
+            return Ok(None);
+        };
+        let path = checks.trust.verify(leaf, intermediates, purpose, UnixTime::now())?;
+        Ok(Some(self.watches.add(&path, peer.to_string())))
     }
 
     pub(super) fn check_host(&self, name: &ServerName<'_>) -> Result<(), SecurityError> {
@@ -101,7 +133,9 @@ pub(super) struct Stores {
     presented: bool,
     key_file: Option<Watched>,
     trust_file: Option<Watched>,
-    list_file: Option<Watched>,
+    list_file: Option<ListFile>,
+    /// Why the present content of `list_file` is not in use.
+    list_error: Option<Notice>,
     identities: Arc<Identities>,
     checks: Checks,
     /// Whether this is a node's side that verifies peers, as opposed to a tool's or an HTTPS client's.
@@ -126,17 +160,20 @@ impl Stores {
             key_file: None,
             trust_file: None,
             list_file: None,
+            list_error: None,
             identities: Arc::default(),
             checks: Checks::default(),
             admits_peers: verifies_peers && settings.listener().is_some(),
             reminders: Reminders::default(),
         };
-        if verifies_peers {
+        if verifies_peers && !stores.options.skips_revocation {
             stores.checks.revocation = Revocation::read(settings, &JvmOptions::current())?;
-            if let Some(source) = Source::file(settings, revocation::LOCATION) {
-                stores.list_file =
-                    Some(Watched::open(source, |_, content| stores.load_lists(content))?);
-            }
+            stores.list_file = ListFile::new(settings);
+        }
+        if let (Some(file), Some(revocation)) =
+            (&mut stores.list_file, &mut stores.checks.revocation)
+        {
+            revocation.lists = file.lists().map_err(|problem| problem.about(&file.label))?;
         }
         let source = match Source::trust_store(settings)? {
             None if verifies_peers => {
@@ -206,35 +243,44 @@ impl Stores {
                 self.load_identities(source, content)
             })
         });
-        let mut list_file = self.list_file.take();
-        let new_lists = list_file.as_mut().is_some_and(|file| {
-            file.poll(false, &mut notices, |_, content| self.load_lists(content))
-        });
-        (self.trust_file, self.key_file, self.list_file) = (trust_file, key_file, list_file);
-        let standing = self.revocation_notices();
-        notices.extend(self.reminders.due(standing, Instant::now()));
+        (self.trust_file, self.key_file) = (trust_file, key_file);
         self.notices.append(&mut notices);
+        let new_lists = self.reload_lists();
         new_trust || new_keys || new_lists
     }
 
+    /// Whether the lists in use changed, which they also do when a kept one is no longer needed.
+    fn reload_lists(&mut self) -> bool {
+        let (Some(file), Some(old)) = (&mut self.list_file, &self.checks.revocation) else {
+            return false;
+        };
+        let result = file.lists();
+        self.list_error = result.as_ref().err().map(|problem| not_reloaded(&file.label, problem));
+        let lists = result.unwrap_or_else(|_| old.lists.clone());
+        if !Arc::ptr_eq(&lists, &old.lists) {
+            self.notices.push(reloaded(&file.label));
+        }
+        let own = self.admits_peers.then(|| self.verify(&self.identities).ok()).flatten();
+        let new = old.with_file(lists, own.as_ref());
+        let has_changed = new.list_ids() != old.list_ids();
+        self.checks.revocation = Some(new);
+        has_changed
+    }
+
     /// Also checks this side's own chain, as its peers do. That keeps the usual lists fetched.
-    fn revocation_notices(&self) -> Vec<Notice> {
-        let Some(revocation) = &self.checks.revocation else { return Vec::new() };
-        let mut notices = revocation.refresh(SystemTime::now());
+    fn revocation_report(&self) -> Option<RevocationReport> {
+        let revocation = self.checks.revocation.as_ref()?;
+        let mut report = revocation.refresh(SystemTime::now());
+        report.problems.extend(self.list_error.clone());
         if self.admits_peers
             && let (Ok(path), Some(file)) = (self.verify(&self.identities), &self.key_file)
             && let Poll::Ready(Err(error)) = revocation.check(&path, false)
         {
             let error = rejection(path.leaf(), &error).about(&file.source.label);
-            notices.push(Notice::new(Severity::Error, error));
+            report.problems.push(Notice::new(Severity::Error, error));
         }
-        notices
-    }
-
-    fn load_lists(&mut self, content: &[u8]) -> Result<ExpiryWatch, Problem> {
-        let revocation = self.checks.revocation.clone().unwrap_or_default();
-        self.checks.revocation = Some(revocation.with_file(content)?);
-        Ok(ExpiryWatch::default())
+        report.problems.sort_by_key(|notice| notice.severity() != Severity::Error);
+        Some(report)
     }
 
     fn load_trust(&mut self, source: &Source, content: &[u8]) -> Result<ExpiryWatch, Problem> {
@@ -315,6 +361,15 @@ fn rejection(leaf: &Certificate<'_>, error: &CertificateError) -> Problem {
     Problem::of_certificate(error).after(leaf.described())
 }
 
+fn reloaded(label: &str) -> Notice {
+    Notice::new(Severity::Info, format!("{label}: reloaded"))
+}
+
+fn not_reloaded(label: &str, problem: &Problem) -> Notice {
+    let text = format!("{label}: not reloaded, the old content stays in use: {problem}");
+    Notice::new(Severity::Error, text)
+}
+
 /// One store's source, and what was last read from it.
 struct Watched {
     source: Source,
@@ -358,8 +413,7 @@ impl Watched {
             match content.clone().and_then(|new| Ok((load(&self.source, &new)?, new))) {
                 Ok((expiry, new)) => {
                     (self.expiry, self.in_use, self.rejected, changed) = (expiry, new, None, true);
-                    let text = format!("{}: reloaded", self.source.label);
-                    notices.push(Notice::new(Severity::Info, text));
+                    notices.push(reloaded(&self.source.label));
                 }
                 Err(problem) => notices.extend(self.reject(content, problem)),
             }
@@ -372,10 +426,9 @@ impl Watched {
         let tried = Instant::now();
         let last = self.rejected.take().filter(|last| last.problem == problem);
         let recent = last.map(|last| last.reported).filter(|at| at.elapsed() < REPEAT_ERROR);
-        let text =
-            format!("{}: not reloaded, the old content stays in use: {problem}", self.source.label);
+        let notice = not_reloaded(&self.source.label, &problem);
         self.rejected =
             Some(Rejected { content, problem, tried, reported: recent.unwrap_or(tried) });
-        recent.is_none().then(|| Notice::new(Severity::Error, text))
+        recent.is_none().then_some(notice)
     }
 }

@@ -1,10 +1,13 @@
 //! Revocation checking with lists from a file and from distribution points.
 //!
 //! As in Java, each certificate below the trusted one needs a current list from its issuer. A
-//! certificate whose status is unknown is refused.
+//! certificate whose status is unknown is refused, but only a revoked one loses its connections.
 
+mod entries;
 mod fetch;
+mod file;
 mod list;
+mod watch;
 
 use std::sync::Arc;
 use std::task::Poll;
@@ -14,15 +17,19 @@ use rustls::CertificateError;
 use x509_parser::extensions::{DistributionPointName, GeneralName, ParsedExtension};
 
 use self::fetch::Fetcher;
+pub(super) use self::file::ListFile;
+use self::file::Lists;
 use self::list::{List, Status};
+pub use self::watch::RevocationWatch;
+pub(super) use self::watch::Watches;
 use super::certificate::{Certificate, id};
 use super::explain::Problem;
-use super::notice::Notice;
+use super::notice::{Notice, Severity};
 use super::options::flag;
 use super::path::Path;
 use crate::{JvmOptions, SecurityError, Settings};
 
-pub(super) const LOCATION: &str = "quorate.ssl.crl.location";
+const LOCATION: &str = "quorate.ssl.crl.location";
 const FETCH: &str = "quorate.ssl.crl.fetch.enable";
 /// The most URLs that one certificate can cause to be fetched.
 const MAX_URLS: usize = 4;
@@ -32,8 +39,22 @@ const MAX_CAS_WITHOUT_USAGE: usize = 2;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Revocation {
     /// The lists of the file.
-    lists: Vec<Arc<List>>,
+    pub(super) lists: Lists,
+    /// Earlier lists of the file that the own chain still needs.
+    kept: Vec<Arc<List>>,
     fetcher: Option<Arc<Fetcher>>,
+}
+
+/// The state of the revocation lists of a listener or a connector, as of the last reload.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct RevocationReport {
+    /// The warnings and errors in the log that still apply, errors first.
+    pub problems: Vec<Notice>,
+    /// The earliest next update among the lists of the file.
+    pub file_next_update: Option<SystemTime>,
+    /// The earliest next update among the lists of the distribution points that respond.
+    pub fetched_next_update: Option<SystemTime>,
 }
 
 /// A distribution point of a certificate.
@@ -54,13 +75,33 @@ impl Revocation {
         let fetches = flag(settings, FETCH, checks && is_true("com.sun.security.enableCRLDP"))?;
         let has_file = settings.get(LOCATION).is_some_and(|path| !path.is_empty());
         let fetcher = fetches.then(|| Arc::new(Fetcher::new(jvm)));
-        Ok((checks || fetches || has_file).then(|| Self { lists: Vec::new(), fetcher }))
+        Ok((checks || fetches || has_file).then(|| Self { fetcher, ..Self::default() }))
     }
 
-    /// Replaces the lists of the file.
-    pub(super) fn with_file(&self, content: &[u8]) -> Result<Self, Problem> {
-        let lists = List::parse_all(content)?.into_iter().map(Arc::new).collect();
-        Ok(Self { lists, fetcher: self.fetcher.clone() })
+    /// Replaces the lists of the file. If they lack a usable one for a certificate of the `own`
+    /// path, the previous lists of its CA stay until they expire: peers usually have the same CA.
+    pub(super) fn with_file(&self, lists: Lists, own: Option<&Path<'_>>) -> Self {
+        let mut kept = Vec::new();
+        for (issuer, certificate) in own.iter().flat_map(|path| path.links()) {
+            let status = |lists: &[Arc<List>]| status_in_file(lists, issuer, certificate);
+            let admits = |lists: &&[Arc<List>]| status(lists) == Some(Status::Valid);
+            if matches!(status(&lists), None | Some(Status::Unknown(_)))
+                && let Some(previous) = [&self.lists[..], &self.kept[..]].into_iter().find(admits)
+            {
+                let name = certificate.issuer_name();
+                kept.extend(previous.iter().filter(|list| list.issuer == name).cloned());
+            }
+        }
+        // Two CAs of a path can have the same name.
+        kept.sort_by_key(|list| list.id);
+        kept.dedup_by_key(|list| list.id);
+        Self { lists, kept, fetcher: self.fetcher.clone() }
+    }
+
+    /// Identifies the lists in use, to detect a change.
+    pub(super) fn list_ids(&self) -> Vec<u64> {
+        let fetched = self.fetcher.as_deref().map(Fetcher::lists).unwrap_or_default();
+        self.lists.iter().chain(&self.kept).chain(&fetched).map(|list| list.id).collect()
     }
 
     pub(super) fn fetches(&self) -> bool {
@@ -90,25 +131,29 @@ impl Revocation {
                 },
                 false => Status::Unknown("its CA lacks the key usage cRLSign".to_owned()),
             };
-            let about = |cause: &str| match std::ptr::eq(certificate, path.leaf()) {
-                true => cause.to_owned(),
-                false => format!("is under {:?}, which {cause}", certificate.subject()),
-            };
             let problem = match status {
                 Status::Valid => continue,
-                Status::Revoked => Problem::new(about("is revoked"), "issue a new one"),
+                Status::Revoked => revoked(),
                 Status::Unknown(reason) => Problem::new(
-                    about(&format!("has an unknown revocation status, because {reason}")),
+                    format!("has an unknown revocation status, because {reason}"),
                     format!(
-                        "publish a current list of {:?} at an http: distribution point, or add it \
-                         to {LOCATION}",
+                        "publish a current list of {:?} at an http: or https: distribution point, \
+                         or add it to {LOCATION}",
                         issuer.subject()
                     ),
                 ),
             };
-            return Poll::Ready(Err(problem.into()));
+            return Poll::Ready(Err(within(path, certificate, problem).into()));
         }
         result
+    }
+
+    /// Looks for a revoked certificate, also below one whose status is unknown.
+    fn find_revoked(&self, path: &Path<'_>) -> Option<Problem> {
+        let (_, certificate) = path.links().find(|(issuer, certificate)| {
+            self.status(issuer, certificate, false) == Poll::Ready(Status::Revoked)
+        })?;
+        Some(within(path, certificate, revoked()))
     }
 
     /// Any list can revoke a certificate. The file stands in for a point that is unreachable.
@@ -119,19 +164,13 @@ impl Revocation {
         may_connect: bool,
     ) -> Poll<Status> {
         let (points, now) = (points(certificate), SystemTime::now());
-        let mut status = Status::Unknown(match self.fetcher {
-            Some(_) => "it has no usable distribution point".to_owned(),
-            None => format!("there is no list of its CA, and {FETCH} is false"),
+        let in_file = status_in_file(self.lists.iter().chain(&self.kept), issuer, certificate);
+        let mut status = in_file.unwrap_or_else(|| {
+            Status::Unknown(match self.fetcher {
+                Some(_) => "it has no usable distribution point".to_owned(),
+                None => format!("there is no list of its CA, and {FETCH} is false"),
+            })
         });
-        // A certificate without a distribution point has the implied one of its issuer's name.
-        let mut names: Vec<_> = points.iter().flat_map(|point| point.names).cloned().collect();
-        if certificate.extension(id::DISTRIBUTION_POINTS).is_none() {
-            names.push(GeneralName::DirectoryName(certificate.0.issuer().clone()));
-        }
-        let name = certificate.issuer_name();
-        for list in self.lists.iter().filter(|list| list.issuer == name) {
-            status = status.and(list.status(issuer, certificate, &names, now));
-        }
         let Some(fetcher) = self.fetcher.as_ref().filter(|_| status != Status::Revoked) else {
             return Poll::Ready(status);
         };
@@ -157,22 +196,70 @@ impl Revocation {
         Poll::Ready(status)
     }
 
-    /// Starts the refreshes that are due, and returns everything that is wrong with the lists.
-    pub(super) fn refresh(&self, now: SystemTime) -> Vec<Notice> {
+    /// Starts the refreshes that are due, and reports everything that is wrong with the lists.
+    pub(super) fn refresh(&self, now: SystemTime) -> RevocationReport {
+        let mut problems = Vec::from_iter(self.kept.iter().map(|list| {
+            let text = format!(
+                "{LOCATION}: the file has no usable revocation list of {:?}, which this node's own \
+                 certificate needs, so the previous list stays in use until it expires or the node \
+                 restarts; add a current list of that CA",
+                list.issuer_text
+            );
+            Notice::new(Severity::Error, text)
+        }));
+        problems.extend(self.lists.iter().filter_map(|list| list.ignored(LOCATION)));
+        problems.dedup();
+        let in_file = Vec::from_iter(latest(&self.lists).chain(latest(&self.kept)));
         // An operator needs days to replace a file, but a CA publishes shortly before the expiry.
-        let in_file =
-            self.lists.iter().filter(|list| !self.lists.iter().any(|it| it.replaces(list)));
-        let mut notices = Vec::from_iter(in_file.filter_map(|it| it.expiry(LOCATION, 4, now)));
-        for (url, result) in self.fetcher.iter().flat_map(Fetcher::refresh) {
-            notices.extend(match result {
-                Ok(list) => list.expiry(&url, 20, now),
+        problems.extend(in_file.iter().filter_map(|list| list.expiry(LOCATION, 4, now)));
+        let fetched = self.fetcher.as_deref().map(Fetcher::refresh).unwrap_or_default();
+        for (url, result) in &fetched {
+            problems.extend(match result {
+                Ok(list) => list.ignored(url).or_else(|| list.expiry(url, 20, now)),
                 Err(reason) => Some(Notice::warning(format!(
                     "{reason}; peers that depend on this revocation list are refused until it is \
                      available, unless {LOCATION} has one"
                 ))),
             });
         }
-        notices
+        let fetched = fetched.iter().flat_map(|(_, result)| result);
+        RevocationReport {
+            problems,
+            file_next_update: in_file.iter().filter_map(|list| list.next_update()).min(),
+            fetched_next_update: fetched.filter_map(|list| list.next_update()).min(),
+        }
+    }
+}
+
+fn latest(lists: &[Arc<List>]) -> impl Iterator<Item = &Arc<List>> {
+    lists.iter().filter(|list| !lists.iter().any(|it| it.replaces(list)))
+}
+
+/// Returns `None` if no list is from the certificate's CA.
+fn status_in_file<'a>(
+    lists: impl IntoIterator<Item = &'a Arc<List>>,
+    issuer: &Certificate<'_>,
+    certificate: &Certificate<'_>,
+) -> Option<Status> {
+    // A certificate without a distribution point has the implied one of its issuer's name.
+    let mut names: Vec<_> = points(certificate).iter().flat_map(|it| it.names).cloned().collect();
+    if certificate.extension(id::DISTRIBUTION_POINTS).is_none() {
+        names.push(GeneralName::DirectoryName(certificate.0.issuer().clone()));
+    }
+    let (name, now) = (certificate.issuer_name(), SystemTime::now());
+    let lists = lists.into_iter().filter(|list| list.issuer == name);
+    lists.map(|list| list.status(issuer, certificate, &names, now)).reduce(Status::and)
+}
+
+fn revoked() -> Problem {
+    Problem::new("is revoked", "issue a new one")
+}
+
+/// Turns a problem with any certificate of a path into one with the peer's certificate.
+fn within<'a>(path: &Path<'a>, certificate: &Certificate<'a>, problem: Problem) -> Problem {
+    match std::ptr::eq(certificate, path.leaf()) {
+        true => problem,
+        false => problem.after(format!("is under {:?}, which", certificate.subject())),
     }
 }
 

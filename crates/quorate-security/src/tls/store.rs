@@ -93,19 +93,6 @@ impl Source {
         Self::new(settings, "ssl.truststore", &["ssl.truststore.certificates"])
     }
 
-    /// The file that `key` names, which has no password.
-    pub(super) fn file(settings: &Settings, key: &str) -> Option<Self> {
-        let path = settings.get(key).filter(|path| !path.is_empty())?;
-        let label = format!("{}={path}", settings.full_key(key));
-        let password = Password { key: String::new(), value: None };
-        Some(Self {
-            label,
-            origin: Origin::File(path.into()),
-            key_password: password.clone(),
-            password,
-        })
-    }
-
     fn new(
         settings: &Settings,
         store: &str,
@@ -164,10 +151,7 @@ impl Source {
                 Some(Ok(values)) => Ok(lines(values.iter().map(Secret::expose))),
                 Some(Err(reason)) => Err(Problem::new(reason, "no restart is needed")),
             },
-            Origin::File(path) => read_file(path).map_err(|error| {
-                let next_step = "check the path, and that this user may read it";
-                Problem::new(format!("cannot read the file: {error}"), next_step)
-            }),
+            Origin::File(path) => read_file(path).map_err(unreadable),
         }
     }
 
@@ -229,13 +213,24 @@ fn lines<'a>(values: impl Iterator<Item = &'a str>) -> Content {
     Content::new(values.flat_map(|value| value.bytes().chain([b'\n'])).collect())
 }
 
-pub(super) fn read_file(path: &Path) -> io::Result<Content> {
+pub(super) fn unreadable(error: io::Error) -> Problem {
+    let next_step = "check the path, and that this user may read it";
+    Problem::new(format!("cannot read the file: {error}"), next_step)
+}
+
+/// Returns the file and its size.
+pub(super) fn open_file(path: &Path) -> io::Result<(File, usize)> {
     // Opening a named pipe could block forever.
     let metadata = fs::metadata(path)?;
     if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
         return Err(io::Error::other("not a regular file of at most 16 MiB"));
     }
-    let mut content = Content::new(Vec::with_capacity(metadata.len().try_into().unwrap_or(0)));
-    File::open(path)?.take(MAX_FILE_BYTES).read_to_end(&mut content)?;
+    Ok((File::open(path)?, metadata.len().try_into().unwrap_or(0)))
+}
+
+fn read_file(path: &Path) -> io::Result<Content> {
+    let (file, size) = open_file(path)?;
+    let mut content = Content::new(Vec::with_capacity(size));
+    file.take(MAX_FILE_BYTES).read_to_end(&mut content)?;
     Ok(content)
 }

@@ -2,7 +2,7 @@
 //! their content with Java.
 
 use quorate_security::tls::Severity;
-use quorate_testkit::pki::{Authority, Identity, Leaf, replace_file};
+use quorate_testkit::pki::{Authority, Identity, Leaf, ListKind, list_pem, replace_file};
 
 use super::*;
 
@@ -127,4 +127,82 @@ fn an_unusable_point_in_the_own_chain_is_named_without_a_request() {
     let own = ca.sign(&Leaf::new("node").listed_at("ldap://127.0.0.1:1/")).unwrap();
     let found = notices(&server(&side(&own, &ca, &[("quorate.ssl.crl.fetch.enable", "true")])));
     assert!(matches!(&found[..], [(Severity::Error, it)] if it.contains("no usable distribution")));
+}
+
+#[test]
+fn the_list_of_the_own_ca_outlives_a_file_without_a_usable_one() {
+    let [ca, namesake, other] = ["ca", "ca", "other"].map(|name| Authority::new(name).unwrap());
+    let [own, stolen, guest] = [&ca, &ca, &other].map(|ca| ca.issue("a").unwrap());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let write = |lists: [&str; 2]| std::fs::write(&file, lists.concat()).unwrap();
+    let list = |ca: &Authority, revoked: &[&Identity]| ca.revocation_list(revoked, -1..24).unwrap();
+    write([&list(&ca, &[&stolen]), &list(&other, &[])]);
+    let trusted = [ca.pem(), other.pem()].concat();
+    let more =
+        [(LOCATION, file.path().to_str().unwrap()), ("ssl.truststore.certificates", &trusted)];
+    let node = server(&side(&own, &ca, &more));
+    let connect_as = |identity| connect(&tool(&side(identity, &ca, &[])), &node);
+    connect_as(&guest).unwrap();
+
+    for unusable in ["", &list(&namesake, &[]), &ca.revocation_list(&[], -9..-1).unwrap()] {
+        write([unusable, &list(&other, &[&guest])]);
+        node.reload();
+        let problem = node.revocation_report().unwrap().problems.remove(0);
+        assert!(problem.severity() == Severity::Error && problem.to_string().contains("stays in"));
+        connect_as(&own).unwrap();
+        assert_fails(connect_as(&stolen), &["is revoked"]);
+        assert_fails(connect_as(&guest), &["is revoked"]);
+    }
+    write([&list(&ca, &[]), ""]);
+    node.reload();
+    assert_eq!(node.revocation_report().unwrap().problems, []);
+    connect_as(&stolen).unwrap();
+    assert_fails(connect_as(&guest), &["no list of its CA"]);
+}
+
+#[test]
+fn a_delta_list_only_revokes_and_an_indirect_one_is_reported() {
+    let ca = Authority::new("ca").unwrap();
+    let [own, other] = ["node", "peer"].map(|name| ca.issue(name).unwrap());
+    let base = ca.revocation_list(&[], -1..24).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let start = |base: &str, kind| {
+        std::fs::write(&file, list_pem(&ca.special_list(&[&other], kind).unwrap()) + base).unwrap();
+        server(&side(&own, &ca, &[(LOCATION, file.path().to_str().unwrap())]))
+    };
+    let [good, revoked] = [&own, &other].map(|identity| tool(&side(identity, &ca, &[])));
+    let node = start(&base, ListKind::Delta);
+    assert_eq!(notices(&node), []);
+    connect(&good, &node).unwrap();
+    assert_fails(connect(&revoked, &node), &["is revoked"]);
+    assert_fails(connect(&good, &start("", ListKind::Delta)), &["is a delta"]);
+    let found = notices(&start(&base, ListKind::Indirect));
+    assert!(matches!(&found[..], [(Severity::Warning, it)] if it.contains("is ignored")));
+}
+
+#[test]
+fn a_watch_finds_a_revocation_below_a_ca_of_unknown_status_and_after_a_late_start() {
+    let root = Authority::new("root").unwrap();
+    let ca = root.intermediate("ca").unwrap();
+    let [own, other] = ["node", "peer"].map(|name| ca.issue(name).unwrap());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, ca.revocation_list(&[&other], -1..24).unwrap()).unwrap();
+    let node = server(&side(&own, &root, &[(LOCATION, file.path().to_str().unwrap())]));
+    node.reload();
+    let watches = [own, other].map(|identity| {
+        let blocks = pem::parse_many(identity.chain_pem()).unwrap().into_iter();
+        let chain: Vec<_> = blocks.map(|block| block.into_contents().into()).collect();
+        node.watch_revocation(Some(&chain), "address").unwrap().unwrap()
+    });
+    assert!(matches!(&notices(&node)[..], [(_, it)] if it.contains("\"CN=peer\" is revoked")));
+    assert_eq!(watches.map(|it| it.check(std::task::Waker::noop()).is_ok()), [true, false]);
+}
+
+#[test]
+fn the_path_of_a_file_point_is_percent_decoded() {
+    let (dir, ca) = (tempfile::tempdir().unwrap(), Authority::new("ca").unwrap());
+    std::fs::write(dir.path().join("a b"), ca.revocation_list(&[], -1..24).unwrap()).unwrap();
+    let leaf = Leaf::new("node").listed_at(&format!("file://{}/a%20b", dir.path().display()));
+    let pairs = side(&ca.sign(&leaf).unwrap(), &ca, &[("quorate.ssl.crl.fetch.enable", "true")]);
+    assert_eq!(start(&pairs).unwrap(), "CN=node");
 }

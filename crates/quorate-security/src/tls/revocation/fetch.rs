@@ -1,21 +1,25 @@
 //! The lists of distribution points. Each request has a thread, so nothing here blocks.
+//!
+//! All listeners and connectors of a process share the requests for a URL.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use percent_encoding::percent_decode_str;
+
+use super::file::{self, Lists};
 use super::list::List;
 use crate::JvmOptions;
 use crate::tls::reload::lock;
-use crate::tls::store;
 
 /// As in Java, a list counts only for this long after its distribution point has confirmed it.
 const MAX_AGE: Duration = Duration::from_secs(30);
 /// Early enough that no handshake waits for a list in use.
 const REFRESH: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_secs(3);
-/// A list that no handshake has needed for this long is dropped.
+/// A list that no connection has needed for this long is dropped.
 const UNUSED: Duration = Duration::from_secs(86_400);
 /// How long a handshake waits for a list that the file can stand in for.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -27,30 +31,39 @@ type Outcome = Result<Arc<List>, String>;
 
 #[derive(Debug)]
 pub(super) struct Fetcher {
-    entries: Mutex<BTreeMap<String, Entry>>,
+    entries: Mutex<BTreeMap<String, Subscription>>,
     /// The limits on connecting and on reading.
     timeouts: [Duration; 2],
 }
 
 #[derive(Debug)]
+struct Subscription {
+    entry: Arc<Mutex<Entry>>,
+    used: Instant,
+}
+
+#[derive(Debug, Default)]
 struct Entry {
     last_success: Option<(Instant, Fetched)>,
     /// The failure of the latest request.
     failure: Option<(Instant, String)>,
     /// The start of the request that is in progress.
     started: Option<Instant>,
-    used: Instant,
 }
 
 #[derive(Debug, Clone)]
 struct Fetched {
-    list: Arc<List>,
+    /// Only the first one counts.
+    lists: Lists,
     last_modified: Option<String>,
 }
 
 pub(super) fn is_supported(url: &str) -> bool {
-    let scheme = url.split(':').next().unwrap_or_default();
-    scheme.eq_ignore_ascii_case("http") || url.starts_with("file:/")
+    has_scheme(url, "http") || has_scheme(url, "https") || url.starts_with("file:/")
+}
+
+fn has_scheme(url: &str, scheme: &str) -> bool {
+    url.split_once(':').is_some_and(|(it, _)| it.eq_ignore_ascii_case(scheme))
 }
 
 impl Fetcher {
@@ -61,70 +74,88 @@ impl Fetcher {
     }
 
     /// Returns the list at `url`, or why it is unavailable. Without `may_connect`, it stays pending
-    /// as long as no other call has started a request.
-    pub(super) fn get(self: &Arc<Self>, url: &str, may_connect: bool) -> Poll<Outcome> {
+    /// as long as no other call has started a request, and displaces no other list.
+    pub(super) fn get(&self, url: &str, may_connect: bool) -> Poll<Outcome> {
         let (mut entries, now) = (lock(&self.entries), Instant::now());
         if entries.is_empty() && !may_connect {
             return Poll::Pending;
         }
         if entries.len() >= MAX_LISTS && !entries.contains_key(url) {
-            let idle = entries.iter().filter(|(_, entry)| entry.started.is_none());
+            let idle =
+                entries.iter().filter(|(_, it)| may_connect && lock(&it.entry).started.is_none());
             let Some((oldest, _)) = idle.min_by_key(|(_, entry)| entry.used) else {
                 return Poll::Pending;
             };
             let oldest = oldest.clone();
             entries.remove(&oldest);
         }
-        let empty = Entry { last_success: None, failure: None, started: None, used: now };
-        let entry = entries.entry(url.to_owned()).or_insert(empty);
-        entry.used = now;
-        self.start_if_due(url, entry, now);
-        entry.outcome(now)
+        let subscribe = || Subscription { entry: Entry::shared(url), used: now };
+        let subscription = entries.entry(url.to_owned()).or_insert_with(subscribe);
+        subscription.used = now;
+        self.poll(url, &subscription.entry)
     }
 
     /// Returns the last list from `url`, however old it is.
     pub(super) fn last(&self, url: &str) -> Option<Arc<List>> {
-        Some(lock(&self.entries).get(url)?.last_success.as_ref()?.1.list.clone())
+        lock(&lock(&self.entries).get(url)?.entry).last()
+    }
+
+    /// Returns the last list from each URL.
+    pub(super) fn lists(&self) -> Vec<Arc<List>> {
+        lock(&self.entries).values().filter_map(|it| lock(&it.entry).last()).collect()
     }
 
     pub(super) fn is_slow(&self, url: &str) -> bool {
-        let started = lock(&self.entries).get(url).and_then(|entry| entry.started);
+        let started = lock(&self.entries).get(url).and_then(|it| lock(&it.entry).started);
         started.is_some_and(|started| started.elapsed() >= PATIENCE)
     }
 
     /// Starts the requests that are due, and returns the outcome for each URL that has one.
-    pub(super) fn refresh(self: &Arc<Self>) -> Vec<(String, Outcome)> {
-        let (mut entries, now) = (lock(&self.entries), Instant::now());
-        entries.retain(|_, entry| entry.started.is_some() || now - entry.used < UNUSED);
-        let outcomes = entries.iter_mut().filter_map(|(url, entry)| {
-            self.start_if_due(url, entry, now);
-            let Poll::Ready(outcome) = entry.outcome(now) else { return None };
+    pub(super) fn refresh(&self) -> Vec<(String, Outcome)> {
+        let mut entries = lock(&self.entries);
+        entries.retain(|_, it| it.used.elapsed() < UNUSED);
+        let outcomes = entries.iter().filter_map(|(url, it)| {
+            let Poll::Ready(outcome) = self.poll(url, &it.entry) else { return None };
             Some((url.clone(), outcome))
         });
         outcomes.collect()
     }
 
-    fn start_if_due(self: &Arc<Self>, url: &str, entry: &mut Entry, now: Instant) {
+    /// Starts a request if one is due.
+    fn poll(&self, url: &str, shared: &Arc<Mutex<Entry>>) -> Poll<Outcome> {
+        let (mut entry, now) = (lock(shared), Instant::now());
         if !entry.is_due(now) {
-            return;
+            return entry.outcome(now);
         }
-        let (fetcher, url) = (self.clone(), url.to_owned());
+        let (shared, url, timeouts) = (shared.clone(), url.to_owned(), self.timeouts);
         let known = entry.last_success.as_ref().map(|(_, fetched)| fetched.clone());
         let request = move || {
-            let result = fetch(&url, known, fetcher.timeouts);
+            let result = fetch(&url, known, timeouts);
             let result = result.map_err(|cause| format!("cannot fetch {url:?}: {cause}"));
-            if let Some(entry) = lock(&fetcher.entries).get_mut(&url) {
-                entry.finish(result, Instant::now());
-            }
+            lock(&shared).finish(result, Instant::now());
         };
         entry.started = Some(now);
         if let Err(error) = std::thread::Builder::new().name("quorate-crl".into()).spawn(request) {
             entry.finish(Err(format!("no thread can fetch its list: {error}")), now);
         }
+        entry.outcome(now)
     }
 }
 
 impl Entry {
+    fn shared(url: &str) -> Arc<Mutex<Self>> {
+        static IN_USE: Mutex<BTreeMap<String, Weak<Mutex<Entry>>>> = Mutex::new(BTreeMap::new());
+        let mut in_use = lock(&IN_USE);
+        in_use.retain(|_, entry| entry.strong_count() > 0);
+        let entry = in_use.get(url).and_then(Weak::upgrade).unwrap_or_default();
+        in_use.insert(url.to_owned(), Arc::downgrade(&entry));
+        entry
+    }
+
+    fn last(&self) -> Option<Arc<List>> {
+        Some(self.last_success.as_ref()?.1.lists[0].clone())
+    }
+
     fn is_due(&self, now: Instant) -> bool {
         self.started.is_none()
             && match (&self.failure, &self.last_success) {
@@ -146,7 +177,7 @@ impl Entry {
     fn outcome(&self, now: Instant) -> Poll<Outcome> {
         match (&self.last_success, &self.failure) {
             (Some((at, fetched)), _) if now - *at < MAX_AGE => {
-                Poll::Ready(Ok(fetched.list.clone()))
+                Poll::Ready(Ok(fetched.lists[0].clone()))
             }
             (_, Some((at, reason))) if now - *at < 2 * MAX_AGE => Poll::Ready(Err(reason.clone())),
             _ => Poll::Pending,
@@ -167,7 +198,8 @@ fn timeout(text: &str) -> Option<Duration> {
 fn fetch(url: &str, known: Option<Fetched>, timeouts: [Duration; 2]) -> Result<Fetched, String> {
     let (content, last_modified) = match url.strip_prefix("file:") {
         Some(path) => {
-            (store::read_file(path.as_ref()).map_err(|it| it.to_string())?.to_vec(), None)
+            let path = percent_decode_str(path).decode_utf8_lossy().into_owned();
+            (file::read(path.as_ref()).map_err(|it| it.to_string())?, None)
         }
         None => {
             let since = known.as_ref().and_then(|known| known.last_modified.as_deref());
@@ -177,8 +209,8 @@ fn fetch(url: &str, known: Option<Fetched>, timeouts: [Duration; 2]) -> Result<F
             }
         }
     };
-    let mut lists = List::parse_all(&content).map_err(|_| "it is not a revocation list")?;
-    Ok(Fetched { list: Arc::new(lists.swap_remove(0)), last_modified })
+    let lists = file::parse(content).map_err(|_| "it is not a revocation list")?;
+    Ok(Fetched { lists, last_modified })
 }
 
 /// A body and its Last-Modified header, or `None` if it has not changed.
@@ -186,13 +218,28 @@ type Download = Option<(Vec<u8>, Option<String>)>;
 
 #[cfg(feature = "http")]
 fn download(url: &str, since: Option<&str>, timeouts: [Duration; 2]) -> Result<Download, String> {
-    let [connect, read] = timeouts;
-    let agent = crate::http::agent(None, connect, connect + read);
-    let mut request = agent.get(url).config().max_redirects(5).build().header("Accept", "*/*");
+    use std::io::Read;
+
+    use crate::tls::ClientTls;
+    use crate::tls::store::MAX_FILE_BYTES;
+
+    let ([connect, read], is_https) = (timeouts, has_scheme(url, "https"));
+    let tls = is_https.then(ClientTls::for_distribution_points).transpose();
+    let agent = crate::http::agent(tls.map_err(|it| it.to_string())?, connect, connect + read);
+    let request = agent.get(url).config().max_redirects(5).https_only(is_https);
+    let mut request = request.build().header("Accept", "*/*");
     if let Some(since) = since {
         request = request.header("If-Modified-Since", since);
     }
-    let describe = |error: ureq::Error| error.to_string().escape_debug().to_string();
+    let describe = |error: ureq::Error| {
+        if let ureq::Error::Io(error) = &error
+            && let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref())
+        {
+            let cause = crate::tls::explain(error);
+            return format!("with -Djavax.net.ssl.trustStore or the system's CAs, {cause}");
+        }
+        error.to_string().escape_debug().to_string()
+    };
     let mut response = request.call().map_err(describe)?;
     match response.status().as_u16() {
         200 => {}
@@ -201,8 +248,13 @@ fn download(url: &str, since: Option<&str>, timeouts: [Duration; 2]) -> Result<D
     }
     let header = response.headers().get("Last-Modified");
     let last_modified = header.and_then(|value| value.to_str().ok()).map(str::to_owned);
-    let body = response.body_mut().with_config().limit(store::MAX_FILE_BYTES).read_to_vec();
-    Ok(Some((body.map_err(describe)?, last_modified)))
+    // A buffer that grows would leave as much again with the allocator.
+    let size = response.body().content_length().unwrap_or(MAX_FILE_BYTES).min(MAX_FILE_BYTES);
+    let mut body = Vec::with_capacity(size.try_into().unwrap_or(0));
+    // The reader fails once it has reached its limit, even at the end of the body.
+    let mut reader = response.body_mut().with_config().limit(MAX_FILE_BYTES + 1).reader();
+    reader.read_to_end(&mut body).map_err(|error| describe(error.into()))?;
+    Ok(Some((body, last_modified)))
 }
 
 #[cfg(not(feature = "http"))]
@@ -223,15 +275,15 @@ mod tests {
     #[test]
     fn a_list_outlives_a_failed_refresh_only_as_long_as_in_java() {
         let pem = Authority::new("ca").unwrap().revocation_list(&[], 0..24).unwrap();
-        let list = Arc::new(List::parse_all(pem.as_bytes()).unwrap().remove(0));
+        let lists = file::parse(pem.into()).unwrap();
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let state = |entry: &Entry, seconds| {
             (entry.is_due(at(seconds)), entry.outcome(at(seconds)).map(|it| it.is_ok()))
         };
-        let mut entry = Entry { last_success: None, failure: None, started: None, used: start };
+        let mut entry = Entry::default();
         assert_eq!(state(&entry, 0), (true, Poll::Pending));
-        entry.finish(Ok(Fetched { list, last_modified: None }), start);
+        entry.finish(Ok(Fetched { lists, last_modified: None }), start);
         assert_eq!(state(&entry, 14), (false, Poll::Ready(true)));
         assert_eq!(state(&entry, 15), (true, Poll::Ready(true)));
         assert_eq!(state(&entry, 30), (true, Poll::Pending));
@@ -247,17 +299,18 @@ mod tests {
         let ca = Authority::new("ca").unwrap();
         let [good, revoked] = ["a", "b"].map(|it| ca.sign(&Leaf::new(it).listed_at(URL)).unwrap());
         let list = ca.revocation_list(&[&revoked], -1..24).unwrap();
-        let list = Arc::new(List::parse_all(list.as_bytes()).unwrap().remove(0));
+        let lists = file::parse(list.into()).unwrap();
         // The last list is too old to admit anybody, and a request has been in progress since then.
         let long_ago = Instant::now() - MAX_AGE;
-        let last_success = Some((long_ago, Fetched { list, last_modified: None }));
-        let entry = Entry { last_success, failure: None, started: Some(long_ago), used: long_ago };
+        let last_success = Some((long_ago, Fetched { lists, last_modified: None }));
+        let entry = Entry { last_success, failure: None, started: Some(long_ago) };
+        let entry = Subscription { entry: Arc::new(entry.into()), used: long_ago };
         let fetcher = Arc::new(Fetcher::new(&JvmOptions::default()));
         lock(&fetcher.entries).insert(URL.to_owned(), entry);
 
-        let alone = Revocation { lists: Vec::new(), fetcher: Some(fetcher) };
+        let alone = Revocation { fetcher: Some(fetcher), ..Revocation::default() };
         let older = ca.revocation_list(&[], -2..24).unwrap();
-        let with_file = alone.with_file(older.as_bytes()).unwrap();
+        let with_file = alone.with_file(file::parse(older.into()).unwrap(), None);
         let der = |text: &str| pem::parse(text).unwrap().into_contents().into();
         let trust = Trust::new(vec![der(ca.pem())]).unwrap();
         let admits = |revocation: &Revocation, peer: &Identity| {

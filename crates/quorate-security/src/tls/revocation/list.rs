@@ -2,18 +2,19 @@
 
 use std::collections::HashMap;
 use std::sync::Mutex;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
 
-use x509_parser::asn1_rs::{Any, FromDer, Tag};
+use x509_parser::asn1_rs::FromDer;
 use x509_parser::extensions::{DistributionPointName, GeneralName, ParsedExtension};
 use x509_parser::revocation_list::CertificateRevocationList;
 
+use super::entries::{self, Entries};
 use crate::tls::certificate::{Certificate, id, time};
-use crate::tls::explain::Problem;
 use crate::tls::name::{self, Canonical};
 use crate::tls::notice::{Notice, Severity};
 use crate::tls::reload::lock;
-use crate::tls::signature;
+use crate::tls::signature::{self, Scheme};
 
 /// Java's allowance for clocks that differ.
 const CLOCK_SKEW: Duration = Duration::from_secs(15 * 60);
@@ -40,16 +41,19 @@ impl Status {
     }
 }
 
-pub(super) struct List {
+pub(in crate::tls) struct List {
+    /// Unique in this process.
+    pub(super) id: u64,
     pub(super) issuer: Canonical,
-    issuer_text: String,
+    pub(super) issuer_text: String,
     key_id: Option<Vec<u8>>,
     this_update: SystemTime,
     /// The time and its text.
     next_update: Option<(SystemTime, String)>,
     scope: Scope,
-    /// The time from which each serial number is revoked.
-    revoked: HashMap<Vec<u8>, SystemTime>,
+    has_supported_algorithm: bool,
+    entries: Entries,
+    /// Kept whole, because the key that has signed it may first be seen in a peer's chain.
     der: Vec<u8>,
     /// Whether each key has signed the list, because a large list takes long to hash.
     signers: Mutex<HashMap<Vec<u8>, bool>>,
@@ -63,42 +67,23 @@ struct Scope {
     omits_cas: bool,
     omits_peers: bool,
     omits_reasons: bool,
-    /// A delta list, an indirect list, or one with another critical extension.
+    /// A delta list revokes certificates, but admits none.
+    is_delta: bool,
+    /// An indirect list, or one with an unknown critical extension.
     is_unsupported: bool,
 }
 
 impl List {
-    /// Parses one list in DER, or any number in PEM.
-    pub(super) fn parse_all(content: &[u8]) -> Result<Vec<Self>, Problem> {
-        let lists: Option<Vec<Self>> = match content {
-            [0x30, ..] => Self::parse(content.to_vec()).map(|list| vec![list]),
-            // The PEM parser skips a block without an end, as in a file that is being written.
-            _ => pem::parse_many(content).ok().and_then(|blocks| {
-                let starts = content.windows(10).filter(|it| it == b"-----BEGIN").count();
-                (starts == blocks.len()).then_some(())?;
-                let lists = blocks.into_iter().filter(|block| block.tag() == "X509 CRL");
-                lists.map(|block| Self::parse(block.into_contents())).collect()
-            }),
-        };
-        lists.filter(|lists| !lists.is_empty()).ok_or_else(|| {
-            let cause = format!("its {} bytes are not complete revocation lists", content.len());
-            Problem::new(cause, "use DER or PEM, as `openssl ca -gencrl` writes it")
-        })
-    }
-
-    fn parse(der: Vec<u8>) -> Option<Self> {
-        let Ok(([], parsed)) = CertificateRevocationList::from_der(&der) else { return None };
+    /// `budget` is the number of bytes left for other fields than entries.
+    pub(super) fn parse(der: Vec<u8>, budget: &mut usize) -> Option<Self> {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        let (fields, entries) = entries::separate(&der, budget)?;
+        let Ok(([], parsed)) = CertificateRevocationList::from_der(&fields) else { return None };
         let signed = &parsed.tbs_cert_list;
-        let is_whole = parsed_everything(&parsed) && name::is_complete(parsed.issuer());
+        // The library accepts tags that `separate` does not, and then finds entries that it missed.
+        let is_whole = signed.revoked_certificates.is_empty() && name::is_complete(parsed.issuer());
         if !is_whole || signed.signature != parsed.signature_algorithm {
             return None;
-        }
-        let mut revoked = HashMap::new();
-        for entry in parsed.iter_revoked_certificates() {
-            let is_critical = entry.extensions().iter().any(|extension| extension.critical);
-            let from = if is_critical { UNIX_EPOCH } else { time(entry.revocation_date) };
-            let earliest = revoked.entry(entry.serial().to_bytes_be()).or_insert(from);
-            *earliest = from.min(*earliest);
         }
         let (mut scope, mut key_id) = (Scope::default(), None);
         for extension in parsed.extensions() {
@@ -117,10 +102,10 @@ impl List {
                 ParsedExtension::AuthorityKeyIdentifier(it) if !extension.critical => {
                     key_id = it.key_identifier.as_ref().map(|key| key.0.to_vec());
                 }
+                _ if extension.oid.as_bytes() == id::DELTA_LIST => scope.is_delta = true,
                 _ => {
-                    let limits = [id::DELTA_LIST, id::ISSUING_POINT];
                     scope.is_unsupported |=
-                        extension.critical || limits.contains(&extension.oid.as_bytes());
+                        extension.critical || extension.oid.as_bytes() == id::ISSUING_POINT;
                 }
             }
         }
@@ -128,14 +113,17 @@ impl List {
         let this_update = time(parsed.last_update());
         let next_update = parsed.next_update().map(|next| (time(next), next.to_string()));
         let signers = Mutex::default();
+        let entries = Entries::index(&der, entries, scope.is_delta)?;
         Some(Self {
+            id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             issuer,
             issuer_text,
             key_id,
             this_update,
             next_update,
             scope,
-            revoked,
+            has_supported_algorithm: Scheme::of(&parsed.signature_algorithm).is_ok(),
+            entries,
             der,
             signers,
         })
@@ -158,12 +146,12 @@ impl List {
             return unknown("is not signed by its CA with a supported algorithm");
         }
         let scope = &self.scope;
-        if scope.is_unsupported {
-            return unknown("is a delta or indirect list, or has an unsupported extension");
-        }
-        let is_revoked = |&from: &SystemTime| from <= now;
-        if self.revoked.get(&certificate.0.serial.to_bytes_be()).is_some_and(is_revoked) {
+        let revoked_from = self.entries.find(&self.der, certificate.0.raw_serial());
+        if !scope.is_unsupported && revoked_from.is_some_and(|from| from <= now) {
             return Status::Revoked;
+        }
+        if scope.is_unsupported || scope.is_delta {
+            return unknown("is a delta or indirect list, or has an unsupported extension");
         }
         let is_named = |names: &Vec<String>| point.iter().any(|it| names.contains(&text(it)));
         let is_omitted = if certificate.0.is_ca() { scope.omits_cas } else { scope.omits_peers };
@@ -193,12 +181,35 @@ impl List {
     /// Whether this is a later edition of `other`.
     pub(super) fn replaces(&self, other: &Self) -> bool {
         (&self.issuer, &self.key_id, &self.scope) == (&other.issuer, &other.key_id, &other.scope)
-            && self.next_update > other.next_update
+            && self.next_update() > other.next_update()
+    }
+
+    fn is_ignored(&self) -> bool {
+        self.scope.is_unsupported || !self.has_supported_algorithm
+    }
+
+    /// Returns `None` for a list whose expiry has no effect.
+    pub(super) fn next_update(&self) -> Option<SystemTime> {
+        let (next, _) = self.next_update.as_ref()?;
+        (!self.is_ignored() && !self.scope.is_delta).then_some(*next)
+    }
+
+    /// Warns if the list has no effect.
+    pub(super) fn ignored(&self, source: &str) -> Option<Notice> {
+        self.is_ignored().then(|| {
+            Notice::warning(format!(
+                "{}: a revocation list of {:?} is ignored, because it is indirect, or has an \
+                 unsupported extension or signature algorithm; use a complete list that the CA has \
+                 signed with SHA-256",
+                source.escape_debug(),
+                self.issuer_text
+            ))
+        })
     }
 
     /// Warns in the last of `parts` equal parts of the list's validity.
     pub(super) fn expiry(&self, source: &str, parts: u32, now: SystemTime) -> Option<Notice> {
-        let (next, date) = self.next_update.as_ref()?;
+        let (next, date) = self.next_update().and(self.next_update.as_ref())?;
         let life = next.duration_since(self.this_update).unwrap_or_default();
         let (severity, verb) =
             if *next < now { (Severity::Error, "expired") } else { (Severity::Warning, "expires") };
@@ -212,16 +223,6 @@ impl List {
             Notice::new(severity, text)
         })
     }
-}
-
-/// The parser takes malformed entries for an empty list.
-fn parsed_everything(list: &CertificateRevocationList<'_>) -> bool {
-    let signed = Any::from_der(list.as_raw()).and_then(|(_, whole)| Any::from_der(whole.data));
-    let fields = signed.ok().and_then(|(_, signed)| name::items(signed.data)).unwrap_or_default();
-    // The algorithm and the issuer are the other two sequences.
-    let entries = fields.iter().filter(|field| field.tag() == Tag::Sequence).nth(2);
-    let count = entries.map_or(Some(0), |entries| Some(name::items(entries.data)?.len()));
-    count == Some(list.tbs_cert_list.revoked_certificates.len())
 }
 
 fn text(name: &GeneralName<'_>) -> String {
