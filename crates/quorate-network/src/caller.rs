@@ -22,6 +22,16 @@ impl ListenerSecurity {
     pub fn protocol(&self) -> SecurityProtocol {
         self.protocol
     }
+
+    /// The warnings and errors about revocation lists that still apply.
+    #[doc(hidden)]
+    pub fn revocation_problems(&self) -> Vec<String> {
+        #[cfg(feature = "security")]
+        if let Some(report) = self.revocation_report() {
+            return report.problems.iter().map(ToString::to_string).collect();
+        }
+        Vec::new()
+    }
 }
 
 /// The client of an inbound connection.

@@ -31,6 +31,16 @@ impl Connector {
         self.protocol
     }
 
+    /// The warnings and errors about revocation lists that still apply.
+    #[doc(hidden)]
+    pub fn revocation_problems(&self) -> Vec<String> {
+        #[cfg(feature = "security")]
+        if let Some(report) = self.revocation_report() {
+            return report.problems.iter().map(ToString::to_string).collect();
+        }
+        Vec::new()
+    }
+
     /// Replaces the resolver of a [`Client`](crate::Client).
     #[doc(hidden)]
     #[must_use]

@@ -19,6 +19,11 @@ pub(crate) async fn wait_for_queued_handshakes() {
     drop(lane::INBOUND.run(async {}).await);
 }
 
+/// Wraps an error as tokio-rustls does.
+pub(crate) fn to_io(error: rustls::Error) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
 /// Returns the cause and the next step if TLS has failed, as opposed to the socket.
 pub(crate) fn explain(error: &io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<rustls::Error>()?;

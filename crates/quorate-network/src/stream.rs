@@ -19,8 +19,12 @@ const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 #[derive(Debug)]
 pub(crate) enum Stream {
     Plain(TcpStream),
+    /// Once the peer is revoked, every operation fails, including one that is waiting.
     #[cfg(feature = "security")]
-    Tls(Box<tokio_rustls::TlsStream<tokio::io::BufReader<TcpStream>>>),
+    Tls(
+        Box<tokio_rustls::TlsStream<tokio::io::BufReader<TcpStream>>>,
+        Option<std::sync::Arc<quorate_security::tls::RevocationWatch>>,
+    ),
 }
 
 /// Sets the socket options of an inbound or outbound connection.
@@ -30,11 +34,14 @@ pub(crate) fn configure(tcp: &TcpStream) -> io::Result<()> {
 }
 
 macro_rules! delegate {
-    ($stream:ident.$method:ident($($argument:expr),*)) => {
+    ($stream:ident.$method:ident($cx:ident $(, $argument:expr)*)) => {
         match $stream.get_mut() {
-            Stream::Plain(tcp) => Pin::new(tcp).$method($($argument),*),
+            Stream::Plain(tcp) => Pin::new(tcp).$method($cx $(, $argument)*),
             #[cfg(feature = "security")]
-            Stream::Tls(tls) => Pin::new(tls).$method($($argument),*),
+            Stream::Tls(tls, watch) => match watch.as_ref().map(|it| it.check($cx.waker())) {
+                Some(Err(error)) => Poll::Ready(Err(crate::security::to_io(error))),
+                _ => Pin::new(tls).$method($cx $(, $argument)*),
+            },
         }
     };
 }

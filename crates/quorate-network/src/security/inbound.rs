@@ -11,7 +11,7 @@ use quorate_rpc::ApiKey;
 use quorate_rpc::sasl::{Handshake, Rejection, Step};
 use quorate_rpc::service::Principal;
 use quorate_security::sasl::{CredentialSource, Login, ServerSasl, ServerStep};
-use quorate_security::tls::ServerTls;
+use quorate_security::tls::{RevocationReport, ServerTls};
 use quorate_security::{Finding, SecurityError, Settings, rustls};
 use quorate_wire::message::DescribedRejection;
 use tokio::io::BufReader;
@@ -20,9 +20,9 @@ use tokio::time::sleep;
 use tokio_rustls::LazyConfigAcceptor;
 use tracing::{debug, warn};
 
-use super::explain;
 use super::lane::INBOUND;
 use super::reload::Reloader;
+use super::{explain, to_io};
 use crate::caller::Caller;
 use crate::frame::{FrameError, FrameReader, write_all};
 use crate::rejections::Rejections;
@@ -182,6 +182,12 @@ impl ListenerSecurity {
         tls.map(|(tls, _)| tls.expiries()).unwrap_or_default()
     }
 
+    /// The state of the revocation lists, if revocation is checked.
+    #[doc(hidden)]
+    pub fn revocation_report(&self) -> Option<RevocationReport> {
+        self.inbound.as_ref()?.tls.as_ref()?.0.revocation_report()
+    }
+
     /// The problems that were found at creation, such as a certificate that expires soon.
     pub fn warnings(&self) -> &[String] {
         self.inbound.as_ref().map_or(&[], |inbound| &inbound.warnings)
@@ -219,7 +225,7 @@ impl Inbound {
         let Some((tls, _)) = &self.tls else { return Some(Stream::Plain(tcp)) };
         // Do not occupy the other thread before the client has sent something.
         tcp.readable().await.ok()?;
-        let (server, has_sasl) = (tls.clone(), self.sasl.is_some());
+        let (server, has_sasl, peer) = (tls.clone(), self.sasl.is_some(), caller.peer);
         let handshake = async move {
             // Requests are small and connections many, so reads bypass the buffer.
             let tcp = BufReader::with_capacity(1, tcp);
@@ -229,20 +235,23 @@ impl Inbound {
             let accept = start.into_stream(config).into_fallible();
             let stream = accept.await.map_err(|(error, socket)| (error, Some(socket)))?;
             let chain = stream.get_ref().1.peer_certificates();
+            let watch =
+                server.watch_revocation(chain, peer).map_err(|error| (to_io(error), None))?;
             // With SASL, the login decides the principal.
             Ok((
                 server.principal(chain.filter(|_| !has_sasl)),
                 server.poll_revocation(chain),
+                watch,
                 stream,
             ))
         };
         let result = match INBOUND.run(handshake).await {
-            Ok(Ok((name, status, stream))) => {
+            Ok(Ok((name, status, watch, stream))) => {
                 let (tls, chain) = (tls.clone(), stream.get_ref().1.peer_certificates());
                 let chain = chain.map(<[_]>::to_vec);
                 let check = move || tls.poll_revocation(chain.as_deref());
                 match INBOUND.await_revocation(status, check).await {
-                    Ok(()) => Ok((name, stream)),
+                    Ok(()) => Ok((name, watch, stream)),
                     Err(error) => Err((error, Some(stream.into_inner().0))),
                 }
             }
@@ -253,11 +262,11 @@ impl Inbound {
             }
         };
         let (reason, _socket) = match result {
-            Ok((Ok(name), stream)) => {
+            Ok((Ok(name), watch, stream)) => {
                 caller.principal = Principal::new("User", &name);
-                return Some(Stream::Tls(Box::new(stream.into())));
+                return Some(Stream::Tls(Box::new(stream.into()), watch));
             }
-            Ok((Err(error), stream)) => (error.to_string(), Some(stream.into_inner().0)),
+            Ok((Err(error), _, stream)) => (error.to_string(), Some(stream.into_inner().0)),
             Err((error, socket)) => match error.get_ref().and_then(|error| error.downcast_ref()) {
                 Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => {
                     ("the client does not use TLS; check its security protocol".to_owned(), socket)

@@ -54,7 +54,7 @@ impl Lane {
         let mut pause = REVOCATION_POLL_INTERVAL;
         loop {
             if let Poll::Ready(result) = status {
-                return result.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error));
+                return result.map_err(super::to_io);
             }
             tokio::time::sleep(pause).await;
             // Each check verifies the chain again.

@@ -9,7 +9,7 @@ use quorate_core::message::{ErrorCode, Unreachable};
 use quorate_rpc::ApiKey;
 use quorate_rpc::sasl::{ILLEGAL_SASL_STATE, MAX_FRAMES, UNSUPPORTED_SASL_MECHANISM};
 use quorate_security::sasl::{ClientSasl, ClientStep};
-use quorate_security::tls::ClientTls;
+use quorate_security::tls::{ClientTls, RevocationReport};
 use quorate_security::{Finding, SecurityError, Settings};
 use quorate_wire::message::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use tokio::io::BufReader;
@@ -91,6 +91,12 @@ impl Connector {
     pub fn expiries(&self) -> Vec<crate::Expiry> {
         let tls = self.outbound.as_ref().and_then(|outbound| outbound.tls.as_ref());
         tls.map(|(tls, _)| tls.expiries()).unwrap_or_default()
+    }
+
+    /// The state of the revocation lists, if revocation is checked.
+    #[doc(hidden)]
+    pub fn revocation_report(&self) -> Option<RevocationReport> {
+        self.outbound.as_ref()?.tls.as_ref()?.0.revocation_report()
     }
 
     /// The problems that were found at creation, such as a certificate that expires soon.
@@ -186,18 +192,21 @@ fn renew_after(lifetime: Duration) -> Duration {
 
 async fn encrypt(tls: ClientTls, host: &str, tcp: TcpStream) -> Result<Stream, Failure> {
     let name = tls.server_name(host).map_err(|error| Failure::denied(error.to_string()))?;
+    let peer = tcp.peer_addr().map_or_else(|_| host.to_owned(), |address| address.to_string());
     let tcp = BufReader::with_capacity(READ_BUFFER_BYTES, tcp);
     let client = tls.clone();
     let handshake = async move {
         let stream = TlsConnector::from(client.deferring_config()).connect(name, tcp).await?;
-        Ok((client.poll_revocation(stream.get_ref().1.peer_certificates()), stream))
+        let chain = stream.get_ref().1.peer_certificates();
+        let watch = client.watch_revocation(chain, peer).map_err(super::to_io)?;
+        Ok((client.poll_revocation(chain), watch, stream))
     };
     let failure = |error| Failure::from_io(&error);
-    let (status, stream) = OUTBOUND.run(handshake).await.flatten().map_err(failure)?;
+    let (status, watch, stream) = OUTBOUND.run(handshake).await.flatten().map_err(failure)?;
     let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
     let check = move || tls.poll_revocation(chain.as_deref());
     OUTBOUND.await_revocation(status, check).await.map_err(failure)?;
-    Ok(Stream::Tls(Box::new(stream.into())))
+    Ok(Stream::Tls(Box::new(stream.into()), watch))
 }
 
 /// A listener without TLS closes the connection, and so does a process that is stopping. Only the

@@ -65,7 +65,7 @@ impl Stores {
         replace_file(&self.keys, &ca.sign(&self.leaf())?.pem())
     }
 
-    fn leaf(&self) -> Leaf {
+    pub(super) fn leaf(&self) -> Leaf {
         Leaf::new(&format!("node-{}", self.id))
     }
 

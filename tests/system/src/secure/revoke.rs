@@ -1,4 +1,5 @@
-//! Revokes clients while the leader appends and another client keeps connecting.
+//! Revokes clients and the nodes' previous certificates, while the leader appends and another
+//! client keeps connecting.
 
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
@@ -6,9 +7,9 @@ use std::thread;
 use anyhow::{Context, Result, anyhow, ensure};
 use quorate_admin::{Connector, Endpoint, ErrorKind};
 use quorate_testkit::pki::{Identity, Leaf, replace_file};
-use quorate_testkit::{HttpStub, TIMEOUT, wait_for};
+use quorate_testkit::{HttpStub, TIMEOUT, matching_lines, wait_for};
 
-use super::pki::{self, connector};
+use super::pki::{self, Stores, connector};
 use super::rotate::{keep_connecting, request};
 use super::{audit, failed_appends, loaded_voter, wait_for_log, wait_for_progress};
 use crate::case::{LONG_FETCH_TIMEOUT, Stage};
@@ -49,6 +50,12 @@ pub(super) fn run(stage: &Stage) -> Result<String> {
     };
 
     replace_file(&file, &list(&[])?)?;
+    let (stores, mut previous) = ([1, 2, 3].map(|id| Stores::of(&stage.dir, id)), Vec::new());
+    for node in &stores {
+        let identity = ca.sign(&node.leaf())?;
+        replace_file(&node.keys, &identity.pem())?;
+        previous.push(identity);
+    }
     cluster.start_controllers()?;
     let before = wait_for_progress(&mut cluster)?;
     let failed_before = failed_appends(&cluster)?;
@@ -67,6 +74,7 @@ pub(super) fn run(stage: &Stage) -> Result<String> {
     stalled.recv_timeout(TIMEOUT).context("no node has asked for the slow list")?;
     drop((stalled, release));
 
+    stores.iter().try_for_each(|node| node.issue(&ca))?;
     replace_file(&file, &list(&[&by_file])?)?;
     *published.lock().map_err(|_| anyhow!("the stub panicked"))? = list(&[&by_point])?;
     for identity in [&by_file, &by_point] {
@@ -77,6 +85,16 @@ pub(super) fn run(stage: &Stage) -> Result<String> {
     }
     wait_for_log(&cluster, "WARN", "certificate is revoked")?;
 
+    // The connections between the nodes still have the previous certificates.
+    wait_for_log(&cluster, "INFO", "keystore.pem: reloaded")?;
+    replace_file(&file, &list(&Vec::from_iter(&previous))?)?;
+    wait_for("the nodes to close connections to each other", TIMEOUT, || {
+        let is_closure =
+            |line: &str| line.contains("closing the connection with") && line.contains("CN=node-");
+        let counts = cluster.nodes().map(|node| Ok(matching_lines(&node.log(), is_closure)?.len()));
+        Ok((counts.sum::<Result<usize>>()? >= 2).then_some(()))
+    })?;
+
     let now = wait_for_progress(&mut cluster)?;
     ensure!(now.epoch == before.epoch, "there was an election between {before:?} and {now:?}");
     drop(stop);
@@ -84,7 +102,8 @@ pub(super) fn run(stage: &Stage) -> Result<String> {
     let failed = failed_appends(&cluster)? - failed_before;
     ensure!(failed == 0, "{failed} appends failed");
     Ok(format!(
-        "clients revoked by a file and by a distribution point are refused; no election, \
+        "clients revoked by a file and by a distribution point are refused; the nodes reconnect \
+         with new certificates; no election, \
          {requests} requests of another client, none failed, {}",
         audit(cluster)?
     ))
