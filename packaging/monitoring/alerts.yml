@@ -44,6 +44,14 @@ groups:
           summary: "{{ $labels.instance }} cannot replay the metadata log"
           description: It cannot become the active controller. See its log; a newer release may know the record.
           runbook: docs/operating/alerts.md#quoratemetadataerror
+      - alert: QuorateRevocationListExpired
+        expr: min by (job, instance, source) (quorate_revocation_next_update_timestamp_seconds) < time()
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A revocation list of {{ $labels.instance }} has passed its next update
+          description: The list stops admitting peers 15 minutes after that time. Publish a new one.
+          runbook: docs/operating/alerts.md#quoraterevocationlistexpired
       - alert: QuorateAlarm
         expr: quorate_alarm{severity="alarm"} > 0
         for: 2m
@@ -132,6 +140,14 @@ groups:
           summary: "{{ $labels.job }} elected a partition leader that was not in sync"
           description: Acknowledged messages may be lost. The active controller's log names the partitions.
           runbook: docs/operating/alerts.md#quorateuncleanelection
+      - alert: QuorateRevocationProblem
+        expr: max by (job, instance) (quorate_revocation_problems) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A revocation list of {{ $labels.instance }} expires soon, cannot be used, or revokes the node
+          description: Run `quorate doctor`, or see the node's log.
+          runbook: docs/operating/alerts.md#quoraterevocationproblem
       - alert: QuorateCertificateExpiring
         expr: min by (job, instance, store) (quorate_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
         for: 10m

@@ -69,6 +69,7 @@ impl Finding {
             | VoterListsDiffer | SettingsDiffer | FencedBroker | SuspendedRetention => {
                 Severity::Warning
             }
+            RevocationList => Severity::Warning,
             _ => Severity::Alarm,
         }
     }
@@ -119,8 +120,9 @@ impl Survey {
     /// Diagnoses the quorum. Returns at most one finding per kind and node, the most serious first.
     ///
     /// A minority of stopped voters is no finding, and neither is a node that only this client
-    /// cannot reach, or a weak security setting; [`Survey::causes`] reports these. Kafka nodes report
-    /// no alarms, so stuck voters and copies go unnoticed under a Kafka leader.
+    /// cannot reach, a weak security setting, or a problem with a revocation list;
+    /// [`Survey::causes`] reports these. Kafka nodes report no alarms, so stuck voters and copies go
+    /// unnoticed under a Kafka leader.
     pub fn findings(&self, leader: Option<&QuorumDescription>) -> Vec<Finding> {
         let links = Links::new(self, leader);
         let mut findings = self.faults(&links);
@@ -130,8 +132,12 @@ impl Survey {
             findings.push(Finding { message: printable(&cause), ..finding });
         }
         availability::add(&links, &mut findings);
-        findings
-            .retain(|it| !matches!(it.kind, FindingKind::VoterDown | FindingKind::WeakSecurity));
+        findings.retain(|it| {
+            !matches!(
+                it.kind,
+                FindingKind::VoterDown | FindingKind::WeakSecurity | FindingKind::RevocationList
+            )
+        });
         sorted(findings)
     }
 

@@ -87,8 +87,7 @@ pub(crate) struct DriverThread {
     pub(crate) diagnosis: Diagnosis,
     pub(crate) context: watch::Sender<ServerContext>,
     pub(crate) listeners: Vec<Listener>,
-    pub(crate) weakness: Option<String>,
-    pub(crate) settings: Option<quorate_wire::message::SharedSettings>,
+    pub(crate) security: crate::security::Security,
 }
 
 impl DriverThread {
@@ -386,9 +385,8 @@ impl DriverThread {
         for (reply, response, mut records) in actions.responses.drain(..) {
             if let (Response::DescribeReplica(view), Some(apply)) = (&response, &apply) {
                 crate::security::add_alarm(&mut records, view.key.id, &self.peers);
-                crate::security::add_weakness(&mut records, view.key.id, self.weakness.as_deref());
+                self.security.describe(&mut records, view.key.id);
                 apply.add_alarms(&mut records, view.key.id);
-                crate::security::add_settings(&mut records, self.settings.as_ref());
             }
             reply.send(response, records);
         }

@@ -371,7 +371,8 @@ async fn build<F: FileSystem>(
     let leader =
         ExtensionCalls::new(peers_config.clone(), resolver.clone(), security.connector.clone());
     let extensions = ExtensionLink::new(calls, extension_requests, leader, applied.subscribe());
-    let (peers, peer_events) = Peers::with_connector(peers_config, resolver, security.connector);
+    let (peers, peer_events) =
+        Peers::with_connector(peers_config, resolver, security.connector.clone());
     let (logs, reopened_logs) = std::sync::mpsc::channel();
     let (reader, retention) = (store.reader(), config.retention);
     let applier = Applier::new(host, reader, snapshots, bootstrap, config.snapshots);
@@ -410,7 +411,6 @@ async fn build<F: FileSystem>(
         diagnosis: Diagnosis::new(config.core.default_listener.clone()),
         context,
         listeners,
-        weakness: security.weakness,
-        settings: security.settings,
+        security,
     })
 }

@@ -1,6 +1,6 @@
 //! The security of a node's listeners and outgoing connections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
@@ -14,20 +14,49 @@ use quorate_wire::message::SharedSettings;
 
 use crate::NodeBuilder;
 
+/// Keeps an alarm within the limit of a string on the wire.
+const MAX_PROBLEM_CHARS: usize = 2000;
+
 /// The default is PLAINTEXT everywhere.
 #[derive(Default)]
 pub(crate) struct Security {
     pub(crate) connector: Connector,
     /// See [`NodeBuilder::weak_security`].
-    pub(crate) weakness: Option<String>,
+    weakness: Option<String>,
     /// See [`NodeBuilder::shared_settings`].
-    pub(crate) settings: Option<SharedSettings>,
+    settings: Option<SharedSettings>,
     listeners: BTreeMap<ListenerName, ListenerSecurity>,
 }
 
 impl Security {
     pub(crate) fn of(&self, listener: &ListenerName) -> ListenerSecurity {
         self.listeners.get(listener).cloned().unwrap_or_default()
+    }
+
+    /// Adds the diagnostics that are only for clients that may describe the cluster. The HTTP pages
+    /// need no login, so they lack these.
+    pub(crate) fn describe(&self, encoded: &mut [Bytes], node: NodeId) {
+        let [encoded] = encoded else { return };
+        if let Some(message) = self.weakness.clone() {
+            diagnostics::add_alarm(encoded, AlarmKind::WeakSecurity, node, message);
+        }
+        if let Some(message) = self.revocation_alarm(node) {
+            diagnostics::add_alarm(encoded, AlarmKind::RevocationList, node, message);
+        }
+        if let Some(settings) = self.settings.clone() {
+            diagnostics::add_settings(encoded, settings);
+        }
+    }
+
+    fn revocation_alarm(&self, node: NodeId) -> Option<String> {
+        let inbound = self.listeners.values().flat_map(ListenerSecurity::revocation_problems);
+        let mut problems = Vec::from_iter(inbound.chain(self.connector.revocation_problems()));
+        let mut seen = BTreeSet::new();
+        problems.retain(|problem| seen.insert(problem.clone()));
+        let text: String = problems.join("; also ").chars().take(MAX_PROBLEM_CHARS).collect();
+        let step =
+            "Correct the lists, which apply without a restart; see docs/operating/certificates.md";
+        (!text.is_empty()).then(|| format!("node {node}: {text}. {step}"))
     }
 
     /// Rejects a misspelt listener name, which would leave the real listener open.
@@ -81,19 +110,5 @@ pub(crate) fn add_alarm(encoded: &mut [Bytes], node: NodeId, peers: &Peers) {
     if let Some((_, reason)) = peers.authentication_failures().first() {
         let message = format!("node {node} cannot authenticate with {reason}");
         diagnostics::add_alarm(encoded, AlarmKind::AuthenticationFailed, node, message);
-    }
-}
-
-/// Adds the alarm `weak-security`. The HTTP pages need no login, so only DescribeReplica has it.
-pub(crate) fn add_weakness(encoded: &mut [Bytes], node: NodeId, message: Option<&str>) {
-    if let ([encoded], Some(message)) = (encoded, message) {
-        diagnostics::add_alarm(encoded, AlarmKind::WeakSecurity, node, message.to_owned());
-    }
-}
-
-/// Adds the settings. Like the weaknesses, they are only for clients that may describe the cluster.
-pub(crate) fn add_settings(encoded: &mut [Bytes], settings: Option<&SharedSettings>) {
-    if let ([encoded], Some(settings)) = (encoded, settings) {
-        diagnostics::add_settings(encoded, settings.clone());
     }
 }

@@ -10,6 +10,7 @@ use quorate_controller::Overview;
 use quorate_core::{ListenerName, NodeId};
 use quorate_network::{Connector, ListenerSecurity};
 use quorate_node::{Handle, NodeStatistics};
+use quorate_security::tls::RevocationReport;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
@@ -67,6 +68,8 @@ pub(super) struct Sample {
     pub(super) voters: Vec<Progress>,
     pub(super) lag_history: VecDeque<Arc<LagPoint>>,
     pub(super) certificates: Vec<StoreExpiry>,
+    /// For each listener that checks revocation.
+    pub(super) revocation: Vec<(String, RevocationReport)>,
     /// Empty unless Kafka's metrics are served.
     pub(super) history: History,
 }
@@ -197,6 +200,7 @@ impl Sampler {
             overview: has_metadata.then_some(overview),
             overview_age: made.elapsed(),
             certificates: certificates(sources),
+            revocation: revocation(sources),
             ..Sample::default()
         }
     }
@@ -235,6 +239,13 @@ fn certificates(sources: &Sources) -> Vec<StoreExpiry> {
         }
     }
     stores
+}
+
+fn revocation(sources: &Sources) -> Vec<(String, RevocationReport)> {
+    let inbound =
+        sources.listeners.iter().map(|(name, it)| (name.as_str(), it.revocation_report()));
+    let all = inbound.chain([(OUTBOUND, sources.connector.revocation_report())]);
+    all.filter_map(|(listener, report)| Some((listener.to_owned(), report?))).collect()
 }
 
 fn unix_ms(time: SystemTime) -> u64 {

@@ -6,6 +6,7 @@ mod outage;
 mod providers;
 mod raw;
 mod refusals;
+mod revocation;
 mod sessions;
 
 use std::fs;

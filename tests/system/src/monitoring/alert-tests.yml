@@ -244,6 +244,32 @@ tests:
       - expr: *firing
         eval_time: 3m
         exp_samples: [{labels: '{alertname="QuorateUncleanElection"}', value: 1}]
+  - name: a revocation list has a problem
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_revocation_problems{job="quorate",instance="a"}', values: 0x9 1x80}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 16m
+        exp_samples: [{labels: '{alertname="QuorateRevocationProblem"}', value: 1}]
+  - name: a revocation list expires
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_revocation_next_update_timestamp_seconds{job="quorate",instance="a"}', values: 600x90}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 16m
+        exp_samples: [{labels: '{alertname="QuorateRevocationListExpired"}', value: 1}]
   - name: a certificate expires
     interval: 1m
     input_series:

@@ -63,6 +63,12 @@ const HEALTH: &[Metric] = metrics! {
     quorate_certificate_expiry_timestamp_seconds []
     "The earliest expiry in a listener's key store or trust store. The listener outbound stands for connections to other controllers."
     => Family(&["listener", "store"], certificates);
+    quorate_revocation_next_update_timestamp_seconds []
+    "The earliest next update among a listener's revocation lists from one source: file or fetched. A list stops admitting peers 15 minutes later."
+    => Family(&["listener", "source"], revocation_updates);
+    quorate_revocation_problems []
+    "The number of logged warnings and errors about a listener's revocation lists that still apply."
+    => Family(&["listener"], revocation_problems);
 };
 
 const RAFT: &[Metric] = metrics! {
@@ -448,6 +454,22 @@ fn certificates(sample: &Sample) -> Option<Vec<Series>> {
         .iter()
         .map(|it| (vec![it.listener.clone(), it.store.to_owned()], it.not_after_ms as f64 / 1e3));
     Some(stores.collect())
+}
+
+fn revocation_updates(sample: &Sample) -> Option<Vec<Series>> {
+    let series = sample.revocation.iter().flat_map(|(listener, it)| {
+        let sources = [("file", it.file_next_update), ("fetched", it.fetched_next_update)];
+        sources.map(|(source, time)| {
+            let seconds = time?.duration_since(std::time::UNIX_EPOCH).ok()?.as_secs_f64();
+            Some((vec![listener.clone(), source.to_owned()], seconds))
+        })
+    });
+    Some(series.flatten().collect())
+}
+
+fn revocation_problems(sample: &Sample) -> Option<Vec<Series>> {
+    let reports = sample.revocation.iter();
+    Some(reports.map(|(name, it)| (vec![name.clone()], it.problems.len() as f64)).collect())
 }
 
 fn broker_states(sample: &Sample) -> Option<Vec<Series>> {
