@@ -3,6 +3,7 @@
 //! An error names the file, key, value and next step. `config/keys.txt` classifies every key and
 //! holds the defaults.
 
+pub(crate) mod client;
 mod controller;
 mod directories;
 pub(crate) mod exporters;

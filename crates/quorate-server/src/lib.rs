@@ -26,10 +26,12 @@ pub mod text;
 pub mod uuid;
 mod workload;
 
+#[doc(hidden)]
+pub use config::client::ClientConfig;
+pub use config::client::{client_kerberos_environment, load_connector};
 pub use config::exporters::is_exporter_agent;
 pub use config::listeners::split_host_port;
 pub use config::report::Setting;
-pub use config::security::{client_kerberos_environment, load_connector};
 pub use config::{Config, keys};
 #[doc(hidden)]
 pub use dry_run::DryRun;

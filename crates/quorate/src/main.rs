@@ -36,6 +36,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 Try a local quorum:    quorate dev
 Set up a controller:   quorate format --help, then quorate run --help
 
+Environment, for the commands that need a running quorum:
+  QUORATE_BOOTSTRAP_CONTROLLER  the default of --bootstrap-controller
+  QUORATE_COMMAND_CONFIG        the default of --command-config
+
 Exit codes:
   0  success
   1  invalid arguments or configuration, or the command failed

@@ -101,6 +101,15 @@ impl Listeners {
     }
 }
 
+/// Returns the listener through which a node reaches the controllers. The node's own addresses do
+/// not have to be valid.
+pub(super) fn first_controller_listener(
+    properties: &Properties,
+) -> Result<(ListenerName, Protocol), Error> {
+    let (names, own) = (names(properties)?, parse(properties, "listeners").unwrap_or_default());
+    Ok((names[0].clone(), protocols(properties, &names, &own)?[&names[0]]))
+}
+
 fn names(properties: &Properties) -> Result<Vec<ListenerName>, Error> {
     const KEY: &str = "controller.listener.names";
     properties

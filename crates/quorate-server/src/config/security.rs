@@ -1,7 +1,6 @@
 //! Turns the TLS and SASL settings into the security of listeners and connections.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -33,28 +32,17 @@ const PER_MECHANISM: [&str; 4] = [
     "sasl.server.callback.handler.class",
 ];
 
-/// Reads a file of Kafka's client properties, as `--command-config` does, and loads the stores
-/// that it names. Config providers apply.
-pub fn load_connector(file: &Path) -> Result<Connector, Error> {
-    const NEXT: &str = "pass the path of a client properties file with --command-config";
-    let properties = Properties::read_as(file, &[], NEXT)?;
-    for key in properties.values.keys() {
-        if keys::is_security(key) || ["security.protocol", "sasl.mechanism"].contains(&&**key) {
-            properties.check_resolved(key)?;
+/// Returns whether this is a TLS or SASL key that suits a listener's name and protocol.
+pub(super) fn applies_to(key: &str, name: &ListenerName, protocol: SecurityProtocol) -> bool {
+    keys::support(key, std::slice::from_ref(name)) == Support::Honoured
+        && match keys::base_name(key).filter(|_| keys::is_security(key)) {
+            None => false,
+            Some("connection.failed.authentication.delay.ms") => {
+                protocol.has_tls() || protocol.has_sasl()
+            }
+            Some(base) if base.starts_with("ssl.") => protocol.has_tls(),
+            Some(_) => protocol.has_sasl(),
         }
-    }
-    if properties.get("security.protocol").is_none() && properties.get("process.roles").is_some() {
-        return Err(properties.failure("this is a server's configuration").next(NEXT));
-    }
-    Connector::new(&properties.reloading_settings())
-        .map_err(|error| properties.security_error(&error))
-}
-
-/// Returns the environment variables that this process lacks for the Kerberos settings in a file of
-/// client properties. See [`Config::kerberos_environment`].
-pub fn client_kerberos_environment(file: &Path) -> Vec<(&'static str, String)> {
-    let properties = Properties::read(file, &[]);
-    properties.map(|it| sasl::kerberos_environment_for_tool(&it.settings())).unwrap_or_default()
 }
 
 /// Returns warnings about valid TLS and SASL settings that do not have the intended effect.
@@ -124,12 +112,12 @@ impl Properties {
     }
 
     /// Returns settings whose inline stores follow their config providers.
-    fn reloading_settings(&self) -> Settings {
+    pub(super) fn reloading_settings(&self) -> Settings {
         let properties = self.clone();
         self.settings().with_lookup(move |keys| properties.resolve_again(keys))
     }
 
-    fn security_error(&self, error: &SecurityError) -> Error {
+    pub(super) fn security_error(&self, error: &SecurityError) -> Error {
         let (subject, cause, next_step) = error.parts();
         // The cause can quote a value whose key does not look secret.
         if self.is_secret(subject) && !self.looks_secret(subject) {
@@ -253,18 +241,8 @@ impl Config {
 
     /// The controller listeners whose name and protocol suit this TLS or SASL key.
     fn listeners_for(&self, key: &str) -> impl Iterator<Item = (&ListenerName, &SecurityProtocol)> {
-        let base = keys::base_name(key).filter(|_| keys::is_security(key));
-        self.listeners.protocols.iter().filter(move |(name, protocol)| {
-            keys::support(key, std::slice::from_ref(*name)) == Support::Honoured
-                && match base {
-                    None => false,
-                    Some("connection.failed.authentication.delay.ms") => {
-                        protocol.has_tls() || protocol.has_sasl()
-                    }
-                    Some(base) if base.starts_with("ssl.") => protocol.has_tls(),
-                    Some(_) => protocol.has_sasl(),
-                }
-        })
+        let listeners = self.listeners.protocols.iter();
+        listeners.filter(move |(name, protocol)| applies_to(key, name, **protocol))
     }
 
     /// A variable that was not replaced must not become a password.

@@ -1,14 +1,17 @@
 //! `quorate backup`: saves the committed metadata of a running quorum to a file, or verifies one.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Seek as _, Write};
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_admin::Admin;
 use quorate_node::app;
 use quorate_offline::clock;
 use quorate_offline::replay::backup::{self, Backup, FORMAT_VERSION};
 use quorate_storage::RealFs;
+use rustix::fs::{MemfdFlags, memfd_create};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -19,27 +22,30 @@ use crate::{client, units};
 #[derive(Debug, clap::Args)]
 #[command(
     override_usage = "\
-quorate backup [OPTIONS] --bootstrap-controller <HOST:PORT> --output <FILE>
+quorate backup [OPTIONS] --output <FILE>
        quorate backup [--json] --verify <FILE>",
     after_help = "\
 Examples:
   quorate backup --bootstrap-controller localhost:9093 --output metadata.backup
+  (umask 077; quorate backup --command-config controller.properties -o - >metadata.backup)
   quorate backup --verify metadata.backup
 
 The leader can be Quorate or Apache Kafka. The file has the cluster metadata, and no
 messages. It includes passwords and SCRAM credentials, so only its owner can read it. It
 gets its name once it is complete, synced and verified. `quorate restore` reads it.
 
+With `--output -`, the backup goes to stdout once it is verified, and the report to stderr.
+
 For a program that embeds the library, the file has its latest snapshot and the log after it.
 
 Exit codes: 0 success; 1 no backup was written, or the file is not a valid backup."
 )]
 pub(crate) struct Args {
-    /// The controllers through which to find the leader.
+    /// The controllers through which to find the leader
+    /// [default: from a node's file in --command-config, or $QUORATE_BOOTSTRAP_CONTROLLER]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
-    #[arg(required_unless_present = "verify")]
     bootstrap_controller: Vec<String>,
-    /// The file to create.
+    /// The file to create, or - for stdout.
     #[arg(short, long, value_name = "FILE", required_unless_present = "verify")]
     output: Option<PathBuf>,
     /// Replace the file if it exists.
@@ -66,9 +72,13 @@ enum Verified {
 }
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let (verb, path, backup) = match (&args.verify, &args.output) {
-        (Some(path), _) => ("Verified", path, verify(path)?),
-        (None, Some(path)) => ("Wrote and verified", path, take(args, path)?),
+    let stderr = &mut io::stderr();
+    let (verb, path, backup, out): (_, _, _, &mut dyn Write) = match (&args.verify, &args.output) {
+        (Some(path), _) => ("Verified", path, verify(path)?, out),
+        (None, Some(path)) if path.as_os_str() == "-" => {
+            ("Verified and wrote", path, stream(args, out)?, stderr)
+        }
+        (None, Some(path)) => ("Wrote and verified", path, take(args, path)?, out),
         (None, None) => return Err(Failure::new("--output or --verify is required")),
     };
     match backup {
@@ -162,6 +172,53 @@ fn report(
     lines.iter().try_for_each(|line| say(out, line))
 }
 
+fn connect(args: &Args) -> Result<(Admin, Duration), Failure> {
+    let (controllers, security) = (&args.bootstrap_controller[..], &args.security);
+    let admin = client::admin(client::Bootstrap { controllers, security }, args.timeout.into())?;
+    Ok((admin, Duration::from_secs(args.timeout.into())))
+}
+
+/// Writes the backup to `out`, but only after it has been verified.
+fn stream(args: &Args, out: &mut dyn Write) -> Result<Verified, Failure> {
+    if io::stdout().is_terminal() {
+        return Err(Failure::new("--output - would write binary data and secrets to a terminal")
+            .next("redirect stdout, and run ssh or kubectl exec without -t"));
+    }
+    let (admin, timeout) = connect(args)?;
+    let (mut file, backup) = match backup::download(&admin, timeout, &printer())? {
+        // In memory, because a pod can have little or no temporary space.
+        Some((header, replay)) => {
+            let buffer = move || -> io::Result<File> {
+                let mut file = File::from(memfd_create("quorate-backup", MemfdFlags::CLOEXEC)?);
+                backup::write(&mut file, &header, &replay)?;
+                drop(replay);
+                file.rewind().map(|()| file)
+            };
+            let file = buffer().map_err(|error| {
+                Failure::new(format!("cannot hold the backup in memory: {error}"))
+                    .next("write it to a file with --output FILE")
+            })?;
+            let backup = verify(format!("/proc/self/fd/{}", file.as_raw_fd()).as_ref())?;
+            (file, backup)
+        }
+        // An application's state does not have to fit in memory.
+        None => {
+            let unwritable = |error| {
+                Failure::new(format!("cannot use a temporary file: {error}"))
+                    .next("set TMPDIR to a directory with free space for the backup")
+            };
+            let file = tempfile::NamedTempFile::new().map_err(unwritable)?;
+            let backup = app::Backup::download(&admin, timeout, file.path())?;
+            (File::open(file.path()).map_err(unwritable)?, Verified::Application(backup))
+        }
+    };
+    io::copy(&mut file, out).and_then(|_| out.flush()).map_err(|error| {
+        Failure::new(format!("cannot write to stdout: {error}"))
+            .next("discard the incomplete output, and check its destination")
+    })?;
+    Ok(backup)
+}
+
 fn take(args: &Args, path: &Path) -> Result<Verified, Failure> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let unwritable = |error: io::Error| match error.kind() {
@@ -172,18 +229,16 @@ fn take(args: &Args, path: &Path) -> Result<Verified, Failure> {
     };
     // These checks only save a download. The rename decides whether a file is replaced.
     let existing = path.symlink_metadata().ok();
-    if path == Path::new("-") || existing.as_ref().is_some_and(|file| !file.is_file()) {
+    if existing.as_ref().is_some_and(|file| !file.is_file()) {
         return Err(Failure::new(format!("--output {} is not a regular file", path.display()))
-            .next("give the name of the file to create"));
+            .next("give the name of the file to create, or - for stdout"));
     }
     if existing.is_some() && !args.force {
         return Err(unwritable(io::ErrorKind::AlreadyExists.into()));
     }
     tempfile::tempfile_in(dir).map_err(unwritable)?;
 
-    let (controllers, security) = (&args.bootstrap_controller[..], &args.security);
-    let admin = client::admin(client::Bootstrap { controllers, security }, args.timeout.into())?;
-    let timeout = Duration::from_secs(args.timeout.into());
+    let (admin, timeout) = connect(args)?;
     // A temporary file has mode 0600, and is deleted on any error.
     let create = || tempfile::Builder::new().prefix(".quorate-backup-").tempfile_in(dir);
     let (file, backup) = match backup::download(&admin, timeout, &printer())? {

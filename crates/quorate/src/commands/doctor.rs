@@ -26,14 +26,16 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 #[command(after_help = "\
 Examples:
   quorate doctor --bootstrap-controller c1:9093,c2:9093,c3:9093
+  quorate doctor --command-config /etc/quorate/controller.properties
   quorate doctor --verify-logs --bootstrap-controller c1:9093
   quorate doctor --json --bootstrap-controller c1:9093 | jq -r .status
 
 Exit codes: 0 no problem was found; 1 there is an alarm or a warning, the logs could not be
 compared, or the arguments are invalid.")]
 pub(crate) struct Args {
-    /// The addresses of the controllers. List all of them, because any one may be down.
-    #[arg(long, required = true, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    /// The addresses of the controllers. List all of them, because any one may be down
+    /// [default: from a node's file in --command-config, or $QUORATE_BOOTSTRAP_CONTROLLER]
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     bootstrap_controller: Vec<String>,
     #[command(flatten)]
     security: Security,

@@ -12,7 +12,7 @@ use quorate_server::text::escape;
 use quorate_storage::RealFs;
 use serde_json::Value;
 
-use self::sections::{Section, View};
+use self::sections::{PartitionFilter, Section, View};
 use crate::client;
 use crate::failure::Failure;
 use crate::progress::printer;
@@ -25,6 +25,7 @@ const MAX_COLUMN_WIDTH: usize = 60;
 Examples:
   quorate metadata --bootstrap-controller localhost:9093
   quorate metadata partitions configs --topic orders --directory /var/lib/quorate
+  quorate metadata --offline --under-replicated --command-config controller.properties
   quorate metadata acls --json --snapshot 00000000000000000208-0000000001.checkpoint
 
 The source can be Quorate or Apache Kafka, and is never changed. A quorum or a snapshot
@@ -46,6 +47,8 @@ pub(crate) struct Args {
     /// Limit topics, partitions and configs to this topic, and show those sections by default.
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
+    #[command(flatten)]
+    filter: PartitionFilter,
     /// Print one JSON object with `endOffset`, `epoch` and an array for each section.
     #[arg(long)]
     json: bool,
@@ -55,9 +58,10 @@ pub(crate) struct Args {
 }
 
 #[derive(Debug, clap::Args)]
-#[group(required = true, multiple = false)]
+#[group(multiple = false)]
 struct Source {
-    /// Read from the leader of a running quorum, found through these controllers.
+    /// Read from the leader of a running quorum, found through these controllers
+    /// [default: from a node's file in --command-config, or $QUORATE_BOOTSTRAP_CONTROLLER]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     bootstrap_controller: Vec<String>,
     /// Read the metadata log directory of a controller or broker, which may be running.
@@ -74,15 +78,20 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         Source { snapshot: Some(file), .. } => replay::files::snapshot(&RealFs, file, &printer())?,
         Source { bootstrap_controller: controllers, .. } => {
             let bootstrap = client::Bootstrap { controllers, security: &args.security };
+            if bootstrap.is_unset() {
+                return Err(Failure::new("a source of metadata is required")
+                    .next("pass --bootstrap-controller, --directory or --snapshot"));
+            }
             let admin = client::admin(bootstrap, args.timeout.into())?;
             replay::quorum::read(&admin, Duration::from_secs(args.timeout.into()), &printer())?
         }
     };
-    let view = View::new(&replay, args.topic.as_deref())?;
+    let view = View::new(&replay, args.topic.as_deref(), args.filter)?;
     let mut sections = Section::value_variants().to_vec();
     sections.retain(|section| match section {
         _ if args.all => true,
         _ if !args.sections.is_empty() => args.sections.contains(section),
+        _ if args.filter.is_set() => *section == Section::Partitions,
         Section::Topics | Section::Configs => true,
         Section::Partitions => args.topic.is_some(),
         _ => args.topic.is_none(),

@@ -4,13 +4,16 @@ use std::fs;
 use std::io::{self, Read as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
 use std::sync::mpsc;
 use std::thread;
 
 use quorate_testkit::closed_port;
 use serde_json::{Value, json};
 
-use crate::support::{Home, TIMEOUT, quorate, refusal, report, three_controllers, wait_until};
+use crate::support::{
+    BINARY, Home, TIMEOUT, quorate, refusal, report, three_controllers, wait_until,
+};
 
 #[track_caller]
 fn backup(args: &[&str]) -> Value {
@@ -77,10 +80,34 @@ fn a_failed_backup_leaves_the_directory_as_it_was() {
     ] {
         refused(&[&take[..], &[&path(name)]].concat(), reason);
     }
+    refused(&[&take[..], &["-"]].concat(), &nobody);
     refused(&["--verify", &path("")], "is not a regular file");
     refused(&["--verify", &path("new")], "cannot read");
     assert_eq!(fs::read(path("old")).unwrap(), b"precious");
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+}
+
+#[test]
+fn stdout_gets_only_the_backup_and_needs_no_temporary_directory() {
+    let (mut home, dir) = (Home::formatted(""), tempfile::tempdir().unwrap());
+    home.lead();
+    wait_for_rows(&home.endpoint(), "controllers", 1);
+    let mut command = Command::new(BINARY);
+    command.args(["backup", "--json", "--command-config", &home.config(), "--output", "-"]);
+    let output = command.current_dir(&dir).env("TMPDIR", "absent").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
+    let file = dir.path().join("a.backup");
+    fs::write(&file, output.stdout).unwrap();
+    let mut verified = backup(&["--verify", file.to_str().unwrap()]);
+    verified["file"] = json!("-");
+    assert_eq!(serde_json::from_slice::<Value>(&output.stderr).unwrap(), verified);
+
+    for (device, reason) in [("/dev/full", "cannot write to stdout"), ("/dev/ptmx", "a terminal")] {
+        let device = fs::File::options().write(true).open(device).unwrap();
+        let error = refusal(&command.stdout(device).output().unwrap());
+        assert!(error.contains(reason), "{error}");
+    }
 }
 
 /// Starts a proxy that holds the first large response halfway, and signals that. The connection is

@@ -101,6 +101,9 @@ async fn backup_restore_and_recover_work() {
     node.write("saved".to_owned()).await.unwrap();
     run(["backup", "--bootstrap-controller", &address, "--output", &file]).await;
     assert_eq!(Backup::verify(&file).unwrap().cluster, "one");
+    let args = ["backup", "--bootstrap-controller", &address, "--output", "-"].map(str::to_owned);
+    fs::write(&file, tokio::task::spawn_blocking(|| quorate(args)).await.unwrap().stdout).unwrap();
+    assert_eq!(Backup::verify(&file).unwrap().cluster, "one");
     node.backup(&file).await.unwrap();
     assert!(run(["backup", "--verify", &file]).await.contains("one (an application)"));
     node.write("later".to_owned()).await.unwrap();

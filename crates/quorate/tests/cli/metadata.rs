@@ -4,10 +4,13 @@ use std::fs;
 
 use quorate_testkit::{contents, copy_dir, testdata};
 use quorate_wire::batch::{batches, encode_data};
-use quorate_wire::metadata::{ConfigRecord, MetadataRecord, ZkMigrationStateRecord};
+use quorate_wire::metadata::{
+    ConfigRecord, MetadataRecord, PartitionRecord, ZkMigrationStateRecord,
+};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::records::{log, topic, uuid};
 use crate::support::{Home, feature, quorate, refusal, success, text, wait_until};
 
 mod migrate;
@@ -102,6 +105,47 @@ fn a_directory_shows_the_result_of_its_records() {
         "configs:\n  ResourceType  ResourceName  Name          Value\n  \
          TOPIC         plain-001     retention.ms  3600000\n"
     );
+}
+
+#[test]
+fn partitions_can_be_limited_to_offline_and_under_replicated_ones() {
+    let partition = |topic, partition_id, leader, [replicas, isr, adding]: [&[i32]; 3]| {
+        MetadataRecord::Partition(PartitionRecord {
+            topic_id: uuid(topic),
+            partition_id,
+            leader,
+            replicas: replicas.to_vec(),
+            isr: isr.to_vec(),
+            adding_replicas: adding.to_vec(),
+            directories: vec![uuid(9); replicas.len()],
+            ..Default::default()
+        })
+    };
+    let records = [
+        topic("healthy", 1),
+        partition(1, 0, 4, [&[4, 5], &[4, 5], &[]]),
+        topic("mixed", 2),
+        partition(2, 0, 4, [&[4, 5, 6], &[4, 5], &[6]]),
+        partition(2, 1, 4, [&[4, 5], &[4], &[]]),
+        partition(2, 2, -1, [&[5], &[5], &[]]),
+        partition(2, 3, -1, [&[5, 6], &[5], &[]]),
+    ];
+    let dir = tempfile::tempdir().unwrap();
+    let segment = log(&records.map(|record| (1, record))).concat();
+    fs::write(dir.path().join("00000000000000000000.log"), segment).unwrap();
+    for (flags, section, column, expected) in [
+        (&["--offline"][..], "partitions", "partition", json!([2, 3])),
+        (&["partitions", "--under-replicated"], "partitions", "partition", json!([1, 3])),
+        (&["--offline", "--under-replicated"], "partitions", "partition", json!([1, 2, 3])),
+        (&["--offline", "--topic", "healthy"], "partitions", "partition", json!([])),
+        (&["topics", "--offline"], "topics", "name", json!(["mixed"])),
+    ] {
+        let shown = show(&[flags, &["--json", "-d", dir.path().to_str().unwrap()]].concat());
+        let shown: Value = serde_json::from_str(&shown).unwrap();
+        let cells = shown[section].as_array().unwrap().iter().map(|row| row[column].clone());
+        assert_eq!(Value::from_iter(cells), expected, "{flags:?}");
+        assert_eq!(shown.as_object().unwrap().len(), 3, "{shown}");
+    }
 }
 
 #[test]

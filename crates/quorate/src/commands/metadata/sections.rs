@@ -29,6 +29,39 @@ impl Section {
     }
 }
 
+// A doc comment would replace the command's description.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(super) struct PartitionFilter {
+    /// Show only partitions without a leader, and in the section `topics` only their topics.
+    #[arg(long)]
+    offline: bool,
+    /// Show only partitions whose ISR is smaller than the replication factor. With --offline, show
+    /// both kinds.
+    #[arg(long)]
+    under_replicated: bool,
+}
+
+impl PartitionFilter {
+    pub(super) fn is_set(self) -> bool {
+        self.offline || self.under_replicated
+    }
+
+    fn accepts(self, partition: &Partition<'_>) -> bool {
+        !self.is_set()
+            || (self.offline && partition.leader() == NO_LEADER)
+            || (self.under_replicated && is_under_replicated(partition))
+    }
+}
+
+/// The replicas that a reassignment is adding do not count.
+fn replication_factor(partition: &Partition<'_>) -> usize {
+    partition.replicas().len().saturating_sub(partition.adding_replicas().len())
+}
+
+fn is_under_replicated(partition: &Partition<'_>) -> bool {
+    partition.isr().len() < replication_factor(partition)
+}
+
 // Kafka's names, in the order of their codes.
 const ACL_RESOURCES: &str =
     "UNKNOWN ANY TOPIC GROUP CLUSTER TRANSACTIONAL_ID DELEGATION_TOKEN USER";
@@ -47,6 +80,7 @@ fn name(names: &str, code: i8) -> String {
 pub(super) struct View<'a> {
     pub(super) replay: &'a Replay,
     only_topic: Option<&'a str>,
+    filter: PartitionFilter,
     topics: Vec<Topic<'a>>,
     records: Vec<MetadataRecord>,
 }
@@ -55,6 +89,7 @@ impl<'a> View<'a> {
     pub(super) fn new(
         replay: &'a Replay,
         only_topic: Option<&'a str>,
+        filter: PartitionFilter,
     ) -> Result<View<'a>, Failure> {
         let mut topics = match only_topic {
             None => replay.metadata().topics(None).collect(),
@@ -63,8 +98,12 @@ impl<'a> View<'a> {
                     .next("omit --topic to list the topics")
             })?],
         };
+        if filter.is_set() {
+            let partitions = |topic: &Topic<'_>| replay.metadata().topic_partitions(topic.id());
+            topics.retain(|topic| partitions(topic).any(|partition| filter.accepts(&partition)));
+        }
         topics.sort_by_key(Topic::name);
-        Ok(View { replay, only_topic, topics, records: replay.records()? })
+        Ok(View { replay, only_topic, filter, topics, records: replay.records()? })
     }
 
     pub(super) fn rows(&self, section: Section) -> Box<dyn Iterator<Item = Value> + '_> {
@@ -82,21 +121,19 @@ impl<'a> View<'a> {
             }
             Section::Topics => Box::new(self.topics.iter().map(move |topic| {
                 let all = || metadata.topic_partitions(topic.id());
-                let factor = |p: &Partition<'_>| {
-                    p.replicas().len().saturating_sub(p.adding_replicas().len())
-                };
                 json!({
                     "name": topic.name(),
                     "id": topic.id().to_string(),
                     "partitions": topic.partition_count(),
-                    "replicationFactor": all().next().as_ref().map(factor),
+                    "replicationFactor": all().next().as_ref().map(replication_factor),
                     "offline": all().filter(|p| p.leader() == NO_LEADER).count(),
-                    "underReplicated": all().filter(|p| p.isr().len() < factor(p)).count(),
+                    "underReplicated": all().filter(is_under_replicated).count(),
                     "reassigning": all().filter(Partition::is_reassigning).count(),
                 })
             })),
             Section::Partitions => Box::new(self.topics.iter().flat_map(move |topic| {
-                metadata.topic_partitions(topic.id()).map(|partition| {
+                let all = metadata.topic_partitions(topic.id());
+                all.filter(move |partition| self.filter.accepts(partition)).map(|partition| {
                     json!({
                         "topic": topic.name(),
                         "partition": partition.id().index,

@@ -37,9 +37,10 @@ Exit codes:
   0  the snapshot is durable, and its name is on stdout
   1  the request failed or timed out")]
 pub(crate) struct Args {
-    /// The node that creates the snapshot.
-    #[arg(long, value_name = "HOST:PORT", required = true)]
-    bootstrap_controller: String,
+    /// The node that creates the snapshot [default: from a node's file in --command-config, or
+    /// $QUORATE_BOOTSTRAP_CONTROLLER, if that gives only one address]
+    #[arg(long, value_name = "HOST:PORT")]
+    bootstrap_controller: Option<String>,
     #[command(flatten)]
     security: client::Security,
     /// Print one JSON object instead of text.
@@ -55,10 +56,15 @@ const ON_A_TERMINAL: Duration = Duration::from_secs(1);
 const OTHERWISE: Duration = Duration::from_secs(5);
 
 pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let endpoint = client::endpoint(&args.bootstrap_controller)?;
+    let (controllers, security) = (args.bootstrap_controller.as_slice(), &args.security);
+    let (endpoints, connector) = client::Bootstrap { controllers, security }.resolve()?;
+    let [endpoint] = <[_; 1]>::try_from(endpoints).map_err(|all| {
+        let all: Vec<_> = all.iter().map(ToString::to_string).collect();
+        Failure::new(format!("one node creates a snapshot, but the default is {}", all.join(",")))
+            .next("choose the node with --bootstrap-controller")
+    })?;
     let interval = if std::io::stderr().is_terminal() { ON_A_TERMINAL } else { OTHERWISE };
     let timeout = Duration::from_secs(args.timeout);
-    let connector = args.security.connector()?;
     let created = block_on(create_snapshot_with(
         &connector,
         &endpoint,

@@ -7,7 +7,7 @@ use quorate_testkit::pki::Authority;
 use quorate_testkit::{End, NodeSpec, ProcessCluster};
 
 use super::{ADMIN_PASSWORD, PLAIN_MODULE, Secured, lines, login};
-use crate::support::{BINARY, Home, quorate, text, wait_until};
+use crate::support::{BINARY, Home, quorate, refusal, success, text, wait_until};
 
 #[test]
 fn a_refused_command_names_the_cause_and_does_not_retry() {
@@ -43,6 +43,47 @@ fn a_refused_command_names_the_cause_and_does_not_retry() {
             );
         }
     }
+}
+
+#[test]
+fn a_nodes_file_gives_the_addresses_and_the_credentials() {
+    let node = Secured::start("", &[]);
+    let own = fs::read_to_string(node.home.config()).unwrap();
+    let describe = |more: &str| {
+        let file = node.dir.path().join("node.properties");
+        fs::write(&file, format!("{own}\n{more}")).unwrap();
+        quorate(["quorum", "describe", "--command-config", file.to_str().unwrap()])
+    };
+    let servers = "controller.quorum.bootstrap.servers";
+    // Only the broker's service has these variables.
+    let broker = format!(
+        "process.roles=broker\nnode.id=${{env:ID}}\nlisteners=CLIENTS://${{env:HOST}}:9092\n\
+         listener.name.clients.ssl.key.password=${{env:PASSWORD}}\n\
+         {servers}=\ncontroller.quorum.voters=1@{}\n\
+         controller.listener.names=BOTH\nsasl.mechanism.controller.protocol=PLAIN\n\
+         listener.name.both.plain.sasl.jaas.config={PLAIN_MODULE} username=admin \
+         password=\"{ADMIN_PASSWORD}\";\n",
+        node.sasl_ssl
+    );
+    let client = lines(&login("PLAIN", "admin", ADMIN_PASSWORD, ""));
+    for more in ["", &broker, &format!("{client}{servers}={}", node.sasl_plaintext)] {
+        assert!(success(&describe(more)).contains("LeaderId:"), "{more}");
+    }
+    let other = Authority::new("other").unwrap().pem().replace('\n', " ");
+    let prefix = "listener.name.controller.ssl";
+    let distrusting = format!("ssl.truststore.location=\n{prefix}.truststore.certificates={other}");
+    for (more, expected) in [
+        (distrusting, "TLS failed"),
+        (format!("{prefix}.key.password=${{env:PASSWORD}}"), "cannot be resolved"),
+        (broker.replace(ADMIN_PASSWORD, "wrong"), "Invalid username or password"),
+        (format!("{servers}="), "--bootstrap-controller is required"),
+    ] {
+        let error = refusal(&describe(&more));
+        assert!(error.contains(expected), "{expected}: {error}");
+    }
+    let mut command = std::process::Command::new(BINARY);
+    command.args(["metadata", "--bootstrap-controller", &node.ssl.to_string()]);
+    success(&command.env("QUORATE_COMMAND_CONFIG", node.home.config()).output().unwrap());
 }
 
 #[test]
