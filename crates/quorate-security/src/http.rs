@@ -17,8 +17,29 @@ use self::proxy::Proxies;
 use crate::tls::{ClientTls, Severity};
 use crate::{JvmOptions, Secret};
 
-/// Sends a GET request with a bearer token over TLS, and returns the status and the body. The
-/// error contains neither the token nor any part of the response.
+/// The response to [`get`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Response {
+    /// The status code.
+    pub status: u16,
+    /// The header `Retry-After`, if it is a number of seconds.
+    pub retry_after: Option<Duration>,
+    /// Empty unless the status is 200.
+    pub body: Secret,
+}
+
+/// The reason why [`get`] has no response.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RequestError {
+    /// Contains neither the token nor any part of the response.
+    pub message: String,
+    /// Whether the connection failed or timed out, so that another attempt can succeed.
+    pub is_transient: bool,
+}
+
+/// Sends a GET request with a bearer token over TLS.
 ///
 /// It uses no proxy: the Kubernetes API is inside the cluster, and has its own settings in Java too.
 pub fn get(
@@ -27,25 +48,36 @@ pub fn get(
     token: &Secret,
     timeout: Duration,
     max_bytes: u64,
-) -> Result<(u16, Secret), String> {
+) -> Result<Response, RequestError> {
     let bearer = Secret::new(format!("Bearer {}", token.expose()));
     let request = agent_with(Proxies::default(), Some(tls), timeout, timeout).get(url);
     let response = request.header("Authorization", bearer.expose()).call();
     let result = response.and_then(|mut response| {
-        let body = response.body_mut().with_config().limit(max_bytes).read_to_string()?;
-        Ok((response.status().as_u16(), Secret::new(body)))
+        let status = response.status().as_u16();
+        let retry_after = response.headers().get("Retry-After");
+        let retry_after = retry_after.and_then(|value| value.to_str().ok()?.parse().ok());
+        let body = Secret::new(match status {
+            200 => response.body_mut().with_config().limit(max_bytes).read_to_string()?,
+            _ => String::new(),
+        });
+        Ok(Response { status, retry_after: retry_after.map(Duration::from_secs), body })
     });
+    let permanent = |message| RequestError { message, is_transient: false };
+    let transient = |message| RequestError { message, is_transient: true };
     result.map_err(|error| match error {
-        Error::Timeout(_) => format!("no complete response within {} s", timeout.as_secs()),
-        Error::BodyExceedsLimit(_) => format!("the response exceeds {max_bytes} bytes"),
-        Error::Protocol(_) => "the response is not valid HTTP".to_owned(),
+        Error::Timeout(_) => {
+            transient(format!("no complete response within {} s", timeout.as_secs()))
+        }
+        Error::BodyExceedsLimit(_) => permanent(format!("the response exceeds {max_bytes} bytes")),
+        Error::Protocol(_) => permanent("the response is not valid HTTP".to_owned()),
         Error::Io(error) => match error.get_ref().and_then(|inner| inner.downcast_ref()) {
             Some(rustls::Error::InvalidCertificate(error)) => {
-                format!("the server's certificate is rejected: {error}")
+                permanent(format!("the server's certificate is rejected: {error}"))
             }
-            _ => error.to_string(),
+            _ => transient(error.to_string()),
         },
-        other => other.to_string(),
+        Error::ConnectionFailed | Error::HostNotFound => transient(error.to_string()),
+        other => permanent(other.to_string()),
     })
 }
 

@@ -24,6 +24,8 @@ pub struct HttpStub {
 impl HttpStub {
     /// Serves HTTPS with `identity`, or else HTTP. `respond` gets the path, the Authorization
     /// header and the body, and returns the status and the body.
+    ///
+    /// The status 0 closes the connection instead. With 429, the body is also sent as `Retry-After`.
     pub fn start(
         identity: Option<&Identity>,
         respond: impl Fn(&str, &str, String) -> (u16, String) + Send + Sync + 'static,
@@ -74,9 +76,14 @@ fn serve(stream: impl Read + Write, respond: &Respond) -> Result<()> {
     let length = header("content-length").unwrap_or("0").parse()?;
     reader.by_ref().take(length).read_to_string(&mut body)?;
     let (status, body) = respond(path, header("authorization").unwrap_or_default(), body);
+    let retry = match status {
+        0 => return Ok(()),
+        429 => format!("Retry-After: {body}\r\n"),
+        _ => String::new(),
+    };
     let response = format!(
         "HTTP/1.1 {status} Status\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\
-         Connection: close\r\n\r\n{body}",
+         {retry}Connection: close\r\n\r\n{body}",
         body.len()
     );
     reader.get_mut().write_all(response.as_bytes())?;

@@ -19,6 +19,10 @@ const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A pass looks up no further variable after this time.
 const PASS_TIMEOUT: Duration = Duration::from_secs(30);
+/// A request is repeated only if the pass has this much time left for it.
+const MIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+const FIRST_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(4);
 /// Kubernetes limits the data of an object to 1 MiB, before Base64 and annotations.
 const MAX_RESPONSE_BYTES: u64 = 4 << 20;
 
@@ -103,9 +107,12 @@ fn request(kind: Kind, path: &str, pass: &mut Pass) -> Result<Data, String> {
         tls.map_err(|error| format!("cannot use the CA in {ca_file}: {}", error.parts().1))?;
     let resource = format!("{kind}s").to_lowercase();
     let url = format!("{server}/api/v1/namespaces/{namespace}/{resource}/{name}");
-    let response = http::get(tls, &url, &token, REQUEST_TIMEOUT, MAX_RESPONSE_BYTES);
-    let failed = |cause: &str| format!("cannot get {object} from {server}: {cause}");
-    let (status, body) = response.map_err(|error| {
+    let get = |timeout| http::get(tls.clone(), &url, &token, timeout, MAX_RESPONSE_BYTES);
+    let (response, attempts) = with_retries(pass, get);
+    let attempts = if attempts > 1 { format!(" in {attempts} attempts") } else { String::new() };
+    let failed = |cause: &str| format!("cannot get {object} from {server}{attempts}: {cause}");
+    let http::Response { status, body, .. } = response.map_err(|error| {
+        let error = error.message;
         failed(&format!("{error}; check the API server, {ca_file} and the network policies"))
     })?;
     pass.count(body.expose().len())?;
@@ -117,6 +124,33 @@ fn request(kind: Kind, path: &str, pass: &mut Pass) -> Result<Data, String> {
         )),
         404 => Err(format!("{object} does not exist; create it, or correct its name")),
         _ => Err(failed(&format!("HTTP {status}; check the API server"))),
+    }
+}
+
+/// Repeats a request while the API server is overloaded or unreachable, and the pass has time.
+/// Returns the last result and the number of attempts.
+///
+/// A running node makes one attempt, because it keeps its values and asks again later.
+fn with_retries(
+    pass: &Pass,
+    get: impl Fn(Duration) -> Result<http::Response, http::RequestError>,
+) -> (Result<http::Response, http::RequestError>, u32) {
+    let remaining = || PASS_TIMEOUT.saturating_sub(pass.started.elapsed());
+    let (mut backoff, mut attempts) = (FIRST_BACKOFF, 1);
+    loop {
+        let result = get(remaining().clamp(MIN_REQUEST_TIMEOUT, REQUEST_TIMEOUT));
+        let pause = match &result {
+            Ok(http::Response { status: 429 | 500..=599, retry_after, .. }) => {
+                backoff.max(retry_after.unwrap_or_default())
+            }
+            Err(error) if error.is_transient => backoff,
+            _ => return (result, attempts),
+        };
+        if pass.is_repeated || remaining().saturating_sub(pause) < MIN_REQUEST_TIMEOUT {
+            return (result, attempts);
+        }
+        std::thread::sleep(pause);
+        (backoff, attempts) = (MAX_BACKOFF.min(backoff * 2), attempts + 1);
     }
 }
 

@@ -39,6 +39,8 @@ struct State {
     token: String,
     /// The status and body by path, below the namespaces. The status 0 delays the response.
     responses: BTreeMap<String, (u16, String)>,
+    /// Responses that come first, in reverse order. The status 0 closes the connection.
+    failures: Vec<(u16, &'static str)>,
     requests: usize,
 }
 
@@ -58,6 +60,9 @@ impl Api {
         let stub = HttpStub::start(Some(&own_ca.issue("api").unwrap()), move |path, bearer, _| {
             let mut state = shared.lock().unwrap();
             state.requests += 1;
+            if let Some((status, body)) = state.failures.pop() {
+                return (status, body.to_owned());
+            }
             let found = state.responses.get(path.trim_start_matches("/api/v1/namespaces/"));
             match found.cloned() {
                 _ if bearer != format!("Bearer {}", state.token) => (401, bearer.to_owned()),
@@ -209,6 +214,7 @@ fn each_failure_at_startup_is_one_error_without_secrets() {
         let error = refusal(&run(command, TIMEOUT).unwrap());
         assert!(error.contains("certificate.chain has a variable that cannot be"), "{error}");
         assert!(error.contains(expected) && error.lines().count() == 2, "{error}");
+        assert!(!error.contains("attempts"), "{error}");
         api.assert_no_secret_in(&error);
     };
     let start = || api.command(&["run"], &home);
@@ -218,8 +224,6 @@ fn each_failure_at_startup_is_one_error_without_secrets() {
     let absent = api.account.path().join("absent").display().to_string();
     for (variable, value, expected) in [
         ("KUBERNETES_SERVICE_HOST", "", "run this in a pod"),
-        ("KUBERNETES_SERVICE_PORT", &closed, "Connection refused"),
-        ("KUBERNETES_MASTER", &format!("https://127.0.0.1:{closed}/"), "Connection refused"),
         ("KUBERNETES_MASTER", &format!("http://127.0.0.1:{closed}"), "to https://HOST:PORT"),
         ("KUBERNETES_CERTS_CA_FILE", other_ca, "certificate is rejected"),
         ("KUBERNETES_AUTH_SERVICEACCOUNT_TOKEN", &absent, "mount the service account's token"),
@@ -240,11 +244,51 @@ fn each_failure_at_startup_is_one_error_without_secrets() {
         (200, &json!({"kind": "Secret", "data": {"a": key}}).to_string(), "is not a Secret"),
         (200, r#"{"kind": "Secret"}"#, "has no data for node.crt"),
         (200, &" ".repeat(5 << 20), "exceeds 4194304 bytes"),
-        (0, "", "no complete response within 10 s"),
+        // `Retry-After` is beyond the time limit.
+        (429, "3600", "HTTP 429"),
+        (429, &u64::MAX.to_string(), "HTTP 429"),
     ] {
         api.respond(NODE, status, body);
         refuses(&mut start(), expected);
     }
+}
+
+#[test]
+fn the_start_outlasts_a_busy_api_server() {
+    let api = Api::start();
+    let mut home = api.start_node("");
+    home.stop();
+    api.state.lock().unwrap().failures = vec![(500, ""), (0, ""), (503, ""), (429, "1")];
+    fs::write(home.node.log(), "").unwrap();
+    let mut command = api.command(&["run"], &home);
+    home.node.start_with(|name, _, log| Process::start(name, &mut command, log)).unwrap();
+    home.wait_for("started");
+    assert_eq!(api.state.lock().unwrap().failures, []);
+    let mut describe = api.command(&["quorum", "describe", "--command-config"], &home);
+    success(&run(&mut describe, TIMEOUT).unwrap());
+}
+
+#[test]
+fn the_start_fails_with_the_last_error_of_a_lasting_outage() {
+    let closed = format!("https://127.0.0.1:{}/", closed_port());
+    // In parallel, because each case takes the whole time limit.
+    std::thread::scope(|scope| {
+        for (status, master, expected) in [
+            (503, "", "attempts: HTTP 503"),
+            (0, "", "attempts: no complete response within"),
+            (200, &closed, "attempts: Connection refused"),
+        ] {
+            scope.spawn(move || {
+                let (api, home) = (Api::start(), Home::new(PROVIDERS));
+                api.respond(NODE, status, "");
+                let mut start = api.command(&["run"], &home);
+                let error = refusal(&run(start.env("KUBERNETES_MASTER", master), TIMEOUT).unwrap());
+                assert!(error.contains(expected) && error.lines().count() == 2, "{error}");
+                assert!(api.state.lock().unwrap().requests < 20, "the pauses do not grow");
+                api.assert_no_secret_in(&error);
+            });
+        }
+    });
 }
 
 #[test]
