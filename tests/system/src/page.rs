@@ -64,6 +64,7 @@ fn run(options: &Options, stage: &Stage) -> Result<String> {
     let mut scene = Scene { browser, cluster, listeners, watched };
 
     stage.step("a follower's page", || scene.open())?;
+    stage.step("large offsets fit", || scene.large_offsets())?;
     stage.step("a broker fails", || scene.offline_partitions())?;
     stage.step("failover", || scene.fail_over(options.screenshot))?;
     stage.step("markup stays text", || scene.markup())?;
@@ -111,6 +112,23 @@ impl Scene {
         self.browser.open(&format!("http://{}/", self.listeners.address(self.watched)))?;
         self.expect_healthy()?;
         self.browser.wait_for("#chart path[d*='L']", |lines| lines.len() == 3)?;
+        Ok(String::new())
+    }
+
+    /// A recovery advances the offsets to 15 digits. One script sets and measures the text, so the
+    /// page cannot refresh in between.
+    fn large_offsets(&self) -> Result<String> {
+        let widths = self.browser.evaluate(
+            "[360, 700, 1000, 1240].filter(width => {
+                const tile = document.getElementById('committed');
+                tile.textContent = '281,476,360,631,607';
+                document.body.style.width = `${width}px`;
+                const overflows = [tile, tile.closest('dl')].some(e => e.scrollWidth > e.clientWidth);
+                document.body.style.width = '';
+                return overflows;
+            }).join()",
+        )?;
+        ensure!(widths == "", "the high watermark overflows at the page widths {widths}");
         Ok(String::new())
     }
 
