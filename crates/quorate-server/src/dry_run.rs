@@ -66,7 +66,7 @@ fn check_http(config: &Config) -> Result<(), Error> {
             }
             None => quorate_network::bind_host(&endpoint.host, 0).map(drop),
         };
-        bound.map_err(|error| http::bind_error(setting, &endpoint, &error))?;
+        bound.map_err(|error| http::bind_error(config, setting, &endpoint, &error))?;
         taken.push((setting, endpoint));
     }
     Ok(())

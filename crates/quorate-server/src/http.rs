@@ -89,7 +89,7 @@ impl HttpServer {
         let (viewed, views) = watch::channel(());
         let (mut listeners, mut own_address) = (Vec::new(), None);
         let mut listen = |setting: &str, endpoint: &Endpoint, router: Router| {
-            let failed = |error| bind_error(setting, endpoint, &error);
+            let failed = |error| bind_error(config, setting, endpoint, &error);
             let router = router.layer(middleware::map_response(add_headers));
             let mut addresses = Vec::new();
             for socket in bind_host(&endpoint.host, endpoint.port).map_err(failed)? {
@@ -176,9 +176,22 @@ impl Drop for HttpServer {
     }
 }
 
-pub(crate) fn bind_error(setting: &str, endpoint: &Endpoint, error: &std::io::Error) -> Error {
-    Error::config(format!("cannot listen on {setting}={endpoint}: {error}"))
-        .next(format!("free the port, or correct {setting}"))
+pub(crate) fn bind_error(
+    config: &Config,
+    setting: &str,
+    endpoint: &Endpoint,
+    error: &std::io::Error,
+) -> Error {
+    let is_shared = setting != KEY
+        && error.kind() == std::io::ErrorKind::AddrInUse
+        && config.http_listener.as_ref().is_some_and(|own| own.port == endpoint.port);
+    Error::config(format!("cannot listen on {setting}={endpoint}: {error}")).next(match is_shared {
+        true => format!(
+            "give {KEY} another port, or remove it: the port of {setting} has the quorate_* \
+             metrics too"
+        ),
+        false => format!("free the port, or correct {setting}"),
+    })
 }
 
 fn router(shared: Shared) -> Router {

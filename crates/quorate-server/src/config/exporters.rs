@@ -7,7 +7,7 @@ use quorate_security::{JvmOptions, pattern};
 
 use super::listeners::split_host_port;
 use super::properties::{Properties, split};
-use crate::http::export::{Exporter, Format, Reporter, RuleFile};
+use crate::http::export::{Exporter, Format, Naming, Reporter, RuleFile};
 use crate::text::{HIDDEN, abbreviate};
 use crate::{Config, Error};
 
@@ -55,6 +55,16 @@ pub fn is_exporter_agent(jar: &str) -> bool {
         && !name.contains("isolator")
 }
 
+/// Chooses the naming by the first version in the file name of the exporter's jar.
+fn naming(jar: &str) -> Naming {
+    let name = jar.rsplit('/').next().unwrap_or(jar);
+    let mut numbers = name.split(|c: char| !c.is_ascii_digit() && c != '.');
+    match numbers.find_map(|number| number.trim_matches('.').split_once('.')) {
+        Some(("0", _)) => Naming::Verbatim,
+        _ => Naming::ByType,
+    }
+}
+
 impl Config {
     /// Lists the listeners for Kafka's metrics. This reads the rule files.
     pub(crate) fn exporters(&self) -> Result<Vec<Exporter>, Error> {
@@ -71,21 +81,22 @@ impl Config {
 
     pub(super) fn jmx_exporters(&self, options: &JvmOptions) -> Result<Vec<Exporter>, Error> {
         const ADVICE: &str = "write [HOST:]PORT:RULE_FILE, such as 9404:/etc/kafka/metrics.yml";
-        let load = |setting, (endpoint, path): (Endpoint, &str)| {
-            let format = Format::Rules(RuleFile::load(Path::new(path))?.into());
+        let load = |setting, jar: &str, (endpoint, path): (Endpoint, &str)| {
+            let format = Format::Rules(RuleFile::load(Path::new(path), naming(jar))?.into());
             Ok(Exporter { setting, endpoint, format })
         };
         let properties = &self.properties;
         properties.check_resolved(KEY)?;
+        let mut agents = options.agents().filter(|(jar, _)| is_exporter_agent(jar));
         if let Some(value) = properties.get(KEY).filter(|value| !value.is_empty()) {
             let invalid = || properties.bad(KEY, "has no port or no rule file").next(ADVICE);
-            return Ok(vec![load(KEY, split_arguments(value).ok_or_else(invalid)?)?]);
+            let jar = agents.next().map_or("", |(jar, _)| jar);
+            return Ok(vec![load(KEY, jar, split_arguments(value).ok_or_else(invalid)?)?]);
         }
-        let agents = options.agents().filter(|(jar, _)| is_exporter_agent(jar));
         let exporters = agents.map(|(jar, arguments)| {
             let option = format!("{AGENT}:{jar}={}", abbreviate(arguments));
             let invalid = || Error::config(format!("{option} has no port or no rule file"));
-            load(AGENT, split_arguments(arguments).ok_or_else(|| invalid().next(ADVICE))?)
+            load(AGENT, jar, split_arguments(arguments).ok_or_else(|| invalid().next(ADVICE))?)
         });
         exporters.collect()
     }
@@ -150,6 +161,16 @@ fn split_arguments(text: &str) -> Option<(Endpoint, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_major_version_in_the_file_name_decides_the_naming() {
+        for end in ["-0.20.0", "-0.9", "_java6-0.18.0", ".0.17.2", "-v0.16.1.redhat-1.2"] {
+            assert_eq!(naming(&format!("/1.0/jmx_exporter{end}.jar")), Naming::Verbatim, "{end}");
+        }
+        for end in ["", "-0", "-1.0.1", "-10.0.1", "-1.6.0-0.1"] {
+            assert_eq!(naming(&format!("/0.9/jmx_exporter{end}.jar")), Naming::ByType, "{end}");
+        }
+    }
 
     #[test]
     fn the_host_is_optional_and_the_path_can_contain_colons() {

@@ -1,5 +1,6 @@
 //! Serves Kafka's metrics under the names that the Prometheus JMX exporter or the Strimzi Metrics
-//! Reporter would give them.
+//! Reporter would give them. The `quorate_` metrics follow, because an operator such as Strimzi
+//! lets Prometheus reach no other port.
 //!
 //! A listener renders one scrape at a time on the thread `quorate-export`, so that a slow rule file
 //! delays neither the sampler nor the health checks.
@@ -22,9 +23,10 @@ use axum::routing::get;
 use quorate_core::Endpoint;
 use tokio::sync::{Mutex, watch};
 
+pub(crate) use self::page::Naming;
 pub(crate) use self::reporter::Reporter;
 pub(crate) use self::rule_file::RuleFile;
-use super::metrics::CONTENT_TYPE;
+use super::metrics::{self, CONTENT_TYPE, OWN_PREFIX};
 use super::sample::Sample;
 
 /// A listener that is not bound yet.
@@ -41,6 +43,14 @@ pub(crate) enum Format {
 }
 
 impl Format {
+    fn render(&mut self, sample: Arc<Sample>) -> Result<String, String> {
+        let kafka = match self {
+            Format::Rules(file) => file.render(&sample)?,
+            Format::Strimzi(reporter) => reporter.render(&sample),
+        };
+        Ok(kafka + &metrics::render_only(sample, OWN_PREFIX).map_err(|error| error.to_string())?)
+    }
+
     pub(crate) fn warnings(&self) -> &[String] {
         match self {
             Format::Rules(file) => file.warnings(),
@@ -59,10 +69,7 @@ pub(super) fn router(format: Format, samples: watch::Receiver<Arc<Sample>>) -> R
 async fn scrape(format: Arc<Mutex<Format>>, samples: watch::Receiver<Arc<Sample>>) -> Response {
     let mut format = format.lock_owned().await;
     let sample = samples.borrow().clone();
-    let rendered = tokio::task::spawn_blocking(move || match &mut *format {
-        Format::Rules(file) => file.render(&sample),
-        Format::Strimzi(reporter) => Ok(reporter.render(&sample)),
-    });
+    let rendered = tokio::task::spawn_blocking(move || format.render(sample));
     match rendered.await {
         Ok(Ok(text)) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response(),
         Ok(Err(reason)) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n").into_response(),

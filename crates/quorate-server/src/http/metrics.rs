@@ -48,9 +48,34 @@ enum Source {
 /// The label values and the value of one series.
 type Series = (Vec<String>, f64);
 
+/// The start of every name, except those of the standard `process_` metrics.
+pub(super) const OWN_PREFIX: &str = "quorate_";
+
+/// The metrics whose names start with a prefix.
+#[derive(Debug)]
+struct Selection {
+    sample: Arc<Sample>,
+    prefix: &'static str,
+}
+
+fn with_prefix(prefix: &str) -> impl Iterator<Item = &'static Metric> {
+    let metrics = table::GROUPS.iter().flat_map(|(_, metrics)| *metrics);
+    metrics.filter(move |metric| metric.name.starts_with(prefix))
+}
+
+/// Returns whether a `quorate_` metric has a family or a series of this name.
+pub(super) fn is_own(name: &str) -> bool {
+    let mut suffixes = with_prefix(OWN_PREFIX).filter_map(|metric| name.strip_prefix(metric.name));
+    suffixes.any(|suffix| matches!(suffix, "" | "_bucket" | "_count" | "_sum"))
+}
+
 pub(super) fn render(sample: Arc<Sample>) -> Result<String, fmt::Error> {
+    render_only(sample, "")
+}
+
+pub(super) fn render_only(sample: Arc<Sample>, prefix: &'static str) -> Result<String, fmt::Error> {
     let (mut registry, mut text) = (Registry::default(), String::new());
-    registry.register_collector(Box::new(sample));
+    registry.register_collector(Box::new(Selection { sample, prefix }));
     encode_registry(&mut text, &registry)?;
     Ok(text)
 }
@@ -63,10 +88,9 @@ pub(super) fn process(
     metrics.filter_map(|it| Some((it.name, it.help, it.kind(), it.series(sample).pop()?.1)))
 }
 
-impl Collector for Sample {
+impl Collector for Selection {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let mut metrics = table::GROUPS.iter().flat_map(|(_, metrics)| *metrics);
-        metrics.try_for_each(|metric| metric.encode(self, &mut encoder))
+        with_prefix(self.prefix).try_for_each(|metric| metric.encode(&self.sample, &mut encoder))
     }
 }
 

@@ -130,3 +130,48 @@ fn the_logins_of_outbound_connections_are_counted() {
         !is_positive(2, "successful_authentication") && !is_positive(0, "failed_authentication")
     );
 }
+
+#[test]
+fn every_port_has_quorates_own_metrics_once_whatever_the_rules_say() {
+    let dir = tempfile::tempdir().unwrap();
+    let [own, exporter, reporter] = [(); 3].map(|()| free_port().unwrap());
+    let rules = dir.path().join("rules.yml");
+    let file = "excludeJvmMetrics: true\nrules:\n\
+        - {pattern: 'name=ActiveControllerCount', name: active_total}\n\
+        - {pattern: '<>current-epoch', name: quorate_ready, value: 9}";
+    fs::write(&rules, file).unwrap();
+    let mut home = Home::formatted(&format!(
+        "quorate.http.listener=127.0.0.1:{own}\n\
+         metric.reporters=io.strimzi.kafka.metrics.prometheus.ServerKafkaMetricsReporter\n\
+         prometheus.metrics.reporter.listener=http://127.0.0.1:{reporter}\n\
+         prometheus.metrics.reporter.allowlist=nothing"
+    ));
+    let arguments = |port| format!("127.0.0.1:{port}:{}", rules.display());
+    for command in [&["java"][..], &["migrate", "check"]] {
+        let output = with_agent(&home, command, &arguments(own));
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        let step = "give quorate.http.listener another port, or remove it";
+        assert!(!output.status.success() && printed.contains(step), "{printed}");
+    }
+
+    let option = format!("{}={}", AGENT.replace(".jar", "-0.20.0.jar"), arguments(exporter));
+    home.node
+        .start_with(|name, run, log| Process::start(name, run.env("KAFKA_OPTS", option), log))
+        .unwrap();
+    let families = |port, prefix: &str| {
+        let page = scrape(port);
+        let names = page.lines().filter_map(|it| it.strip_prefix("# TYPE ")?.split(' ').next());
+        let mut names: Vec<_> =
+            names.filter(|it| it.starts_with(prefix)).map(String::from).collect();
+        names.sort();
+        names
+    };
+    for port in [exporter, reporter] {
+        wait_until("a ready node", || scrape(port).contains("\nquorate_ready 1"));
+        wait_until("the same families", || families(port, "quorate_") == families(own, "quorate_"));
+        let all = families(port, "");
+        assert!(all.is_sorted_by(|a, b| a < b), "a family appears twice: {all:?}");
+    }
+    assert_eq!(families(exporter, "active"), ["active", "active_total"]);
+    assert_eq!(families(exporter, "process_"), ["process_start_time_seconds"]);
+}

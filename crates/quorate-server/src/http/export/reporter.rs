@@ -45,7 +45,7 @@ impl Reporter {
                 }
             }
         }
-        page.add_process(sample);
+        page.add_process(sample, |_| true);
         page.render()
     }
 }

@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use tracing::{info, warn};
 
 use super::object_name::ObjectName;
-use super::page::{Kind, Labels, Page};
+use super::page::{Kind, Labels, Naming, Page};
 use super::rules::{Rule, Rules};
 use super::yaml;
 use crate::Error;
@@ -35,13 +35,14 @@ pub(crate) struct RuleFile {
     /// The modification time and the length of the file at the last attempt to read it.
     version: Option<(SystemTime, u64)>,
     rules: Rules,
+    naming: Naming,
     warnings: Vec<String>,
     reloads: u64,
     failed_reloads: u64,
 }
 
 impl RuleFile {
-    pub(crate) fn load(path: &Path) -> Result<RuleFile, Error> {
+    pub(crate) fn load(path: &Path, naming: Naming) -> Result<RuleFile, Error> {
         let version = version(path);
         let bytes = read_limited(path).map_err(|reason| {
             Error::config(format!("the JMX exporter's rule file: {reason}"))
@@ -56,7 +57,7 @@ impl RuleFile {
         let warnings =
             notes.iter().take(MAX_WARNINGS).map(|note| escape(&about(note)).into_owned());
         let (path, warnings) = (path.to_owned(), warnings.collect());
-        Ok(RuleFile { path, version, rules, warnings, reloads: 0, failed_reloads: 0 })
+        Ok(RuleFile { path, version, rules, naming, warnings, reloads: 0, failed_reloads: 0 })
     }
 
     pub(super) fn warnings(&self) -> &[String] {
@@ -66,10 +67,10 @@ impl RuleFile {
     pub(super) fn render(&mut self, sample: &Sample) -> Result<String, String> {
         self.reload();
         let (began, mut page) = (Instant::now(), Page::default());
-        self.rules.apply(mbean::read(sample), &mut page)?;
-        if !self.rules.excludes_process {
-            page.add_process(sample);
-        }
+        self.rules.apply(mbean::read(sample), self.naming, &mut page)?;
+        // The alert QuorateDamagedData needs the start time.
+        let has_all = !self.rules.excludes_process;
+        page.add_process(sample, |name| has_all || name == "process_start_time_seconds");
         let (seconds, is_partial) = (began.elapsed().as_secs_f64(), sample.node.is_none());
         let mut add = |name, kind, help, value| page.add(name, kind, help, Labels::new(), value);
         add("jmx_scrape_duration_seconds", Kind::Gauge, "The time for the rules.", seconds);
@@ -85,7 +86,7 @@ impl RuleFile {
             return;
         };
         self.version = Some(current);
-        match RuleFile::load(&self.path) {
+        match RuleFile::load(&self.path, self.naming) {
             Ok(new) => {
                 info!(path = %self.path.display(), "reloaded the JMX exporter's rule file");
                 new.warnings.iter().for_each(|warning| warn!("{warning}"));

@@ -7,7 +7,7 @@ use quorate_security::pattern::Replacement;
 use regex::{Captures, Regex};
 
 use super::object_name::ObjectName;
-use super::page::{Kind, Labels, Page, base_name, safe_name};
+use super::page::{Kind, Labels, Naming, Page, safe_name};
 use crate::http::metrics::mbean::{Measure, QUANTILES, Reading, Value};
 
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
@@ -53,9 +53,14 @@ struct Series {
 
 impl Rules {
     /// Fails if the rules take too long or produce too much.
-    pub(super) fn apply(&self, readings: Vec<Reading>, page: &mut Page) -> Result<(), String> {
+    pub(super) fn apply(
+        &self,
+        readings: Vec<Reading>,
+        naming: Naming,
+        page: &mut Page,
+    ) -> Result<(), String> {
         let deadline = Instant::now() + self.timeout;
-        let (mut families, mut bytes) = (BTreeMap::<String, Vec<Series>>::new(), 0);
+        let (mut all, mut bytes) = (Vec::new(), 0);
         for reading in readings {
             let (bean, attributes) = describe(reading);
             self.check_time(deadline)?;
@@ -72,16 +77,13 @@ impl Rules {
                 if bytes > MAX_OUTPUT_BYTES {
                     return Err("the rules produce more than the limit of 16 MiB".to_owned());
                 }
-                families.entry(base_name(&series.name).to_owned()).or_default().push(series);
+                all.push(series);
             }
         }
-        for family in families.into_values() {
-            let distinct: BTreeSet<_> = family.iter().map(|series| &series.labels).collect();
-            let is_ambiguous = distinct.len() < family.len();
-            for Series { name, kind, help, mut labels, value, origin } in family {
-                labels.extend(is_ambiguous.then(|| ("_objectname".to_owned(), origin)));
-                page.add(&name, kind, &help, labels, value);
-            }
+        // Earlier releases gave these names for every jar, so dashboards may depend on them.
+        add(&all, Naming::ByType, page);
+        if naming == Naming::Verbatim {
+            add(&all, naming, page);
         }
         Ok(())
     }
@@ -166,6 +168,23 @@ impl Rules {
             value: value * rule.factor,
             origin,
         })
+    }
+}
+
+/// Adds series to a page. Their origin distinguishes those with the same name and labels.
+fn add(all: &[Series], naming: Naming, page: &mut Page) {
+    let mut families = BTreeMap::<&str, Vec<&Series>>::new();
+    for series in all {
+        families.entry(naming.family(&series.name)).or_default().push(series);
+    }
+    for family in families.into_values() {
+        let distinct: BTreeSet<_> = family.iter().map(|series| &series.labels).collect();
+        let is_ambiguous = distinct.len() < family.len();
+        for Series { name, kind, help, labels, value, origin } in family {
+            let mut labels = labels.clone();
+            labels.extend(is_ambiguous.then(|| ("_objectname".to_owned(), origin.clone())));
+            page.family_with(naming, name, *kind, help).series.insert(("", labels), *value);
+        }
     }
 }
 

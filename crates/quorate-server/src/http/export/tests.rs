@@ -20,9 +20,13 @@ fn sample() -> Sample {
 
 /// Returns the lines of the series.
 fn apply(file: &str) -> Vec<String> {
+    apply_with(Naming::ByType, file)
+}
+
+fn apply_with(naming: Naming, file: &str) -> Vec<String> {
     let mut page = Page::default();
     let rules = parse(file.as_bytes(), &mut Vec::new()).unwrap();
-    rules.apply(mbean::read(&sample()), &mut page).unwrap();
+    rules.apply(mbean::read(&sample()), naming, &mut page).unwrap();
     page.render().lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
 }
 
@@ -62,6 +66,22 @@ rules:
 fn series_with_equal_labels_are_told_apart() {
     let lines = apply("rules: [{pattern: '<>current-(epoch|leader)', name: x}]");
     assert_eq!((&lines[0], lines.len()), (&format!("x{{_objectname=\"{EPOCH}\"}} 7.0"), 2));
+}
+
+#[test]
+fn the_names_of_the_exporter_0_x_are_served_beside_those_of_1_x() {
+    for (rule, expected) in [
+        ("name: x_total", &["x 7.0", "x_total 7.0"][..]),
+        ("name: x_info, type: GAUGE", &["x 7.0", "x_info 7.0"]),
+        ("name: x_count, type: COUNTER", &["x_count 7.0", "x_count_total 7.0"]),
+        ("name: x_total, type: COUNTER", &["x_total 7.0"]),
+        ("name: x", &["x 7.0"]),
+        ("name: x_total}, {pattern: '<>current-leader', name: x", &["x 2.0", "x_total 7.0"]),
+        ("name: quorate_raft_commit_latency_seconds_bucket", &[]),
+    ] {
+        let file = format!("rules: [{{pattern: '{EPOCH}', {rule}}}]");
+        assert_eq!(apply_with(Naming::Verbatim, &file), expected, "{rule}");
+    }
 }
 
 #[test]
@@ -113,7 +133,8 @@ fn memory_and_time_are_limited() {
     assert_eq!(apply("rules: [{pattern: '(.*.*)*(.+)+!', name: x}]"), [""; 0]);
     let mut rules = parse(b"", &mut Vec::new()).unwrap();
     rules.timeout = Duration::ZERO;
-    let reason = rules.apply(mbean::read(&sample()), &mut Page::default()).unwrap_err();
+    let reason =
+        rules.apply(mbean::read(&sample()), Naming::ByType, &mut Page::default()).unwrap_err();
     assert!(reason.contains("take longer than the limit"), "{reason}");
 }
 
@@ -123,7 +144,7 @@ fn a_changed_file_is_reloaded_unless_it_is_invalid() {
     let path = dir.path().join("rules.yml");
     let rule = |name| format!("rules: [{{pattern: '{EPOCH}', name: {name}}}]");
     fs::write(&path, rule("old")).unwrap();
-    let mut file = RuleFile::load(&path).unwrap();
+    let mut file = RuleFile::load(&path, Naming::ByType).unwrap();
     for (text, failures) in [(rule("newer"), 0), ("rules: 1".to_owned(), 1)] {
         fs::write(&path, text).unwrap();
         let page = file.render(&sample()).unwrap();
