@@ -5,6 +5,7 @@ mod exporters;
 mod migration;
 mod prometheus;
 pub(crate) mod quorum;
+mod strimzi;
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -25,8 +26,8 @@ const NO_QUORUM: &str = r#"ALERTS{alertname="QuorateNoQuorum",alertstate="firing
 /// Flags of `cargo xtask monitoring`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Skip the migration, and the second outage, in which a leader loses its followers without a
-    /// closed connection.
+    /// Skip the migration, the exporter 0.x, the two minutes until QuorateNodeNotReady fires, and
+    /// the second outage, in which a leader loses its followers without a closed connection.
     #[arg(long)]
     quick: bool,
 }
@@ -39,7 +40,10 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
     ];
     if !options.quick {
         cases.push(Case::with_kafka("monitoring::migration", version, migration::run));
+        cases.push(Case::with_kafka("monitoring::old_exporter", version, exporters::check_old));
     }
+    let is_quick = options.quick;
+    cases.push(Case::new("monitoring::strimzi", move |stage| strimzi::run(stage, is_quick)));
     cases.push(Case::new("monitoring::quorum", move |stage| run(&options, stage)));
     let rules = Case::new("monitoring::rules", |_| test_rules()).without_binary();
     cases.into_iter().map(|case| case.built_by(crate::binary::debug)).chain([rules]).collect()

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -21,6 +22,7 @@ use quorate_wire::message::{DescribeConfigsRequest, DescribeConfigsResource};
 use super::api_server::{ApiServer, NAMESPACE};
 use crate::case::Stage;
 use crate::demo::round_trip;
+use crate::markdown::Page;
 use crate::step::root;
 
 const ARTIFACTS: [&str; 4] = [
@@ -34,6 +36,8 @@ const KAFKA: &str = "my-cluster-kafka";
 const TRUST: &str = "my-cluster-trustbundle";
 const LISTENER: &str = "CONTROLPLANE-9090";
 const BROKER: i32 = 4;
+/// Runs the command of `kubectl exec` on this machine.
+const KUBECTL: &str = "#!/bin/sh\nwhile [ \"$1\" != -- ]; do shift; done\nshift\nexec \"$@\"\n";
 const DEFAULT_CONFIG: i8 = 5;
 
 pub(super) fn check(stage: &Stage, release: &Release) -> Result<String> {
@@ -65,7 +69,9 @@ pub(super) fn check(stage: &Stage, release: &Release) -> Result<String> {
         })?;
     }
     stage.step("DescribeConfigs, back to Java and forth", || site.compare_configs(3))?;
-    stage.step("the manual's check", || site.run_documented_check(1))?;
+    stage.step("the manual's check", || site.run_documented("Check"))?;
+    stage.step("the manual's backup", || site.run_documented("Back up"))?;
+    stage.step("the manual's recovery", || site.recover())?;
     stage.step("a renewed Secret and token", || site.renew())?;
     stage.step("the API server fails", || {
         site.api.kill()?;
@@ -89,7 +95,8 @@ struct Site<'a> {
     api: ApiServer,
     ca: Authority,
     connector: Connector,
-    binary: PathBuf,
+    /// The directory in which the commands of the manual run. It has `quorate` and `kubectl`.
+    workstation: PathBuf,
     launcher: PathBuf,
     libs: PathBuf,
     /// The tokens, and a line of each private key.
@@ -121,17 +128,12 @@ impl<'a> Site<'a> {
         cluster.set_connector(connector.clone());
         let launcher = stage.dir.join("java");
         fs::copy(&stage.binary, &launcher)?;
-        Ok(Site {
-            release,
-            cluster,
-            api,
-            ca,
-            connector,
-            binary: stage.binary.clone(),
-            launcher,
-            libs,
-            secrets,
-        })
+        let workstation = stage.dir.join("workstation");
+        fs::create_dir(&workstation)?;
+        symlink(&stage.binary, workstation.join("quorate"))?;
+        fs::write(workstation.join("kubectl"), KUBECTL)?;
+        fs::set_permissions(workstation.join("kubectl"), fs::Permissions::from_mode(0o755))?;
+        Ok(Site { release, cluster, api, ca, connector, workstation, launcher, libs, secrets })
     }
 
     /// All pods share one Role, which allows only `get` on their Secrets.
@@ -300,16 +302,33 @@ group.initial.rebalance.delay.ms=0
         Ok(BlockingConnection::open_with(&self.connector, &endpoint, TIMEOUT)?)
     }
 
-    /// Runs the script that the manual passes to `kubectl exec`, with the node's own paths.
-    fn run_documented_check(&self, id: i32) -> Result<String> {
-        let page = fs::read_to_string(root().join("docs/operating/strimzi.md"))?;
-        let script = page.split_once("-- sh -c '").and_then(|(_, rest)| rest.split('\'').next());
-        let script = script.context("the page has no script")?.replace("/tmp/", "./");
-        let script = script.replace("./strimzi.", "./node.").replace("quorate ", "\"$0\" ");
+    /// Runs the manual's commands under a heading, with the file of node 1. Returns their first line.
+    fn run_documented(&self, heading: &str) -> Result<String> {
+        let page = Page::read(&root().join("docs/operating/strimzi.md"))?;
+        let block = page.blocks.iter().find(|it| it.heading == heading && it.language == "sh");
+        let script = &block.with_context(|| format!("no commands under {heading}"))?.text;
+        let voters = self.cluster.controllers().map(|it| format!("{}@{}", it.id, it.endpoint()));
         let mut shell = Command::new("sh");
         self.api.enter_pod(&mut shell);
-        shell.current_dir(self.cluster.node(id)?.config().parent().context("no directory")?);
-        stdout_of(shell.args(["-ec", &script]).arg(&self.binary))
+        shell.env("PATH", format!("{}:{}", self.workstation.display(), std::env::var("PATH")?));
+        shell.env("VOTERS", Vec::from_iter(voters).join(",")).current_dir(&self.workstation);
+        shell.args(["-ec", &script.replace("/tmp/strimzi.properties", "\"$0\"")]);
+        let output = stdout_of(shell.arg(self.cluster.node(1)?.config()))?;
+        Ok(output.lines().next().unwrap_or_default().to_owned())
+    }
+
+    /// Two controllers lose their volumes, and all pods are idle.
+    fn recover(&mut self) -> Result<String> {
+        self.cluster.kill_all();
+        for id in [1, 2] {
+            fs::remove_dir_all(self.cluster.node(id)?.data())?;
+        }
+        let hosts =
+            self.cluster.nodes().map(|it| format!("{} {}", pod(it.id), it.config().display()));
+        fs::write(self.workstation.join("hosts.txt"), Vec::from_iter(hosts).join("\n"))?;
+        self.run_documented("Recover the quorum")?;
+        self.start(&[1, 2, 3, BROKER], true)?;
+        self.create_topic("recovered")
     }
 
     /// Only the new certificates are valid for `localhost`.

@@ -18,6 +18,7 @@ use crate::markdown::Page;
 use crate::step::root;
 
 const EXPORTER: &str = "1.0.1";
+const OLD_EXPORTER: &str = "0.20.0";
 const REPORTER: &str = "0.4.0";
 const RULE_FILES: [&str; 4] = ["strimzi.json", "confluent.yml", "example.yml", "other-keys.yml"];
 /// No rules, and none of the MBeans that only cost time.
@@ -122,6 +123,40 @@ pub(super) fn check_exporter(stage: &Stage, release: &Release) -> Result<String>
     Ok(format!("the same series as the JMX exporter {EXPORTER}"))
 }
 
+/// Quorate must have Java's series, and may have them again under their names in the exporter 1.x.
+pub(super) fn check_old(stage: &Stage, release: &Release) -> Result<String> {
+    let artifacts = [
+        "org.slf4j:slf4j-simple:1.7.36".to_owned(),
+        format!("io.prometheus.jmx:jmx_prometheus_javaagent:{OLD_EXPORTER}"),
+    ];
+    let libs = Release::install_with(release.version(), "old-exporter", &artifacts)?;
+    let jar = libs.join(format!("jmx_prometheus_javaagent-{OLD_EXPORTER}.jar"));
+    let rules = stage.dir.join("rules");
+    fs::write(&rules, DEFAULT_FORMAT)?;
+    let configure = |spec: NodeSpec, address: &str| spec.kafka_opts(&agent(&jar, address, &rules));
+    let pair = Pair::start(stage, release, NodeSpec::java(release), configure)?;
+    // This exporter can declare a type for another name than that of the series.
+    let without_types = |scrape: Scrape| -> Scrape {
+        let strip = |series: String| series.trim_end_matches(char::is_alphabetic).to_owned();
+        scrape.into_iter().map(|(series, value)| (strip(series), value)).collect()
+    };
+    let base = |series: &String| series.replace("_total{", "{").replace("_info{", "{");
+    let check = || {
+        let [java, mut ours] = pair.scrape()?.map(without_types);
+        let (shared, all) = (ours.keys().filter(|it| java.contains_key(*it)), ours.len());
+        let shared: BTreeSet<_> = shared.map(base).collect();
+        ours.retain(|series, _| java.contains_key(series) || !shared.contains(&base(series)));
+        let count = compare(&java, &ours)?.0;
+        Ok(format!("{count} series, and {} under a second name", all - ours.len()))
+    };
+    stage.step("default format", check)?;
+    for name in ["strimzi.json", "confluent.yml", "example.yml"] {
+        fs::write(&rules, rule_file(name)?)?;
+        stage.step(name, check)?;
+    }
+    Ok(format!("every series of the JMX exporter {OLD_EXPORTER}"))
+}
+
 pub(super) fn check_reporter(stage: &Stage, release: &Release) -> Result<String> {
     // The exporter's jar has another release of the reporter's libraries.
     let exporter = install(release)?;
@@ -202,18 +237,22 @@ impl Pair {
 /// The values by `NAME{SORTED LABELS} TYPE`.
 pub(super) type Scrape = BTreeMap<String, f64>;
 
+/// Leaves out the `quorate_` series, which Java cannot have.
 pub(super) fn scrape(address: &str) -> Result<Scrape> {
     let (status, text) = get(&format!("http://{address}/metrics"))?;
     ensure!(status == 200, "status {status} from {address}: {text}");
     let (mut all, mut kind) = (Scrape::new(), "");
-    for line in text.lines().filter(|line| !line.starts_with("# HELP")) {
+    for line in
+        text.lines().filter(|line| !line.starts_with("# HELP") && !line.starts_with("quorate_"))
+    {
         let (series, last) = line.rsplit_once(' ').context("a line has no value")?;
         if line.starts_with("# TYPE") {
             kind = last;
             continue;
         }
         let (name, labels) = series.trim_end_matches('}').split_once('{').unwrap_or((series, ""));
-        let labels = Vec::from_iter(labels.split(',').collect::<BTreeSet<_>>()).join(",");
+        let labels =
+            Vec::from_iter(labels.split_terminator(',').collect::<BTreeSet<_>>()).join(",");
         all.insert(format!("{name}{{{labels}}} {kind}"), last.parse()?);
     }
     Ok(all)

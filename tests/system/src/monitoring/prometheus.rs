@@ -39,11 +39,22 @@ impl Prometheus {
         scrape_seconds: u32,
     ) -> Result<Prometheus> {
         let targets = [1, 2, 3].map(|id| listeners.address(id));
+        let job = json!({ "job_name": JOB, "static_configs": [{ "targets": targets }] });
+        Prometheus::start_job(dir, &job, alerts, scrape_seconds)
+    }
+
+    /// `job` is an entry of `scrape_configs`.
+    pub(super) fn start_job(
+        dir: &Path,
+        job: &Value,
+        alerts: &Path,
+        scrape_seconds: u32,
+    ) -> Result<Prometheus> {
         // JSON is valid YAML.
         let config = json!({
             "global": { "scrape_interval": format!("{scrape_seconds}s"), "evaluation_interval": "1s" },
             "rule_files": [alerts],
-            "scrape_configs": [{ "job_name": JOB, "static_configs": [{ "targets": targets }] }],
+            "scrape_configs": [job],
         });
         fs::write(dir.join("prometheus.yml"), config.to_string())?;
         let address = format!("127.0.0.1:{}", free_port()?);
