@@ -37,6 +37,14 @@ groups:
           summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
           description: The status page lists them, with the brokers that they wait for.
           runbook: docs/operating/alerts.md#quorateofflinepartitions
+      - alert: QuorateUnderMinIsr
+        expr: max by (job) (quorate_controller_under_min_isr_partitions and quorate_controller_active == 1) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} are below their minimum ISR"
+          description: They reject acks=all writes. Start the stopped brokers, and stop no other.
+          runbook: docs/operating/alerts.md#quorateunderminisr
       - alert: QuorateMetadataError
         expr: quorate_metadata_error == 1
         labels: {severity: critical}

@@ -176,6 +176,17 @@ impl Reconciler<'_> {
                 self.risks.add(Kind::TruncatedReplicas, item);
             }
         }
+        let intact = found
+            .iter()
+            .filter(|it| it.replica.damage.is_empty() && !best.replica.damage.is_empty());
+        if let Some(other) = intact.max_by_key(|it| it.replica.rank()) {
+            let item = format!(
+                "{name}: the damaged replica on broker {} leads; to use the intact one on broker {}, \
+                 which ends at {}, move the damaged directory away and plan again",
+                best.broker, other.broker, other.replica.end_offset
+            );
+            self.risks.add(Kind::DamagedReplicas, item);
+        }
         // If no replica has reached the recorded epoch, the best one has all that an intact member
         // of the ISR has.
         let in_sync = in_sync(old);
@@ -272,7 +283,10 @@ fn closest_to_torn<'a, 'b>(
     }
     let whole = Replica { end_offset: i64::MAX, ..latest.clone() };
     let shared = |it: &Found<'_>| it.replica.shared_end(&whole);
-    found.iter().filter(|it| shared(it) > shared(best)).max_by_key(|it| shared(it))
+    found
+        .iter()
+        .filter(|it| shared(it) > shared(best))
+        .max_by_key(|it| (shared(it), it.replica.damage.is_empty()))
 }
 
 /// A replica that has missed an earlier recovery, and that has all messages of `best` and more.

@@ -3,7 +3,10 @@
 use std::process::Output;
 
 use quorate_admin::block_on;
-use quorate_testkit::{End, FakeBroker, NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, run};
+use quorate_testkit::client::Client;
+use quorate_testkit::{
+    End, FakeBroker, NO_IDLE_WRITES, NodeSpec, Process, ProcessCluster, Task, run,
+};
 use quorate_wire::message::*;
 use serde_json::{Value, json};
 
@@ -188,6 +191,40 @@ fn a_demotion_that_cannot_commit_is_finished_under_the_next_leader() {
     assert!(demote.wait(TIMEOUT).unwrap().success());
 }
 
+/// Fetches metadata in the name of a broker, as a running one does.
+fn fetch_as(cluster: &ProcessCluster, id: i32) -> Task {
+    let current_leader_epoch = block_on(cluster.admin().leader()).unwrap().partition.leader_epoch;
+    let partitions = vec![FetchPartition {
+        current_leader_epoch,
+        last_fetched_epoch: 0,
+        partition_max_bytes: 1,
+        ..Default::default()
+    }];
+    let topics = vec![FetchTopic {
+        topic_id: quorate_wire::Uuid::METADATA_TOPIC,
+        partitions,
+        ..Default::default()
+    }];
+    let mut request = FetchRequest { topics, max_bytes: 1, ..Default::default() };
+    request.replica_state.replica_id = id;
+    let mut client = Client::new(cluster);
+    Task::repeat(std::time::Duration::from_millis(100), move || {
+        client.call(&request, |_| false).map(drop)
+    })
+}
+
+#[test]
+fn can_stop_distrusts_a_silent_broker_even_when_its_id_fetches_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster, _brokers) = one_voter(&dir, "");
+    let log = dir.path().join("can-stop.log");
+    let mut command = cluster.broker_command(&["can-stop", "12", "--wait", "--timeout=12"]);
+    let mut waiting = Process::start_piped("can-stop", &mut command, &log).unwrap();
+    wait_until("the first verdict", || !std::fs::read(&log).unwrap().is_empty());
+    let _fetchers = [11, 12].map(|id| fetch_as(&cluster, id));
+    assert_eq!(stdout(&mut waiting).next().unwrap(), "broker 12 cannot stop");
+}
+
 /// Returns the exit code of `can-stop`, and its numbers of blocking and unavoidable partitions.
 fn can_stop(cluster: &ProcessCluster, args: &str) -> (Value, String) {
     let output = broker(cluster, &format!("can-stop {args} --json"));
@@ -202,6 +239,7 @@ fn can_stop(cluster: &ProcessCluster, args: &str) -> (Value, String) {
 fn can_stop_separates_missing_replicas_from_lagging_ones() {
     let dir = tempfile::tempdir().unwrap();
     let (cluster, [_first, mut second]) = one_voter(&dir, "");
+    let _fetchers = [11, 12].map(|id| fetch_as(&cluster, id));
     std::thread::scope(|scope| {
         for (args, expected) in [
             ("12", [0, 0, 0]),
@@ -242,6 +280,7 @@ fn partitions_below_their_minimum_are_a_finding_and_a_metric() {
     let doctor =
         || quorate(["doctor", "--timeout=0", "--bootstrap-controller", &cluster.bootstrap()]);
 
+    let _fetchers = [11, 12].map(|id| fetch_as(&cluster, id));
     brokers[2].leave(true).unwrap();
     assert!(!String::from_utf8_lossy(&doctor().stdout).contains("under-min-isr"));
     assert_eq!(object(&cluster, "list")["brokers"][1]["criticalPartitions"], 2001);

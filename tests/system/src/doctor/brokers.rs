@@ -48,7 +48,7 @@ pub(super) fn early_fencings(stage: &Stage) -> Result<()> {
     let fencing = &report["brokers"][0]["earlyFencing"];
     ensure!(fencing["falseAlarm"] == true && fencing["backoffMs"] != 0, "{report}");
     let list = stdout_of(&mut cluster.broker_command(&["list"]))?;
-    ensure!(list.contains("  refused, ") && list.contains(" ago, false alarm\n"), "{list}");
+    ensure!(list.contains("  refused, ") && list.contains(" ago, false alarm  "), "{list}");
     print!("{list}");
     Ok(())
 }

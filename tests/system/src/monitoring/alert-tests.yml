@@ -112,6 +112,17 @@ tests:
       - expr: *firing
         eval_time: 2m
         exp_samples: [{labels: '{alertname="QuorateOfflinePartitions"}', value: 1}]
+  - name: partitions below their minimum ISR
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_controller_active{job="quorate",instance="a"}', values: 1x90}
+      - {series: 'quorate_controller_under_min_isr_partitions{job="quorate",instance="a"}', values: 1x90}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="QuorateUnderMinIsr"}', value: 1}]
   - name: a metadata error
     interval: 1m
     input_series:

@@ -110,3 +110,18 @@ fn tiering_is_turned_on_only_with_proof_that_nothing_contradicts() {
         assert_eq!(outcome.risk(Kind::TieredTopics).is_empty(), expected != "named", "{case:?}");
     }
 }
+
+#[test]
+fn an_intact_replica_is_named_if_one_with_a_gap_leads() {
+    let site = Site::new(&[1], &[topic("t", 1), partition(1, 0, &[101, 102], &[101, 102])]);
+    site.write_replica(102, "t-0", 1, &[3; 15]);
+    site.edit(&site.write_replica(101, "t-0", 1, &[3; 10]), SHORTENED);
+    site.write_segment(101, "t-0", 1, 10, &[3; 6]);
+    let outcome = site.recover(&[1], &[101, 102]).unwrap();
+    assert!(
+        outcome
+            .risk(Kind::DamagedReplicas)
+            .concat()
+            .contains("the intact one on broker 102, which ends at 15")
+    );
+}

@@ -1,5 +1,6 @@
 //! `quorate broker can-stop`. It reads the metadata log, so the leader can be Quorate or Java.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,9 @@ use crate::terminal::{note, say};
 use crate::units::count;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The time for which a broker that was silent counts as down, unless it registers again. After a
+/// crash, its next process fetches while the old one is still in the ISRs. It is over two sessions.
+const DISTRUST: Duration = Duration::from_secs(20);
 /// The most partitions of each kind in the text output.
 const MAX_LINES: usize = 20;
 
@@ -63,9 +67,9 @@ pub(super) fn run(
 ) -> Result<(), Failure> {
     let admin = client::admin(controllers.bootstrap()?, args.timeout.into())?;
     let deadline = Instant::now() + Duration::from_secs(args.timeout.into());
-    let (mut mirror, mut reported) = (Mirror::default(), 0);
+    let (mut mirror, mut silences, mut reported) = (Mirror::default(), BTreeMap::new(), 0);
     loop {
-        let (impact, warnings) = examine(&admin, &mut mirror, args, deadline)?;
+        let (impact, warnings) = examine(&admin, &mut mirror, &mut silences, args, deadline)?;
         let is_possible = args.accept_unavoidable || impact.unavoidable.count == 0;
         let can_stop = is_possible && impact.blocking.count == 0;
         if can_stop || !is_possible || !args.wait || Instant::now() >= deadline {
@@ -98,6 +102,7 @@ pub(super) fn run(
 fn examine(
     admin: &Admin,
     mirror: &mut Mirror,
+    silences: &mut BTreeMap<(i32, i64), Instant>,
     args: &Args,
     deadline: Instant,
 ) -> Result<(Impact, Vec<String>), Failure> {
@@ -110,7 +115,7 @@ fn examine(
             .next(format!("the registered brokers are: {known}")));
     }
     let active: Vec<_> = metadata.brokers().filter(|it| it.is_active()).map(|it| it.id()).collect();
-    let mut silent = loop {
+    let silent = loop {
         match block_on(admin.silent_brokers(active.clone())) {
             Err(error)
                 if matches!(error.kind(), ErrorKind::NoLeader | ErrorKind::Unreachable)
@@ -121,19 +126,16 @@ fn examine(
             result => break result?,
         }
     };
-    let mut warnings = Vec::new();
-    if silent == active {
-        // That says more about the path to the leader than about any one broker.
-        warnings.push("no broker fetches metadata, so the ISRs may be outdated".to_owned());
-        silent.clear();
-    }
-    warnings.extend(
-        silent
-            .iter()
-            .map(|id| format!("broker {id} does not fetch metadata, so it counts as down")),
-    );
+    let silent = metadata.brokers().filter(|it| silent.contains(&it.id()));
+    silences.extend(silent.map(|it| ((it.id(), it.epoch()), Instant::now())));
     // Seconds may have passed.
     let metadata = mirror.read(&admin, left(), &printer())?;
+    silences.retain(|(id, epoch), at| {
+        at.elapsed() < DISTRUST && metadata.broker(*id).is_some_and(|it| it.epoch() == *epoch)
+    });
+    let silent = Vec::from_iter(silences.keys().map(|(id, _)| *id));
+    let warning = |id| format!("broker {id} has stopped fetching metadata, so it counts as down");
+    let mut warnings = Vec::from_iter(silent.iter().map(warning));
     let impact = Impact::of(&metadata, &args.ids, &silent, args.min_isr.map(usize::from));
     if impact.has_assumed {
         warnings.push(

@@ -57,9 +57,11 @@ pub(crate) fn run(
     let (survey, account) = block_on(admin.describe())?;
     let mut findings = survey.findings(account.as_ref());
     let cluster = block_on(async { Ok(admin.examine_cluster(&survey, account.as_ref()).await) })?;
-    // Scripts wait for empty `findings` between restarts, when these warnings are normal.
-    let (warnings, alarms): (Vec<_>, Vec<_>) =
-        cluster.findings.into_iter().partition(|it| it.severity() == Severity::Warning);
+    // Scripts wait for empty `findings` between restarts, when these warnings are normal. A small
+    // ISR is no reason to keep a controller running either.
+    let (warnings, alarms): (Vec<_>, Vec<_>) = cluster.findings.into_iter().partition(|it| {
+        it.severity() == Severity::Warning || it.kind == quorate_admin::FindingKind::UnderMinIsr
+    });
     findings.extend(alarms);
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity()));
     let mut report = Report::new(&survey, account.as_ref(), &findings);
