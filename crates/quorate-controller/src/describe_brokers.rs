@@ -13,7 +13,7 @@ use crate::activation::Role;
 use crate::active::Active;
 use crate::census::Waiter;
 use crate::error::ApiError;
-use crate::partitions::Planner;
+use crate::partitions::Updater;
 use crate::request::Reply;
 use crate::turn::Turn;
 use crate::{BrokerOverview, EarlyFencing};
@@ -97,7 +97,7 @@ fn broker(active: &Active, turn: &Turn<'_, '_>, broker: &Broker) -> DescribedBro
     described.critical = turn.requests.census.broker(view.id).map(|it| it.critical.clone());
     // This visits each of the broker's partitions.
     if view.is_demoted && view.led_partitions > 0 {
-        let movable = Planner::new(turn, active.brokers.removals()).movable_leaderships(view.id);
+        let movable = Updater::new(turn, active.brokers.removals()).movable_leaderships(view.id);
         described.movable_leaderships = count(movable);
     }
     described.early_fencing = view.early_fencing.map(fencing);

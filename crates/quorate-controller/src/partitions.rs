@@ -1,6 +1,6 @@
 //! Changes of existing partitions: replicas, leaders, ISRs, ELRs and directories.
 //!
-//! Every change of an ISR comes from a [`Planner`], which takes all unavailable brokers out of it,
+//! Every change of an ISR comes from an [`Updater`], which takes all unavailable brokers out of it,
 //! whichever operation asked for the change. Only a follower whose fencing is not yet in the log
 //! stays. Operations can therefore overlap and visit partitions in any order.
 
@@ -8,19 +8,19 @@ mod alter;
 mod change;
 mod directories;
 mod elect;
-mod planner;
 mod reassign;
 mod reassignments;
 mod replaced;
 mod stale_elrs;
 mod sweeps;
+mod updater;
 
 pub(crate) use self::alter::{PendingAlteration, alter_partition};
 pub(crate) use self::directories::assign_directories;
 pub(crate) use self::elect::{PendingElection, elect_leaders};
-pub(crate) use self::planner::Planner;
 pub(crate) use self::reassign::reassign;
 pub(crate) use self::reassignments::list_reassignments;
 pub(crate) use self::replaced::Replaced;
 pub(crate) use self::stale_elrs::StaleElrs;
 pub(crate) use self::sweeps::Sweeps;
+pub(crate) use self::updater::Updater;

@@ -12,7 +12,7 @@ use super::evidence::{EarlyFencing, Evidence, Grounds, History};
 use super::removal::{FenceReason, Removals};
 use super::sessions::Sessions;
 use crate::monitor::{Listener, Observation};
-use crate::partitions::Planner;
+use crate::partitions::Updater;
 use crate::turn::Turn;
 
 /// The wait after a refusal, in which a fault that affects all brokers shows for the others too.
@@ -296,7 +296,7 @@ impl Detector {
             return;
         }
         let is_first = watch.retry_at.replace(turn.now() + IDLE_INTERVAL).is_none();
-        match Planner::new(turn, removals).first_that_needs(id) {
+        match Updater::new(turn, removals).first_that_needs(id) {
             None => removals.fence(id, FenceReason::Early(grounds)),
             Some((topic, partition)) if is_first => info!(
                 broker = id,

@@ -69,7 +69,7 @@ struct Removal {
     unregistrations: Vec<Responder<UnregisterBrokerRequest>>,
     /// The previous incarnation did not shut down cleanly, so the broker may have lost messages.
     is_unclean: bool,
-    /// Set by a planner that has kept a suspected broker available for a partition.
+    /// Set by a updater that has kept a suspected broker available for a partition.
     is_needed: Cell<bool>,
     /// Whether the log can hold some of its records.
     has_begun: bool,

@@ -9,7 +9,7 @@ use quorate_metadata::{PartitionId, PartitionSet};
 
 use super::Brokers;
 use crate::error::ApiError;
-use crate::partitions::Planner;
+use crate::partitions::Updater;
 use crate::turn::Turn;
 
 /// A set in which each member has a deadline.
@@ -55,9 +55,9 @@ impl<K: Copy + Ord> Waits<K> {
 impl Brokers {
     /// Starts each wait that the previous active controller may have had.
     pub(super) fn inherit_waits(&mut self, turn: &Turn<'_, '_>) {
-        let (latest, mut planner) = (turn.latest(), Planner::new(turn, &self.removals));
+        let (latest, mut updater) = (turn.latest(), Updater::new(turn, &self.removals));
         let moves = latest.partitions_in(PartitionSet::Reassigning, None);
-        let moves = moves.filter(|it| planner.may_be_catching_up(*it)).map(|it| it.id()).collect();
+        let moves = moves.filter(|it| updater.may_be_catching_up(*it)).map(|it| it.id()).collect();
         self.defer_handovers(turn, moves);
         if turn.requests.monitor.is_some() {
             let session_end = turn.now() + turn.config().broker_session_timeout;
@@ -93,9 +93,9 @@ impl Brokers {
         }
         let expired = std::iter::from_fn(|| self.removals.catching_up.pop_expired(now));
         let expired: Vec<_> = expired.take(turn.config().step_partitions.max(1)).collect();
-        let mut planner = Planner::new(turn, &self.removals);
-        planner.update(expired.into_iter().filter_map(|id| turn.latest().partition(id)));
-        let records = planner.into_records();
+        let mut updater = Updater::new(turn, &self.removals);
+        updater.update(expired.into_iter().filter_map(|id| turn.latest().partition(id)));
+        let records = updater.into_records();
         self.append(turn, records)
     }
 }

@@ -11,7 +11,7 @@ use quorate_wire::message::{
 };
 
 use super::change::{RECOVERED, RECOVERING};
-use super::planner::{Planner, Target};
+use super::updater::{Target, Updater};
 use crate::active::Active;
 use crate::brokers::Brokers;
 use crate::error::{ApiError, code};
@@ -60,7 +60,7 @@ impl PendingAlteration {
             return Ok(());
         }
         brokers.check_epoch(latest, request.broker_id, request.broker_epoch)?;
-        let mut planner = Planner::new(turn, brokers.removals());
+        let mut updater = Updater::new(turn, brokers.removals());
         let mut changed = BTreeSet::new();
         for _ in 0..turn.config().step_partitions.max(1) {
             let Some(topic) = request.topics.get(self.topics.len()) else { break };
@@ -71,8 +71,8 @@ impl PendingAlteration {
                     None => Err(code::UNKNOWN_TOPIC_OR_PARTITION),
                     // Differs from Kafka, which applies both entries to the same old state.
                     Some(_) if changed.contains(&id) => Err(code::INVALID_UPDATE_VERSION),
-                    Some(partition) => check(&planner, request.broker_id, partition, entry)
-                        .and_then(|isr| alter(&mut planner, &mut changed, partition, entry, &isr)),
+                    Some(partition) => check(&updater, request.broker_id, partition, entry)
+                        .and_then(|isr| alter(&mut updater, &mut changed, partition, entry, &isr)),
                 };
                 self.partitions.push(result.unwrap_or_else(|error_code| {
                     AlterPartitionResponsePartition {
@@ -90,8 +90,8 @@ impl PendingAlteration {
                 });
             }
         }
-        let deferred = std::mem::take(&mut planner.deferred);
-        let records = planner.into_records();
+        let deferred = std::mem::take(&mut updater.deferred);
+        let records = updater.into_records();
         brokers.defer_handovers(turn, deferred);
         brokers.append(turn, records)
     }
@@ -99,7 +99,7 @@ impl PendingAlteration {
 
 /// Validates an entry in Kafka's order. Returns the proposed ISR or an error code.
 fn check(
-    planner: &Planner<'_, '_, '_>,
+    updater: &Updater<'_, '_, '_>,
     sender: i32,
     partition: Partition<'_>,
     entry: &AlterPartitionRequestPartition,
@@ -131,15 +131,15 @@ fn check(
     for (id, epoch) in members {
         let directory = partition.directory_of(id).unwrap_or_default();
         let is_current =
-            epoch == UNKNOWN_EPOCH || planner.broker(id).is_some_and(|it| it.epoch() == epoch);
-        require(is_current && planner.is_available(id, directory), code::INELIGIBLE_REPLICA)?;
+            epoch == UNKNOWN_EPOCH || updater.broker(id).is_some_and(|it| it.epoch() == epoch);
+        require(is_current && updater.is_available(id, directory), code::INELIGIBLE_REPLICA)?;
     }
     Ok(isr)
 }
 
 /// Plans a valid change and describes the resulting state.
 fn alter(
-    planner: &mut Planner<'_, '_, '_>,
+    updater: &mut Updater<'_, '_, '_>,
     changed: &mut BTreeSet<PartitionId>,
     partition: Partition<'_>,
     entry: &AlterPartitionRequestPartition,
@@ -156,7 +156,7 @@ fn alter(
     };
     let recovery_state = Some(entry.leader_recovery_state);
     let target = Target { isr: Some(isr), recovery_state, ..Target::default() };
-    let Some(record) = planner.change(partition, target) else { return Ok(result) };
+    let Some(record) = updater.change(partition, target) else { return Ok(result) };
     changed.insert(partition.id());
     if record.leader == partition.leader() {
         result.leader_epoch = result.leader_epoch.wrapping_add(1);

@@ -12,7 +12,7 @@ use quorate_wire::message::{
 use quorate_wire::metadata::PartitionChangeRecord;
 use tracing::warn;
 
-use super::planner::{Election, Planner, Target};
+use super::updater::{Election, Target, Updater};
 use crate::active::Active;
 use crate::error::{ApiError, code};
 use crate::placement::UNASSIGNED_DIRECTORY;
@@ -89,7 +89,7 @@ pub(crate) fn assign_directories(
     }
 
     let (removals, replaced) = active.brokers.removals_and_replaced();
-    let mut planner = Planner::new(turn, removals);
+    let mut updater = Updater::new(turn, removals);
     let mut stranded = Vec::new();
     for (partition, directory) in assignments.into_values() {
         let mut both = partition.directory_of(broker).into_iter().chain([directory]);
@@ -97,14 +97,14 @@ pub(crate) fn assign_directories(
         let election = if is_move { Election::Clean } else { Election::Configured };
         let mut target =
             Target { directory: Some((broker, directory)), election, ..Target::default() };
-        if planner.is_emptied(partition, broker, directory) {
+        if updater.is_emptied(partition, broker, directory) {
             target.last_candidate = replaced.insert(latest, partition, broker);
         }
-        if planner.change(partition, target).is_some_and(|it| drops_last_candidate(partition, it)) {
+        if updater.change(partition, target).is_some_and(|it| drops_last_candidate(partition, it)) {
             stranded.push(partition.id());
         }
     }
-    let records = planner.into_records();
+    let records = updater.into_records();
     active.brokers.append(turn, records)?;
     if let Some(first) = stranded.first() {
         warn!(

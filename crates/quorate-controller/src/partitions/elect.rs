@@ -11,7 +11,7 @@ use quorate_wire::message::{
     ReplicaElectionResult,
 };
 
-use super::planner::{Election, Planner, Target};
+use super::updater::{Election, Target, Updater};
 use crate::active::Active;
 use crate::audit::audit;
 use crate::brokers::Brokers;
@@ -67,12 +67,12 @@ struct Progress {
 impl PendingElection {
     /// Handles the next partitions. Returns the request if more remain, and responds otherwise.
     pub(crate) fn step(mut self, brokers: &mut Brokers, turn: &mut Turn<'_, '_>) -> Option<Self> {
-        let mut planner = Planner::new(turn, brokers.removals());
+        let mut updater = Updater::new(turn, brokers.removals());
         let is_done = match &self.responder.request().topic_partitions {
-            Some(topics) => self.progress.visit_listed(turn, &mut planner, topics),
-            None => self.progress.visit_all(turn, &mut planner),
+            Some(topics) => self.progress.visit_listed(turn, &mut updater, topics),
+            None => self.progress.visit_all(turn, &mut updater),
         };
-        let records = planner.into_records();
+        let records = updater.into_records();
         let result = brokers.append(turn, records);
         if result.is_ok() && !is_done {
             return Some(self);
@@ -86,14 +86,14 @@ impl PendingElection {
 
 impl Progress {
     /// Visits the next partitions of the cluster. Returns whether it has reached the end.
-    fn visit_all(&mut self, turn: &Turn<'_, '_>, planner: &mut Planner<'_, '_, '_>) -> bool {
+    fn visit_all(&mut self, turn: &Turn<'_, '_>, updater: &mut Updater<'_, '_, '_>) -> bool {
         let mut rest = turn.latest().partitions(self.cursor);
         for partition in rest.by_ref().take(turn.config().step_partitions.max(1)) {
             let id = partition.id();
             if self.cursor.replace(id).is_none_or(|last| last.topic != id.topic) {
                 self.start_topic(turn.latest().topic(id.topic).map_or("", |topic| topic.name()));
             }
-            match elect(planner, partition, self.election) {
+            match elect(updater, partition, self.election) {
                 Outcome::NotNeeded => {}
                 outcome => self.add_result(id.index, outcome),
             }
@@ -105,7 +105,7 @@ impl Progress {
     fn visit_listed(
         &mut self,
         turn: &Turn<'_, '_>,
-        planner: &mut Planner<'_, '_, '_>,
+        updater: &mut Updater<'_, '_, '_>,
         requested: &[ElectLeadersTopic],
     ) -> bool {
         let mut outcomes = BTreeMap::new();
@@ -125,7 +125,7 @@ impl Progress {
                     Some(None) => Outcome::UnknownPartition,
                     Some(Some(partition)) => *outcomes
                         .entry(partition.id())
-                        .or_insert_with(|| elect(planner, partition, self.election)),
+                        .or_insert_with(|| elect(updater, partition, self.election)),
                 };
                 self.add_result(index, outcome);
             }
@@ -185,7 +185,7 @@ impl Outcome {
 }
 
 fn elect(
-    planner: &mut Planner<'_, '_, '_>,
+    updater: &mut Updater<'_, '_, '_>,
     partition: Partition<'_>,
     election: Election,
 ) -> Outcome {
@@ -200,7 +200,7 @@ fn elect(
         return Outcome::NotNeeded;
     }
     // Differs from Kafka, which also reports success if the record only changes other fields.
-    match planner.change(partition, Target { election, ..Target::default() }) {
+    match updater.change(partition, Target { election, ..Target::default() }) {
         Some(record) if record.leader >= 0 && record.leader != leader => Outcome::Elected,
         _ => failure,
     }

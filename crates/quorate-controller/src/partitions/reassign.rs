@@ -8,8 +8,8 @@ use quorate_wire::message::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 
-use super::planner::{Election, Planner, Target};
 use super::reassignments::{Assignment, without};
+use super::updater::{Election, Target, Updater};
 use crate::active::Active;
 use crate::audit::audit;
 use crate::configs;
@@ -84,13 +84,13 @@ fn reassign_all(
         responses.push(ReassignableTopicResponse { name, partitions, ..Default::default() });
     }
 
-    let mut planner = Planner::new(turn, active.brokers.removals());
+    let mut updater = Updater::new(turn, active.brokers.removals());
     for Move { partition, assignment, isr } in moves.values() {
         let election = if isr.is_some() { Election::Configured } else { Election::Clean };
         let (assignment, isr) = (Some(assignment), isr.as_deref());
-        planner.change(*partition, Target { assignment, isr, election, ..Target::default() });
+        updater.change(*partition, Target { assignment, isr, election, ..Target::default() });
     }
-    let records = planner.into_records();
+    let records = updater.into_records();
     let ids: Vec<_> = moves.into_keys().collect();
     active.brokers.append_atomic(turn, records)?;
     for ids in ids.chunk_by(|a, b| a.topic == b.topic) {

@@ -6,7 +6,7 @@ use quorate_core::Instant;
 use quorate_metadata::{PartitionId, PartitionSet};
 use quorate_wire::metadata::MetadataRecord;
 
-use super::planner::{Election, Planner, Target};
+use super::updater::{Election, Target, Updater};
 use crate::brokers::Removals;
 use crate::turn::Turn;
 
@@ -81,46 +81,46 @@ impl Sweeps {
         removals: &Removals,
         broker: i32,
     ) -> Vec<MetadataRecord> {
-        let mut planner = Planner::new(turn, removals).with_unfenced(broker);
+        let mut updater = Updater::new(turn, removals).with_unfenced(broker);
         let leaderless = turn.latest().partitions_in(PartitionSet::Leaderless, None);
-        if planner.update_at_most(turn.config().atomic_partitions, leaderless) {
-            return planner.into_records();
+        if updater.update_at_most(turn.config().atomic_partitions, leaderless) {
+            return updater.into_records();
         }
         if self.leaderless.cursor.is_some() {
             self.leaderless.repeats = true;
         } else {
-            self.elect_leaderless(turn, &mut planner);
+            self.elect_leaderless(turn, &mut updater);
         }
-        planner.into_records()
+        updater.into_records()
     }
 
     /// Runs one step of the most urgent pass that is due, and returns the records to append.
     pub(crate) fn step(&mut self, turn: &Turn<'_, '_>, removals: &Removals) -> Vec<MetadataRecord> {
         let (now, latest) = (turn.now(), turn.latest());
-        let mut planner = Planner::new(turn, removals);
+        let mut updater = Updater::new(turn, removals);
         if self.leaderless.is_due(now) {
-            self.elect_leaderless(turn, &mut planner);
+            self.elect_leaderless(turn, &mut updater);
         } else if self.reassigning.is_due(now) {
             let rest = latest.partitions_in(PartitionSet::Reassigning, self.reassigning.cursor);
-            self.reassigning.advance(planner.update(rest), now, None);
+            self.reassigning.advance(updater.update(rest), now, None);
         } else if self.preferred.is_due(now) {
-            let cursor = planner.visit(latest.partitions(self.preferred.cursor), |partition| {
+            let cursor = updater.visit(latest.partitions(self.preferred.cursor), |partition| {
                 (partition.replicas().first() != Some(&partition.leader()))
                     .then_some(Target { election: Election::Preferred, ..Target::default() })
             });
-            let records = planner.into_records();
+            let records = updater.into_records();
             let next_step = if records.is_empty() { now } else { now + REBALANCE_PAUSE };
             let next_pass = now + turn.config().leader_imbalance_check_interval;
             self.preferred.advance(cursor, next_step, Some(next_pass));
             return records;
         }
-        planner.into_records()
+        updater.into_records()
     }
 
-    fn elect_leaderless(&mut self, turn: &Turn<'_, '_>, planner: &mut Planner<'_, '_, '_>) {
+    fn elect_leaderless(&mut self, turn: &Turn<'_, '_>, updater: &mut Updater<'_, '_, '_>) {
         let rest = turn.latest().partitions_in(PartitionSet::Leaderless, self.leaderless.cursor);
         let next_pass = turn.now() + turn.config().unclean_election_interval;
-        self.leaderless.advance(planner.update(rest), turn.now(), Some(next_pass));
+        self.leaderless.advance(updater.update(rest), turn.now(), Some(next_pass));
     }
 }
 

@@ -15,7 +15,7 @@ use super::{FenceReason, Removals};
 use crate::brokers::offsets::Mark;
 use crate::brokers::{Brokers, registration_change};
 use crate::error::ApiError;
-use crate::partitions::Planner;
+use crate::partitions::Updater;
 use crate::turn::Turn;
 
 const FENCE: i8 = 1;
@@ -136,11 +136,11 @@ impl Removals {
         let others = second.flat_map(|set| latest.partitions_in(set, None));
         let all = latest.partitions_in(PartitionSet::Isr(id), None);
         let all = all.chain(others.filter(|partition| !partition.isr().contains(&id)));
-        let mut planner = Planner::new(turn, self).with_fenced(id);
-        if !planner.update_at_most(limit, all) {
+        let mut updater = Updater::new(turn, self).with_fenced(id);
+        if !updater.update_at_most(limit, all) {
             return None;
         }
-        let mut records = planner.into_records();
+        let mut records = updater.into_records();
         records.extend(self.final_records(latest, id));
         turn.check_atomic(&records).is_ok().then_some(records)
     }
@@ -151,16 +151,16 @@ impl Removals {
         broker: &Broker,
         after: Option<PartitionId>,
     ) -> Step {
-        let (id, mut planner) = (broker.id(), Planner::new(turn, self));
-        if let Some(last) = planner.move_leaderships(id, after) {
+        let (id, mut updater) = (broker.id(), Updater::new(turn, self));
+        if let Some(last) = updater.move_leaderships(id, after) {
             let next = Some((Phase::Leaderships, Some(last)));
-            return Step { records: planner.into_records(), next, fences: false };
+            return Step { records: updater.into_records(), next, fences: false };
         }
         // This is the last chance to abandon a suspicion.
-        if self.by_broker[&id].is_suspected() && planner.first_that_needs(id).is_some() {
+        if self.by_broker[&id].is_suspected() && updater.first_that_needs(id).is_some() {
             self.keep(id);
         }
-        let mut records = planner.into_records();
+        let mut records = updater.into_records();
         records.push(fencing(broker));
         Step { records, next: Some((Phase::Members(PartitionSet::Isr(id)), None)), fences: true }
     }
@@ -172,15 +172,15 @@ impl Removals {
         set: PartitionSet,
         after: Option<PartitionId>,
     ) -> Step {
-        let (latest, mut planner) = (turn.latest(), Planner::new(turn, self));
-        let next = match planner.update(latest.partitions_in(set, after)) {
+        let (latest, mut updater) = (turn.latest(), Updater::new(turn, self));
+        let next = match updater.update(latest.partitions_in(set, after)) {
             Some(last) => Some((Phase::Members(set), Some(last))),
             None => {
                 let second = self.second_set(latest, id).filter(|second| *second != set);
                 second.map(|set| (Phase::Members(set), None))
             }
         };
-        let mut records = planner.into_records();
+        let mut records = updater.into_records();
         if next.is_none() {
             records.extend(self.final_records(latest, id));
         }

@@ -43,7 +43,7 @@ pub(super) enum Election {
     Unclean,
 }
 
-/// A planner remembers this many brokers, each in the slot that its id selects.
+/// An updater remembers this many brokers, each in the slot that its id selects.
 const BROKER_SLOTS: usize = 32;
 
 /// The result of looking up a broker id.
@@ -59,7 +59,7 @@ struct Replica<'t> {
 }
 
 /// Collects the records of one step. They are not replayed yet, so change each partition once.
-pub(crate) struct Planner<'t, 'a, 'b> {
+pub(crate) struct Updater<'t, 'a, 'b> {
     turn: &'t Turn<'a, 'b>,
     removals: &'t Removals,
     /// A broker whose unfencing record will precede these records.
@@ -79,9 +79,9 @@ pub(crate) struct Planner<'t, 'a, 'b> {
     pub(super) deferred: Vec<PartitionId>,
 }
 
-impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
+impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
     pub(crate) fn new(turn: &'t Turn<'a, 'b>, removals: &'t Removals) -> Self {
-        Planner {
+        Updater {
             turn,
             removals,
             unfenced: None,
@@ -96,11 +96,11 @@ impl<'t, 'a, 'b> Planner<'t, 'a, 'b> {
     }
 
     pub(super) fn with_unfenced(self, broker: i32) -> Self {
-        Planner { unfenced: Some(broker), ..self }
+        Updater { unfenced: Some(broker), ..self }
     }
 
     pub(crate) fn with_fenced(self, broker: i32) -> Self {
-        Planner { fenced: Some(broker), ..self }
+        Updater { fenced: Some(broker), ..self }
     }
 
     pub(crate) fn into_records(self) -> Vec<MetadataRecord> {
