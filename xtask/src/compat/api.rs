@@ -16,8 +16,8 @@ const TOOL: &str = "cargo-semver-checks@0.51.0";
 const RUSTDOC_FLAGS: &str = "-Zunstable-options --output-format=json --cap-lints=allow \
     --document-private-items --document-hidden-items";
 
-/// The library in `crates` whose API may change.
-const UNSTABLE: &str = "quorate-offline";
+/// The libraries in `crates` whose API may change.
+const UNSTABLE: [&str; 2] = ["quorate-balance", "quorate-offline"];
 
 /// The features of each library, by package name.
 type Libraries = BTreeMap<String, Vec<String>>;
@@ -59,7 +59,7 @@ fn libraries(source: &Path) -> Result<Libraries> {
     let mut libraries = Libraries::new();
     for package in metadata["packages"].as_array().context("no packages")? {
         let manifest = Path::new(package["manifest_path"].as_str().context("no manifest")?);
-        if !manifest.starts_with(&crates) || package["name"] == UNSTABLE {
+        if !manifest.starts_with(&crates) || UNSTABLE.iter().any(|name| package["name"] == *name) {
             continue;
         }
         let mut targets = package["targets"].as_array().context("no targets")?.iter();

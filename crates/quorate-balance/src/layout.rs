@@ -1,0 +1,251 @@
+//! The planner's input and output, and the measures of a layout.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, require};
+use crate::shares::{self, Shares};
+
+const MAX_BROKERS: usize = 10_000;
+const MAX_PARTITIONS: usize = 4_000_000;
+const MAX_REPLICAS: usize = 16_000_000;
+/// The sum of a few loads fits in an `i64`.
+const MAX_BYTES: u64 = 1 << 61;
+const MAX_TOPIC_BYTES: usize = 249;
+
+/// What a plan may do with a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum BrokerState {
+    /// Gains and loses replicas.
+    Active,
+    /// Fenced or cordoned: neither gains nor loses replicas.
+    Held,
+    /// Loses all replicas.
+    Draining,
+    /// Loses all replicas, and cannot be copied from.
+    Dead,
+}
+
+/// A broker of a [`Layout`].
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Broker {
+    /// The broker id.
+    pub id: i32,
+    /// The brokers without a rack count as one rack.
+    pub rack: Option<String>,
+    /// What a plan may do with the broker.
+    pub state: BrokerState,
+    /// The disk space in bytes; `None` is unlimited.
+    pub capacity: Option<u64>,
+}
+
+/// A partition of a [`Layout`].
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Partition {
+    /// The topic name.
+    #[serde(deserialize_with = "crate::json::shared_string")]
+    pub topic: Arc<str>,
+    /// The index within the topic.
+    pub partition: i32,
+    /// Broker ids, the preferred leader first.
+    pub replicas: Vec<i32>,
+    /// The bytes of one replica.
+    #[serde(default)]
+    pub size: u64,
+    /// The partition counts as load, but its replicas are neither changed nor validated.
+    #[serde(skip)]
+    pub pinned: bool,
+}
+
+/// The brokers and partitions of a cluster, and the requested change.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Layout {
+    /// Every broker that has or may get a replica.
+    pub brokers: Vec<Broker>,
+    /// The partitions, in any order.
+    pub partitions: Vec<Partition>,
+    /// New replication factors by topic. Other partitions keep their number of replicas.
+    pub replication_factors: BTreeMap<String, usize>,
+    /// Whether only the partitions that break a rule may change.
+    pub repair_only: bool,
+}
+
+/// The changes to a [`Layout`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// At most one move per partition, in execution order.
+    pub moves: Vec<Move>,
+    /// The indexes of the partitions whose replicas are all dead, pinned or not. They do not move.
+    pub unavailable: Vec<usize>,
+}
+
+/// The new replicas of a partition. They may differ only in their order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The index in [`Layout::partitions`].
+    pub index: usize,
+    /// Broker ids, the preferred leader first.
+    pub replicas: Vec<i32>,
+}
+
+/// What a broker holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Load {
+    /// The number of replicas.
+    pub replicas: u64,
+    /// The number of partitions with this broker as their preferred leader.
+    pub leaders: u64,
+    /// The size of the replicas.
+    pub bytes: u64,
+}
+
+/// The worst remaining broker's distance from its band, in percent of its share. The band runs from
+/// the share to the mean of the remaining brokers, and is rounded outwards for counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+pub struct Spread {
+    /// By the number of replicas.
+    pub replicas: f64,
+    /// By the number of preferred leaders.
+    pub leaders: f64,
+    /// By the size of the replicas.
+    pub bytes: f64,
+}
+
+impl Partition {
+    /// Returns the name for messages.
+    pub(crate) fn name(&self) -> String {
+        format!("{}-{}", printable(&self.topic), self.partition)
+    }
+
+    pub(crate) fn is_unavailable(&self, dead: &BTreeSet<i32>) -> bool {
+        self.replicas.iter().all(|id| dead.contains(id))
+    }
+}
+
+impl Layout {
+    /// Returns the load of every broker, including the empty ones.
+    pub fn loads(&self) -> BTreeMap<i32, Load> {
+        let mut loads: BTreeMap<_, _> =
+            self.brokers.iter().map(|broker| (broker.id, Load::default())).collect();
+        for partition in &self.partitions {
+            for (position, &id) in partition.replicas.iter().enumerate() {
+                let load = loads.entry(id).or_default();
+                load.replicas += 1;
+                load.leaders += u64::from(position == 0);
+                load.bytes = load.bytes.saturating_add(partition.size);
+            }
+        }
+        loads
+    }
+
+    /// Measures the current replicas, without the partitions whose replicas are all dead.
+    pub fn spread(&self) -> Spread {
+        let (brokers, dead, loads) = (self.remaining(), self.dead(), self.loads());
+        let scored = || self.partitions.iter().filter(|it| !it.is_unavailable(&dead));
+        let shares = Shares::new(&brokers, scored().map(|it| (it.replicas.len(), it.size)));
+        let leaders = vec![scored().count() as f64 / brokers.len() as f64; brokers.len()];
+        let load = |b: usize| loads[&brokers[b].id];
+        Spread {
+            replicas: shares::spread(&shares.replicas, true, |b| load(b).replicas as f64),
+            leaders: shares::spread(&leaders, true, |b| load(b).leaders as f64),
+            bytes: shares::spread(&shares.bytes, false, |b| load(b).bytes as f64),
+        }
+    }
+
+    /// Returns the active and held brokers, sorted by id.
+    pub(crate) fn remaining(&self) -> Vec<&Broker> {
+        let remains = |it: &&Broker| matches!(it.state, BrokerState::Active | BrokerState::Held);
+        let mut brokers: Vec<_> = self.brokers.iter().filter(remains).collect();
+        brokers.sort_by_key(|broker| broker.id);
+        brokers
+    }
+
+    pub(crate) fn dead(&self) -> BTreeSet<i32> {
+        self.brokers.iter().filter(|it| it.state == BrokerState::Dead).map(|it| it.id).collect()
+    }
+
+    /// Returns the number of replicas that a partition must end with.
+    pub(crate) fn factor(&self, partition: &Partition) -> usize {
+        let requested = self.replication_factors.get(&*partition.topic);
+        requested.copied().filter(|_| !partition.pinned).unwrap_or(partition.replicas.len())
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), Error> {
+        at_most(self.brokers.len(), MAX_BROKERS, "brokers")?;
+        at_most(self.partitions.len(), MAX_PARTITIONS, "partitions")?;
+        // The last partition that named each broker.
+        let mut brokers = BTreeMap::new();
+        for &Broker { id, .. } in &self.brokers {
+            require!(id >= 0, "broker id {id} is negative; use the broker's node.id");
+            require!(brokers.insert(id, None).is_none(), "broker {id} is listed twice; remove one");
+        }
+        let mut topics: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+        let (mut replicas, mut bytes) = (0, 0u64);
+        for (index, it) in self.partitions.iter().enumerate() {
+            let invalid =
+                |text: &str| Err(Error::Invalid(format!("partition {} {text}", it.name())));
+            if !(1..=MAX_TOPIC_BYTES).contains(&it.topic.len()) {
+                return invalid(&format!("needs a topic name of 1 to {MAX_TOPIC_BYTES} bytes"));
+            } else if it.partition < 0 {
+                return invalid("has a negative index; number partitions from 0");
+            } else if !topics.entry(&it.topic).or_default().insert(it.partition) {
+                return invalid("is listed twice; remove one");
+            } else if it.replicas.is_empty() && !it.pinned {
+                return invalid("has no replicas; list its current brokers");
+            }
+            for id in it.replicas.iter().filter(|_| !it.pinned) {
+                let Some(last) = brokers.get_mut(id) else {
+                    return invalid(&format!("names unknown broker {id}; add it to \"brokers\""));
+                };
+                if last.replace(index) == Some(index) {
+                    return invalid(&format!("names broker {id} twice; remove one"));
+                }
+            }
+            let count = self.factor(it).min(brokers.len()).max(it.replicas.len());
+            replicas += count;
+            bytes = bytes.saturating_add(it.size.saturating_mul(count as u64));
+            if bytes > MAX_BYTES {
+                let size = it.size;
+                return invalid(&format!(
+                    "has size {size}, which takes the total above {MAX_BYTES}; give sizes in bytes"
+                ));
+            }
+        }
+        for (topic, &factor) in &self.replication_factors {
+            let name = printable(topic);
+            require!(
+                topics.contains_key(topic.as_str()),
+                "a replication factor is given for unknown topic {name}; check the name"
+            );
+            require!(factor > 0, "the replication factor of topic {name} is 0; use at least 1");
+        }
+        at_most(replicas, MAX_REPLICAS, "replicas")
+    }
+}
+
+impl Plan {
+    /// Returns the layout after all moves. `layout` must be the one that was planned.
+    pub fn apply(&self, layout: &Layout) -> Layout {
+        let mut after = layout.clone();
+        for Move { index, replicas } in &self.moves {
+            after.partitions[*index].replicas.clone_from(replicas);
+        }
+        after
+    }
+}
+
+fn at_most(count: usize, limit: usize, what: &str) -> Result<(), Error> {
+    require!(count <= limit, "too many {what}: {count} (limit {limit}); plan a part at a time");
+    Ok(())
+}
+
+/// Shortens outside text for a message, and replaces its control characters.
+pub(crate) fn printable(text: &str) -> String {
+    let replace = |c: char| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c };
+    text.chars().take(300).map(replace).collect()
+}

@@ -1,0 +1,83 @@
+//! Plans partition moves: [`plan`] is a pure function from a [`Layout`] to a [`Plan`].
+//!
+//! **This crate is internal to Quorate, and outside its API promise.** Any release may change it.
+//! The JSON formats do stay compatible.
+//!
+//! # Rules
+//!
+//! 1. A partition ends with its replication factor of distinct *remaining* brokers, which are the
+//!    active and the held ones. A held broker neither gains nor loses replicas.
+//! 2. No rack has two more replicas of a partition than a rack with an unused remaining broker. An
+//!    existing violation stays if only a change to a held broker could repair it.
+//! 3. A broker that receives bytes ends at most 85 % full, and stays within 90 % if the moves run
+//!    one by one. A rebalance also brings fuller brokers down to 85 % where it can.
+//! 4. A repair changes only the partitions that break rule 1 or 2, with the fewest copies.
+//! 5. The same layout gives the same plan. A balanced layout, or the result of a plan, gives an
+//!    empty plan.
+//!
+//! A broker's *share* is its load if each partition were divided as equally as rule 2 allows. A
+//! layout is *balanced* if its [`Spread`] is within 5 %, and evening out every topic would move at
+//! most 1 % of the replicas and 2 % of the leaders.
+//!
+//! # Algorithm
+//!
+//! 1. `repair` satisfies rules 1 and 2, largest partition first.
+//! 2. `search` moves or swaps replicas while that lowers a sum: convex penalties for brokers and
+//!    topics that are far from their shares, and a price for each copy. The price falls in steps,
+//!    so the most useful moves come first. A second plan would pay the full price for every move
+//!    from the resulting local minimum, and therefore finds none.
+//! 3. `leaders` evens out the preferred leaders along augmenting paths, which copies nothing.
+//! 4. `order` sorts the moves so that space is freed before it is needed.
+//!
+//! Fitting partitions on almost full disks is bin packing, so the planner can miss a solution.
+
+#![doc(hidden)]
+
+mod cluster;
+mod error;
+mod json;
+mod layout;
+mod leaders;
+mod order;
+mod repair;
+mod search;
+mod shares;
+mod topics;
+
+use self::cluster::Cluster;
+pub use self::error::Error;
+pub use self::json::MAX_LAYOUT_BYTES;
+pub use self::layout::{Broker, BrokerState, Layout, Load, Move, Partition, Plan, Spread};
+use self::repair::Fit;
+
+/// Validates a layout, and plans the moves that repair and balance it.
+pub fn plan(layout: &Layout) -> Result<Plan, Error> {
+    layout.validate()?;
+    // Only a lack of space needs more than one attempt.
+    let mut outcome = attempt(layout, Fit::Even, &[]);
+    let mut no_reuse = Vec::new();
+    for fit in [Fit::Tightest, Fit::Even, Fit::Roomiest, Fit::Even, Fit::Tightest] {
+        match outcome {
+            Err(Error::NoSpace { .. }) if fit == Fit::Even => continue,
+            Err(Error::NoSpace { .. }) => {}
+            Err(Error::NoOrder { brokers }) if no_reuse.is_empty() => no_reuse = brokers,
+            Err(Error::NoOrder { .. }) => {
+                no_reuse = layout.brokers.iter().map(|broker| broker.id).collect();
+            }
+            _ => break,
+        }
+        outcome = attempt(layout, fit, &no_reuse);
+    }
+    outcome
+}
+
+/// Plans without using the space that the plan itself frees on the brokers of `no_reuse`.
+fn attempt(layout: &Layout, fit: Fit, no_reuse: &[i32]) -> Result<Plan, Error> {
+    let mut cluster = Cluster::new(layout, no_reuse);
+    repair::run(&mut cluster, fit)?;
+    search::run(&mut cluster)?;
+    let order = order::partitions(&cluster)?;
+    let leaders = leaders::choose(&cluster);
+    let moves = order.into_iter().filter_map(|p| cluster.to_move(p, leaders[p])).collect();
+    Ok(Plan { moves, unavailable: cluster.unavailable })
+}

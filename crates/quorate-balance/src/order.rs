@@ -1,0 +1,69 @@
+//! Orders the moves so that no receiver exceeds 90 % of its capacity.
+
+use std::collections::BTreeSet;
+
+use crate::Error;
+use crate::cluster::Cluster;
+
+/// Which moves a pass takes, beside those whose receivers have space for all their pending moves.
+/// Only a move that frees space on a broker that is short of it is worth a risk.
+#[derive(Clone, Copy)]
+enum Risk {
+    None,
+    WithinLimit,
+    /// A single move may use the space between 85 % and 90 %.
+    WithinPeak,
+}
+
+/// Returns all partitions in execution order. As far as space permits, those that lost replicas come
+/// first, the most exposed at the front, and then the other repairs.
+pub(crate) fn partitions(cluster: &Cluster) -> Result<Vec<usize>, Error> {
+    let (nodes, dead) = (&cluster.nodes, cluster.layout.dead());
+    let mut pending: Vec<usize> = (0..cluster.parts.len()).collect();
+    pending.sort_by_cached_key(|&p| {
+        let replicas = &cluster.input(p).replicas;
+        let live = replicas.iter().filter(|id| !dead.contains(id)).count();
+        (if live < replicas.len() { live } else { usize::MAX }, !cluster.parts[p].is_repaired)
+    });
+    let mut bytes: Vec<i64> = nodes.iter().map(|node| node.initial).collect();
+    let mut incoming: Vec<i64> = nodes.iter().map(|node| node.received).collect();
+    let (mut order, mut risk) = (Vec::with_capacity(pending.len()), Risk::None);
+    while !pending.is_empty() {
+        let done = order.len();
+        pending.retain(|&p| {
+            let part = &cluster.parts[p];
+            let is_short =
+                |b: usize| incoming[b] > 0 && bytes[b] + incoming[b] > nodes[b].peak_limit;
+            let fits = |b: usize| match risk {
+                Risk::None => false,
+                Risk::WithinLimit => bytes[b] + part.size <= nodes[b].limit,
+                Risk::WithinPeak => {
+                    order.len() == done && bytes[b] + part.size <= nodes[b].peak_limit
+                }
+            };
+            let accepts = |b| !is_short(b) || (fits(b) && part.removed().any(is_short));
+            if part.size > 0 && !part.added().all(accepts) {
+                return true;
+            }
+            for b in part.added() {
+                bytes[b] += part.size;
+                incoming[b] -= part.size;
+            }
+            part.removed().for_each(|b| bytes[b] -= part.size);
+            order.push(p);
+            false
+        });
+        risk = match risk {
+            _ if order.len() > done => Risk::None,
+            Risk::None => Risk::WithinLimit,
+            Risk::WithinLimit => Risk::WithinPeak,
+            Risk::WithinPeak => {
+                let receivers = pending.iter().flat_map(|&p| cluster.parts[p].added());
+                let short = receivers.filter(|&b| bytes[b] + incoming[b] > nodes[b].peak_limit);
+                let brokers: BTreeSet<i32> = short.map(|b| nodes[b].id).collect();
+                return Err(Error::NoOrder { brokers: brokers.into_iter().collect() });
+            }
+        };
+    }
+    Ok(order)
+}
