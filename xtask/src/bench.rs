@@ -2,6 +2,7 @@
 //!
 //! What they run beside Quorate, and is no part of it, lies in the folder `bench`.
 
+mod balance;
 mod commit;
 mod controller;
 mod core;
@@ -28,6 +29,8 @@ pub(crate) struct Options {
 enum What {
     /// Measures every section of bench/RESULTS.md from this commit, and resumes a stopped run.
     All(results::Options),
+    /// Scores and times the planner of partition moves, against Apache Kafka's tool.
+    Balance(balance::Options),
     /// Measures durable commits on three processes, against a minimal model and Apache Kafka.
     Commit(commit::Options),
     /// Measures a controller with a million partitions, against Apache Kafka.
@@ -52,6 +55,7 @@ enum What {
 pub(crate) fn run(options: &Options) -> Result<String> {
     match &options.what {
         What::All(options) => results::run(options),
+        What::Balance(options) => balance::run(options),
         What::Commit(options) => commit::run(options),
         What::Controller(options) => controller::run(options),
         What::Core(options) => core::run(options),

@@ -14,8 +14,8 @@ use crate::{BrokerState, Layout, Move, Partition};
 const BASE_COST: f64 = 0.01;
 /// The cost of exceeding the disk limit outweighs all others.
 const FULL_COST: f64 = 1e4;
-/// In a rebalance, even topics come first: they decide most of the moves.
-const TOPIC_WEIGHT: f64 = 1.0;
+/// A replica outside its topic's band costs as much as one on a broker this far outside its bands.
+const TOPIC_WEIGHT: f64 = 0.05;
 /// A repair cannot correct the brokers' totals with other partitions, so those come first.
 const REPAIR_TOPIC_WEIGHT: f64 = 0.001;
 
@@ -41,7 +41,7 @@ impl Usage {
 /// A convex penalty for a load outside its band, in units of an average replica.
 #[derive(Clone, Copy)]
 pub(crate) struct Goal {
-    pub(crate) band: Band,
+    band: Band,
     linear: f64,
     quadratic: f64,
 }
@@ -78,12 +78,12 @@ pub(crate) struct Node {
     /// 90 % of the capacity.
     pub(crate) peak_limit: i64,
     /// Whether new replicas may take the space that other moves free.
-    pub(crate) reuses_space: bool,
+    reuses_space: bool,
     pub(crate) replicas: Goal,
     pub(crate) bytes: Goal,
     singles: Goal,
     /// The penalty of `usage`.
-    pub(crate) penalty: f64,
+    penalty: f64,
 }
 
 impl Node {
@@ -108,6 +108,15 @@ impl Node {
             true => free,
             false => free.min(self.peak_limit - self.initial - self.received),
         }
+    }
+
+    /// Returns whether the broker has a problem that a swap can solve. Bytes that miss their band
+    /// by up to 1 % are not worth two copies.
+    pub(crate) fn needs_swap(&self) -> bool {
+        let band = self.bytes.band;
+        band.excess(self.usage.bytes as f64).abs() > 0.01 * band.low
+            || self.singles.penalty(self.usage.singles) > 0.0
+            || self.is_full()
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -151,7 +160,7 @@ impl Part {
     }
 
     pub(crate) fn removed(&self) -> impl Iterator<Item = usize> {
-        self.original.iter().copied().filter(|b| !self.replicas.contains(b))
+        self.original.iter().copied().filter(|b| self.replicas.binary_search(b).is_err())
     }
 }
 
@@ -161,6 +170,8 @@ pub(crate) struct Topic {
     pub(crate) counts: Counts,
     /// Each replication factor, with its number of partitions.
     factors: Vec<(usize, f64)>,
+    /// The mean replicas per broker.
+    mean: f64,
     /// Grows with the size of the partitions, as the price of a copy does.
     weight: f64,
 }
@@ -256,10 +267,12 @@ impl<'a> Cluster<'a> {
             let mut factors = BTreeMap::new();
             parts.iter().for_each(|part| *factors.entry(part.factor).or_default() += 1.0);
             let size = parts.iter().map(|part| part.size as f64).sum::<f64>() / parts.len() as f64;
+            let replicas = parts.iter().map(|part| part.factor.min(brokers)).sum();
             let start = self.topics.last().map_or(0, |topic| topic.parts.end);
             self.topics.push(Topic {
                 parts: start..start + parts.len(),
-                counts: Counts::new(parts.iter().map(|it| it.factor.min(brokers)).sum(), brokers),
+                counts: Counts::new(replicas, brokers),
+                mean: replicas as f64 / brokers as f64,
                 factors: factors.into_iter().collect(),
                 weight: weight * (1.0 + size / self.mean_size),
             });
@@ -298,7 +311,7 @@ impl<'a> Cluster<'a> {
     pub(crate) fn topic_cost(&self, topic: usize, b: usize, sign: i32) -> f64 {
         let topic = &self.topics[topic];
         let lower = topic.counts.get(b) + sign.min(0);
-        f64::from(sign) * topic.weight * step_cost(lower, self.topic_share(topic, b))
+        f64::from(sign) * topic.weight * step_cost(lower, self.topic_share(topic, b), topic.mean)
     }
 
     /// Returns how all penalties change if a broker gains (1) or loses (-1) a replica.
@@ -311,8 +324,9 @@ impl<'a> Cluster<'a> {
         part.replicas.iter().filter(|&&b| self.nodes[b].rack == rack).count()
     }
 
-    /// Returns whether the replicas are even enough that nothing should be copied.
-    pub(crate) fn is_balanced(&self) -> bool {
+    /// Returns whether the replicas are even enough that nothing should be copied, with the
+    /// limits multiplied by `margin`.
+    pub(crate) fn is_balanced(&self, margin: f64) -> bool {
         let (nodes, shares) = (&self.nodes, &self.shares);
         let misplaced = |it: &Topic| it.counts.misplaced(nodes.len(), |b| self.topic_share(it, b));
         let leaders = vec![self.parts.len() as f64 / nodes.len() as f64; nodes.len()];
@@ -321,10 +335,10 @@ impl<'a> Cluster<'a> {
             spread(&shares.bytes, false, |b| nodes[b].usage.bytes as f64),
             spread(&leaders, true, |b| leaders[b].max(nodes[b].usage.singles as f64)),
         ];
-        spreads.iter().all(|&percent| percent <= BALANCED_PERCENT)
+        spreads.iter().all(|&percent| percent <= margin * BALANCED_PERCENT)
             && !nodes.iter().any(|node| node.is_active && node.is_full())
             && 100.0 * self.topics.iter().map(misplaced).sum::<f64>()
-                <= shares.replicas.iter().sum()
+                <= margin * shares.replicas.iter().sum::<f64>()
     }
 
     /// Returns a partition's move, if it changes. The kept followers stay in their order.

@@ -126,7 +126,8 @@ impl Leaders<'_> {
     fn cost(&self, aim: Aim, b: usize, offset: i32) -> f64 {
         match aim {
             Aim::Topic(topic) => {
-                step_cost(self.topics[topic].get(b) + offset, self.topic_share(topic))
+                let share = self.topic_share(topic);
+                step_cost(self.topics[topic].get(b) + offset, share, share)
             }
             _ => self.penalty(self.totals[b] + offset + 1) - self.penalty(self.totals[b] + offset),
         }

@@ -24,12 +24,14 @@
 //! 1. `repair` satisfies rules 1 and 2, largest partition first.
 //! 2. `search` moves or swaps replicas while that lowers a sum: convex penalties for brokers and
 //!    topics that are far from their shares, and a price for each copy. The price falls in steps,
-//!    so the most useful moves come first. A second plan would pay the full price for every move
-//!    from the resulting local minimum, and therefore finds none.
+//!    so the most useful moves come first. It ends with a balanced layout or a local minimum. A
+//!    second plan would pay the full price for every move from there, and therefore finds none.
 //! 3. `leaders` evens out the preferred leaders along augmenting paths, which copies nothing.
 //! 4. `order` sorts the moves so that space is freed before it is needed.
 //!
-//! Fitting partitions on almost full disks is bin packing, so the planner can miss a solution.
+//! Fitting partitions on almost full disks is bin packing, so the planner can miss a solution. Large
+//! partitions can also wait for each other's space there. Rule 3 then overrides rule 5: the plan has
+//! only moves that can be ordered, and a second plan may continue from its result.
 
 #![doc(hidden)]
 
@@ -50,10 +52,30 @@ pub use self::json::MAX_LAYOUT_BYTES;
 pub use self::layout::{Broker, BrokerState, Layout, Load, Move, Partition, Plan, Spread};
 use self::repair::Fit;
 
+/// How many further plans may be joined to one that lacked space.
+const MAX_EXTENSIONS: usize = 8;
+
 /// Validates a layout, and plans the moves that repair and balance it.
 pub fn plan(layout: &Layout) -> Result<Plan, Error> {
     layout.validate()?;
-    // Only a lack of space needs more than one attempt.
+    let (mut plan, mut is_complete) = attempts(layout)?;
+    for _ in 0..MAX_EXTENSIONS {
+        if !is_complete
+            && let Ok((next, is_last)) = attempts(&plan.apply(layout))
+            && !next.moves.is_empty()
+            && let Some(moves) = order::join(layout, &plan.moves, next.moves)
+        {
+            (plan.moves, is_complete) = (moves, is_last);
+        } else {
+            break;
+        }
+    }
+    Ok(plan)
+}
+
+/// Tries other packings while space is lacking. Also returns whether the plan was free to use all
+/// the space that it frees; if not, a further plan may find more moves.
+fn attempts(layout: &Layout) -> Result<(Plan, bool), Error> {
     let mut outcome = attempt(layout, Fit::Even, &[]);
     let mut no_reuse = Vec::new();
     for fit in [Fit::Tightest, Fit::Even, Fit::Roomiest, Fit::Even, Fit::Tightest] {
@@ -68,7 +90,7 @@ pub fn plan(layout: &Layout) -> Result<Plan, Error> {
         }
         outcome = attempt(layout, fit, &no_reuse);
     }
-    outcome
+    Ok((outcome?, no_reuse.is_empty()))
 }
 
 /// Plans without using the space that the plan itself frees on the brokers of `no_reuse`.

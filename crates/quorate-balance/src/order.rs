@@ -1,9 +1,9 @@
 //! Orders the moves so that no receiver exceeds 90 % of its capacity.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::Error;
 use crate::cluster::Cluster;
+use crate::{Error, Layout, Move};
 
 /// Which moves a pass takes, beside those whose receivers have space for all their pending moves.
 /// Only a move that frees space on a broker that is short of it is worth a risk.
@@ -66,4 +66,29 @@ pub(crate) fn partitions(cluster: &Cluster) -> Result<Vec<usize>, Error> {
         };
     }
     Ok(order)
+}
+
+/// Joins two consecutive plans, unless that overfills a disk on the way. A partition that is in both
+/// moves only at its later turn.
+pub(crate) fn join(layout: &Layout, first: &[Move], second: Vec<Move>) -> Option<Vec<Move>> {
+    let later: BTreeSet<usize> = second.iter().map(|it| it.index).collect();
+    let mut moves: Vec<Move> =
+        first.iter().filter(|it| !later.contains(&it.index)).cloned().collect();
+    moves.extend(
+        second.into_iter().filter(|it| it.replicas != layout.partitions[it.index].replicas),
+    );
+    let nodes = Cluster::new(layout, &[]).nodes;
+    let mut free: BTreeMap<i32, i64> =
+        nodes.iter().map(|node| (node.id, node.peak_limit - node.initial)).collect();
+    for Move { index, replicas } in &moves {
+        let before = &layout.partitions[*index];
+        let size = before.size.cast_signed();
+        for &id in before.replicas.iter().filter(|id| !replicas.contains(id)) {
+            free.entry(id).and_modify(|free| *free += size);
+        }
+        for id in replicas.iter().filter(|id| size > 0 && !before.replicas.contains(id)) {
+            *free.get_mut(id).filter(|free| **free >= size)? -= size;
+        }
+    }
+    Some(moves)
 }

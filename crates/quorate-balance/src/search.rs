@@ -8,9 +8,13 @@ use crate::cluster::{Cluster, Node, Part};
 use crate::shares::EPSILON;
 
 /// The price of a copy falls by a constant ratio from the first to the last.
-const FIRST_PRICE: f64 = 3.0;
+const FIRST_PRICE: f64 = 1.5;
 const LAST_PRICE: f64 = 0.001;
 const PRICE_RATIO: f64 = 0.7;
+/// Swaps take longer than moves, so only some steps try them.
+const STEPS_PER_SAVING: usize = 3;
+/// The search stops early within this part of the limits of a balanced layout.
+const MARGIN: f64 = 0.8;
 /// Bounds the work at the last price.
 const MAX_PASSES: usize = 200;
 /// How many candidates a partition takes from a list. This keeps a pass linear in the partitions.
@@ -24,6 +28,15 @@ enum Scope {
     /// Those of repaired partitions, without more copies.
     Repair,
     All,
+}
+
+/// What swaps are for.
+#[derive(Clone, Copy, PartialEq)]
+enum Swap {
+    /// Copying less, by undoing one move in exchange for another.
+    Saving,
+    /// Helping the brokers that single moves leave far from their share.
+    Balancing,
 }
 
 struct Search<'a, 'b> {
@@ -47,11 +60,18 @@ pub(crate) fn run(cluster: &mut Cluster) -> Result<(), Error> {
     search.scope = Scope::Repair;
     search.converge();
     check_space(search.cluster)?;
-    if !search.cluster.layout.repair_only && !search.cluster.is_balanced() {
+    if !search.cluster.layout.repair_only && !search.cluster.is_balanced(1.0) {
         (search.scope, search.price) = (Scope::All, FIRST_PRICE);
+        let mut step = 0;
         while search.price > LAST_PRICE {
+            step += 1;
             search.move_replicas();
-            search.swap_replicas(false);
+            if step % STEPS_PER_SAVING == 0 {
+                search.swap_replicas(Swap::Saving);
+                if search.cluster.is_balanced(MARGIN) {
+                    return Ok(());
+                }
+            }
             search.price *= PRICE_RATIO;
         }
         search.converge();
@@ -83,7 +103,7 @@ fn sample(list: &[usize], seed: usize) -> impl Iterator<Item = usize> {
 impl Search<'_, '_> {
     fn converge(&mut self) {
         for _ in 0..MAX_PASSES {
-            if !self.move_replicas() && !self.swap_replicas(true) {
+            if !self.move_replicas() && !self.swap_replicas(Swap::Balancing) {
                 break;
             }
         }
@@ -169,6 +189,7 @@ impl Search<'_, '_> {
     fn best_move(&self, p: usize, lists: [(&[usize], f64); 3]) -> Option<(usize, usize)> {
         let cluster = &*self.cluster;
         let part = Some(&cluster.parts[p]).filter(|part| self.is_movable(part))?;
+        let origins: Vec<usize> = part.removed().collect();
         let (mut best, mut lowest) = (None, -EPSILON);
         for &a in part.replicas.iter().filter(|&&a| self.is_source(a)) {
             let leaving = cluster.cost(part, a, -1);
@@ -182,28 +203,30 @@ impl Search<'_, '_> {
                     }
                 }
             };
-            part.removed().for_each(&mut consider);
+            sample(&origins, p).for_each(&mut consider);
             let price = match part.is_copy(a) {
                 true => 0.0,
                 false if self.may_copy() => self.copy_price(part),
                 false => continue,
             };
+            if cluster.nodes[a].is_full() {
+                self.active.iter().copied().for_each(consider);
+                continue;
+            }
             let rack = &cluster.shares.racks[cluster.nodes[a].rack][..];
             for (list, gain) in lists.into_iter().chain([(rack, 0.0)]) {
                 if leaving + price < gain {
                     sample(list, p).for_each(&mut consider);
                 }
             }
-            if cluster.nodes[a].is_full() {
-                self.active.iter().copied().for_each(consider);
-            }
         }
         best
     }
 
-    /// Exchanges replicas between brokers, which changes their bytes but not their counts. Without
-    /// `is_wide`, tries only to undo a move in exchange for another. Returns whether any changed.
-    fn swap_replicas(&mut self, is_wide: bool) -> bool {
+    /// Exchanges replicas between brokers, which changes their bytes but not their counts. Returns
+    /// whether it made any swap.
+    fn swap_replicas(&mut self, aim: Swap) -> bool {
+        let wants = |node: &Node| aim == Swap::Saving || node.needs_swap();
         let parts = &self.cluster.parts;
         let movable: Vec<usize> =
             (0..parts.len()).filter(|&p| self.is_movable(&parts[p])).collect();
@@ -219,19 +242,22 @@ impl Search<'_, '_> {
                 if !self.is_source(a) {
                     continue;
                 }
-                for b in part.removed().filter(|_| part.is_copy(a)) {
+                let nodes = &self.cluster.nodes;
+                let origins =
+                    part.is_copy(a).then(|| part.removed().take(SAMPLE)).into_iter().flatten();
+                for b in origins.filter(|&b| wants(&nodes[a]) || wants(&nodes[b])) {
                     // Neighbours in the list are mostly of the same topic.
                     let start = hosted[b].partition_point(|&q| q < p).saturating_sub(SAMPLE / 2);
                     partners.extend(hosted[b][start..].iter().take(SAMPLE).map(|&q| (q, b)));
                 }
-                if is_wide && self.cluster.nodes[a].penalty > 0.0 {
+                if aim == Swap::Balancing && nodes[a].needs_swap() {
                     let topic = &self.cluster.topics[part.topic].parts;
                     let siblings = positions(topic.len(), p).map(|at| topic.start + at);
                     for q in siblings.chain(sample(&movable, p)) {
                         partners.extend(sample(&self.cluster.parts[q].replicas, p).map(|b| (q, b)));
                     }
                 }
-                let cost = |(q, b)| Some((self.swap_cost(p, a, q, b)?, q, b));
+                let cost = |(q, b)| Some((self.swap_cost(aim, (p, a), (q, b))?, q, b));
                 let best = partners.drain(..).filter_map(cost).min_by(|x, y| x.0.total_cmp(&y.0));
                 if let Some((_, q, b)) = best {
                     self.apply(p, a, b);
@@ -244,14 +270,17 @@ impl Search<'_, '_> {
     }
 
     /// Returns the cost of moving `p` from `a` to `b` and `q` back, if that is allowed and useful.
-    fn swap_cost(&self, p: usize, a: usize, q: usize, b: usize) -> Option<f64> {
+    fn swap_cost(&self, aim: Swap, (p, a): (usize, usize), (q, b): (usize, usize)) -> Option<f64> {
         let cluster = &*self.cluster;
         let (ours, theirs) = (&cluster.parts[p], &cluster.parts[q]);
         let (from, to) = (&cluster.nodes[a], &cluster.nodes[b]);
+        if !self.is_movable(theirs) || !theirs.replicas.contains(&b) {
+            return None;
+        }
         let change = ours.usage().plus(-1, theirs.usage());
         let mut cost = from.cost(-1, change) + to.cost(1, change);
-        let may_save_bytes = !ours.is_copy(b) && (change.bytes > 0 || theirs.is_copy(b));
-        if (cost > -EPSILON && !may_save_bytes) || !self.is_movable(theirs) {
+        let may_save_bytes = aim == Swap::Saving && (change.bytes > 0 || theirs.is_copy(b));
+        if cost > -EPSILON && !may_save_bytes {
             return None;
         }
         cost += self.move_price(ours, a, b)? + self.move_price(theirs, b, a)?;
@@ -269,6 +298,6 @@ impl Search<'_, '_> {
             || to.usage.bytes + ours.size <= to.peak_limit
             || from.usage.bytes + theirs.size <= from.peak_limit;
         let has_space = fits(to, ours.size, theirs.size) && fits(from, theirs.size, ours.size);
-        (cost < -EPSILON && has_space && can_start && theirs.replicas.contains(&b)).then_some(cost)
+        (cost < -EPSILON && has_space && can_start).then_some(cost)
     }
 }

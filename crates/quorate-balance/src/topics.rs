@@ -47,14 +47,15 @@ impl Counts {
     }
 }
 
-/// Returns the cost of raising a count by one: at most -1 below the rounded share, 0 within it, and
-/// at least 1 above it. It rises with the count, so an unavoidable excess is spread evenly.
-pub(crate) fn step_cost(count: i32, share: f64) -> f64 {
-    let excess = f64::from(count) - share;
-    if excess > -EPSILON {
-        1.0 + 0.25 * excess / (share + 1.0)
-    } else if excess < EPSILON - 1.0 {
-        -1.0 + 0.25 * (excess + 1.0) / (share + 1.0)
+/// Returns the cost of raising a count by one: at most -1 below the band from `share` to `mean`, 0
+/// within it, and at least 1 above. It rises with the count, so an unavoidable excess is spread.
+pub(crate) fn step_cost(count: i32, share: f64, mean: f64) -> f64 {
+    let (above, below) =
+        (f64::from(count) - share.max(mean), share.min(mean) - f64::from(count + 1));
+    if above > -EPSILON {
+        1.0 + 0.25 * above / (share + 1.0)
+    } else if below > -EPSILON {
+        -1.0 - 0.25 * below / (share + 1.0)
     } else {
         0.0
     }

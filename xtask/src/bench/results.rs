@@ -32,7 +32,7 @@ pub(super) struct Section {
 pub(super) const WHOLE: Section =
     Section { command: "", omitted: &[], medians: &[], has_ratios: false };
 
-const SECTIONS: [Section; 8] = [
+const SECTIONS: [Section; 9] = [
     Section {
         command: "outage --pause-ms 50 --broker-opts=-XX:TieredStopAtLevel=1",
         omitted: &[
@@ -100,6 +100,7 @@ const SECTIONS: [Section; 8] = [
         ],
         ..WHOLE
     },
+    Section { command: "balance", omitted: &["Moves"], ..WHOLE },
 ];
 
 impl Section {
