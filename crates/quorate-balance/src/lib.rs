@@ -29,9 +29,9 @@
 //! 3. `leaders` evens out the preferred leaders along augmenting paths, which copies nothing.
 //! 4. `order` sorts the moves so that space is freed before it is needed.
 //!
-//! Fitting partitions on almost full disks is bin packing, so the planner can miss a solution. Large
-//! partitions can also wait for each other's space there. Rule 3 then overrides rule 5: the plan has
-//! only moves that can be ordered, and a second plan may continue from its result.
+//! Fitting partitions on almost full disks is bin packing, so the planner can miss a solution.
+//! Large partitions can also wait for each other's space there. Rule 3 then overrides rule 5: the
+//! plan has only moves that can be ordered, and a second plan may continue from its result.
 
 #![doc(hidden)]
 

@@ -15,8 +15,8 @@ enum Risk {
     WithinPeak,
 }
 
-/// Returns all partitions in execution order. As far as space permits, those that lost replicas come
-/// first, the most exposed at the front, and then the other repairs.
+/// Returns all partitions in execution order. As far as space permits, those that lost replicas
+/// come first, the most exposed at the front, and then the other repairs.
 pub(crate) fn partitions(cluster: &Cluster) -> Result<Vec<usize>, Error> {
     let (nodes, dead) = (&cluster.nodes, cluster.layout.dead());
     let mut pending: Vec<usize> = (0..cluster.parts.len()).collect();
@@ -68,8 +68,8 @@ pub(crate) fn partitions(cluster: &Cluster) -> Result<Vec<usize>, Error> {
     Ok(order)
 }
 
-/// Joins two consecutive plans, unless that overfills a disk on the way. A partition that is in both
-/// moves only at its later turn.
+/// Joins two consecutive plans, unless that overfills a disk on the way. A partition that is in
+/// both moves only at its later turn.
 pub(crate) fn join(layout: &Layout, first: &[Move], second: Vec<Move>) -> Option<Vec<Move>> {
     let later: BTreeSet<usize> = second.iter().map(|it| it.index).collect();
     let mut moves: Vec<Move> =
