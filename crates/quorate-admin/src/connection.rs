@@ -27,7 +27,7 @@ const TOPIC: &str = "__cluster_metadata";
 ///
 /// Discard it after an [`Unreachable`](crate::ErrorKind::Unreachable) error.
 #[derive(Debug)]
-pub struct Connection(Client);
+pub struct Connection(pub(crate) Client);
 
 /// Opens a [`Connection`] and sends one request on it.
 pub async fn send<Q: Request>(

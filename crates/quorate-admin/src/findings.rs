@@ -66,10 +66,8 @@ impl Finding {
         match self.kind {
             EmptyLogVote | NeverCampaigns | UnderRepair | VoterDown | NotExamined
             | StaleRegistration | RemovedVoter | InvalidConfig | FalseFencing | WeakSecurity
-            | VoterListsDiffer | SettingsDiffer | FencedBroker | SuspendedRetention => {
-                Severity::Warning
-            }
-            RevocationList => Severity::Warning,
+            | VoterListsDiffer | SettingsDiffer | StalledMoves | FencedBroker | RevocationList
+            | SuspendedRetention => Severity::Warning,
             _ => Severity::Alarm,
         }
     }

@@ -33,6 +33,8 @@ mod error;
 #[doc(hidden)]
 pub mod existence;
 mod findings;
+#[doc(hidden)]
+pub mod log_dirs;
 mod quorum;
 mod reassign;
 mod snapshot;

@@ -8,6 +8,7 @@ use quorate_metadata::Broker;
 use quorate_wire::metadata::{MetadataRecord, NoOpRecord};
 use tracing::warn;
 
+use crate::balance::Balancer;
 use crate::brokers::Brokers;
 use crate::features::PendingUpdates;
 use crate::tokens::Tokens;
@@ -16,6 +17,7 @@ use crate::turn::Turn;
 
 /// The state of the active controller that is not in the log.
 pub(crate) struct Active {
+    pub(crate) balancer: Balancer,
     pub(crate) brokers: Brokers,
     pub(crate) feature_updates: PendingUpdates,
     pub(crate) tokens: Tokens,
@@ -26,6 +28,7 @@ pub(crate) struct Active {
 impl Active {
     pub(crate) fn new(turn: &mut Turn<'_, '_>) -> Active {
         Active {
+            balancer: Balancer::new(turn),
             brokers: Brokers::new(turn),
             feature_updates: PendingUpdates::new(),
             tokens: Tokens::new(turn),
@@ -38,12 +41,14 @@ impl Active {
         self.next_no_op
             .into_iter()
             .chain(self.brokers.deadline())
+            .chain(self.balancer.deadline())
             .chain(self.tokens.deadline())
             .min()
     }
 
     pub(crate) fn on_tick(&mut self, turn: &mut Turn<'_, '_>) {
         self.brokers.on_tick(turn);
+        self.balancer.on_tick(turn, &mut self.brokers);
         self.tokens.on_tick(turn);
         if self.next_no_op.is_some_and(|due| due <= turn.now()) {
             // KIP-835: regular records let every node measure its metadata lag.

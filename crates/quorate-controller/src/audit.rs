@@ -5,9 +5,8 @@ use quorate_driver::service::{Principal, RequestContext};
 use quorate_metadata::{Acl, BROKER_RESOURCE, TOPIC_RESOURCE};
 use quorate_wire::metadata::MetadataRecord;
 
-use crate::brokers::DEMOTED;
-use crate::configs::is_public;
 use crate::configs::values::parse_bool;
+use crate::configs::{flags, is_public};
 use crate::turn::Turn;
 
 /// The origin of a request.
@@ -74,14 +73,13 @@ pub(crate) fn log_config(
 pub(crate) fn log_record(turn: &Turn<'_, '_>, record: &MetadataRecord) {
     let mechanism = |code| if code == 1 { "SCRAM-SHA-256" } else { "SCRAM-SHA-512" };
     match record {
-        MetadataRecord::Config(it) if it.name == DEMOTED => {
-            let is_demoted = it.value.as_deref().and_then(parse_bool) == Some(true);
-            let change = if is_demoted { "demoting" } else { "promoting" };
-            audit!(turn, broker = &*name(&it.resource_name), "{change} a broker");
-        }
-        MetadataRecord::Config(it) => {
-            log_config(turn, it.resource_type, &it.resource_name, &it.name, it.value.as_deref());
-        }
+        MetadataRecord::Config(it) => match (flags::find(&it.name), it.value.as_deref()) {
+            (Some(flag), value) if it.resource_type == BROKER_RESOURCE => {
+                let change = flag.verbs[usize::from(value.and_then(parse_bool) == Some(true))];
+                audit!(turn, broker = &*name(&it.resource_name), "{change} a broker");
+            }
+            (_, value) => log_config(turn, it.resource_type, &it.resource_name, &it.name, value),
+        },
         MetadataRecord::ClientQuota(it) => {
             let parts = it.entity.iter().map(|part| match &part.entity_name {
                 Some(text) => format!("{}='{}'", part.entity_type, name(text).replace('\'', "''")),

@@ -25,7 +25,7 @@ use quorate_metadata::{Broker, Metadata};
 use quorate_wire::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
 use tracing::error;
 
-pub(crate) use self::demotion::{DEMOTED, check_demotion, is_demoted};
+pub(crate) use self::demotion::is_demoted;
 use self::detector::Detector;
 pub use self::evidence::{EarlyFencing, Evidence};
 pub(crate) use self::heartbeat::heartbeat;

@@ -64,6 +64,9 @@ pub struct ControllerConfig {
     pub(crate) properties: BTreeMap<String, String>,
     pub(crate) security: SecurityConfig,
     pub(crate) early_fencing: EarlyFencingConfig,
+    /// The time for which a broker must be down before its replicas are rebuilt. Zero is never.
+    pub(crate) heal_after: Duration,
+    pub(crate) heal_rate: u64,
 }
 
 /// The keys `quorate.broker.*`.
@@ -100,6 +103,12 @@ const SETTERS: &[(&str, Setter)] = &[
         let timeout = (parse_int(text) != Some(0)).then(|| millis(text, 1000)).transpose();
         config.early_fencing.silence_timeout = timeout.map_err(|reason| reason + ", or 0")?;
         Ok(())
+    }),
+    ("quorate.broker.heal.after.ms", |config, text| {
+        millis(text, 0).map(|value| config.heal_after = value)
+    }),
+    ("quorate.broker.heal.rate", |config, text| {
+        number(text, 1024, i32::MAX).map(|value| config.heal_rate = value)
     }),
     ("metadata.max.idle.interval.ms", |config, text| {
         millis(text, 0).map(|value| config.max_idle_interval = value)
@@ -159,6 +168,8 @@ impl ControllerConfig {
             step_partitions: 1000,
             atomic_partitions: crate::turn::MAX_BATCH_RECORDS - 1,
             catch_up_time: Duration::from_secs(45),
+            heal_after: Duration::ZERO,
+            heal_rate: crate::balance::DEFAULT_RATE,
             properties: BTreeMap::new(),
             security: SecurityConfig::default(),
             early_fencing: EarlyFencingConfig {

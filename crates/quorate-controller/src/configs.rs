@@ -9,6 +9,7 @@ mod change;
 mod client_metrics;
 pub(crate) mod connection_limits;
 mod describe;
+pub(crate) mod flags;
 pub(crate) mod groups;
 mod loggers;
 mod node;

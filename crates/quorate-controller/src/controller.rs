@@ -160,6 +160,12 @@ impl Controller {
         self.requests.monitor = early.is_enabled.then(|| Monitor::new(monitor));
     }
 
+    /// Sets a function that runs long computations on another thread. By default, they block.
+    #[doc(hidden)]
+    pub fn set_worker(&mut self, worker: crate::balance::Worker) {
+        self.requests.worker = Some(worker);
+    }
+
     /// Sets a function that returns the listeners' new rejections. It must not block.
     #[doc(hidden)]
     pub fn set_rejection_source(
@@ -307,7 +313,10 @@ impl Controller {
     }
 
     fn census_deadline(&self) -> Option<Instant> {
-        self.requests.census.deadline(self.image.latest(), self.reporter.is_some())
+        let may_heal = matches!(self.role, Role::Active(_))
+            && !self.config.heal_after.is_zero()
+            && self.reported.fenced_brokers > 0;
+        self.requests.census.deadline(self.image.latest(), self.reporter.is_some() || may_heal)
     }
 
     fn registration_deadline(&self) -> Option<Instant> {

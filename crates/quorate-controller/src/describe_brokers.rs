@@ -57,9 +57,9 @@ pub(crate) fn encode_error(request: &ServiceRequest, error: &ApiError) -> Option
 }
 
 fn describe(active: &Active, turn: &mut Turn<'_, '_>, only: i32) -> DescribeBrokersResponse {
-    let (now, brokers) = (turn.now(), Some(&active.brokers));
+    let now = turn.now();
     let health = (only == -1).then(|| {
-        turn.requests.health.describe(now, turn.image.latest(), &turn.requests.census, brokers)
+        turn.requests.health.describe(now, turn.image.latest(), &turn.requests.census, Some(active))
     });
     let turn = &*turn;
     let (config, latest) = (turn.config(), turn.latest());
@@ -95,6 +95,7 @@ fn broker(active: &Active, turn: &Turn<'_, '_>, broker: &Broker) -> DescribedBro
     described.is_probed = view.is_probed;
     described.leaderships = count(view.led_partitions);
     described.critical = turn.requests.census.broker(view.id).map(|it| it.critical.clone());
+    described.is_draining = view.is_draining;
     // This visits each of the broker's partitions.
     if view.is_demoted && view.led_partitions > 0 {
         let movable = Updater::new(turn, active.brokers.removals()).movable_leaderships(view.id);

@@ -8,6 +8,7 @@ use quorate_driver::service::ServiceRequest;
 use quorate_metadata::{Broker, Metadata, PartitionId, PartitionSet};
 use quorate_wire::message::{ApiKey, ClusterHealth, DescribedRejection as Rejection};
 
+use crate::active::Active;
 use crate::brokers::Brokers;
 use crate::census::Census;
 use crate::describe_brokers::count;
@@ -125,17 +126,18 @@ impl Health {
         }
     }
 
-    /// Describes the faults. Only the active controller has `brokers`.
+    /// Describes the faults. Only the active controller knows those of brokers and moves.
     pub(crate) fn describe(
         &mut self,
         now: Instant,
         latest: &Metadata,
         census: &Census,
-        brokers: Option<&Brokers>,
+        active: Option<&Active>,
     ) -> ClusterHealth {
         let mut health = topics(latest);
         health.under_min_isr = census.counts.as_ref().map(|it| it.under_min_isr.clone());
-        let Some(brokers) = brokers else { return health };
+        let Some(Active { brokers, balancer, .. }) = active else { return health };
+        health.moves = Some(balancer.describe());
         let fenced = latest.brokers().filter(|broker| broker.is_fenced()).take(MAX_BROKERS);
         let (starting, absent): (Vec<_>, Vec<_>) =
             fenced.partition(|broker| is_starting(now, brokers, broker));
@@ -174,7 +176,7 @@ impl Health {
 }
 
 /// A broker that was fenced early keeps its session, so only a later heartbeat counts.
-fn is_starting(now: Instant, brokers: &Brokers, broker: &Broker) -> bool {
+pub(crate) fn is_starting(now: Instant, brokers: &Brokers, broker: &Broker) -> bool {
     let fencing = brokers.early_fencing(now, broker.id());
     let mut silence = brokers.last_contact(broker.id()).into_iter().map(|at| now.since(at));
     silence.any(|silence| silence < RETRY && fencing.is_none_or(|it| silence < it.age))

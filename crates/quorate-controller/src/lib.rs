@@ -19,6 +19,8 @@ mod active;
 mod apis;
 mod audit;
 mod authorizer;
+#[doc(hidden)]
+pub mod balance;
 mod brokers;
 mod census;
 mod config;

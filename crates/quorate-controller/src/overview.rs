@@ -88,6 +88,10 @@ pub struct BrokerOverview {
     pub heartbeat_age: Option<Duration>,
     /// Whether it leads only the partitions that no other in-sync replica can lead.
     pub is_demoted: bool,
+    /// Whether it is marked to get no new replicas.
+    pub is_draining: bool,
+    /// The number of its replicas, once they are counted.
+    pub replicas: Option<usize>,
     /// Whether this is the active controller, and its probe's connection to the broker is open.
     pub is_probed: bool,
     /// Its latest early fencing, if this controller did that and has been active since.
@@ -111,6 +115,8 @@ impl BrokerOverview {
             led_partitions: latest.leader_count(id),
             heartbeat_age: brokers.and_then(|it| it.last_contact(id)).map(|at| now.since(at)),
             is_demoted: is_demoted(latest, id),
+            is_draining: crate::configs::flags::DRAINING.is_set(latest, id),
+            replicas: None,
             is_probed: brokers.is_some_and(|it| it.is_probed(id)),
             early_fencing: brokers.and_then(|it| it.early_fencing(now, id)),
         }
@@ -205,7 +211,10 @@ impl Overview {
             Role::Active(active) => Some(&**active),
             _ => None,
         };
-        let describe = |broker| BrokerOverview::new(now, latest, active, broker);
+        let describe = |broker: &Broker| BrokerOverview {
+            replicas: census.broker(broker.id()).map(|it| it.replicas),
+            ..BrokerOverview::new(now, latest, active, broker)
+        };
         let offline = latest.partitions_in(PartitionSet::Leaderless, None).take(MAX_PARTITIONS);
         let offline = offline.map(|partition| {
             let (id, eligible) = (partition.id(), partition.isr().iter().chain(partition.elr()));
@@ -239,7 +248,7 @@ impl Overview {
                 .map(|kind| (kind, counters.early_fencings.get(&kind).copied().unwrap_or(0)))
                 .into(),
             false_fencings: counters.false_fencings,
-            health: health.describe(now, latest, census, active.map(|active| &active.brokers)),
+            health: health.describe(now, latest, census, active),
         }
     }
 }

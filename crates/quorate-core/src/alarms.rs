@@ -167,6 +167,8 @@ kinds! {
     StateDiverged = "state-diverged",
     /// Partitions have a leader, but fewer in-sync replicas than their minimum.
     UnderMinIsr = "under-min-isr",
+    /// A plan of partition moves needs an operator.
+    StalledMoves = "stalled-moves",
     /// A revocation list expires soon, cannot be used, or revokes the node's own certificate.
     RevocationList = "revocation-list",
 }

@@ -177,10 +177,23 @@ impl Client {
         version: i16,
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
+        self.call_key((api.code(), api.name()), version, request_header_version(api, version), body)
+            .await
+    }
+
+    /// Like [`Client::call_encoded`], for an API that is given by its key and name.
+    #[doc(hidden)]
+    pub async fn call_key(
+        &mut self,
+        (key, name): (i16, &'static str),
+        version: i16,
+        header_version: i16,
+        body: Bytes,
+    ) -> Result<Bytes, ClientError> {
         self.renew().await?;
-        let (key, endpoint) = (api.code(), self.endpoint.clone());
+        let endpoint = self.endpoint.clone();
         if self.connection.versions.common(key, &(version..=version)).is_none() {
-            return Err(ClientError::Unsupported { endpoint, request: api.name(), key });
+            return Err(ClientError::Unsupported { endpoint, request: name, key });
         }
         let header = RequestHeader {
             request_api_key: key,
@@ -190,12 +203,12 @@ impl Client {
             ..RequestHeader::default()
         };
         let mut parts = header
-            .encode_vectored(request_header_version(api, version))
+            .encode_vectored(header_version)
             .map_err(|source| ClientError::Encode { endpoint: endpoint.clone(), source })?;
         parts.push(body);
         let frame =
             with_size(parts).map_err(|reason| ClientError::Unreachable { endpoint, reason })?;
-        self.exchange(api.name(), header.correlation_id, &frame).await
+        self.exchange(name, header.correlation_id, &frame).await
     }
 
     /// Sends a request of an extension API. After an error the connection cannot be used again.

@@ -12,7 +12,7 @@ mod metrics;
 mod progress;
 mod sample;
 mod settings;
-mod status;
+pub(crate) mod status;
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;

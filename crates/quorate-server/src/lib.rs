@@ -38,10 +38,12 @@ pub use dry_run::DryRun;
 pub use error::{Error, ErrorKind};
 #[doc(hidden)]
 pub use http::count_dropped_log_lines;
+#[doc(hidden)]
+pub use http::status::plan_as_json;
 pub use quorate_controller::Loggers;
 pub use quorate_controller::Statistics;
 #[doc(hidden)]
-pub use quorate_controller::{OutdatedConfig, outdated_configs};
+pub use quorate_controller::{OutdatedConfig, balance, outdated_configs};
 pub use quorate_network::Connector;
 pub use server::Server;
 pub use workload::Workload;

@@ -54,6 +54,13 @@ impl Server {
         }
         let (monitor, attach_monitor) = Monitor::start(limits.clone())?;
         controller.set_broker_monitor(Box::new(monitor));
+        controller.set_worker(Box::new(|job| {
+            if let Err(error) =
+                std::thread::Builder::new().name("quorate-planner".to_owned()).spawn(job)
+            {
+                warn!(%error, "cannot start a thread to plan moves");
+            }
+        }));
         let shared = limits.clone();
         controller.set_rejection_source(move || shared.take_rejections());
         controller.on_connection_limits(connections::follow(config.clone(), limits)?);

@@ -31,6 +31,11 @@ pub(crate) fn examine(view: &DescribeBrokersResponse) -> (Vec<Finding>, Vec<Stri
                 broker.leaderships
             ));
         }
+        if broker.is_draining {
+            facts.push(format!(
+                "broker {id} gets no new replicas. `quorate broker undrain {id}` ends that"
+            ));
+        }
         if !broker.needed_by.is_empty() {
             facts.push(printable(&format!(
                 "partition {} would be below its minimum ISR without broker {id}, so closed \

@@ -1,7 +1,8 @@
 //! Offline partitions, fenced and rejected brokers, and suspended retention.
 
 use quorate_wire::message::{
-    ClusterHealth, DescribeReplicaResponse, DescribedRejection as Rejection, PartitionCount,
+    ClusterHealth, DescribeReplicaResponse, DescribedPlan, DescribedRejection as Rejection,
+    PartitionCount,
 };
 
 use super::{Finding, FindingKind, format_age, sorted};
@@ -33,6 +34,15 @@ pub(crate) fn findings(health: &ClusterHealth) -> Vec<Finding> {
     findings.extend((health.offline_count > 0).then(|| offline(health)));
     findings.extend(health.under_min_isr.iter().filter(|it| it.count > 0).map(under_min_isr));
     findings.extend((health.suspended_count > 0).then(|| suspended(health)));
+    findings.extend(health.moves.iter().filter(|it| !it.problem.is_empty()).map(|plan| {
+        if plan.state.is_empty() {
+            let step = "Start those brokers, or add others. See docs/operating/balancing.md";
+            return Finding::new(FindingKind::StalledMoves, -1, &plan.problem, step);
+        }
+        let step = "`quorate moves` has the details, and can resume or cancel the plan or change its \
+                    rate. See docs/operating/balancing.md";
+        Finding::new(FindingKind::StalledMoves, -1, &format!("{}: {}", summary(plan), plan.problem), step)
+    }));
     sorted(findings)
 }
 
@@ -53,7 +63,15 @@ pub(crate) fn facts(health: &ClusterHealth, has_active_broker: bool) -> Vec<Stri
     {
         facts.push(format!("no broker is active, and {login}"));
     }
+    for plan in health.moves.iter().filter(|it| !it.state.is_empty() && it.problem.is_empty()) {
+        let waits = plan.waits.iter().map(|wait| format!("; {}", wait.example));
+        facts.push(summary(plan) + &String::from_iter(waits));
+    }
     facts
+}
+
+fn summary(DescribedPlan { kind, state, done, total, .. }: &DescribedPlan) -> String {
+    format!("a plan ({kind}) is {state}, with {done} of {total} moves done")
 }
 
 fn rejected(rejection: &Rejection) -> Finding {
@@ -103,7 +121,7 @@ fn when(rejection: &Rejection) -> String {
 fn fenced(ids: &[i32], login: Option<String>) -> Finding {
     let mut cause = format!("{} fenced and silent, with replicas out of service", are(ids));
     let mut step = "Start each broker that is stopped, or read its log. To retire one, first move \
-                    its replicas with kafka-reassign-partitions.sh"
+                    its replicas with `quorate broker drain`"
         .to_owned();
     if let Some(login) = login {
         cause = format!("{cause}; {login}");

@@ -2,26 +2,15 @@
 //!
 //! The log holds it as a dynamic config of the broker, which Kafka stores and ignores.
 
-use quorate_metadata::{BROKER_RESOURCE, Metadata};
-pub(crate) use quorate_wire::message::DEMOTED_CONFIG as DEMOTED;
+use quorate_metadata::Metadata;
 use tracing::info;
 
 use super::Brokers;
-use crate::configs::values::parse_bool;
+use crate::configs::flags::DEMOTED;
 use crate::turn::Turn;
 
 pub(crate) fn is_demoted(metadata: &Metadata, broker: i32) -> bool {
-    metadata.config(BROKER_RESOURCE, &broker.to_string(), DEMOTED).and_then(parse_bool)
-        == Some(true)
-}
-
-/// Validates a new value of [`DEMOTED`] for the broker resource with this name.
-pub(crate) fn check_demotion(metadata: &Metadata, name: &str, value: &str) -> Result<(), String> {
-    let broker = name.parse().ok().and_then(|id| metadata.broker(id));
-    if broker.is_none_or(|broker| broker.id().to_string() != name) {
-        return Err(format!("{DEMOTED} can only be set for the id of one registered broker."));
-    }
-    parse_bool(value).map(drop).ok_or_else(|| format!("{DEMOTED} must be true or false."))
+    DEMOTED.is_set(metadata, broker)
 }
 
 impl Brokers {

@@ -11,12 +11,12 @@ use quorate_wire::message::{
 use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 
 use super::change::{self, Edit, Mode, SET};
-use super::loggers;
 use super::resource::{ResourceType, Target, invalid_request};
 use super::schema::MIN_INSYNC_REPLICAS;
+use super::{flags, loggers};
 use crate::activation::Role;
 use crate::authorizer::{Access, Operation};
-use crate::brokers::DEMOTED;
+use crate::balance;
 use crate::error::{ApiError, code};
 use crate::partitions::StaleElrs;
 use crate::records::Records;
@@ -112,7 +112,9 @@ pub(crate) fn alter<R: Alteration>(
         let brokers = changes.iter().filter(|(target, _)| target.kind == ResourceType::Broker);
         for broker in brokers.filter_map(|(target, _)| target.name.parse().ok()) {
             active.brokers.update_demotion(turn, broker);
+            active.balancer.update_draining(turn.latest(), broker);
         }
+        active.balancer.on_configs_changed(turn);
     }
     if !request.validate_only() {
         loggers::apply(turn, &levels);
@@ -171,7 +173,7 @@ fn screen<'a, R: Alteration>(turn: &Turn<'_, '_>, access: &Access, request: &'a 
     screened
 }
 
-/// Demoting or promoting a broker elects leaders, so it also needs the permission for ElectLeaders.
+/// Quorate's own configs elect leaders and move partitions, so they also need those permissions.
 fn authorize<R: Alteration>(
     turn: &Turn<'_, '_>,
     access: &Access,
@@ -179,10 +181,26 @@ fn authorize<R: Alteration>(
     edits: &[Edit<'_>],
 ) -> Result<(), ApiError> {
     target.authorize(access, Operation::AlterConfigs)?;
-    let is_stored = || turn.latest().config(target.kind as i8, target.name, DEMOTED).is_some();
-    let elects = target.kind == ResourceType::Broker
-        && (edits.iter().any(|edit| edit.name == DEMOTED) || (R::REPLACES_ALL && is_stored()));
-    if elects { target.authorize(access, Operation::Alter) } else { Ok(()) }
+    if target.kind != ResourceType::Broker {
+        return Ok(());
+    }
+    let changes = |is_selected: fn(&str) -> bool| {
+        let mut stored = turn.latest().configs(target.kind as i8, target.name);
+        edits.iter().any(|edit| is_selected(edit.name))
+            || (R::REPLACES_ALL && stored.any(|(key, _)| is_selected(key)))
+    };
+    if changes(|key| flags::find(key).is_some() || balance::is_plan_key(key)) {
+        target.authorize(access, Operation::Alter)?;
+    }
+    if target.name.is_empty() && turn.requests.authorizer.is_some() && changes(balance::is_plan_key)
+    {
+        // Exactly the values that would be stored: those of each key's last edit, if that sets it.
+        let last: BTreeMap<_, _> = edits.iter().map(|edit| (edit.name, edit)).collect();
+        let set = last.into_values().filter(|edit| edit.operation == SET);
+        let values = set.filter_map(|edit| Some((edit.name, edit.value?)));
+        balance::requests::authorize(turn.latest(), access, values)?;
+    }
+    Ok(())
 }
 
 fn generate(

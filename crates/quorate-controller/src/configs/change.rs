@@ -14,11 +14,10 @@ use super::resource::{
 use super::schema::MIN_INSYNC_REPLICAS;
 use super::validation::check_topic_change;
 use super::values::{Kind, parse_list};
-use super::{client_metrics, groups};
-use crate::brokers::{DEMOTED, check_demotion};
+use super::{client_metrics, flags, groups};
 use crate::error::{ApiError, code};
-use crate::hash_order;
 use crate::turn::Turn;
+use crate::{balance, hash_order};
 
 pub(super) const SET: i8 = 0;
 pub(super) const DELETE: i8 = 1;
@@ -68,6 +67,10 @@ pub(super) fn plan<'a>(
     if mode.replaces_all {
         updates.extend(unnamed.into_keys().map(|name| (name, None)));
     }
+    if target.kind == ResourceType::Broker {
+        balance::requests::check(turn.latest(), target.name, &mut updates)
+            .map_err(invalid_config)?;
+    }
 
     let mut new = old.clone();
     for (name, value) in &updates {
@@ -86,11 +89,10 @@ pub(super) fn plan<'a>(
             None => new.remove(name),
         };
     }
-    // A broker that has been unregistered can still be promoted.
-    let only_promotes = target.kind == ResourceType::Broker
-        && old.contains_key(DEMOTED)
-        && matches!(updates[..], [(DEMOTED, None)]);
-    if !only_promotes {
+    // A broker that has been unregistered can still be promoted or undrained.
+    let only_clears_flag = target.kind == ResourceType::Broker
+        && matches!(updates[..], [(key, None)] if old.contains_key(key) && flags::find(key).is_some());
+    if !only_clears_flag {
         check_resource(turn, target, &old, &new)?;
     }
     Ok(updates)
@@ -158,7 +160,9 @@ fn check_broker_update(
             let result = Kind::Int(i32::MIN, i32::MAX).check(name, value);
             return result.map_err(|invalid| invalid.message(name));
         }
-        (DEMOTED, Some(value)) => return check_demotion(turn.latest(), target.name, value),
+        (_, Some(value)) if flags::find(name).is_some() => {
+            return flags::check(turn.latest(), target.name, name, value);
+        }
         ("cordoned.log.dirs", _) if !turn.metadata_version().supports_cordoned_directories() => {
             format!(
                 "The {name} configuration value cannot be set because it requires \

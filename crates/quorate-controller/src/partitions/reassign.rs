@@ -84,6 +84,9 @@ fn reassign_all(
         responses.push(ReassignableTopicResponse { name, partitions, ..Default::default() });
     }
 
+    let interferes = moves.values().any(|it| {
+        active.balancer.conflicts(turn.latest(), it.partition.id(), &it.assignment.target())
+    });
     let mut updater = Updater::new(turn, active.brokers.removals());
     for Move { partition, assignment, isr } in moves.values() {
         let election = if isr.is_some() { Election::Configured } else { Election::Clean };
@@ -92,6 +95,11 @@ fn reassign_all(
     }
     let records = updater.into_records();
     let ids: Vec<_> = moves.into_keys().collect();
+    if interferes {
+        // The pause comes first, so that no later leader undoes the client's change.
+        turn.check_atomic(&records)?;
+        active.balancer.pause(turn)?;
+    }
     active.brokers.append_atomic(turn, records)?;
     for ids in ids.chunk_by(|a, b| a.topic == b.topic) {
         let topic = turn.latest().topic(ids[0].topic).map(|it| it.name());
@@ -150,4 +158,29 @@ fn cancel<'a>(
         return Ok(Move { partition, assignment, isr: Some(isr) });
     };
     Err(ApiError::new(code::INVALID_REPLICA_ASSIGNMENT, message))
+}
+
+/// The changes of the controller's own moves. None elects uncleanly.
+impl Updater<'_, '_, '_> {
+    pub(crate) fn start_move(&mut self, partition: Partition<'_>, to: &[i32]) {
+        let assignment = Some(&Assignment::of(partition).moved_to(to));
+        self.change(
+            partition,
+            Target { assignment, election: Election::Clean, ..Target::default() },
+        );
+    }
+
+    /// Cancels a reassignment. Unlike a client's cancellation, it restores the order.
+    pub(crate) fn revert_move(&mut self, partition: Partition<'_>, from: &[i32]) {
+        let assignment = Some(&Assignment { replicas: from.to_vec(), ..Assignment::default() });
+        let isr = without(partition.isr(), partition.adding_replicas());
+        self.change(
+            partition,
+            Target { assignment, isr: Some(&isr), election: Election::Clean, ..Target::default() },
+        );
+    }
+
+    pub(crate) fn elect_preferred(&mut self, partition: Partition<'_>) {
+        self.change(partition, Target { election: Election::Preferred, ..Target::default() });
+    }
 }

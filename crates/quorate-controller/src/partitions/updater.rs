@@ -12,9 +12,9 @@ use super::change::{Change, Rules};
 use super::directories::{LOST, is_online, is_unknown};
 use super::reassignments::{Assignment, without};
 use crate::brokers::Removals;
-use crate::configs;
 use crate::placement::{UNASSIGNED_DIRECTORY, default_directory};
 use crate::turn::Turn;
+use crate::{balance, configs};
 
 /// The changes that an operation requests, beyond those that broker availability requires.
 #[derive(Clone, Copy, Default)]
@@ -235,7 +235,7 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
 
         let demoted = &self.removals.demoted;
         let defers = (demoted.contains(&leader) || partition.is_reassigning())
-            && partition.isr().len() < rules.min_isr.min(partition.replicas().len())
+            && partition.isr().len() < self.possible_min_isr(partition, rules)
             && isr.iter().any(|id| !partition.isr().contains(id));
         let is_catching_up = has_leader && (defers || self.removals.catching_up.contains(&id));
         let delays_move = is_catching_up && change.assignment.removing.contains(&leader);
@@ -309,11 +309,24 @@ impl<'t, 'a, 'b> Updater<'t, 'a, 'b> {
     /// Whether a reassignment removes the leader, and a replica may have joined the ISR while that
     /// was below its minimum.
     pub(crate) fn may_be_catching_up(&mut self, partition: Partition<'_>) -> bool {
-        let isr = partition.isr();
+        let (isr, rules) = (partition.isr(), self.rules(partition.id().topic));
         let older = without(isr, partition.adding_replicas()).len();
         partition.removing_replicas().contains(&partition.leader())
-            && (older < self.min_isr(partition)
+            && (older < self.possible_min_isr(partition, rules)
                 || Assignment::of(partition).completed(isr).is_some())
+    }
+
+    /// The ISR size below which the high watermark may stand still. Without ELR, the minimum can be
+    /// in the brokers' files alone, so a plan's moves assume that all old replicas are needed.
+    fn possible_min_isr(&self, partition: Partition<'_>, rules: Rules) -> usize {
+        let replicas = partition.replicas().len();
+        let is_planned = || balance::State::read(self.turn.latest()) != balance::State::Unknown;
+        match !rules.elr_enabled && partition.is_reassigning() && is_planned() {
+            true => rules
+                .min_isr
+                .clamp(replicas.saturating_sub(partition.adding_replicas().len()), replicas),
+            false => rules.min_isr.min(replicas),
+        }
     }
 
     fn min_isr(&mut self, partition: Partition<'_>) -> usize {

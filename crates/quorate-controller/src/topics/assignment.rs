@@ -68,7 +68,7 @@ impl Assigner {
             brokers.push(Registered { id, is_active, is_cordoned, directory });
             // The flag stays set after the shutdown, when the broker counts as any fenced one.
             let is_shutting_down = broker.in_controlled_shutdown() && !broker.is_fenced();
-            if !is_cordoned && !is_shutting_down {
+            if !is_cordoned && !is_shutting_down && !controller.balancer.is_draining(id) {
                 candidates.push(Candidate { id, rack: broker.rack(), is_active });
             }
         }

@@ -4,6 +4,7 @@ use quorate_admin::{Finding, Severity};
 use quorate_controller::{BrokerOverview, Overview};
 use quorate_core::Endpoint;
 use quorate_node::{Election, NodeStatistics};
+use quorate_wire::message::DescribedPlan;
 use serde_json::{Map, Value, json};
 
 use super::sample::{LagPoint, MAX_VOTERS, Sample, millis};
@@ -43,6 +44,7 @@ pub(super) fn render(sample: &Sample) -> Value {
         "counts": overview.filter(|it| !it.statistics.has_failed).map(counts),
         "brokers": brokers.collect::<Value>(),
         "offlinePartitions": offline.collect::<Value>(),
+        "plan": plan(sample).filter(|it| !it.state.is_empty()).map(plan_as_json),
         "elections": elections.collect::<Value>(),
         "lagHistory": sample.lag_history.iter().map(|it| lag_point(it)).collect::<Value>(),
     })
@@ -125,9 +127,50 @@ fn broker(sample: &Sample, broker: &BrokerOverview) -> Value {
         "state": broker_state(broker),
         "ledPartitions": broker.led_partitions,
         "lastHeartbeatAgeMs": broker.heartbeat_age.map(|age| millis(age + sample.overview_age)),
+        "replicas": broker.replicas,
+        "draining": broker.is_draining,
         "demoted": broker.is_demoted,
         "probed": is_probed(sample, broker),
         "earlyFencing": fencing,
+    })
+}
+
+/// Only the active controller has one. Its state is empty while no plan is stored.
+pub(super) fn plan(sample: &Sample) -> Option<&DescribedPlan> {
+    sample.overview.as_ref()?.health.moves.as_ref()
+}
+
+/// The form of a plan in `/status` and in `quorate moves --json`.
+pub fn plan_as_json(plan: &DescribedPlan) -> Value {
+    let moves = plan.moves.iter().map(|it| {
+        json!({
+            "topic": it.topic,
+            "partition": it.partition,
+            "from": it.from,
+            "to": it.to,
+            "size": it.size,
+            "ageMs": it.age_ms,
+            "overdue": it.is_overdue,
+        })
+    });
+    let waits = plan
+        .waits
+        .iter()
+        .map(|it| json!({ "reason": it.reason, "count": it.count, "example": it.example }));
+    json!({
+        "id": plan.id,
+        "kind": plan.kind,
+        "state": plan.state,
+        "problem": Some(&plan.problem).filter(|it| !it.is_empty()),
+        "rate": plan.rate,
+        "total": plan.total,
+        "done": plan.done,
+        "skipped": plan.skipped,
+        "running": plan.running,
+        "totalBytes": plan.total_bytes,
+        "doneBytes": plan.done_bytes,
+        "moves": moves.collect::<Value>(),
+        "waits": waits.collect::<Value>(),
     })
 }
 

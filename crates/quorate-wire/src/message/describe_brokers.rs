@@ -75,6 +75,10 @@ pub struct DescribedBroker {
     #[doc(hidden)]
     #[wire(tag = 1)]
     pub critical: Option<PartitionCount>,
+    /// Whether it is marked to get no new replicas.
+    #[doc(hidden)]
+    #[wire(tag = 2)]
+    pub is_draining: bool,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,
@@ -144,6 +148,9 @@ pub struct ClusterHealth {
     /// The partitions that have a leader, but reject `acks=all` writes. Absent until counted.
     #[wire(tag = 1)]
     pub under_min_isr: Option<PartitionCount>,
+    /// The plan of partition moves. Absent if this controller would not execute one.
+    #[wire(tag = 2)]
+    pub moves: Option<super::DescribedPlan>,
     /// Unknown tagged fields.
     #[wire(unknown)]
     pub unknown: UnknownTags,

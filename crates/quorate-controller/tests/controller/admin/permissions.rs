@@ -257,3 +257,32 @@ fn service<R: Request<Response: Debug> + Debug + 'static>(request: R) -> Row {
         routes
     })
 }
+
+#[test]
+fn a_plan_needs_the_permissions_of_its_moves_and_throttles() {
+    use crate::brokers::moves::{plan, request};
+    let needed = [
+        "4 kafka-cluster 3 User:app * 11 3",
+        "4 kafka-cluster 3 User:app * 7 3",
+        "2 t 3 User:app * 11 3",
+    ];
+    for (missing, code) in [(0, 31), (1, 31), (2, 29), (3, 0)] {
+        let mut h = secured(&[]);
+        h.call(&creation([topic("t", 1, 1)]));
+        for (_, acl) in needed.into_iter().enumerate().filter(|(at, _)| *at != missing) {
+            acls::add(&mut h, [acl]);
+        }
+        let mut store = plan(&h.state(), &[&[1, 2, 3]], |_| {});
+        // The values of deletions must not hide the plan from the check.
+        store.resources[0].configs.extend((0..130).map(|n| IncrementalAlterableConfig {
+            name: format!("quorate.moves.plan.-{n}"),
+            config_operation: 1,
+            value: Some("x".repeat(32_000)),
+            ..Default::default()
+        }));
+        assert_eq!(user("app").call(&mut h, &store).responses[0].error_code, code);
+        assert_eq!(h.call(&store).responses[0].error_code, 0);
+        let pause = request(&[quorate_controller::balance::State::Paused.record()]);
+        assert_eq!(user("app").call(&mut h, &pause).responses[0].error_code, code);
+    }
+}

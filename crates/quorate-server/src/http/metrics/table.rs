@@ -186,6 +186,18 @@ const CONTROLLER: &[Metric] = metrics! {
     quorate_controller_imbalanced_partitions [CONTROLLER "PreferredReplicaImbalanceCount" Current]
     "The number of partitions that are not led by their preferred replica. It includes those whose preferred replica is demoted."
     => Gauge(|s| counts(s).and(Some(overview(s)?.imbalanced_partitions as f64)));
+    quorate_controller_moves []
+    "The partition moves of the stored plan, by state: pending, running, done or skipped. Active controller only."
+    => Family(&["state"], moves);
+    quorate_controller_waiting_moves []
+    "The moves that wait, by reason: queued, offline, receiver, under-replicated, space, throttle or election. Active controller only."
+    => Family(&["reason"], |s| Some(status::plan(s)?.waits.iter().map(|it| (vec![it.reason.clone()], it.count.into())).collect()));
+    quorate_controller_moves_remaining_bytes []
+    "The planned bytes of the pending and running moves. Active controller only."
+    => Gauge(|s| status::plan(s).map(|it| (it.total_bytes - it.done_bytes) as f64));
+    quorate_controller_moves_stalled []
+    "1 if the plan needs an operator, as in quorate doctor. Active controller only."
+    => Gauge(|s| flag(!status::plan(s)?.problem.is_empty()));
     quorate_controller_unclean_elections_total [STATS "UncleanLeaderElectionsPerSec" Meter]
     "The partition leaders elected from outside the ISR and the ELR. Unlike in Kafka, only the active controller counts them."
     => Counter(|s| Some(overview(s)?.unclean_elections as f64));
@@ -405,6 +417,18 @@ fn counts(sample: &Sample) -> Option<&Statistics> {
 pub(super) fn is_active(sample: &Sample) -> bool {
     counts(sample).is_some_and(|it| it.is_active)
         && raft(sample).is_some_and(|it| it.quorum.is_some())
+}
+
+fn moves(sample: &Sample) -> Option<Vec<Series>> {
+    let plan = status::plan(sample)?;
+    let pending = plan.total - plan.running - plan.done - plan.skipped;
+    let counts = [
+        ("pending", pending),
+        ("running", plan.running),
+        ("done", plan.done),
+        ("skipped", plan.skipped),
+    ];
+    Some(counts.map(|(state, count)| (vec![state.to_owned()], count.into())).into())
 }
 
 fn flag(is_set: bool) -> Option<f64> {

@@ -15,6 +15,8 @@
  * @property {string | null} rack
  * @property {string} state
  * @property {number} ledPartitions
+ * @property {number | null} replicas
+ * @property {boolean} draining
  * @property {boolean} demoted
  * @property {boolean | null} probed
  * @property {{evidence: string, ageMs: number, falseAlarm: boolean} | null} earlyFencing
@@ -34,7 +36,17 @@
  * @property {number} partitions
  * @property {number} offlinePartitions
  *
+ * @typedef {object} Plan
+ * @property {string} kind
+ * @property {string} state
+ * @property {number} total
+ * @property {number} done
+ * @property {number} skipped
+ * @property {number} running
+ * @property {{count: number, example: string}[]} waits
+ *
  * @typedef {object} Status
+ * @property {Plan | null} plan
  * @property {number} nodeId
  * @property {string} version
  * @property {number} timestampMs
@@ -152,7 +164,7 @@ function badgeCell(text, tone) {
  */
 function setRows(id, rows, empty) {
   const placeholder = element("td", empty, "empty");
-  placeholder.setAttribute("colspan", "6");
+  placeholder.setAttribute("colspan", "7");
   const toRow = (/** @type {HTMLElement[]} */ cells) => {
     const row = element("tr", "");
     row.append(...cells);
@@ -203,9 +215,10 @@ function renderVoters(status) {
  * Only the active controller knows about probes and early fencings.
  * @param {Broker} broker
  */
-function notesCell({ demoted, probed, earlyFencing: early }) {
+function notesCell({ demoted, draining, probed, earlyFencing: early }) {
   const cell = element("td", "", "notes");
   if (demoted) cell.append(element("span", "demoted", "accent"));
+  if (draining) cell.append(element("span", "draining", "accent"));
   if (early) {
     const text = `fenced early ${duration(early.ageMs)} ago (${early.evidence})`;
     const [verdict, tone] = early.falseAlarm ? [", but alive", "warning"] : ["", ""];
@@ -213,6 +226,30 @@ function notesCell({ demoted, probed, earlyFencing: early }) {
   }
   if (probed === false) cell.append(element("span", "not probed"));
   return cell;
+}
+
+/**
+ * @param {number | null} value
+ * @param {number} max
+ */
+function barCell(value, max) {
+  const [cell, bar] = [numberCell(value), element("progress", "")];
+  bar.setAttribute("value", String((value ?? 0) / max));
+  bar.setAttribute("aria-hidden", "true");
+  cell.append(bar);
+  return cell;
+}
+
+/** @param {Status} status */
+function renderPlan({ plan }) {
+  byId("plan").hidden = !plan;
+  if (!plan) return;
+  const done = `${number(plan.done)} of ${number(plan.total)} done`;
+  setText("plan-summary", `${plan.kind}, ${plan.state}: ${done}, ${number(plan.running)} running`);
+  const fraction = (plan.done + plan.skipped) / Math.max(1, plan.total);
+  byId("plan-progress").setAttribute("value", String(fraction));
+  const waits = plan.waits.map((it) => element("li", `${number(it.count)} waiting: ${it.example}`));
+  setChildren("plan-waits", waits);
 }
 
 /** @param {Status} status */
@@ -226,12 +263,15 @@ function renderMetadata({ counts, brokers, offlinePartitions }) {
   const { activeBrokers: active = 0, fencedBrokers: fenced = 0 } = counts ?? {};
   const summary = `${number(active)} active, ${number(fenced)} fenced`;
   setText("broker-count", counts ? summary + limit(brokers.length, active + fenced) : "");
+  const mostReplicas = Math.max(1, ...brokers.map((broker) => broker.replicas ?? 0));
+  const mostLed = Math.max(1, ...brokers.map((broker) => broker.ledPartitions));
   const brokerRows = brokers.map((broker) => [
     element("td", String(broker.id)),
     textCell(broker.endpoint),
     textCell(broker.rack),
     badgeCell(broker.state, { active: "good", fenced: "bad" }[broker.state] ?? "warning"),
-    numberCell(broker.ledPartitions),
+    barCell(broker.replicas, mostReplicas),
+    barCell(broker.ledPartitions, mostLed),
     notesCell(broker),
   ]);
   setRows("brokers", brokerRows, empty);
@@ -360,6 +400,7 @@ function render(status) {
   renderVoters(status);
   renderChart(status);
   renderMetadata(status);
+  renderPlan(status);
   renderElections(status);
 }
 

@@ -1,0 +1,130 @@
+//! The findings of one pass over a plan: progress, reasons for waiting, and used capacity.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_metadata::{Metadata, Partition};
+use quorate_wire::message::{DescribedMove, DescribedPlan, DescribedWait};
+
+use super::Move;
+use crate::health::partition_name;
+use crate::overview::shorten;
+
+/// The moves that share one receiver's rate.
+const MAX_RECEIVED: u32 = 5;
+/// The moves that one leader feeds. A leader's own throttle would stall them, because its in-sync
+/// followers use up that rate.
+const MAX_SENT: u32 = 10;
+const MAX_DESCRIBED: usize = 100;
+
+/// The reason why a move does not advance.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Wait {
+    /// The normal queue.
+    Turn,
+    Leader,
+    Receiver(i32),
+    Isr(i32),
+    Space(i32),
+    Throttle,
+    Election,
+}
+
+#[derive(Default)]
+pub(super) struct Progress {
+    pub(super) status: DescribedPlan,
+    /// Whether any move has work left.
+    pub(super) is_open: bool,
+    /// Whether any move is about to start, copies, or is about to end.
+    pub(super) advances: bool,
+    /// Whether a broker has yet to delete a removed replica.
+    pub(super) frees_space: bool,
+    /// The brokers that moves wait for.
+    pub(super) awaited: BTreeSet<i32>,
+    /// The brokers at which an under-replicated partition waits for its turn.
+    pub(super) urgent: BTreeSet<i32>,
+    /// The bytes that started moves add to each broker, less those that have been deleted there.
+    pub(super) used: BTreeMap<i32, i64>,
+    /// The bytes of the waiting moves so far. A later move must leave them their space.
+    pub(super) reserved: BTreeMap<i32, i64>,
+    received: BTreeMap<i32, u32>,
+    sent: BTreeMap<i32, u32>,
+}
+
+impl Progress {
+    /// Counts a move against the limits of its brokers. One whose receivers are down sends nothing.
+    pub(super) fn occupy(&mut self, latest: &Metadata, it: &Move, partition: Partition<'_>) {
+        let mut sends = false;
+        for id in it.receivers().filter(|id| !partition.isr().contains(id)) {
+            *self.received.entry(id).or_default() += 1;
+            sends |= latest.broker(id).is_some_and(|broker| broker.is_active());
+        }
+        *self.sent.entry(partition.leader()).or_default() += u32::from(sends);
+    }
+
+    /// Whether the sender or a receiver of this move has enough others.
+    pub(super) fn is_busy(&self, it: &Move, leader: i32) -> bool {
+        it.receivers().any(|id| {
+            self.received.get(&id) >= Some(&MAX_RECEIVED)
+                || self.sent.get(&leader) >= Some(&MAX_SENT)
+        })
+    }
+
+    /// Whether the remaining moves wait for space that nothing will free, as after a skipped move.
+    pub(super) fn lacks_space(&self) -> bool {
+        !self.advances
+            && !self.frees_space
+            && matches!(&self.status.waits[..], [only] if only.reason == "space")
+    }
+
+    pub(super) fn add_running(&mut self, latest: &Metadata, it: &Move, age: Duration) {
+        // Without a size, only a very long time is suspicious.
+        let expected = match it.size {
+            0 => 6 * 3600,
+            size => size * u64::from(MAX_RECEIVED) / self.status.rate.unsigned_abs().max(1),
+        };
+        let is_overdue = age.as_secs() > 2 * expected + 300;
+        if is_overdue && self.status.problem.is_empty() {
+            self.status.problem = format!(
+                "the move of {} is overdue; its writes may exceed the rate",
+                partition_name(latest, it.id)
+            );
+        }
+        self.status.running += 1;
+        if self.status.moves.len() < MAX_DESCRIBED {
+            let mut new = DescribedMove::default();
+            new.topic = shorten(latest.topic(it.id.topic).map_or("", |topic| topic.name()));
+            (new.partition, new.from, new.to) = (it.id.index, it.from.clone(), it.to.clone());
+            (new.size, new.is_overdue) = (it.size.cast_signed(), is_overdue);
+            new.age_ms = age.as_millis().try_into().unwrap_or(i64::MAX);
+            self.status.moves.push(new);
+        }
+    }
+
+    pub(super) fn add_wait(&mut self, latest: &Metadata, it: &Move, wait: Wait) {
+        let (reason, text, broker) = match wait {
+            Wait::Turn => ("queued", "its turn", None),
+            Wait::Leader => ("offline", "a leader", None),
+            Wait::Receiver(id) => {
+                ("receiver", "the fenced, cordoned or draining broker ", Some(id))
+            }
+            Wait::Isr(id) => ("under-replicated", "the lagging replica on broker ", Some(id)),
+            Wait::Space(id) => ("space", "free space on broker ", Some(id)),
+            Wait::Throttle => {
+                ("throttle", "space in the topic's list of throttled followers", None)
+            }
+            Wait::Election => ("election", "the election of its preferred leader", None),
+        };
+        self.awaited.extend(broker);
+        self.awaited.extend(it.from.iter().filter(|_| wait == Wait::Leader));
+        if let Some(known) = self.status.waits.iter_mut().find(|it| it.reason == reason) {
+            known.count += 1;
+            return;
+        }
+        let (mut new, broker) =
+            (DescribedWait::default(), broker.map(|id| id.to_string()).unwrap_or_default());
+        (new.reason, new.count) = (reason.to_owned(), 1);
+        new.example = format!("{} waits for {text}{broker}", partition_name(latest, it.id));
+        self.status.waits.push(new);
+    }
+}
