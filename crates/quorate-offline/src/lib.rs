@@ -14,6 +14,7 @@ mod error;
 pub mod format;
 mod log_dir;
 pub mod migrate;
+pub mod planning;
 pub mod recovery;
 pub mod repair;
 pub mod replay;

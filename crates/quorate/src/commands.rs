@@ -13,6 +13,7 @@ pub(crate) mod info;
 pub(crate) mod log;
 pub(crate) mod metadata;
 pub(crate) mod migrate;
+pub(crate) mod moves;
 pub(crate) mod quorum;
 pub(crate) mod recover;
 pub(crate) mod run;

@@ -56,7 +56,7 @@ struct Arguments {
 enum Command {
     /// Saves the committed metadata of a running quorum to a file, or verifies such a file.
     Backup(commands::backup::Args),
-    /// Lists brokers, and moves leaderships away from a broker for maintenance.
+    /// Lists, demotes and drains brokers, and checks whether they can stop.
     Broker(commands::broker::Args),
     /// Checks a configuration file and shows its effective values.
     #[command(subcommand)]
@@ -79,6 +79,12 @@ enum Command {
     /// Prepares the replacement of a Java controller.
     #[command(subcommand)]
     Migrate(migrate::Command),
+    /// Shows, pauses, resumes or cancels the running plan of partition moves.
+    Moves(commands::moves::Args),
+    /// Evens out replicas, leaders and bytes over the brokers, and fills new ones.
+    Rebalance(commands::moves::tasks::Rebalance),
+    /// Changes the replication factor of topics.
+    Topic(commands::moves::tasks::Topic),
     /// Prints a random UUID to use as a cluster id or a directory id.
     RandomUuid,
     /// Rebuilds a quorum whose majority is lost for good, from the surviving directories.
@@ -130,6 +136,9 @@ fn main() -> ExitCode {
         Command::Log(command) => log::run(command, out),
         Command::Metadata(args) => metadata::run(args, out),
         Command::Migrate(command) => migrate::run(command, out),
+        Command::Moves(args) => commands::moves::run(args, out),
+        Command::Rebalance(args) => args.run(out),
+        Command::Topic(args) => args.run(out),
         Command::RandomUuid => {
             uuid::random().map_err(Failure::from).and_then(|id| say(out, &id.to_string()))
         }

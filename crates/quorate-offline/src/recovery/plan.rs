@@ -9,6 +9,7 @@ use quorate_core::voters::VoterSet;
 use quorate_core::{Endpoint, Epoch, ListenerName, NodeId};
 use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE, encode_record};
 use quorate_rpc::records::control_out;
+use quorate_server::balance::{self, StoredPlan};
 use quorate_server::{split_host_port, uuid};
 use quorate_storage::SnapshotContent;
 use quorate_wire::Uuid;
@@ -376,6 +377,10 @@ fn cluster_records(
         let fenced = RegisterBrokerRecord { fenced: true, in_controlled_shutdown: false, ..record };
         MetadataRecord::RegisterBroker(fenced)
     }));
+    if StoredPlan::read(metadata).is_some() {
+        records.push(MetadataRecord::Config(balance::State::Recovered.record()));
+        changes.push("the plan of partition moves is paused; run `quorate moves cancel` once all brokers are back".to_owned());
+    }
     // The new controllers register themselves. A lost one would block feature upgrades.
     records.extend(metadata.controllers().map(|controller| {
         let controller_id = controller.controller_id;

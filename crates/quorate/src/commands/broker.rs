@@ -8,6 +8,7 @@ use quorate_admin::{Admin, BrokerList, Demotion, Promotion, block_on, format_age
 use quorate_wire::message::{DescribedBroker, DescribedFencing};
 use serde_json::{Value, json};
 
+use super::moves::tasks;
 use crate::client::{self, Controllers};
 use crate::failure::Failure;
 use crate::terminal::{note, say, table};
@@ -66,6 +67,9 @@ more. The command needs DESCRIBE, ALTER and ALTER_CONFIGS on the cluster.
 Exit codes: 0 the broker is not demoted; 1 the promotion was refused, or its outcome is unknown (see
 stderr).")]
     Promote(Change),
+    Drain(tasks::Drain),
+    /// Lets a drained broker get replicas again. `quorate rebalance` then fills it.
+    Undrain(Change),
 }
 
 #[derive(Debug, clap::Args)]
@@ -92,6 +96,10 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
     match &args.command {
         Command::List(flags) => list(&admin(flags)?, flags.json, out),
         Command::CanStop(flags) => can_stop::run(&args.controllers, flags, out),
+        Command::Drain(drain) => drain.run(&args.controllers, out),
+        Command::Undrain(Change { id, flags }) => {
+            tasks::undrain(&admin(flags)?, *id, flags.json, out)
+        }
         Command::Demote(change) => demote(&admin(&change.flags)?, change, out),
         Command::Promote(change) => promote(&admin(&change.flags)?, change, out),
     }
@@ -232,6 +240,7 @@ pub(super) fn as_json(broker: &DescribedBroker) -> Value {
         "id": broker.broker_id,
         "state": state(broker),
         "demoted": broker.is_demoted,
+        "draining": broker.is_draining,
         "leaderships": broker.leaderships,
         "movableLeaderships": broker.movable_leaderships,
         "probed": broker.is_probed,
@@ -240,6 +249,6 @@ pub(super) fn as_json(broker: &DescribedBroker) -> Value {
     })
 }
 
-fn warn(warnings: &[String]) {
+pub(super) fn warn(warnings: &[String]) {
     warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
 }

@@ -22,7 +22,7 @@ fn object(cluster: &ProcessCluster, line: &str) -> Value {
 }
 
 /// Creates a topic with one partition for each list of replicas.
-fn create(cluster: &ProcessCluster, name: &str, partitions: &[&[i32]]) {
+pub(crate) fn create(cluster: &ProcessCluster, name: &str, partitions: &[&[i32]]) {
     let assignments = (0..).zip(partitions).map(|(partition_index, replicas)| {
         let broker_ids = replicas.to_vec();
         CreatableReplicaAssignment { partition_index, broker_ids, ..Default::default() }
@@ -73,7 +73,7 @@ fn a_demotion_moves_what_can_move_and_a_promotion_returns_it() {
     );
     let expected = json!({
         "id": 11, "state": "active", "demoted": true, "leaderships": 1, "movableLeaderships": 0,
-        "probed": false, "earlyFencing": null, "criticalPartitions": 1,
+        "probed": false, "earlyFencing": null, "criticalPartitions": 1, "draining": false,
     });
     assert_eq!(object(&cluster, "list")["brokers"][0], expected);
 
@@ -254,7 +254,7 @@ fn can_stop_separates_missing_replicas_from_lagging_ones() {
         }
     });
     assert!(refusal(&broker(&cluster, "can-stop 12 99")).contains("broker 99 is not registered"));
-    second.leave(true).unwrap();
+    second.leave(false).unwrap();
     assert_eq!(
         can_stop(&cluster, "11 --accept-unavoidable --wait --timeout 1").0,
         json!([1, 3, 1])
@@ -296,7 +296,7 @@ fn partitions_below_their_minimum_are_a_finding_and_a_metric() {
     let printed = String::from_utf8(doctor().stdout).unwrap();
     assert!(
         printed.contains(
-            "alarm: under-min-isr: partitions below their minimum ISR: 2001 (t-0, t-1, t-2, ...)"
+            "Alarm: under-min-isr: partitions below their minimum ISR: 2001 (t-0, t-1, t-2, ...)"
         ),
         "{printed}"
     );

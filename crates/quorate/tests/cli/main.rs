@@ -22,6 +22,7 @@ mod launcher;
 mod log;
 mod log_file;
 mod metadata;
+mod moves;
 mod names;
 mod old_releases;
 #[path = "../../../quorate-offline/src/recovery/tests/records.rs"]

@@ -311,3 +311,11 @@ fn a_second_recovery_remembers_deleted_topics_and_suspended_configs() {
     assert!(second.partition(1, 0).is_none() && second.risk(Kind::StrayReplicas).is_empty());
     assert_eq!(second.plan.file.suspended()[0].recorded["retention.ms"].as_deref(), Some("123"));
 }
+
+#[test]
+fn a_plan_of_moves_does_not_resume() {
+    let state = |value| config(quorate_metadata::BROKER_RESOURCE, "", "quorate.moves.state", value);
+    let outcome = Site::new(&[1], &[state("running:9000000000000")]).recover(&[1], &[]).unwrap();
+    assert!(outcome.records.contains(&state("recovered")));
+    assert!(outcome.plan.changes.iter().any(|it| it.contains("quorate moves cancel")));
+}

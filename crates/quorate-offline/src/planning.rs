@@ -1,0 +1,149 @@
+//! Decides which partitions a command may move, and what the operator must know first.
+
+use quorate_admin::join_ids;
+use quorate_metadata::{BROKER_RESOURCE, Metadata, TOPIC_RESOURCE};
+use quorate_server::balance::planner::{BrokerState, Layout};
+use quorate_server::balance::{RATE, THROTTLED, layout};
+
+use crate::ErrorKind::Invalid;
+use crate::Result;
+use crate::stopping::min_isr;
+
+/// The purpose of a plan.
+#[derive(Clone, Copy, Debug)]
+pub enum Task<'a> {
+    /// Repairs and evens out all partitions.
+    Rebalance,
+    /// Only repairs.
+    Repair,
+    /// Empties these brokers.
+    Drain(&'a [i32]),
+    /// Gives these topics this replication factor.
+    Factor(&'a [String], usize),
+}
+
+impl<'a> Task<'a> {
+    /// The kind of the stored plan.
+    pub fn name(self) -> &'static str {
+        match self {
+            Task::Rebalance => "rebalance",
+            Task::Repair => "repair",
+            Task::Drain(_) => "drain",
+            Task::Factor(..) => "replicas",
+        }
+    }
+
+    /// The brokers to empty.
+    pub fn drained(self) -> &'a [i32] {
+        if let Task::Drain(ids) = self { ids } else { &[] }
+    }
+
+    /// Returns the planner's input without sizes, and warnings. `in_file` is the brokers' static
+    /// `min.insync.replicas`.
+    pub fn layout(
+        self,
+        metadata: &Metadata,
+        in_file: Option<usize>,
+    ) -> Result<(Layout, Vec<String>)> {
+        let mut layout = layout(metadata, self.drained());
+        layout.repair_only = !matches!(self, Task::Rebalance);
+        if let Some(id) =
+            self.drained().iter().find(|id| layout.brokers.iter().all(|it| it.id != **id))
+        {
+            let known = join_ids(layout.brokers.iter().map(|it| it.id));
+            return Err(Invalid
+                .error(format!("broker {id} is not registered, and has no replicas"))
+                .next(format!("the brokers are: {known}")));
+        }
+        if let Task::Factor(topics, factor) = self {
+            if let Some(name) = topics.iter().find(|name| metadata.topic_by_name(name).is_none()) {
+                return Err(Invalid
+                    .error(format!("topic {name} does not exist"))
+                    .next("`quorate metadata topics` lists the topics"));
+            }
+            layout.replication_factors = topics.iter().map(|name| (name.clone(), factor)).collect();
+        }
+
+        let (mut busy, mut narrow, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
+        for it in &mut layout.partitions {
+            let old = it.replicas.len();
+            let new = layout.replication_factors.get(&*it.topic).copied().unwrap_or(old);
+            let (is_selected, is_required) = match self {
+                Task::Rebalance | Task::Repair => (true, false),
+                Task::Drain(ids) => (it.replicas.iter().any(|id| ids.contains(id)), true),
+                Task::Factor(..) => (old != new, true),
+            };
+            let (name, factor) = (|| format!("{}-{}", it.topic, it.partition), old.min(new));
+            if !is_selected || it.pinned {
+                busy.extend(is_selected.then(name));
+                it.pinned = true;
+                continue;
+            }
+            let mut held = layout.brokers.iter().filter(|it| it.state == BrokerState::Held);
+            if new < old
+                && let Some(broker) = held.find(|broker| it.replicas.contains(&broker.id))
+            {
+                return Err(Invalid
+                    .error(format!("{} would lose a working replica, and keep that on the fenced or cordoned broker {}", name(), broker.id))
+                    .next("start, uncordon or drain that broker first"));
+            }
+            let mut is_known = true;
+            let minimum = min_isr(metadata, &it.topic, &it.replicas, || {
+                is_known = in_file.is_some();
+                in_file.unwrap_or(1)
+            });
+            unknown.extend((!is_known && factor < 3).then(name));
+            if factor < minimum && is_required {
+                let effect = if new < old {
+                    "would be acknowledged with too few copies"
+                } else {
+                    "would fail during the move"
+                };
+                return Err(Invalid
+                    .error(format!("{}: the replication factor {factor} is below min.insync.replicas={minimum}, so acks=all writes {effect}", name()))
+                    .next(format!("first run `kafka-configs.sh --alter --topic {} --add-config min.insync.replicas={factor}`", it.topic)));
+            }
+            it.pinned = factor < minimum;
+            narrow.extend(it.pinned.then(name));
+        }
+
+        let held = layout.brokers.iter().filter(|it| it.state == BrokerState::Held);
+        let having = |kind, key| {
+            let is_set = |name: &&str| {
+                !name.is_empty()
+                    && metadata.config(kind, name, key).is_some_and(|it| !it.is_empty())
+            };
+            metadata.config_resources(kind).filter(is_set).map(str::to_owned).collect()
+        };
+        let lists: [(Vec<String>, &str); 6] = [
+            (busy, "partitions that are offline or being reassigned stay where they are"),
+            (
+                narrow,
+                "partitions with fewer replicas than min.insync.replicas stay until you lower it",
+            ),
+            (
+                unknown,
+                "min.insync.replicas is assumed to be 1; if the brokers' files set more, pass --min-isr, or moves can block writes",
+            ),
+            (
+                held.map(|it| it.id.to_string()).collect(),
+                "fenced or cordoned brokers neither gain nor lose replicas",
+            ),
+            (
+                having(TOPIC_RESOURCE, THROTTLED),
+                "the rate will also apply to topics that already list throttled followers",
+            ),
+            (
+                having(BROKER_RESOURCE, RATE),
+                "brokers with their own follower.replication.throttled.rate ignore --rate",
+            ),
+        ];
+        let warnings = lists.iter().filter(|(names, _)| !names.is_empty()).map(|(names, text)| {
+            match names.split_at(names.len().min(3)) {
+                (all, []) => format!("{text}: {}", all.join(", ")),
+                (first, rest) => format!("{text}: {} and {} more", first.join(", "), rest.len()),
+            }
+        });
+        Ok((layout, warnings.collect()))
+    }
+}

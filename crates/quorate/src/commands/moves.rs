@@ -1,0 +1,120 @@
+//! `quorate moves`, and the commands that plan moves.
+
+mod cluster;
+mod planning;
+mod sizes;
+mod status;
+pub(crate) mod tasks;
+
+use std::io::Write;
+
+use quorate_metadata::BROKER_RESOURCE;
+use quorate_server::balance::{RATE, State, config_record};
+
+use self::cluster::Cluster;
+use crate::client::Controllers;
+use crate::failure::Failure;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  quorate moves --bootstrap-controller c1:9093
+  quorate moves rate 100MiB --bootstrap-controller c1:9093
+
+Without a subcommand, it shows the progress of the plan, and why moves wait.
+
+Exit codes: 0 success; 1 the command failed, or with --wait, the plan is paused or has ended
+without all its moves.")]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    controllers: Controllers,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+// The flags of all commands of this module.
+#[derive(Debug, clap::Args)]
+struct Flags {
+    #[command(flatten)]
+    brokers: sizes::Brokers,
+    /// Follow the plan until it ends. Interrupting the command does not stop the plan.
+    #[arg(long, global = true)]
+    wait: bool,
+    /// Print one JSON object instead of text.
+    #[arg(long, global = true)]
+    json: bool,
+    /// How long to wait for a leader, in seconds.
+    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 60)]
+    timeout: u16,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Starts no further moves. The running ones finish.
+    Pause,
+    /// Continues a paused or expired plan.
+    Resume,
+    /// Reverts the running moves, and removes the plan and its throttles, also under a Java leader.
+    Cancel,
+    /// Changes the rate of the plan.
+    Rate {
+        /// Bytes per second for each receiving broker, such as 52428800 or 50MiB.
+        #[arg(value_parser = parse_rate)]
+        bytes: u64,
+    },
+}
+
+pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
+    let mut cluster = Cluster::connect(&args.controllers, args.flags.timeout)?;
+    let change = match args.command {
+        None => None,
+        Some(Command::Cancel) => return status::print_end(cluster.cancel()?, args.flags.json, out),
+        Some(Command::Pause) => Some(State::Paused.record()),
+        Some(Command::Resume) => Some(State::running(now_ms()).record()),
+        Some(Command::Rate { bytes }) => {
+            Some(config_record(BROKER_RESOURCE, "", RATE, Some(bytes.to_string())))
+        }
+    };
+    if let Some(change) = change {
+        let plan = cluster.plan()?.ok_or_else(|| {
+            Failure::new("no plan is stored").next("`quorate rebalance` creates one")
+        })?;
+        if let Some(damage) = plan.damage {
+            return Err(Failure::new(format!("the plan is damaged: {damage}"))
+                .next("run `quorate moves cancel`, and plan again"));
+        }
+        cluster.alter(&[change], false)?;
+    }
+    if args.flags.wait
+        && let Some(plan) = cluster.plan()?
+    {
+        let outcome = status::follow(&mut cluster, &plan)?;
+        status::print_end(Some(outcome), args.flags.json, out)?;
+        return outcome.check();
+    }
+    status::print(&mut cluster, &args.flags, out)
+}
+
+fn now_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(i64::MAX)
+}
+
+fn parse_rate(text: &str) -> Result<u64, String> {
+    let units = [
+        ("KiB", 1 << 10),
+        ("MiB", 1 << 20),
+        ("GiB", 1 << 30),
+        ("KB", 1000),
+        ("MB", 1_000_000),
+        ("GB", 1_000_000_000),
+        ("", 1),
+    ];
+    let rate = units.iter().find_map(|(name, unit)| {
+        text.strip_suffix(name)?.trim().parse::<u64>().ok()?.checked_mul(*unit)
+    });
+    rate.filter(|rate| (1 << 10..=1 << 40).contains(rate)).ok_or_else(|| {
+        "expected bytes per second from 1KiB to 1024GiB, such as 52428800 or 50MiB".to_owned()
+    })
+}

@@ -1,0 +1,184 @@
+//! The requests that read and change a cluster's plan.
+
+use std::time::{Duration, Instant};
+
+use quorate_admin::{Admin, ErrorKind, block_on};
+use quorate_core::message::ErrorCode;
+use quorate_metadata::Metadata;
+use quorate_offline::replay::quorum::Mirror;
+use quorate_server::balance::{Stage, State, StoredPlan};
+use quorate_wire::message::{
+    AlterPartitionReassignmentsRequest, DescribedPlan, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResource, IncrementalAlterableConfig, ReassignablePartition,
+    ReassignableTopic,
+};
+use quorate_wire::metadata::ConfigRecord;
+
+use super::status::Outcome;
+use crate::client::{self, Controllers};
+use crate::failure::Failure;
+use crate::progress::printer;
+use crate::terminal::note;
+
+/// The entries of one request, well below Kafka's limit of 10,000 records.
+const MAX_ENTRIES: usize = 200;
+
+pub(super) struct Cluster {
+    admin: Admin,
+    mirror: Mirror,
+    timeout: Duration,
+}
+
+impl Cluster {
+    pub(super) fn connect(controllers: &Controllers, timeout_s: u16) -> Result<Cluster, Failure> {
+        let admin = client::admin(controllers.bootstrap()?, timeout_s.into())?;
+        Ok(Cluster {
+            admin,
+            mirror: Mirror::default(),
+            timeout: Duration::from_secs(timeout_s.into()),
+        })
+    }
+
+    pub(super) fn metadata(&mut self) -> Result<Metadata, Failure> {
+        Ok(self.mirror.read(&self.admin, self.timeout, &printer())?)
+    }
+
+    pub(super) fn plan(&mut self) -> Result<Option<StoredPlan>, Failure> {
+        Ok(StoredPlan::read(&self.metadata()?))
+    }
+
+    /// Returns the leader's progress, or `None` if that leader does not execute plans.
+    pub(super) fn progress(&self) -> Result<Option<DescribedPlan>, Failure> {
+        match block_on(self.admin.brokers()) {
+            Err(error) if error.kind() == ErrorKind::Unsupported => Ok(None),
+            result => Ok(result?.view.health.and_then(|health| health.moves)),
+        }
+    }
+
+    pub(super) fn alter(
+        &self,
+        records: &[ConfigRecord],
+        validate_only: bool,
+    ) -> Result<(), Failure> {
+        alter(&self.admin, records, validate_only)
+    }
+
+    /// Cancels the plan, if there is one, and waits until it is gone.
+    pub(super) fn cancel(&mut self) -> Result<Option<Outcome>, Failure> {
+        let Some(plan) = self.plan()? else { return Ok(None) };
+        let (requested, started) =
+            (self.alter(&[State::Cancelled.record()], false), Instant::now());
+        if self.plan()?.is_some() {
+            requested?;
+        }
+        while self.plan()?.is_some_and(|stored| stored.id == plan.id || stored.damage.is_some()) {
+            if self.progress()?.is_none() {
+                self.clean_up(&plan)?;
+            } else if started.elapsed() > self.timeout {
+                return Err(Failure::new("the plan is cancelled, but some moves must finish, because their new replicas are needed").next("the controller then removes the plan; `quorate moves` shows them"));
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        Ok(Some(Outcome::of(&plan, &self.metadata()?)))
+    }
+
+    /// Does the executor's part of a cancellation, under a leader that has none.
+    fn clean_up(&mut self, plan: &StoredPlan) -> Result<(), Failure> {
+        // Kafka's cancellation loses the order of the replicas, so a second round restores it.
+        for stage in [Stage::Running, Stage::Pending] {
+            let metadata = self.metadata()?;
+            let topics = plan.moves.iter().filter_map(|it| {
+                metadata
+                    .partition(it.id)
+                    .filter(|now| it.stage(Some(*now)) == stage && it.can_revert(*now))?;
+                let replicas = (stage == Stage::Pending).then(|| it.from.clone());
+                let partitions = vec![ReassignablePartition {
+                    partition_index: it.id.index,
+                    replicas,
+                    ..Default::default()
+                }];
+                Some(ReassignableTopic {
+                    name: metadata.topic(it.id.topic)?.name().to_owned(),
+                    partitions,
+                    ..Default::default()
+                })
+            });
+            for topics in Vec::from_iter(topics).chunks(MAX_ENTRIES) {
+                let request = AlterPartitionReassignmentsRequest {
+                    topics: topics.to_vec(),
+                    ..Default::default()
+                };
+                let response = block_on(self.admin.send_to_controller(&request))?;
+                check(response.error_code, response.error_message)?;
+                for topic in response.responses {
+                    for it in topic.partitions.iter().filter(|it| it.error_code != 0) {
+                        note(&format!(
+                            "warning: {}-{} was not reverted: {}",
+                            topic.name,
+                            it.partition_index,
+                            ErrorCode(it.error_code)
+                        ));
+                    }
+                }
+            }
+        }
+        let metadata = self.metadata()?;
+        let lists = plan
+            .topics()
+            .into_iter()
+            .filter_map(|topic| plan.throttle(&metadata, topic, std::iter::empty()));
+        Vec::from_iter(lists).chunks(MAX_ENTRIES).try_for_each(|lists| self.alter(lists, false))?;
+        self.alter(&plan.removal(&metadata), false)
+    }
+}
+
+/// Sets or deletes configs in one request. The records of a resource must be adjacent.
+pub(super) fn alter(
+    admin: &Admin,
+    records: &[ConfigRecord],
+    validate_only: bool,
+) -> Result<(), Failure> {
+    const SET: i8 = 0;
+    const DELETE: i8 = 1;
+    let config = |it: &ConfigRecord| IncrementalAlterableConfig {
+        name: it.name.clone(),
+        config_operation: if it.value.is_some() { SET } else { DELETE },
+        value: it.value.clone(),
+        ..Default::default()
+    };
+    let groups = records.chunk_by(|a, b| {
+        (a.resource_type, &a.resource_name) == (b.resource_type, &b.resource_name)
+    });
+    let resources = groups.map(|group| IncrementalAlterConfigsResource {
+        resource_type: group[0].resource_type,
+        resource_name: group[0].resource_name.clone(),
+        configs: group.iter().map(config).collect(),
+        ..Default::default()
+    });
+    let request = IncrementalAlterConfigsRequest {
+        resources: resources.collect(),
+        validate_only,
+        ..Default::default()
+    };
+    let response = block_on(admin.send_to_controller_with(&request, |response| {
+        response.responses.iter().any(|it| it.error_code == ErrorCode::NOT_CONTROLLER.0)
+    }))?;
+    response.responses.into_iter().try_for_each(|it| check(it.error_code, it.error_message))
+}
+
+fn check(code: i16, message: Option<String>) -> Result<(), Failure> {
+    let step = match ErrorCode(code) {
+        ErrorCode::NONE => return Ok(()),
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
+            "this needs ALTER and ALTER_CONFIGS on the cluster, and ALTER_CONFIGS on the topics"
+        }
+        ErrorCode::BROKER_ID_NOT_REGISTERED => "`quorate broker list` shows the brokers",
+        _ => "`quorate moves` shows the stored plan",
+    };
+    Err(Failure::new(format!(
+        "the leader refused the change with {}: {}",
+        ErrorCode(code),
+        message.unwrap_or_default()
+    ))
+    .next(step))
+}

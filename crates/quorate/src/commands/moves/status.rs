@@ -1,0 +1,223 @@
+//! Shows and follows the progress of a plan.
+
+use std::io::{self, IsTerminal as _, Write};
+use std::thread::sleep;
+use std::time::Duration;
+
+use quorate_admin::{format_age, join_ids};
+use quorate_metadata::Metadata;
+use quorate_server::balance::{Stage, StoredPlan};
+use quorate_server::plan_as_json;
+use quorate_wire::message::{DescribedMove, DescribedPlan};
+use serde_json::json;
+
+use super::Flags;
+use super::cluster::Cluster;
+use crate::failure::Failure;
+use crate::terminal::{note, say, table};
+use crate::units::bytes;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Throttled followers fetch in bursts, and average their rate over 11 seconds.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(12);
+const BAR_WIDTH: usize = 24;
+
+/// The moves of a plan, according to the metadata.
+#[derive(Clone, Copy, Default, serde::Serialize)]
+pub(super) struct Outcome {
+    total: i32,
+    done: i32,
+    deleted: i32,
+    running: i32,
+}
+
+impl Outcome {
+    pub(super) fn of(plan: &StoredPlan, metadata: &Metadata) -> Outcome {
+        let mut outcome = Outcome::default();
+        for stage in plan.moves.iter().map(|it| it.stage(metadata.partition(it.id))) {
+            outcome.total += 1;
+            outcome.done += i32::from(stage == Stage::Done);
+            outcome.deleted += i32::from(stage == Stage::Deleted);
+            outcome.running += i32::from(stage == Stage::Running);
+        }
+        outcome
+    }
+
+    pub(super) fn check(self) -> Result<(), Failure> {
+        match self.total - self.done - self.deleted {
+            0 => Ok(()),
+            left => Err(Failure::new(format!(
+                "{left} of {} moves were cancelled or skipped",
+                self.total
+            ))
+            .next("the controller's audit log has the reasons; plan again to see what is left")),
+        }
+    }
+}
+
+/// Under a leader that does not execute plans, this derives what it can from the metadata.
+fn describe(cluster: &mut Cluster) -> Result<Option<DescribedPlan>, Failure> {
+    if let Some(status) = cluster.progress()? {
+        return Ok(Some(status).filter(|it| !it.state.is_empty()));
+    }
+    let metadata = cluster.metadata()?;
+    let Some(plan) = StoredPlan::read(&metadata) else { return Ok(None) };
+    let (mut status, Outcome { total, done, deleted, running }) =
+        (DescribedPlan::default(), Outcome::of(&plan, &metadata));
+    (status.total, status.done, status.skipped, status.running) = (total, done, deleted, running);
+    (status.id, status.kind, status.state) = (plan.id, plan.kind, "paused".to_owned());
+    status.rate = StoredPlan::rate(&metadata).unwrap_or(0).cast_signed();
+    status.problem =
+        "the leader is a Java controller or an older release, and starts no moves".to_owned();
+    Ok(Some(status))
+}
+
+pub(super) fn print(
+    cluster: &mut Cluster,
+    flags: &Flags,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let Some(plan) = describe(cluster)? else { return print_end(None, flags.json, out) };
+    let gaps = gaps(cluster, flags, &plan.moves)?;
+    if flags.json {
+        let mut object = plan_as_json(&plan);
+        for (index, [before, now]) in gaps.into_iter().enumerate() {
+            object["moves"][index]["gap"] = json!({ "bytes": now, "shrinks": now < before });
+        }
+        return say(out, &json!({ "plan": object, "ended": null }).to_string());
+    }
+    let rate = bytes(plan.rate.unsigned_abs());
+    say(
+        out,
+        &format!(
+            "plan {} ({}) is {}, at {rate}/s for each receiving broker",
+            plan.id, plan.kind, plan.state
+        ),
+    )?;
+    say(out, &progress_line(&plan))?;
+    if !plan.problem.is_empty() {
+        say(out, &format!("problem: {}", plan.problem))?;
+    }
+    plan.waits
+        .iter()
+        .try_for_each(|it| say(out, &format!("{} waiting: {}", it.count, it.example)))?;
+    let mut rows = vec![["Partition", "From", "To", "Size", "Time", "Gap"].map(str::to_owned)];
+    rows.extend(plan.moves.iter().enumerate().map(|(index, it)| {
+        [
+            format!("{}-{}", it.topic, it.partition),
+            join_ids(it.from.iter().copied()),
+            join_ids(it.to.iter().copied()),
+            if it.size > 0 { bytes(it.size.unsigned_abs()) } else { "-".to_owned() },
+            format_age(it.age_ms) + if it.is_overdue { ", overdue" } else { "" },
+            match gaps.get(index) {
+                None => "-".to_owned(),
+                Some([_, 0]) => "none".to_owned(),
+                Some([before, now]) => {
+                    bytes(*now) + if now < before { ", shrinking" } else { ", not shrinking" }
+                }
+            },
+        ]
+    }));
+    if plan.moves.is_empty() { Ok(()) } else { table(&rows, out) }
+}
+
+/// Measures twice how many bytes the new replicas of each move lack.
+fn gaps(
+    cluster: &mut Cluster,
+    flags: &Flags,
+    moves: &[DescribedMove],
+) -> Result<Vec<[u64; 2]>, Failure> {
+    if moves.is_empty() || !flags.brokers.are_given() {
+        return Ok(Vec::new());
+    }
+    let metadata = cluster.metadata()?;
+    let first = flags.brokers.read(&metadata)?;
+    note(&format!("measuring for {} s", SAMPLE_INTERVAL.as_secs()));
+    sleep(SAMPLE_INTERVAL);
+    let samples = [first, flags.brokers.read(&metadata)?];
+    let gaps = moves.iter().map(|it| {
+        samples.each_ref().map(|sizes| {
+            let size = |id: &i32| sizes.of(*id, &it.topic, it.partition);
+            let new = it.to.iter().filter(|id| !it.from.contains(id)).map(size).min();
+            it.from.iter().map(size).max().unwrap_or(0).saturating_sub(new.unwrap_or(u64::MAX))
+        })
+    });
+    Ok(gaps.collect())
+}
+
+fn progress_line(plan: &DescribedPlan) -> String {
+    let (done, total) = match plan.total_bytes {
+        0 => (i128::from(plan.done) + i128::from(plan.skipped), i128::from(plan.total)),
+        total => (plan.done_bytes.into(), total.into()),
+    };
+    let bar = "#".repeat(
+        usize::try_from(done * BAR_WIDTH as i128 / total.max(1)).unwrap_or(0).min(BAR_WIDTH),
+    );
+    let mut line = format!("[{bar:.<BAR_WIDTH$}] {} of {} moves done", plan.done, plan.total);
+    if plan.total_bytes > 0 {
+        line += &format!(
+            " ({} of {})",
+            bytes(plan.done_bytes.unsigned_abs()),
+            bytes(plan.total_bytes.unsigned_abs())
+        );
+    }
+    if plan.skipped > 0 {
+        line += &format!(", {} skipped", plan.skipped);
+    }
+    format!("{line}, {} running", plan.running)
+}
+
+/// Shows the progress on stderr until the plan is gone.
+pub(super) fn follow(cluster: &mut Cluster, plan: &StoredPlan) -> Result<Outcome, Failure> {
+    let (mut shown, mut explained) = (String::new(), String::new());
+    // Each request makes the controller count all partitions.
+    let pause =
+        POLL_INTERVAL.max(Duration::from_micros(20 * cluster.metadata()?.partition_count() as u64));
+    while let Some(status) = describe(cluster)?.filter(|it| it.id == plan.id) {
+        if status.state == "paused" {
+            let reason = if status.problem.is_empty() {
+                "an operator has paused it"
+            } else {
+                &status.problem
+            };
+            return Err(Failure::new(format!("the plan is paused: {reason}"))
+                .next("run `quorate moves resume --wait`, or `quorate moves cancel`"));
+        }
+        let obstacle = status.waits.iter().find(|it| it.reason != "queued");
+        let (line, reason) =
+            (progress_line(&status), obstacle.map_or(&status.problem, |it| &it.example));
+        if *reason != explained && !reason.is_empty() {
+            note(reason);
+        }
+        if io::stderr().is_terminal() {
+            // The line has only our own text and numbers. Wrapping is off, so that it can be erased.
+            let _ = write!(io::stderr(), "\x1b[?7l{line}\x1b[?7h");
+            sleep(pause);
+            let _ = write!(io::stderr(), "\r\x1b[K");
+        } else {
+            (line != shown).then(|| note(&line));
+            sleep(pause);
+        }
+        (shown, explained) = (line, reason.clone());
+    }
+    Ok(Outcome::of(plan, &cluster.metadata()?))
+}
+
+pub(super) fn print_end(
+    outcome: Option<Outcome>,
+    is_json: bool,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let line = match outcome {
+        _ if is_json => json!({ "plan": null, "ended": outcome }).to_string(),
+        None => "no plan is stored".to_owned(),
+        Some(Outcome { total, done, deleted, running }) => {
+            let rest =
+                [(deleted, "in deleted topics"), (running, "left as ordinary reassignments")];
+            let rest =
+                rest.iter().filter(|it| it.0 > 0).map(|(count, text)| format!(", {count} {text}"));
+            format!("the plan has ended: {done} of {total} moves done{}", String::from_iter(rest))
+        }
+    };
+    say(out, &line)
+}

@@ -1,0 +1,88 @@
+//! The commands that plan and control moves. Fake brokers never finish one.
+
+use std::fs;
+
+use quorate_testkit::FakeBroker;
+use serde_json::{Value, json};
+
+use crate::broker::one_voter;
+use crate::support::*;
+
+#[test]
+fn a_layout_is_planned_without_a_cluster_and_a_bad_one_writes_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let [input, output] = ["layout", "plan"].map(|it| dir.path().join(it).display().to_string());
+    let layout = r#"{"version": 1, "brokers": [{"id": 1, "state": "draining"}, {"id": 2, "state": "active", "capacity": 1000}],
+        "partitions": [{"topic": "t", "partition": 0, "replicas": [1], "size": 800}]}"#;
+    let run = |text: &str, output: &str| {
+        fs::write(&input, text).unwrap();
+        quorate(["rebalance", "--layout", &input, "--dry-run", "--output", output])
+    };
+    for (from, to) in [("800", "900"), ("active", "dead"), ("[1]", "[7]"), ("]}", "")] {
+        refusal(&run(&layout.replace(from, to), &output));
+        assert!(!fs::exists(&output).unwrap());
+    }
+    assert!(refusal(&run(layout, &input)).contains("would overwrite"));
+    assert!(success(&run(layout, &output)).contains("1 move, 1 new replica, 800 bytes to copy"));
+    let plan: Value = serde_json::from_slice(&fs::read(output).unwrap()).unwrap();
+    assert_eq!(
+        plan,
+        json!({"version": 1, "partitions": [{"topic": "t", "partition": 0, "replicas": [2]}]})
+    );
+}
+
+#[test]
+fn a_plan_is_stored_shown_paused_and_cancelled() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), quorate_testkit::free_port().unwrap());
+    let (cluster, _brokers) =
+        one_voter(&dir, &format!("min.insync.replicas=2\nquorate.http.listener=127.0.0.1:{port}"));
+    let run = |line: &str| {
+        quorate(line.split(' ').chain(["--bootstrap-controller", &cluster.bootstrap()]))
+    };
+    let object = |line: &str| -> Value {
+        serde_json::from_str(&success(&run(&format!("{line} --json")))).unwrap()
+    };
+    let before = object("metadata configs")["configs"].clone();
+    let mut third = FakeBroker::start(&cluster, 13).unwrap();
+    for (line, expected) in [
+        ("broker drain 12", "not confirmed"),
+        ("broker drain 13", "not confirmed"),
+        ("broker drain 99 --yes", "broker 99 is not registered"),
+        ("broker drain 12 13 --yes", "shared"),
+        ("broker drain 11 --yes", "--topic alone --add-config min.insync.replicas=1"),
+        ("topic replicas shared --factor 1 --yes", "too few copies"),
+        ("topic replicas shared --factor 4 --yes", "shared"),
+        ("topic replicas other --factor 2 --yes", "topic other does not exist"),
+        ("moves rate 5MiB", "no plan is stored"),
+        ("rebalance --rate 5", "50MiB"),
+    ] {
+        let output = run(line);
+        let is_explained = String::from_utf8_lossy(&output.stderr).contains(expected);
+        assert!(output.status.code() == Some(1) && is_explained, "{line}: {output:?}");
+    }
+    assert!(object("rebalance --dry-run")["warnings"].to_string().contains("alone-0"));
+    assert_eq!(object("metadata configs")["configs"], before);
+
+    assert_eq!(object("broker drain 12 --yes")["storedMoves"], 3);
+    wait_until("running moves", || object("moves")["plan"]["running"] == 3);
+    assert!(refusal(&run("rebalance --yes")).contains("another plan (drain) is running"));
+    assert_eq!(object("moves rate 5MiB")["plan"]["rate"], 5 << 20);
+    third.leave(false).unwrap();
+    wait_until("a reason", || success(&run("moves")).contains("draining broker 13"));
+    assert!(
+        String::from_utf8_lossy(&run("doctor --timeout=0").stdout)
+            .contains("0 of 3 moves done; shared-")
+    );
+    wait_until("the metric", || {
+        crate::exporters::scrape(port).contains("waiting_moves{reason=\"receiver\"} 3")
+    });
+    assert_eq!(object("moves pause")["plan"]["state"], "paused");
+    assert!(refusal(&run("moves --wait")).contains("the plan is paused"));
+    assert_eq!(object("moves resume")["plan"]["state"], "running");
+    assert_eq!(success(&run("moves cancel")), "the plan has ended: 0 of 3 moves done\n");
+    assert_eq!(object("broker list")["brokers"][1]["draining"], true);
+    object("broker undrain 12");
+    assert_eq!(object("metadata configs")["configs"], before);
+    crate::broker::create(&cluster, "wide", &[&[11, 12, 13]]);
+    assert!(refusal(&run("topic replicas wide --factor 2 --yes")).contains("cordoned broker 13"));
+}
