@@ -13,6 +13,7 @@ mod cluster;
 mod evidence;
 mod history;
 mod model;
+mod plans;
 mod probe;
 mod replica;
 mod rpc;
@@ -29,7 +30,7 @@ use quorate_wire::metadata::{ConfigRecord, MetadataRecord};
 pub use self::checkers::CHECKERS;
 use self::cluster::Cluster;
 pub use self::probe::Probe;
-pub use self::scenario::{FENCING, SCENARIO};
+pub use self::scenario::{FENCING, MOVES, SCENARIO};
 use crate::machine::CLUSTER;
 use crate::plan::Plan;
 use crate::service::Simulation;
@@ -40,13 +41,23 @@ use crate::workload::Workload;
 #[non_exhaustive]
 pub struct Controllers {
     has_early_fencing: bool,
+    has_moves: bool,
 }
 
 impl Controllers {
+    /// The workload of [`SCENARIO`], [`FENCING`] or [`MOVES`].
+    #[doc(hidden)]
+    pub fn of(scenario: &str) -> Controllers {
+        Controllers {
+            has_early_fencing: scenario == FENCING.name,
+            has_moves: scenario == MOVES.name,
+        }
+    }
+
     /// The workload of [`FENCING`].
     #[doc(hidden)]
     pub fn with_early_fencing() -> Controllers {
-        Controllers { has_early_fencing: true }
+        Controllers::of(FENCING.name)
     }
 }
 
@@ -77,7 +88,7 @@ impl Workload for Controllers {
     }
 
     fn service(&self, plan: &Plan, seed: u64) -> Option<Simulation<ServiceHost<Probe>>> {
-        let clients = Box::new(Cluster::new(plan, seed, self.has_early_fencing));
+        let clients = Box::new(Cluster::new(plan, seed, *self));
         Some(Simulation { clients, host: |host| host })
     }
 }

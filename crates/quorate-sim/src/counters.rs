@@ -191,6 +191,12 @@ counters! {
     FalseAlarm "fencing: broker was alive";
     Demoted "fencing: broker demoted";
     DemotedHandover "fencing: demoted leader replaced";
+    PlanStored "moves: plan stored";
+    HealingStarted "moves: healing started";
+    PlanFinished "moves: plan finished";
+    PlanCancelled "moves: plan cancelled";
+    MoveDone "moves: move done";
+    MoveReverted "moves: move reverted";
     WriteRefused "app: write in no log";
     SessionRetried "app: retry of an applied command";
     SessionExpired "app: session expired";

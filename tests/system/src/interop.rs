@@ -13,6 +13,7 @@ mod inherit;
 mod inspect;
 mod lead;
 mod migrate;
+mod moves;
 mod mutations;
 mod reassignment;
 mod security;
@@ -50,6 +51,8 @@ pub(crate) enum Options {
     CanStop,
     /// A reassignment below the minimum ISR keeps its acks=1 messages.
     Reassignment,
+    /// Plans of moves: under load and faults, under a Java successor, and their rate.
+    Moves(moves::Options),
     /// Quorate takes over a cluster from a Java controller, and hands it back.
     Inherit(inherit::Options),
     /// `quorate metadata` and `quorate migrate check` against a running Java controller.
@@ -83,6 +86,7 @@ pub(crate) fn cases(options: Options) -> Vec<Case> {
         Options::Reassignment => vec![reassignment::case()],
         Options::Demotion => brokers::demotion::cases(),
         Options::CanStop => brokers::can_stop::cases(),
+        Options::Moves(options) => moves::cases(&options),
         Options::Inherit(options) => inherit::cases(&options),
         Options::Inspect(options) => inspect::cases(&options),
         Options::Migrate(options) => migrate::cases(&options),

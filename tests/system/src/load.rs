@@ -337,6 +337,16 @@ impl Load {
         Task::stop_all(self.brokers.values_mut().filter_map(|it| it.heartbeats().take()))
     }
 
+    /// Runs `work` while a broker sends frequent heartbeats, and returns their longest wait.
+    pub(crate) fn longest_wait(
+        &mut self,
+        work: impl FnOnce(&mut Load) -> Result<()>,
+    ) -> Result<Duration> {
+        let heartbeats = self.broker(FIRST_BROKER)?.send_heartbeats(Duration::from_millis(10));
+        work(self)?;
+        Task::stop_all([heartbeats])
+    }
+
     fn register(&mut self, id: i32, previous_epoch: i64) -> Result<()> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let address = ("127.0.0.1", listener.local_addr()?.port());

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use quorate_testkit::logs::{Log, Snapshot, decode};
-use quorate_testkit::{End, NodeSpec, TIMEOUT, wait_for};
+use quorate_testkit::{End, NodeSpec, TIMEOUT, stdout_of, wait_for};
 use quorate_wire::Uuid;
 use quorate_wire::metadata::MetadataRecord;
 
@@ -32,7 +33,7 @@ pub(crate) struct Options {
     per_topic: i32,
 }
 
-/// Creates the partitions, fences a broker, takes snapshots and restarts a controller.
+/// Creates the partitions, fences a broker, takes snapshots, restarts a controller and runs a plan.
 pub(crate) fn case(options: Options) -> Case {
     Case::new(CHECK, move |stage| measure(&options, stage))
 }
@@ -76,6 +77,21 @@ fn measure(options: &Options, stage: &Stage) -> Result<String> {
         load.cluster.end(standby, End::Kill)?;
         load.cluster.start(standby)?;
         verify(load.snapshot(standby)?)
+    })?;
+
+    run.step("run a plan", |load| {
+        let controllers = ["--bootstrap-controller", &load.cluster.bootstrap()];
+        let quorate = |line: &str| {
+            stdout_of(Command::new(&stage.binary).args(line.split(' ')).args(controllers))
+        };
+        let wait = load.longest_wait(|_| {
+            quorate(&format!("broker drain {FENCED} --yes"))?;
+            wait_for("running moves", TIMEOUT, || {
+                Ok((!quorate("moves")?.contains(" 0 running")).then_some(()))
+            })?;
+            quorate("moves cancel").map(drop)
+        })?;
+        Ok(format!("longest heartbeat wait {} ms", wait.as_millis()))
     })?;
 
     let slowest = slowest.max(run.load.finish()?);

@@ -65,7 +65,9 @@ impl Patch {
 
     /// Whether the search can reach the controller scenario. Other patches skip building it.
     pub(super) fn needs_controller(&self) -> bool {
-        self.scenario.as_deref().map_or(self.cap.is_none(), |scenario| scenario == "controller")
+        self.scenario.as_deref().map_or(self.cap.is_none(), |scenario| {
+            ["controller", "fencing", "moves"].contains(&scenario)
+        })
     }
 
     /// A sort key under which consecutive patches rebuild as little as possible.

@@ -77,7 +77,7 @@ fn run(options: &Options) -> Result<Result<String, String>> {
     let (all, names) = ([&all[..], &[app::SCENARIO]].concat(), [&names, app::CHECKERS].concat());
     #[cfg(feature = "controller")]
     let (all, names) = (
-        [&all[..], &[controller::SCENARIO, controller::FENCING]].concat(),
+        [&all[..], &[controller::SCENARIO, controller::FENCING, controller::MOVES]].concat(),
         [&names, controller::CHECKERS].concat(),
     );
     if options.list {
@@ -97,12 +97,17 @@ fn run(options: &Options) -> Result<Result<String, String>> {
     if options.scenario == app::SCENARIO.name {
         return simulate(options, &app::SCENARIO, &Apps::new(Chain::default, |number| number));
     }
-    if ["controller", "fencing"].contains(&&*options.scenario) {
+    if ["controller", "fencing", "moves"].contains(&&*options.scenario) {
         #[cfg(feature = "controller")]
-        return match options.scenario == controller::FENCING.name {
-            true => simulate(options, &controller::FENCING, &Controllers::with_early_fencing()),
-            false => simulate(options, &controller::SCENARIO, &Controllers::default()),
-        };
+        return simulate(
+            options,
+            match &*options.scenario {
+                "fencing" => &controller::FENCING,
+                "moves" => &controller::MOVES,
+                _ => &controller::SCENARIO,
+            },
+            &Controllers::of(&options.scenario),
+        );
         #[cfg(not(feature = "controller"))]
         bail!("this build lacks the controller scenario; build with --features controller");
     }

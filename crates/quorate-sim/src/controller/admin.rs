@@ -54,11 +54,19 @@ impl Admin {
         let is_forwarded = random.percent(50);
         let timeout_ms = random.pick(&[50, 30_000, 30_000]);
         let is_moving = model.partitions.values().any(|it| it.is_reassigning());
-        let reassigns = random.percent(if is_moving { 50 } else { 25 });
+        let reassigns = random.percent(if settings.plans > 0 {
+            5
+        } else if is_moving {
+            50
+        } else {
+            25
+        });
         let request = if settings.demotions > 0 && random.percent(settings.demotions) {
             let broker = broker_id(random.index(brokers));
             let value = (!model.demoted.contains(&broker)).then_some("true");
             alter_config((BROKER_RESOURCE, &broker.to_string()), DEMOTED, value, random)
+        } else if settings.plans > 0 && model.topics.len() > 1 && random.percent(settings.plans) {
+            super::plans::request(model, random)
         } else if random.percent(settings.reconfigurations) {
             self.has_reconfigured = true;
             match settings.supports_elr() && random.percent(40) {
@@ -155,7 +163,7 @@ fn set_min_isr(model: &Model, random: &mut Random) -> Request {
     alter_config((resource_type, name), MIN_ISR, value, random)
 }
 
-fn alter_config(
+pub(super) fn alter_config(
     (resource_type, name): (i8, &str),
     key: &str,
     value: Option<&str>,

@@ -5,6 +5,7 @@ pub(super) mod availability;
 pub(super) mod images;
 pub(super) mod lost_copies;
 pub(super) mod messages;
+pub(super) mod moves;
 pub(super) mod producer_ids;
 pub(super) mod records;
 pub(super) mod responses;
@@ -21,4 +22,5 @@ pub const CHECKERS: &[&str] = &[
     availability::NAME,
     lost_copies::NAME,
     snapshot_state::NAME,
+    moves::NAME,
 ];

@@ -78,11 +78,15 @@ enum Timer {
 }
 
 impl Cluster {
-    pub(super) fn new(plan: &Plan, seed: u64, has_early_fencing: bool) -> Cluster {
+    pub(super) fn new(plan: &Plan, seed: u64, workload: super::Controllers) -> Cluster {
+        let super::Controllers { has_early_fencing, has_moves } = workload;
         let mut random = Random::new(seed);
         let mut settings = Settings::draw(&mut random);
         if has_early_fencing {
             settings = settings.with_early_fencing(&mut random);
+        }
+        if has_moves {
+            settings = settings.with_moves(&mut random);
         }
         let (reporter, reports) = channel();
         Cluster {

@@ -7,6 +7,8 @@ use quorate_core::Offset;
 use quorate_wire::Uuid;
 use quorate_wire::metadata::{MetadataRecord, PartitionChangeRecord, PartitionRecord};
 
+use super::plans::{self, Moves, PLAN, RATE, STATE, THROTTLED};
+
 /// A topic id and a partition index.
 pub(super) type PartitionKey = (Uuid, i32);
 
@@ -35,6 +37,9 @@ pub(super) struct Model {
     pub(super) default_min_isr: usize,
     /// The end offset of the last record that set a `min.insync.replicas`.
     pub(super) min_isr_end: Offset,
+    /// The cluster defaults that belong to a plan of moves.
+    pub(super) plan_configs: Rc<BTreeMap<String, String>>,
+    pub(super) moves: Rc<Moves>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +58,7 @@ pub(super) struct Topic {
     pub(super) name: Rc<str>,
     pub(super) allows_unclean_election: bool,
     pub(super) min_isr: Option<usize>,
+    pub(super) throttled: Option<Rc<str>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -208,7 +214,10 @@ impl Model {
                     return Err("the topic exists");
                 }
                 let (name, min_isr) = (record.name.as_str().into(), None);
-                self.topics.insert(id, Topic { name, min_isr, allows_unclean_election: false });
+                self.topics.insert(
+                    id,
+                    Topic { name, min_isr, allows_unclean_election: false, throttled: None },
+                );
             }
             MetadataRecord::RemoveTopic(record) => {
                 self.topics.remove(&record.topic_id).ok_or("unknown topic")?;
@@ -223,6 +232,7 @@ impl Model {
                         topic.min_isr = value.map(parse_min_isr).transpose()?;
                         self.min_isr_end = offset.plus(1);
                     }
+                    THROTTLED => topic.throttled = value.map(Rc::from),
                     UNCLEAN_ELECTION => topic.allows_unclean_election = value == Some("true"),
                     _ => return Err("no client set this config"),
                 }
@@ -237,6 +247,14 @@ impl Model {
                     Some(_) => self.demoted.insert(broker),
                     None => self.demoted.remove(&broker),
                 };
+            }
+            MetadataRecord::Config(record) if [PLAN, RATE, STATE].contains(&&*record.name) => {
+                let configs = Rc::make_mut(&mut self.plan_configs);
+                match &record.value {
+                    Some(value) => configs.insert(record.name.clone(), value.clone()),
+                    None => configs.remove(&record.name),
+                };
+                self.moves = Rc::new(plans::parse(configs.get(PLAN).map_or("", String::as_str)));
             }
             MetadataRecord::FeatureLevel(record) if record.name == ELR_FEATURE => {
                 self.has_elr = record.feature_level > 0;

@@ -23,6 +23,14 @@ pub const FENCING: Scenario = Scenario {
     ..SCENARIO
 };
 
+/// Like [`SCENARIO`], with stored plans and healing.
+#[doc(hidden)]
+pub const MOVES: Scenario = Scenario {
+    name: "moves",
+    about: "the same, with plans of partition moves, clients that interfere with them, and healing",
+    ..SCENARIO
+};
+
 fn plan(random: &mut Random) -> Plan {
     let base = random.pick(&["default", "snapshot-faults", "membership"]);
     let mut plan = (scenarios::find(base).expect("a built-in scenario").plan)(random);

@@ -44,6 +44,8 @@ pub(super) struct Settings {
     pub(super) lies: u64,
     /// The percentage of admin requests that demote or promote a broker.
     pub(super) demotions: u64,
+    /// The percentage of admin requests that store or change a plan. Above 0, healing is on.
+    pub(super) plans: u64,
     step_partitions: usize,
     max_idle_interval: Micros,
     /// The period of preferred and unclean leader elections.
@@ -78,6 +80,7 @@ impl Settings {
             interruptions: random.pick(&[0, 5, 20]),
             lies: 0,
             demotions: 0,
+            plans: 0,
             step_partitions: random.pick(&[1, 1, 2, 5, 1000]),
             max_idle_interval: random.pick(&[0, 500, 1000]) * MS,
             election_interval: Duration::from_secs(random.pick(&[3, 300, 300])),
@@ -90,6 +93,15 @@ impl Settings {
             lies: random.pick(&[5, 15, 40]),
             demotions: random.pick(&[0, 10, 25]),
             session_timeout: random.pick(&[self.session_timeout, 4000 * MS, 5000 * MS]),
+            ..self
+        }
+    }
+
+    pub(super) fn with_moves(self, random: &mut Random) -> Settings {
+        Settings {
+            plans: random.pick(&[5, 30, 60]),
+            brokers: random.pick(&[4, 5]),
+            demotions: random.pick(&[0, 5]),
             ..self
         }
     }
@@ -125,6 +137,9 @@ impl Settings {
         config.atomic_partitions = self.step_partitions * 2 - 1;
         config.set(MIN_ISR, &self.min_isr.to_string()).expect("the min ISR is positive");
         config.set("quorate.broker.silence.timeout.ms", "1000").expect("the timeout is valid");
+        if self.plans > 0 {
+            config.set("quorate.broker.heal.after.ms", "500").expect("the time is valid");
+        }
         let elr = self.has_elr.then_some((ELIGIBLE_LEADER_REPLICAS, 1));
         let levels = [(METADATA_VERSION, self.metadata_version)].into_iter().chain(elr);
         let encode = |(name, level)| feature_level(name, level).expect("the name is short");

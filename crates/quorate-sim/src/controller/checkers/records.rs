@@ -96,7 +96,7 @@ pub(crate) struct Change<'a> {
     pub(crate) admin: &'a Admin,
 }
 
-fn rule(holds: bool, violation: &'static str) -> Result<(), &'static str> {
+pub(super) fn rule(holds: bool, violation: &'static str) -> Result<(), &'static str> {
     if holds { Ok(()) } else { Err(violation) }
 }
 
@@ -220,7 +220,13 @@ impl Change<'_> {
             |target| self.admin.reassignments.contains(&(name.to_string(), key.1, target));
         let target = new.replicas_without(&new.removing);
         let is_cancelled = target == old.replicas_without(&old.adding) && was_requested(None);
-        rule(is_cancelled || was_requested(Some(target)), "no client requested these replicas")?;
+        let is_planned = self.before.moves.get(&key).is_some_and(|lists| lists.contains(&target));
+        // A cancelled plan can leave a move running.
+        let completes = old.is_reassigning() && new.replicas == old.replicas_without(&old.removing);
+        rule(
+            is_planned || completes || is_cancelled || was_requested(Some(target)),
+            "no client requested these replicas",
+        )?;
 
         let is_added = |id: &&i32| old.adding.contains(id) || !old.replicas.contains(id);
         let have_joined = new.replicas.iter().filter(is_added).all(|id| new.isr.contains(id));

@@ -12,7 +12,8 @@ use quorate_wire::message::{
 
 use crate::checkers::ensure;
 use crate::controller::admin::UNCLEAN;
-use crate::controller::model::{DEMOTED, Model, NO_LEADER, Partition, Timeline};
+use crate::controller::model::{DEMOTED, MIN_ISR, Model, NO_LEADER, Partition, Timeline};
+use crate::controller::plans::{STATE, THROTTLED};
 use crate::controller::rpc::{Body, Response, code};
 
 pub(crate) const NAME: &str = "committed-responses";
@@ -98,9 +99,10 @@ impl Window<'_> {
             }
             (Body::AlterConfigs(request), Response::AlterConfigs(response)) => {
                 let (resource, error) = (&request.resources[0], response.responses[0].error_code);
-                match resource.configs[0].name == DEMOTED {
-                    true => self.demote(resource, error),
-                    false => self.set_min_isr(resource, error),
+                match resource.configs[0].name.as_str() {
+                    DEMOTED => self.demote(resource, error),
+                    MIN_ISR => self.set_min_isr(resource, error),
+                    _ => self.change_plan(resource, error),
                 }
             }
             (Body::UpdateFeatures(request), Response::UpdateFeatures(response)) => {
@@ -268,6 +270,25 @@ impl Window<'_> {
                 !model.brokers.contains_key(&id)
             }
             error => is_retriable(error),
+        })
+    }
+
+    fn change_plan(&self, resource: &IncrementalAlterConfigsResource, error: i16) -> bool {
+        let (key, value) = (resource.configs[0].name.as_str(), resource.configs[0].value.as_ref());
+        self.any(|model| {
+            let is_cancelled = model.plan_configs.get(STATE).is_some_and(|it| it == "cancelled");
+            let topic = model.topic_id(&resource.resource_name).map(|id| &model.topics[&id]);
+            match error {
+                code::NONE if key == THROTTLED => topic.is_some_and(|it| it.throttled.is_none()),
+                code::NONE => {
+                    model.plan_configs.get(key) == value || (value.is_none() && is_cancelled)
+                }
+                code::INVALID_CONFIG => {
+                    is_cancelled || model.plan_configs.is_empty() == (key == STATE)
+                }
+                code::UNKNOWN_TOPIC_OR_PARTITION => topic.is_none(),
+                error => is_retriable(error),
+            }
         })
     }
 

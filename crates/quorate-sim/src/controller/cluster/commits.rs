@@ -11,9 +11,10 @@ use quorate_wire::metadata::MetadataRecord;
 use super::Cluster;
 use crate::controller::broker::broker_index;
 use crate::controller::checkers::records::{self, Change, Election};
-use crate::controller::checkers::{lost_copies, messages};
+use crate::controller::checkers::{lost_copies, messages, moves};
 use crate::controller::history::Condition;
 use crate::controller::model::{Model, PartitionKey};
+use crate::controller::plans::{PLAN, STATE};
 use crate::counters::Extra;
 use crate::facts::Facts;
 
@@ -49,7 +50,9 @@ impl Cluster {
         self.on_record(&record, before, after);
         self.evicted.retain(|id| after.is_active(*id));
         let (brokers, admin, history) = (&self.brokers, &self.admin, &self.history);
-        let result = Change { before, after, history, brokers, admin }.check(&record);
+        let change = Change { before, after, history, brokers, admin };
+        let (result, planned) = (change.check(&record), change.check_moves(&record));
+        self.verify(moves::NAME, planned);
         match record {
             MetadataRecord::PartitionChange(it) => {
                 self.check_messages((it.topic_id, it.partition_id))
@@ -91,6 +94,12 @@ impl Cluster {
             MetadataRecord::Config(_) if before.demoted.len() < after.demoted.len() => {
                 self.count(Extra::Demoted);
             }
+            MetadataRecord::Config(it) if it.name == PLAN => self.count(match &it.value {
+                Some(text) if text.contains("kind=heal") => Extra::HealingStarted,
+                Some(_) => Extra::PlanStored,
+                None if before.plan_configs[STATE] == "cancelled" => Extra::PlanCancelled,
+                None => Extra::PlanFinished,
+            }),
             MetadataRecord::FeatureLevel(_)
                 if before.has_elr != after.has_elr && !before.brokers.is_empty() =>
             {
@@ -140,6 +149,12 @@ impl Cluster {
             }
             None if records::replaces_isr(old, new) => self.messages.on_unclean_election(key, new),
             None => {}
+        }
+        if let Some([from, _]) = before.moves.get(&key)
+            && old.is_reassigning()
+            && !new.is_reassigning()
+        {
+            self.count(if new.replicas == *from { Extra::MoveReverted } else { Extra::MoveDone });
         }
         match old.adding.first().filter(|_| !new.is_reassigning()) {
             Some(added) if new.replicas.contains(added) => self.count(Extra::ReassignmentCompleted),

@@ -5,6 +5,7 @@ use super::network::Caller;
 use crate::checkers::ensure;
 use crate::controller::checkers::records::has_left_isrs;
 use crate::controller::model::NO_LEADER;
+use crate::controller::plans::{RUNNING, STATE, set_state};
 use crate::counters::Extra;
 use crate::facts::Facts;
 use crate::machine::node_id;
@@ -13,6 +14,11 @@ impl Cluster {
     /// Takes the next step once the controller has done all that it must. First the absent broker
     /// returns. Then an operator forces elections where a copy that was needed is gone.
     pub(super) fn recover(&mut self, facts: &Facts) {
+        let state = self.timeline.latest().plan_configs.get(STATE);
+        if state.is_some_and(|it| it == "paused" || it == "interrupted") {
+            let request = set_state(RUNNING, &mut self.random);
+            self.call(facts, Caller::Operator, request);
+        }
         let mut leaderless = self.history.last_candidates().map(|(key, _)| key).peekable();
         let has_work = self.absent.is_some() || leaderless.peek().is_some();
         if !has_work || self.network.is_busy(Caller::Operator) || self.check_recovered().is_err() {
@@ -56,6 +62,9 @@ impl Cluster {
         self.check_requests_ended(nodes)?;
         ensure(self.absent.is_none(), || "a broker is still away".to_owned())?;
         let model = self.timeline.latest();
+        ensure(model.plan_configs.is_empty(), || {
+            format!("a plan has not ended: {:?}", model.plan_configs)
+        })?;
         for (key, state) in &model.partitions {
             ensure(state.leader != NO_LEADER && state.isr.len() == state.replicas.len(), || {
                 format!("{key:?} lacks a leader or a full ISR: {state:?}")
