@@ -94,12 +94,16 @@ impl Cluster {
             MetadataRecord::Config(_) if before.demoted.len() < after.demoted.len() => {
                 self.count(Extra::Demoted);
             }
-            MetadataRecord::Config(it) if it.name == PLAN => self.count(match &it.value {
-                Some(text) if text.contains("kind=heal") => Extra::HealingStarted,
-                Some(_) => Extra::PlanStored,
-                None if before.plan_configs[STATE] == "cancelled" => Extra::PlanCancelled,
-                None => Extra::PlanFinished,
-            }),
+            MetadataRecord::Config(it)
+                if it.name == PLAN && before.plan_configs != after.plan_configs =>
+            {
+                self.count(match &it.value {
+                    Some(text) if text.contains("kind=heal") => Extra::HealingStarted,
+                    Some(_) => Extra::PlanStored,
+                    None if before.plan_configs[STATE] == "cancelled" => Extra::PlanCancelled,
+                    None => Extra::PlanFinished,
+                })
+            }
             MetadataRecord::FeatureLevel(_)
                 if before.has_elr != after.has_elr && !before.brokers.is_empty() =>
             {
