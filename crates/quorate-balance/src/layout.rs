@@ -15,7 +15,7 @@ const MAX_REPLICAS: usize = 16_000_000;
 const MAX_BYTES: u64 = 1 << 61;
 const MAX_TOPIC_BYTES: usize = 249;
 
-/// What a plan may do with a broker.
+/// Whether a broker can gain, keep or lose replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BrokerState {
@@ -37,7 +37,7 @@ pub struct Broker {
     pub id: i32,
     /// The brokers without a rack count as one rack.
     pub rack: Option<String>,
-    /// What a plan may do with the broker.
+    /// Whether the broker can gain, keep or lose replicas.
     pub state: BrokerState,
     /// The disk space in bytes; `None` is unlimited.
     pub capacity: Option<u64>,
@@ -93,7 +93,7 @@ pub struct Move {
     pub replicas: Vec<i32>,
 }
 
-/// What a broker holds.
+/// The replicas, leaders and bytes of a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Load {
     /// The number of replicas.

@@ -12,7 +12,7 @@ use crate::topics::{Counts, step_cost};
 /// A path ends at the best broker that so many partitions offer, or else at the first useful one.
 const ENOUGH_CHOICES: usize = 32;
 
-/// What a path improves.
+/// The measure that a path improves.
 #[derive(Clone, Copy, PartialEq)]
 enum Aim {
     /// The spread of one topic, with partitions of that topic.

@@ -30,7 +30,7 @@ enum Scope {
     All,
 }
 
-/// What swaps are for.
+/// The goal of a swap.
 #[derive(Clone, Copy, PartialEq)]
 enum Swap {
     /// Copying less, by undoing one move in exchange for another.

@@ -33,7 +33,7 @@ pub(super) struct Reader<'a, F> {
     cleaned_offsets: Offsets,
 }
 
-/// What follows the last valid batch of a segment.
+/// The content after the last valid batch of a segment.
 #[derive(PartialEq)]
 enum Tail {
     Nothing,
