@@ -46,6 +46,8 @@ pub use node::{Implementation, NO_IDLE_WRITES, NO_SNAPSHOTS, Node, NodeSpec, SMA
 pub use ports::{closed_port, free_port, free_ports};
 pub use probe::{Description, Probe};
 pub use process::{End, Process, complete_lines, matching_lines, run, stdout_of};
+#[doc(hidden)]
+pub use proxy::delay::DelayedLink;
 pub use proxy::{Relay, RequestFilter, SlowLink};
 pub use rustix::process::Signal;
 #[doc(hidden)]

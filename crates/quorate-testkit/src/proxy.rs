@@ -1,4 +1,6 @@
-//! TCP proxies that limit bandwidth, block requests or stop.
+//! TCP proxies that limit bandwidth, add latency, block requests or stop.
+
+pub(crate) mod delay;
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
