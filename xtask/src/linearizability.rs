@@ -6,6 +6,7 @@
 
 mod clients;
 mod cluster;
+mod delay;
 mod faults;
 mod history;
 mod stalls;
@@ -60,6 +61,9 @@ pub(crate) struct Options {
     /// The directory of the run, for the confined copy of this process.
     #[arg(long, hide = true, requires_all = ["binary", "seed"])]
     confined: Option<PathBuf>,
+    /// The node whose delaying proxy this copy of the process is.
+    #[arg(long, hide = true, requires = "round_trip_ms", value_parser = clap::value_parser!(u8).range(1..=5))]
+    proxy_of: Option<u8>,
 }
 
 /// The faults of a run.
@@ -75,6 +79,9 @@ struct Plan {
     /// Inject only these faults.
     #[arg(long, value_name = "FAULT", value_delimiter = ',')]
     only: Vec<Kind>,
+    /// Add this round trip between the nodes. Clients are not delayed.
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=100))]
+    round_trip_ms: Option<u64>,
 }
 
 /// Counts of events, by name.
@@ -101,6 +108,9 @@ struct Verdict {
 }
 
 pub(crate) fn run(options: &Options) -> Result<String> {
+    if let (Some(node), Some(ms)) = (options.proxy_of, options.plan.round_trip_ms) {
+        return delay::serve(node, ms);
+    }
     if let (Some(dir), Some(binary), Some(seed)) =
         (&options.confined, &options.binary, options.seed)
     {
@@ -148,6 +158,7 @@ fn run_confined(dir: &Path, binary: &Path, seed: u64, plan: &Plan) -> Result<Sum
     let mut command = confine::command(xtask, &dir.join("tmp"));
     command.args([CHECK, "--seed", &seed.to_string(), "--duration", &duration.to_string()]);
     command.args(plan.quick.then_some("--quick"));
+    command.args(plan.round_trip_ms.map(|ms| format!("--round-trip-ms={ms}")));
     for kind in plan.only.iter().filter_map(Kind::to_possible_value) {
         command.args(["--only", kind.get_name()]);
     }
@@ -160,8 +171,10 @@ fn run_confined(dir: &Path, binary: &Path, seed: u64, plan: &Plan) -> Result<Sum
 /// Runs the cluster and its clients. This is the work of the confined process.
 fn record(dir: &Path, binary: &Path, seed: u64, plan: &Plan, summary: &mut Summary) -> Result<()> {
     network::create()?;
+    let _proxies = plan.round_trip_ms.map(|ms| delay::start(dir, ms)).transpose()?;
     let mut cluster = Cluster::start(binary, dir)?;
     cluster.wait_until_healthy()?;
+    plan.round_trip_ms.map_or(Ok(()), delay::check)?;
     let keys = Keys::new(&dir.join("histories"))?;
     let mut random = Random::new(seed);
     let (start, stop) = (Instant::now(), AtomicBool::new(false));
