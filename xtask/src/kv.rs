@@ -97,7 +97,10 @@ impl Layout {
         };
         let name = format!("node{id}");
         run.arg("run").arg(self.dir.join(&name)).args(["--peers", &peers.join(",")]).args(flags);
-        run.args(["--listen", &member.client.to_string(), "--raft", &member.raft.to_string()]);
+        run.args(["--listen", &member.client.to_string()]);
+        if !flags.contains(&"--raft") {
+            run.args(["--raft", &member.raft.to_string()]);
+        }
         Process::start(&name, &mut run, &self.dir.join(format!("{name}.log")))
     }
 }

@@ -1,4 +1,4 @@
-// A closed-loop load for etcd, examples/kv and bench/openraft. Only the protocol differs.
+// A load for etcd, examples/kv and bench/openraft. Only the protocol differs.
 //
 // It writes every key, warms up, and prints `begins` and `ends` around the measurement. It then
 // reads every key back from every node, and prints a line of JSON. Any failed request or wrong
@@ -11,6 +11,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"runtime/debug"
 	"slices"
@@ -25,6 +26,9 @@ var (
 	endpoints  = flag.String("endpoints", "", "HOST:PORT of every node, separated by commas")
 	reads      = flag.Bool("reads", false, "measure linearizable reads instead of writes")
 	spread     = flag.Bool("spread", false, "spread the clients over all nodes instead of using the leader")
+	follower   = flag.Bool("follower", false, "use a follower instead of the leader")
+	rate       = flag.Float64("rate", 0, "requests per second at random times; 0 keeps every client busy")
+	roundTrip  = flag.Duration("round-trip", 0, "the round trip between the nodes; staggers the clients and gives them fewer keys")
 	shared     = flag.Int("shared", 0, "gRPC connections that a node's clients share; 0 gives each its own")
 	clients    = flag.Int("clients", 64, "clients, each with one request in flight")
 	valueBytes = flag.Int("value-bytes", 256, "the size of each value, at least 32")
@@ -33,7 +37,9 @@ var (
 )
 
 // Few keys, so that replication is measured rather than an index.
-const keysPerClient = 16
+const maxKeysPerClient = 16
+
+var keysPerClient = maxKeysPerClient
 
 // A store is a connection to one node.
 type store interface {
@@ -46,7 +52,7 @@ type store interface {
 // A client owns its keys, so it knows the value that each read must return.
 type client struct {
 	store        store
-	keys, values [keysPerClient][]byte
+	keys, values [maxKeysPerClient][]byte
 	writes       int64
 	latencies    []time.Duration
 }
@@ -71,7 +77,14 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	if !*spread {
+	if *roundTrip > 0 {
+		// Each key costs several round trips before and after the measurement.
+		keysPerClient = 2
+	}
+	allNodes := nodes
+	if *follower {
+		nodes = []string{nodes[(leader+1)%len(nodes)]}
+	} else if !*spread {
 		nodes = nodes[leader : leader+1]
 	}
 	all := make([]*client, *clients)
@@ -96,7 +109,11 @@ func run() error {
 	begin := time.Now().Add(*warmUp)
 	end := begin.Add(*window)
 	done := make(chan error, 1)
-	go func() { done <- each(all, func(c *client) error { return c.measure(begin, end) }) }()
+	var arrivals <-chan time.Time
+	if *rate > 0 {
+		arrivals = randomArrivals(end)
+	}
+	go func() { done <- each(all, func(c *client) error { return c.measure(begin, end, arrivals) }) }()
 	time.Sleep(time.Until(begin))
 	fmt.Println("begins")
 	syncsBefore, errBefore := countSyncs(probes)
@@ -113,10 +130,10 @@ func run() error {
 	var latencies []time.Duration
 	for _, c := range all {
 		latencies = append(latencies, c.latencies...)
-		for _, c.store = range probes {
-			if err := everySlot(c.read); err != nil {
-				return err
-			}
+	}
+	for _, node := range allNodes {
+		if err := readBack(all, dial, node); err != nil {
+			return err
 		}
 	}
 	if len(latencies) == 0 {
@@ -125,6 +142,7 @@ func run() error {
 	slices.Sort(latencies)
 	report := map[string]int64{
 		"operations": int64(len(latencies)),
+		"min_us":     latencies[0].Microseconds(),
 		"p50_us":     latencies[len(latencies)/2].Microseconds(),
 		"p99_us":     latencies[len(latencies)*99/100].Microseconds(),
 	}
@@ -132,6 +150,41 @@ func run() error {
 		report["syncs"] = *syncsAfter - *syncsBefore
 	}
 	return json.NewEncoder(os.Stdout).Encode(report)
+}
+
+// readBack checks every key on one node, over several connections to save round trips.
+func readBack(all []*client, dial func(string) (store, error), node string) (err error) {
+	// kv accepts 512 connections, and those of the measurement are still open.
+	stores := make([]store, max(1, min(len(all), 32, 500-len(all))))
+	for i := range stores {
+		if stores[i], err = dial(node); err != nil {
+			return err
+		}
+	}
+	for group := range slices.Chunk(all, len(stores)) {
+		for i, c := range group {
+			c.store = stores[i]
+		}
+		if err := each(group, func(c *client) error { return everySlot(c.read) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// randomArrivals is a Poisson process, with the same intervals for every system.
+func randomArrivals(end time.Time) <-chan time.Time {
+	arrivals, random := make(chan time.Time, 1<<16), rand.New(rand.NewPCG(1, 1))
+	go func() {
+		defer close(arrivals)
+		for due := time.Now(); due.Before(end); {
+			time.Sleep(time.Until(due))
+			// A late timer is not the store's latency, but a wait for an idle client is.
+			arrivals <- time.Now()
+			due = due.Add(time.Duration(random.ExpFloat64() / *rate * float64(time.Second)))
+		}
+	}()
+	return arrivals
 }
 
 // waitForLeader returns a connection to each node, and the index of the leader.
@@ -156,12 +209,23 @@ func waitForLeader(dial func(string) (store, error), nodes []string) ([]store, i
 }
 
 // measure keeps one request in flight, and records those that complete within the window.
-func (c *client) measure(begin, end time.Time) error {
+// With arrivals, each request waits for one, and is timed from it.
+func (c *client) measure(begin, end time.Time, arrivals <-chan time.Time) error {
 	request := c.write
 	if *reads {
 		request = c.read
 	}
+	if *roundTrip > 0 {
+		// Clients that start together would stay in one batch.
+		time.Sleep(rand.N(2 * *roundTrip))
+	}
 	for slot, start := 0, time.Now(); start.Before(end); slot++ {
+		if arrivals != nil {
+			var open bool
+			if start, open = <-arrivals; !open {
+				break
+			}
+		}
 		if err := request(slot % keysPerClient); err != nil {
 			return err
 		}

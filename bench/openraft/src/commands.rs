@@ -30,15 +30,21 @@ struct Inner {
     log: Log,
     /// Each connection has at most one read in the queue.
     reads: mpsc::UnboundedSender<Read>,
-    /// The connections on which a follower requests read indexes.
-    peers: BTreeMap<u64, Mutex<Peer>>,
+    /// Each node's address, and the idle connections on which a follower requests read indexes.
+    peers: BTreeMap<u64, (SocketAddr, Mutex<Vec<Peer>>)>,
 }
 
 impl Kv {
-    pub(crate) fn start(raft: Raft, map: Map, log: Log, voters: &BTreeMap<u64, SocketAddr>) -> Kv {
+    pub(crate) fn start(
+        raft: Raft,
+        map: Map,
+        log: Log,
+        voters: &BTreeMap<u64, SocketAddr>,
+        overlap_reads: bool,
+    ) -> Kv {
         let (reads, queue) = mpsc::unbounded_channel();
-        tokio::spawn(confirm_reads(raft.clone(), queue));
-        let peers = voters.iter().map(|(&id, &at)| (id, Mutex::new(Peer::new(at)))).collect();
+        tokio::spawn(confirm_reads(raft.clone(), queue, overlap_reads));
+        let peers = voters.iter().map(|(&id, &at)| (id, (at, Mutex::default()))).collect();
         Kv(Arc::new(Inner { raft, map, log, reads, peers }))
     }
 
@@ -59,8 +65,11 @@ impl Kv {
         if leader == *raft.node_id() {
             self.read_index().await?;
         } else {
-            let peer = self.0.peers.get(&leader).context("the leader is not among --voters")?;
-            let index = peer.lock().await.read_index().await?;
+            let (address, idle) =
+                self.0.peers.get(&leader).context("the leader is not among --voters")?;
+            let mut peer = idle.lock().await.pop().unwrap_or_else(|| Peer::new(*address));
+            let index = peer.read_index().await?;
+            idle.lock().await.push(peer);
             raft.wait(None).applied_index_at_least(Some(index), "a follower's read").await?;
         }
         Ok(self.0.map.get(key).map_or(Frame::Null, |value| Frame::BulkString(value.to_vec())))
@@ -103,8 +112,8 @@ impl Execute for Kv {
 }
 
 /// Obtains one read index for all reads that are waiting. A read that arrives during a confirmation
-/// waits for the next one.
-async fn confirm_reads(raft: Raft, mut queue: mpsc::UnboundedReceiver<Read>) {
+/// needs the next one, which starts at once if they may `overlap`.
+async fn confirm_reads(raft: Raft, mut queue: mpsc::UnboundedReceiver<Read>, overlap: bool) {
     // The log does not store the commit index, so a restarted leader's read index can be too low
     // until the leader has committed its log again.
     if raft.wait_for_recovery(None).await.is_err() {
@@ -112,11 +121,20 @@ async fn confirm_reads(raft: Raft, mut queue: mpsc::UnboundedReceiver<Read>) {
     }
     let mut reads = Vec::new();
     while queue.recv_many(&mut reads, usize::MAX).await > 0 {
-        let confirmed = raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
-        let index = confirmed.map(|id| id.index()).map_err(|error| error.to_string());
-        for read in reads.drain(..) {
-            // The client may have disconnected.
-            let _ = read.send(index.clone());
+        if overlap {
+            let (raft, mut reads) = (raft.clone(), std::mem::take(&mut reads));
+            tokio::spawn(async move { confirm(&raft, &mut reads).await });
+        } else {
+            confirm(&raft, &mut reads).await;
         }
+    }
+}
+
+async fn confirm(raft: &Raft, reads: &mut Vec<Read>) {
+    let confirmed = raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
+    let index = confirmed.map(|id| id.index()).map_err(|error| error.to_string());
+    for read in reads.drain(..) {
+        // The client may have disconnected.
+        let _ = read.send(index.clone());
     }
 }

@@ -51,6 +51,12 @@ struct Options {
     /// The address for Redis clients, which are not authenticated.
     #[arg(long, value_name = "IP:PORT")]
     listen: SocketAddr,
+    /// The address to bind for other nodes [default: this node's address among the voters].
+    #[arg(long, value_name = "IP:PORT")]
+    raft: Option<SocketAddr>,
+    /// Confirm reads without waiting for the previous confirmation, which suits long round trips.
+    #[arg(long)]
+    overlap_reads: bool,
     /// The amount of log between snapshots.
     #[arg(long, default_value_t = 32 << 20, value_parser = clap::value_parser!(u64).range(4096..))]
     snapshot_bytes: u64,
@@ -83,7 +89,8 @@ async fn run(options: Options) -> Result<()> {
     let Options { dir, id, snapshot_bytes, .. } = &options;
     let voters: BTreeMap<u64, SocketAddr> = options.voters.iter().copied().collect();
     let address = voters.get(id).with_context(|| format!("--voters does not name node {id}"))?;
-    let (peers, clients) = (listen(*address).await?, listen(options.listen).await?);
+    let address = options.raft.unwrap_or(*address);
+    let (peers, clients) = (listen(address).await?, listen(options.listen).await?);
 
     let flush_wait = Duration::from_micros(options.flush_wait_us);
     let log = Log::open(&dir.join("log"), *snapshot_bytes, flush_wait)
@@ -97,7 +104,7 @@ async fn run(options: Options) -> Result<()> {
         raft.initialize(voters.keys().copied().collect::<BTreeSet<_>>()).await?;
     }
 
-    let kv = Kv::start(raft.clone(), map, log, &voters);
+    let kv = Kv::start(raft.clone(), map, log, &voters, options.overlap_reads);
     let snapshots = async {
         loop {
             snapshot_due.notified().await;

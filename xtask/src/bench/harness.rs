@@ -32,7 +32,7 @@ pub(super) struct Output {
     json: Option<PathBuf>,
     /// Replace this benchmark's tables in bench/RESULTS.md, and its plots in bench/plots.
     #[arg(long, conflicts_with = "quick")]
-    record: bool,
+    pub(super) record: bool,
 }
 
 /// The figures of one row of a table, in one round. A figure's name includes its unit.

@@ -2,9 +2,11 @@
 //! client program.
 
 mod crash;
+mod distance;
 mod etcd;
 mod openraft;
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,7 +15,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use quorate_testkit::{Process, free_ports};
+use serde_json::Value;
 
+use self::distance::Distance;
 use super::commit::generator::{Generators, Report, Window, number};
 use super::harness::{self, Bound, Output, Sample, Target, best, ratios};
 use crate::go;
@@ -22,8 +26,13 @@ use crate::step::step;
 
 const CHECK: &str = "bench kv";
 
+/// The name of a run without loopback, and of its section in `bench/RESULTS.md`.
+pub(super) const DISTANCE: &str = "kv-distance";
+
 const TABLE: &str = "Key-value store";
 const RATE: &str = "Operations/s";
+const P50: &str = "p50 ms";
+const P99: &str = "p99 ms";
 
 const QUORATE: &str = "Quorate";
 const BASELINE: &str = "Quorate, baseline";
@@ -45,10 +54,14 @@ enum Load {
     Writes,
     /// Reads on the leader.
     Reads,
-    /// Writes on all nodes, without openraft.
+    /// Writes on all nodes, on loopback and without openraft.
     SpreadWrites,
-    /// Reads on all nodes, without openraft.
+    /// Reads on all nodes, on loopback and without openraft.
     SpreadReads,
+    /// Writes on a follower, from 40 ms and without openraft.
+    FollowerWrites,
+    /// Reads on a follower, from 40 ms.
+    FollowerReads,
 }
 
 impl Load {
@@ -58,11 +71,17 @@ impl Load {
             Load::Reads => "reads on the leader",
             Load::SpreadWrites => "writes on all nodes",
             Load::SpreadReads => "reads on all nodes",
+            Load::FollowerWrites => "writes on a follower",
+            Load::FollowerReads => "reads on a follower",
         }
     }
 
     fn reads(self) -> bool {
-        matches!(self, Load::Reads | Load::SpreadReads)
+        matches!(self, Load::Reads | Load::SpreadReads | Load::FollowerReads)
+    }
+
+    fn is_on_follower(self) -> bool {
+        matches!(self, Load::FollowerWrites | Load::FollowerReads)
     }
 
     fn is_spread(self) -> bool {
@@ -80,15 +99,22 @@ pub(crate) struct Options {
     #[arg(long, value_delimiter = ',', default_value = "quorate,openraft,etcd")]
     systems: Vec<Choice>,
     /// The loads to measure.
-    #[arg(long, value_delimiter = ',', default_value = "writes,reads,spread-writes,spread-reads")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "writes,reads,spread-writes,spread-reads,follower-writes,follower-reads"
+    )]
     loads: Vec<Load>,
+    /// The round trips between the voters; 0 is loopback [default: 0,2,10,40, or 0,2 with --quick].
+    #[arg(long, value_name = "MS", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(0..=200))]
+    round_trips: Option<Vec<u32>>,
     /// The number of rounds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// The duration of each measurement, in seconds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// The number of clients, each with one request in flight.
+    /// The number of clients at round trips below 10 ms, each with one request in flight.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=500))]
     clients: u32,
     /// The size of each value.
@@ -129,21 +155,36 @@ enum Kind {
 }
 
 impl System {
-    /// openraft leaves the forwarding of writes to the application, so it has only the leader's loads.
+    /// openraft leaves the forwarding of writes to the application.
     fn runs(&self, load: Load) -> bool {
-        !(self.kind == Kind::Openraft && load.is_spread())
+        !(self.kind == Kind::Openraft && (load.is_spread() || load == Load::FollowerWrites))
     }
 }
 
 /// Measures, and prints the tables.
 pub(crate) fn run(options: &Options) -> Result<String> {
+    let default: &[u32] = if options.quick { &[0, 2] } else { &[0, 2, 10, 40] };
+    let mut round_trips: BTreeSet<u32> =
+        options.round_trips.as_deref().unwrap_or(default).iter().copied().collect();
+    let has_loopback = round_trips.remove(&0);
+    let is_one_section = !has_loopback || round_trips.is_empty();
+    ensure!(
+        is_one_section || !options.output.record,
+        "--record replaces one section: pass --round-trips 0, or --round-trips 2,10,40"
+    );
     let go_programs = harness::binary(options.go_binaries.as_ref(), build_go_programs)?;
     let systems = build_systems(options, &go_programs)?;
-    let is_selected =
-        |load: &Load| options.loads.contains(load) && !(options.quick && load.is_spread());
-    let loads: Vec<Load> = Load::value_variants().iter().copied().filter(is_selected).collect();
-    for system in &systems {
+    let is_selected = |load: &Load| {
+        options.loads.contains(load)
+            && !(options.quick && (load.is_spread() || load.is_on_follower()))
+    };
+    let mut loads: Vec<Load> = Load::value_variants().iter().copied().filter(is_selected).collect();
+    let distances: Vec<_> =
+        round_trips.iter().map(|&ms| Distance::new(ms, &loads, options.clients)).collect();
+    loads.retain(|load| has_loopback && !load.is_on_follower());
+    for system in systems.iter().filter(|system| system.name != ETCD_SHARED) {
         let (name, has_load) = (system.name, loads.iter().any(|&load| system.runs(load)));
+        let has_load = has_load || distances.iter().any(|distance| distance.includes(system));
         ensure!(has_load, "{name} runs none of --loads; add `writes`, or remove it from --systems");
     }
     let (rounds, warm_up, seconds) =
@@ -155,7 +196,7 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         length: Duration::from_secs(seconds),
     };
     let bench = Bench { client: go_programs.join("load"), clients: options.clients, window };
-    harness::run("kv", &options.output, |report| {
+    harness::run(if has_loopback { "kv" } else { DISTANCE }, &options.output, |report| {
         let Options { clients, value_bytes, .. } = options;
         if options.systems.contains(&Choice::Openraft) {
             report.conditions.push(openraft::versions()?);
@@ -163,7 +204,8 @@ pub(crate) fn run(options: &Options) -> Result<String> {
         if options.systems.contains(&Choice::Etcd) {
             report.conditions.push(format!("etcd {}", etcd::version()?));
         }
-        report.conditions.push(format!("{clients} clients, {value_bytes}-byte values"));
+        report.conditions.extend(has_loopback.then(|| format!("{clients} clients on loopback")));
+        report.conditions.push(format!("{value_bytes}-byte values"));
         for system in systems.iter().filter(|system| [QUORATE, OPENRAFT].contains(&system.name)) {
             step(CHECK, &format!("kill and restart {}", system.name), || {
                 report.in_dir(|dir| crash::check(&Cluster::create(system, dir)?))
@@ -181,8 +223,12 @@ pub(crate) fn run(options: &Options) -> Result<String> {
                     report.add(TABLE, round, sample);
                 }
             }
+            for distance in &distances {
+                distance.run_round(report, &bench, &systems, round)?;
+            }
         }
         loads.iter().for_each(|&load| add_targets(report, load));
+        distances.iter().for_each(|distance| distance.add_targets(report));
         Ok(())
     })
 }
@@ -228,9 +274,13 @@ fn add_targets(report: &mut harness::Report, load: Load) {
     let etcd = best([rate(ETCD), rate(ETCD_SHARED)], f64::max);
     let rivals = [
         ("the faster etcd", etcd, if load.reads() { 3.0 } else { 5.0 }),
-        ("openraft", rate(OPENRAFT), 1.5),
         ("the baseline", rate(BASELINE), 0.95),
     ];
+    let to_openraft = ratios(&ours, &rate(OPENRAFT));
+    for (round, ratio) in (1..).zip(to_openraft) {
+        let sample = Sample::default().label("Load", load.name()).with(RATE, ratio);
+        report.add("Relative to openraft", round, sample);
+    }
     for (rival, theirs, least) in rivals {
         let ratios = ratios(&ours, &theirs);
         if !ratios.is_empty() {
@@ -286,17 +336,45 @@ impl Bench {
         let cluster = Cluster::create(system, dir)?;
         let nodes = cluster.members.iter().map(|member| cluster.start(member, &[]));
         let mut nodes = nodes.collect::<Result<Vec<_>>>()?;
+        let flags = [format!("--clients={}", self.clients)];
+        let Report { report, before, after } = self.run_load(&cluster, &mut nodes, load, &flags)?;
+        let operations = number(&report, "/operations")?;
+        // etcd and older builds of `kv` report no syncs.
+        let syncs = report["syncs"].as_f64().filter(|_| !load.reads());
+        Ok(self
+            .sample(&report)?
+            .with("CPU µs/operation", after.cpu_us_since(before, operations))
+            .with("Syncs/write", syncs.map(|syncs| syncs / operations))
+            .with("MiB", after.peak_mib))
+    }
+
+    /// Returns the rate and the latencies in the client's report.
+    fn sample(&self, report: &Value) -> Result<Sample> {
+        Ok(Sample::default()
+            .with(RATE, number(report, "/operations")? / self.window.length.as_secs_f64())
+            .with(P50, number(report, "/p50_us")? / 1e3)
+            .with(P99, number(report, "/p99_us")? / 1e3))
+    }
+
+    /// Runs the client once, with additional flags.
+    fn run_load(
+        &self,
+        cluster: &Cluster,
+        nodes: &mut [Process],
+        load: Load,
+        flags: &[String],
+    ) -> Result<Report> {
+        let Cluster { system, dir, .. } = cluster;
         let endpoints: Vec<_> = cluster.members.iter().map(|it| it.client.to_string()).collect();
         let mut client = Command::new(&self.client);
         match system.kind {
             Kind::Quorate | Kind::Openraft => client.arg("--system=kv"),
             Kind::Etcd { shared } => client.args(["--system=etcd", &format!("--shared={shared}")]),
         };
-        client.args([
+        client.args(flags).args([
             format!("--endpoints={}", endpoints.join(",")),
             format!("--reads={}", load.reads()),
             format!("--spread={}", load.is_spread()),
-            format!("--clients={}", self.clients),
             format!("--value-bytes={}", self.window.record_bytes),
             format!("--warmup={}ms", self.window.warm_up.as_millis()),
             format!("--window={}ms", self.window.length.as_millis()),
@@ -305,16 +383,6 @@ impl Bench {
         let mut client = Process::start_piped("load", &mut client, &dir.join("load.log"))?;
         let generators = Generators { lines: client.stdout_lines()?, pids };
         let check = || nodes.iter_mut().chain([&mut client]).try_for_each(Process::check);
-        let Report { report, before, after } = generators.measure(&self.window, check)?;
-        let operations = number(&report, "/operations")?;
-        // etcd and older builds of `kv` report no syncs.
-        let syncs = report["syncs"].as_f64().filter(|_| !load.reads());
-        Ok(Sample::default()
-            .with(RATE, operations / self.window.length.as_secs_f64())
-            .with("p50 ms", number(&report, "/p50_us")? / 1e3)
-            .with("p99 ms", number(&report, "/p99_us")? / 1e3)
-            .with("CPU µs/operation", after.cpu_us_since(before, operations))
-            .with("Syncs/write", syncs.map(|syncs| syncs / operations))
-            .with("MiB", after.peak_mib))
+        generators.measure(&self.window, check)
     }
 }

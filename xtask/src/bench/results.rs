@@ -12,7 +12,7 @@ use crate::binary;
 use crate::step::{root, step, succeed, target};
 
 /// The page must stay short enough to read as a whole.
-const MAX_BYTES: usize = 18_000;
+const MAX_BYTES: usize = 22_500;
 
 const END: &str = "<!-- end -->\n";
 
@@ -20,6 +20,8 @@ const END: &str = "<!-- end -->\n";
 pub(super) struct Section {
     /// The benchmark, and the flags with which `bench all` runs it.
     command: &'static str,
+    /// The section's name, if it differs from the benchmark's.
+    name: Option<&'static str>,
     /// The figures that are left out.
     pub(super) omitted: &'static [&'static str],
     /// The figures that are shown without their range.
@@ -30,9 +32,9 @@ pub(super) struct Section {
 
 /// A section with every figure and its range.
 pub(super) const WHOLE: Section =
-    Section { command: "", omitted: &[], medians: &[], has_ratios: false };
+    Section { command: "", name: None, omitted: &[], medians: &[], has_ratios: false };
 
-const SECTIONS: [Section; 9] = [
+const SECTIONS: [Section; 10] = [
     Section {
         command: "outage --pause-ms 50 --broker-opts=-XX:TieredStopAtLevel=1",
         omitted: &[
@@ -59,10 +61,17 @@ const SECTIONS: [Section; 9] = [
     },
     Section { command: "soak", omitted: &super::soak::FIGURES, ..WHOLE },
     Section {
-        command: "kv",
+        command: "kv --round-trips 0",
         omitted: &["p50 ms"],
         medians: &["p99 ms", "CPU µs/operation", "MiB"],
         has_ratios: true,
+        ..WHOLE
+    },
+    Section {
+        command: "kv --round-trips 2,10,40",
+        name: Some(super::kv::DISTANCE),
+        medians: &["p99 ms", "Measured, ms", "Sync, ms"],
+        ..WHOLE
     },
     Section {
         command: "commit --systems floor-preallocated,floor-filled,quorate,quorate-unbatched,\
@@ -111,7 +120,8 @@ impl Section {
     }
 
     fn name(&self) -> &'static str {
-        self.command.split_once(' ').map_or(self.command, |(name, _)| name)
+        let benchmark = self.command.split_once(' ').map_or(self.command, |(name, _)| name);
+        self.name.unwrap_or(benchmark)
     }
 
     /// Replaces the section in the file.

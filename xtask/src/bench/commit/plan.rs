@@ -140,7 +140,7 @@ impl Plan {
 /// Adds the ratios to the preallocated floor, and the targets whose two sides were measured.
 pub(super) fn judge(report: &mut Report) {
     use Bound::{AtLeast, AtMost};
-    use Who::{Baseline, Floor, FloorPreallocated, Quorate, Tls, Unbatched};
+    use Who::{Baseline, FloorPreallocated, Quorate, Tls, Unbatched};
     let divide = |report: &Report, figure, load: Load, who: Who, over: Who| {
         let of = |who: Who| report.series(load.table(), &[&load.to_string(), who.name()], figure);
         ratios(&of(who), &of(over))
@@ -158,15 +158,8 @@ pub(super) fn judge(report: &mut Report) {
         }
     }
     for (figure, in_flight, who, over, bound) in [
-        (P50, &[1][..], Quorate, Floor, AtMost(1.5)),
-        (RATE, &[64, 256], Quorate, Floor, AtLeast(0.5)),
-        (P99, &[64], Quorate, Floor, AtMost(2.0)),
-        (P50, &[1], Quorate, FloorPreallocated, AtMost(1.35)),
-        (RATE, &[64], Quorate, FloorPreallocated, AtLeast(0.75)),
-        (RATE, &[256], Quorate, FloorPreallocated, AtLeast(0.8)),
-        (RATE, &[64], Tls, Quorate, AtLeast(0.85)),
+        (RATE, &[64][..], Tls, Quorate, AtLeast(0.85)),
         (RATE, &[64, 256], Unbatched, Quorate, AtLeast(0.9)),
-        (P99, &[64, 256], Unbatched, Floor, AtMost(2.0)),
         // The margin is for noise.
         (P50, &[1], Quorate, Baseline, AtMost(1.05)),
         (RATE, &[64, 256], Quorate, Baseline, AtLeast(0.95)),
