@@ -22,6 +22,8 @@ pub(super) fn inline(mut doc: Value, load: impl Fn(&str) -> Result<Value>) -> Re
     for (id, item) in doc["index"].as_object().context("no index")? {
         let summary = &doc["paths"][item["inner"]["use"]["id"].to_string()];
         let origin = summary["path"][0].as_str().filter(|name| name.starts_with("quorate_"));
+        // The controller re-exports this whole crate from a hidden module. It is not a stable API.
+        let origin = origin.filter(|_| summary["path"] != serde_json::json!(["quorate_balance"]));
         if let Some(origin) = origin.filter(|_| summary["crate_id"] != 0) {
             imports.push((id.clone(), origin.to_owned(), identity(summary)));
         }
