@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use quorate_admin::{Endpoint, block_on, create_snapshot};
+use quorate_rpc::create_snapshot::SnapshotOutcome::UnderWay;
 use quorate_testkit::client::{self, Client};
 use quorate_testkit::logs::{self, Log, Snapshot, decode};
 use quorate_testkit::{FakeBroker, ProcessCluster, TIMEOUT, Task, wait_for};
@@ -324,8 +325,15 @@ impl Load {
         let endpoint = Endpoint::new("127.0.0.1", cluster.port(id)?);
         let created = wait_for(&format!("a snapshot beyond offset {end}"), TIMEOUT, || {
             let interval = Duration::from_millis(100);
-            let created = block_on(create_snapshot(&endpoint, TIMEOUT, interval, |_, _| {}))?;
-            Ok(Some(created.id).filter(|created| created.offset.0 > end))
+            match block_on(create_snapshot(&endpoint, TIMEOUT, interval, |_, _| {})) {
+                // A node writes one snapshot at a time, and may have begun an automatic one.
+                Err(error)
+                    if error.snapshot_response().is_some_and(|it| it.outcome == UnderWay) =>
+                {
+                    Ok(None)
+                }
+                created => Ok(Some(created?.id).filter(|created| created.offset.0 > end)),
+            }
         })?;
         let snapshots = Log::open(&cluster.node(id)?.log_dir())?.snapshots;
         snapshots.into_iter().find(|it| it.id == created).context("the snapshot has no file")

@@ -104,7 +104,14 @@ fn broker_notes(stage: &Stage, browser: &Browser) -> Result<String> {
     ];
     let has_all =
         |page: &str| series.iter().all(|it| page.contains(&format!("\nquorate_controller_{it}")));
-    listeners.wait_for(1, "/metrics", 200, has_all).map(|_| String::new())
+    listeners.wait_for(1, "/metrics", 200, has_all)?;
+
+    // These brokers copy nothing, so the plan stays.
+    create_topic(&cluster, "orders", 12, &[12])?;
+    stdout_of(&mut cluster.broker_command(&["drain", "12", "--yes"]))?;
+    browser.wait_for("#plan-summary", |text| text.concat().contains("0 of 12 done"))?;
+    fs::write(stage.dir.join("plan.png"), browser.screenshot()?)?;
+    Ok(String::new())
 }
 
 impl Scene {

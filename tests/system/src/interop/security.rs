@@ -23,7 +23,7 @@ use quorate_testkit::kafka::VERSIONS;
 use quorate_testkit::logs;
 use quorate_testkit::{
     Description, End, Node, NodeSpec, ProcessCluster, Release, SMALL_JVM, TIMEOUT, Tools,
-    matching_lines, run as output_of, wait_for,
+    free_port, matching_lines, run as output_of, stdout_of, wait_for,
 };
 use quorate_wire::message::{
     AclCreation, CreatableTopic, CreateAclsRequest, CreateDelegationTokenRequest,
@@ -101,11 +101,13 @@ struct Run<'a> {
     connector: Connector,
     release: &'a Release,
     binary: &'a Path,
+    /// The broker's listener with SCRAM, in the cases that have it.
+    secure_broker: Option<String>,
 }
 
 impl<'a> Run<'a> {
     fn start(setup: Setup, release: &'a Release, binary: &'a Path, dir: &Path) -> Result<Self> {
-        let (controller, broker) = (setup.server("controller")?, setup.server("broker")?);
+        let (controller, mut broker) = (setup.server("controller")?, setup.server("broker")?);
         let ours = NodeSpec::quorate().args(&["--log", "info,quorate_network=debug"]);
         // Quorate formats every directory, which saves two JVMs.
         let builder = ProcessCluster::builder(binary, dir)
@@ -118,13 +120,17 @@ impl<'a> Run<'a> {
                        -Dorg.slf4j.simpleLogger.log.kafka.network.Processor=debug";
         let java = NodeSpec::java(release).properties(SMALL_JVM).kafka_opts(logging);
         cluster.replace(JAVA, controller.apply(java))?;
+        let secure_broker = Some(format!("{HOST}:{}", free_port()?)).filter(|_| setup.has_scram());
+        if let Some(secure) = &secure_broker {
+            broker.add_listener(&setup, &cluster.node(BROKER)?.endpoint(), secure);
+        }
         cluster.replace(BROKER, broker.apply(NodeSpec::broker(release, 1)))?;
 
         let connector = load_connector(&setup.observer()?)?;
         cluster.set_connector(connector.clone());
         cluster.start_controllers()?;
         cluster.start(BROKER)?;
-        Ok(Self { cluster, setup, connector, release, binary })
+        Ok(Self { cluster, setup, connector, release, binary, secure_broker })
     }
 
     fn check(mut self) -> Result<String> {
@@ -216,6 +222,12 @@ impl<'a> Run<'a> {
         ensure!(denied.to_string().contains("AUTHORIZATION_FAILED"), "{denied}");
         if self.setup.has_scram() {
             self.describe_as(&self.delegation_token(quorum.leader)?, quorum)?;
+        }
+        if let Some(broker) = &self.secure_broker {
+            let (mut plan, file) = (Command::new(self.binary), self.setup.tool("admin")?.file);
+            plan.args(["rebalance", "--dry-run", "--json", "--bootstrap-server", broker]);
+            plan.args(["--bootstrap-controller", &self.cluster.node(quorum.leader)?.endpoint()]);
+            stdout_of(plan.arg("--command-config").arg(&file).arg("--broker-config").arg(&file))?;
         }
         Ok(())
     }

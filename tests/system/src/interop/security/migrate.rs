@@ -24,7 +24,8 @@ pub(in crate::interop) fn run(stage: &Stage, release: &Release) -> Result<usize>
     cluster.set_connector(connector.clone());
     cluster.start_controllers()?;
     cluster.launch_brokers(&[BROKER], &broker.apply(NodeSpec::broker(release, 1)))?;
-    let mut run = Run { cluster, setup, connector, release, binary: &stage.binary };
+    let mut run =
+        Run { cluster, setup, connector, release, binary: &stage.binary, secure_broker: None };
     let leader = run.cluster.wait_for_voters()?.leader;
     run.allow_topics(leader)?;
 

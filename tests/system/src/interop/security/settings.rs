@@ -39,6 +39,17 @@ impl Server {
     pub(super) fn apply(&self, spec: NodeSpec) -> NodeSpec {
         spec.host(HOST).properties(&self.properties).kafka_opts(&self.kafka_opts)
     }
+
+    /// Gives a broker a second listener, with the settings of the controllers' listener.
+    pub(super) fn add_listener(&mut self, setup: &Setup, plaintext: &str, secure: &str) {
+        let settings = self.properties.lines().filter_map(|line| line.strip_prefix(LISTENER));
+        let copy: Vec<_> = settings.map(|line| format!("listener.name.secure.{line}")).collect();
+        let (copy, protocol) = (copy.join("\n"), setup.protocol());
+        self.properties += &format!(
+            "\n{copy}\nlisteners=PLAINTEXT://{plaintext},SECURE://{secure}\n\
+             listener.security.protocol.map=CONTROLLER:{protocol},SECURE:{protocol},PLAINTEXT:PLAINTEXT"
+        );
+    }
 }
 
 /// The settings of a command.
